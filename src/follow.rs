@@ -11,7 +11,7 @@ use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::JobRow;
 use serde::de::DeserializeOwned;
 
-use self::tail::{Event, Events};
+use self::tail::{TailEvent, TailEvents};
 use crate::outcome::Outcome;
 
 /// A change of a job that [`Mesh::follow`](crate::Mesh::follow) has seen.
@@ -43,11 +43,12 @@ pub enum JobUpdate<T> {
 }
 
 pub(crate) fn updates<T: DeserializeOwned + Send + 'static>(
-    events: Events,
+    events: TailEvents,
 ) -> BoxStream<'static, Result<JobUpdate<T>, OutcomeError>> {
     let (mut last_state, mut last_progress) = (None, None);
-    let rows = events
-        .try_filter_map(|it| ready(Ok(if let Event::Row(row) = it { Some(row) } else { None })));
+    let rows = events.try_filter_map(|it| {
+        ready(Ok(if let TailEvent::Row(row) = it { Some(row) } else { None }))
+    });
     let updates = rows.flat_map(move |row| {
         let updates = row.map(|JobRow { state, progress, recorded, .. }| {
             let has_moved = last_state.replace(state) != Some(state) && recorded.is_none();

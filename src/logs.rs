@@ -39,7 +39,7 @@ struct Capture;
 impl<S: Subscriber> Layer<S> for Capture {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let Some(log) = AttemptLog::current() else { return };
-        let mut fields = Fields(Map::new());
+        let mut fields = FieldVisitor(Map::new());
         event.record(&mut fields);
         let (level, target) = (event.metadata().level().as_str(), event.metadata().target());
         let event =
@@ -48,9 +48,9 @@ impl<S: Subscriber> Layer<S> for Capture {
     }
 }
 
-struct Fields(Map<String, Value>);
+struct FieldVisitor(Map<String, Value>);
 
-impl Visit for Fields {
+impl Visit for FieldVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
         let kept = &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
         let more = if kept.len() < value.len() { "…" } else { "" };

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_recorded_reads_as_an_outcome() {
+    fn recorded_result_converts_to_a_typed_outcome() {
         let read = |recorded| Outcome::<u64>::try_from(recorded);
         assert_eq!(read(Recorded::Succeeded("7".into())), Ok(Outcome::Succeeded(7)));
         let not_decoded = read(Recorded::Succeeded("true".into())).unwrap_err();

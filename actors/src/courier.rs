@@ -19,13 +19,13 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::{Generation, NodeId};
-use meshwork_protocol::links::Observation;
+use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::member::Member;
-use meshwork_protocol::transport::parcels::{Backoffs, Failure};
+use meshwork_protocol::transport::parcels::{Backoffs, StreamFailure};
 use tokio::sync::mpsc;
 
 use crate::courier::inbound::{Attach, Inbound};
-use crate::courier::outbound::{Outbound, Queue};
+use crate::courier::outbound::{Outbound, PeerQueue};
 use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::membership::messages::LinkObserved;
@@ -53,16 +53,16 @@ pub struct Setup {
 pub struct Courier {
     setup: Setup,
     services: Arc<Services>,
-    outgoing: HashMap<NodeId, Link>,
+    outgoing: HashMap<NodeId, OutgoingStream>,
     /// One channel per incoming stream, for reporting lost payloads to its peer. Dropping a sender
     /// closes the stream.
     incoming: HashMap<NodeId, mpsc::Sender<()>>,
     backoffs: Backoffs,
 }
 
-struct Link {
+struct OutgoingStream {
     generation: Generation,
-    queue: Rc<Queue>,
+    queue: Rc<PeerQueue>,
     task: SpawnHandle,
 }
 
@@ -79,7 +79,7 @@ impl Courier {
     }
 
     /// Returns the queue for `to`, unless that peer is absent or in backoff.
-    fn queue(&mut self, to: &NodeId, ctx: &mut FairContext<Self>) -> Option<Rc<Queue>> {
+    fn queue(&mut self, to: &NodeId, ctx: &mut FairContext<Self>) -> Option<Rc<PeerQueue>> {
         let table = self.setup.table.load();
         let peer = table.get(to).filter(|peer| peer.is_present())?;
         if let Some(link) = self.outgoing.get(to) {
@@ -92,8 +92,9 @@ impl Courier {
         self.backoffs.may_connect(Clock.now(), to, peer.generation).then(|| self.open(peer, ctx))
     }
 
-    fn open(&mut self, peer: &Member, ctx: &mut FairContext<Self>) -> Rc<Queue> {
-        let (node, generation, queue) = (peer.id.clone(), peer.generation, Rc::<Queue>::default());
+    fn open(&mut self, peer: &Member, ctx: &mut FairContext<Self>) -> Rc<PeerQueue> {
+        let (node, generation, queue) =
+            (peer.id.clone(), peer.generation, Rc::<PeerQueue>::default());
         let outbound = Outbound {
             endpoint: self.setup.endpoint.clone(),
             table: self.setup.table.clone(),
@@ -111,20 +112,21 @@ impl Courier {
             if let Some(links) = &courier.setup.links
                 && matches!(error, LinkError::ConnectTimeout | LinkError::Io(_))
             {
-                links.do_send(LinkObserved(Observation::ConnectFailed(node.clone())));
+                links.do_send(LinkObserved(LinkObservation::ConnectFailed(node.clone())));
             }
             let is_old = matches!(error, LinkError::OldPeer);
-            let failure = if is_old { Failure::OldPeer } else { Failure::Broken };
+            let failure = if is_old { StreamFailure::OldPeer } else { StreamFailure::Broken };
             courier.backoffs.fail(Clock.now(), &node, generation, failure);
             courier.abandon(&node);
         }));
-        self.outgoing.insert(peer.id.clone(), Link { generation, queue: queue.clone(), task });
+        self.outgoing
+            .insert(peer.id.clone(), OutgoingStream { generation, queue: queue.clone(), task });
         queue
     }
 
     /// Removes a failed link, and reports its payloads as unsent or lost.
     fn abandon(&mut self, peer: &NodeId) {
-        let Some(Link { queue, .. }) = self.outgoing.remove(peer) else { return };
+        let Some(OutgoingStream { queue, .. }) = self.outgoing.remove(peer) else { return };
         for (service, payloads) in queue.take_outbox().into_unsent() {
             let unsent = Unsent { to: peer.clone(), cause: UnsentCause::Unreachable, payloads };
             self.services.return_unsent(service, unsent);

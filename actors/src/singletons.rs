@@ -1,6 +1,6 @@
 //! `SingletonRouter` runs this node's singletons, and carries calls to them on any node.
 //!
-//! It owns this node's unanswered calls, and a [`Host`] task for each singleton.
+//! It owns this node's unanswered calls, and a [`SingletonHost`] task for each singleton.
 //! It receives [`CallSingleton`] from callers, and [`Parcels`], [`Unsent`] and
 //! [`LinkLost`] from the courier. It sends [`Dispatch`] to the courier, reads the singletons' records, and
 //! passes requests to their hosts on this node. If it dies, the node stops.
@@ -16,14 +16,16 @@ use actix::prelude::*;
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use meshwork_protocol::durable::singleton::Holder;
-use meshwork_protocol::durable::singleton::calls::{Calls, Effect, Input, SingletonError, locate};
+use meshwork_protocol::durable::singleton::calls::{
+    Effect, Input, SingletonCalls, SingletonError, locate,
+};
 use meshwork_protocol::durable::singleton::limits::CALLS_MAX;
-use meshwork_protocol::durable::singleton::wire::{Payload, Reply, Request};
+use meshwork_protocol::durable::singleton::wire::{Reply, Request, SingletonPayload};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::Member;
-use meshwork_protocol::store::turns::ReadTurn;
+use meshwork_protocol::store::turns::ReadSerialChunk;
 use meshwork_protocol::wire::codec;
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
@@ -31,8 +33,8 @@ use crate::membership::member_table::MemberTable;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
-use crate::singletons::host::Host;
-use crate::singletons::messages::{AwaitSingletons, CallSingleton, Caller, Incoming};
+use crate::singletons::host::SingletonHost;
+use crate::singletons::messages::{AwaitSingletons, CallSingleton, Incoming, SingletonCaller};
 use crate::store::messages::{AskStore, Call};
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCause};
 
@@ -45,7 +47,7 @@ pub struct Setup {
     /// `Courier`.
     pub dispatch: Recipient<Dispatch>,
     /// The store.
-    pub read: Recipient<Call<ReadTurn>>,
+    pub read: Recipient<Call<ReadSerialChunk>>,
 }
 
 impl Setup {
@@ -58,7 +60,7 @@ impl Setup {
 
 /// The actor that runs this node's singletons and routes calls to singletons.
 pub struct SingletonRouter {
-    driver: Driver<Calls<Caller>>,
+    driver: Driver<SingletonCalls<SingletonCaller>>,
     setup: Setup,
     /// The request queue of each singleton's host, by name. Dropping a sender stops that host.
     hosts: HashMap<String, mpsc::Sender<Incoming>>,
@@ -66,30 +68,34 @@ pub struct SingletonRouter {
 
 impl SingletonRouter {
     /// Creates a router, and starts each host on its arbiter.
-    pub fn new(setup: Setup, hosts: Vec<(Host, ArbiterHandle)>) -> Self {
+    pub fn new(setup: Setup, hosts: Vec<(SingletonHost, ArbiterHandle)>) -> Self {
         let hosts = hosts.into_iter().map(|(host, arbiter)| {
             let (name, (queue, requests)) = (host.name.clone(), mpsc::channel(CALLS_MAX));
             arbiter.spawn_fn(move || drop(actix_rt::spawn(host.run(requests))));
             (name, queue)
         });
-        Self { driver: Driver::new(Calls::new(fastrand::u64(..))), setup, hosts: hosts.collect() }
+        Self {
+            driver: Driver::new(SingletonCalls::new(fastrand::u64(..))),
+            setup,
+            hosts: hosts.collect(),
+        }
     }
 
-    fn send(&mut self, to: NodeId, payload: Payload, ctx: &mut FairContext<Self>) {
+    fn send(&mut self, to: NodeId, payload: SingletonPayload, ctx: &mut FairContext<Self>) {
         if to == self.setup.identity.node {
             return self.receive(to, payload, ctx);
         }
         let payloads = vec![codec::encode(&payload)];
-        self.setup.dispatch.do_send(Dispatch { to, service: Service::Singletons, payloads });
+        self.setup.dispatch.do_send(Dispatch { to, service: ParcelService::Singletons, payloads });
     }
 
-    fn receive(&mut self, from: NodeId, payload: Payload, ctx: &mut FairContext<Self>) {
+    fn receive(&mut self, from: NodeId, payload: SingletonPayload, ctx: &mut FairContext<Self>) {
         match payload {
-            Payload::Reply(id, reply) => self.input(Input::Replied(from, id, reply), ctx),
-            Payload::Request(id, request) => {
+            SingletonPayload::Reply(id, reply) => self.input(Input::Replied(from, id, reply), ctx),
+            SingletonPayload::Request(id, request) => {
                 let reply = self.deliver(request).into_actor(self);
                 ctx.spawn(reply.map(move |reply, router, ctx| {
-                    router.send(from, Payload::Reply(id, reply), ctx);
+                    router.send(from, SingletonPayload::Reply(id, reply), ctx);
                 }));
             }
         }
@@ -110,16 +116,16 @@ impl SingletonRouter {
 }
 
 impl Carrier for SingletonRouter {
-    type Machine = Calls<Caller>;
+    type Machine = SingletonCalls<SingletonCaller>;
 
     fn driver(&mut self) -> &mut Driver<Self::Machine> {
         &mut self.driver
     }
 
-    fn carry(&mut self, effect: Effect<Caller>, ctx: &mut FairContext<Self>) {
+    fn carry(&mut self, effect: Effect<SingletonCaller>, ctx: &mut FairContext<Self>) {
         match effect {
             Effect::Locate(name) => {
-                let read = self.setup.read.call(ReadTurn::state(Holder::key(&name)));
+                let read = self.setup.read.call(ReadSerialChunk::state(Holder::key(&name)));
                 ctx.spawn(read.into_actor(self).map(move |read, router, ctx| {
                     let location = read
                         .and_then(|(state, _)| Holder::decode(&state))
@@ -128,7 +134,9 @@ impl Carrier for SingletonRouter {
                     router.input(Input::Located(name, location), ctx);
                 }));
             }
-            Effect::Send(to, id, request) => self.send(to, Payload::Request(id, request), ctx),
+            Effect::Send(to, id, request) => {
+                self.send(to, SingletonPayload::Request(id, request), ctx)
+            }
             // The caller may have stopped waiting.
             Effect::Answer(caller, result) => drop(caller.send(result)),
         }
@@ -166,7 +174,7 @@ impl Handler<Parcels> for SingletonRouter {
 
     fn handle(&mut self, Parcels { from, payloads }: Parcels, ctx: &mut Self::Context) {
         for bytes in payloads {
-            match Payload::decode(&bytes) {
+            match SingletonPayload::decode(&bytes) {
                 Ok(payload) => self.receive(from.clone(), payload, ctx),
                 Err(error) => tracing::debug!(%from, %error, "dropped a payload for singletons"),
             }
@@ -179,17 +187,17 @@ impl Handler<Unsent> for SingletonRouter {
 
     fn handle(&mut self, Unsent { to, cause, payloads }: Unsent, ctx: &mut Self::Context) {
         for bytes in payloads {
-            match (Payload::decode(&bytes), cause) {
-                (Ok(Payload::Request(id, _)), UnsentCause::Unreachable) => {
+            match (SingletonPayload::decode(&bytes), cause) {
+                (Ok(SingletonPayload::Request(id, _)), UnsentCause::Unreachable) => {
                     self.input(Input::Unreachable(to.clone(), id), ctx);
                 }
-                (Ok(Payload::Request(id, _)), UnsentCause::Full) => {
+                (Ok(SingletonPayload::Request(id, _)), UnsentCause::Full) => {
                     self.input(Input::Replied(to.clone(), id, Reply::Overloaded), ctx);
                 }
-                (Ok(Payload::Reply(id, Reply::Handled(_))), UnsentCause::Full) => {
+                (Ok(SingletonPayload::Reply(id, Reply::Handled(_))), UnsentCause::Full) => {
                     let reason = "the connection has no room for it; make fewer calls at once";
                     let reply = Reply::InvalidReply(reason.into());
-                    self.send(to.clone(), Payload::Reply(id, reply), ctx);
+                    self.send(to.clone(), SingletonPayload::Reply(id, reply), ctx);
                 }
                 // The caller gets `LinkLost` from its own courier, or times out.
                 _ => {}

@@ -126,8 +126,8 @@ async fn measure(db: &str) -> Figures {
     if is_chosen("moves", true) {
         // Replace this node with a child process that can be killed.
         cluster[NODES - 1].shutdown(Duration::ZERO).await;
-        it.add("after_stop_s", moves::silence(&cluster[0], db, false).await);
-        it.add("after_kill_s", moves::silence(&cluster[0], db, true).await);
+        it.add("after_stop_s", moves::downtime(&cluster[0], db, false).await);
+        it.add("after_kill_s", moves::downtime(&cluster[0], db, true).await);
     }
     cluster.stop().await;
     it

@@ -23,7 +23,7 @@ pub(crate) async fn serve_if_child() {
 
 /// Calls an actor continuously while its node stops, and returns the longest call's duration in
 /// seconds.
-pub(crate) async fn silence(caller: &Mesh, db: &str, is_killed: bool) -> f64 {
+pub(crate) async fn downtime(caller: &Mesh, db: &str, is_killed: bool) -> f64 {
     let (name, seed) = (format!("child-{}", fastrand::u32(..)), caller.gossip_addr().to_string());
     let mut child = Command::new(std::env::current_exe().expect("a path"))
         .envs([("BENCH_NODE", &*name), ("BENCH_DB", db), ("BENCH_SEED", &seed)])

@@ -26,7 +26,7 @@ pub enum Kind {
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(true));
 
 /// A new, empty store that is deleted on drop.
-pub struct Fresh {
+pub struct TempStore {
     kind: Kind,
     folder: TempDir,
     database: String,
@@ -61,18 +61,18 @@ impl Kind {
         }
     }
 
-    pub fn fresh(self) -> Fresh {
+    pub fn fresh(self) -> TempStore {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let database = format!("bench{}", NEXT.fetch_add(1, Ordering::Relaxed));
         if self == Self::Postgres {
             SERVER.create(&database, None);
         }
         let folder = tempfile::tempdir().expect("a temporary folder");
-        Fresh { kind: self, folder, database, shared: None }
+        TempStore { kind: self, folder, database, shared: None }
     }
 }
 
-impl Fresh {
+impl TempStore {
     fn path(&self) -> PathBuf {
         self.folder.path().join("jobs.db")
     }
@@ -86,7 +86,7 @@ impl Fresh {
     }
 
     /// Returns the database's path or URL, or `None` for the in-memory store.
-    pub fn place(&self) -> Option<String> {
+    pub fn location(&self) -> Option<String> {
         match self.kind {
             Kind::Memory => None,
             Kind::Sqlite | Kind::SqliteNormal => Some(self.path().display().to_string()),
@@ -140,7 +140,7 @@ impl Fresh {
     }
 }
 
-impl Drop for Fresh {
+impl Drop for TempStore {
     fn drop(&mut self) {
         if let Some((_, arbiter)) = self.shared.take() {
             arbiter.stop();

@@ -13,14 +13,14 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 
 /// A task that sleeps for one tick at a time, and records how late it wakes.
 pub(crate) struct Bystander {
-    late: Late,
+    late: Delays,
     due: Rc<Cell<Instant>>,
     task: actix_rt::task::JoinHandle<()>,
 }
 
 impl Bystander {
     pub(crate) fn start() -> Self {
-        let late = Late::default();
+        let late = Delays::default();
         let due = Rc::new(Cell::new(Instant::now() + TICK));
         let (noted, next) = (late.clone(), due.clone());
         let task = actix_rt::spawn(async move {
@@ -43,9 +43,9 @@ impl Bystander {
 
 /// Samples of wake-up delay, in microseconds.
 #[derive(Clone, Default)]
-pub(crate) struct Late(Rc<RefCell<Vec<f64>>>);
+pub(crate) struct Delays(Rc<RefCell<Vec<f64>>>);
 
-impl Late {
+impl Delays {
     pub(crate) fn note(&self, late: Duration) {
         self.0.borrow_mut().push(late.as_secs_f64() * 1e6);
     }
@@ -59,16 +59,16 @@ impl Late {
 
 /// Measures the most work done between two polls of another task on the same thread.
 #[derive(Clone, Default)]
-pub(crate) struct Turns {
+pub(crate) struct WorkPerSlice {
     most: Rc<Cell<usize>>,
     is_over: Rc<Cell<bool>>,
 }
 
-impl Turns {
+impl WorkPerSlice {
     /// Starts sampling the counter `done`.
     pub(crate) fn count(done: impl Fn() -> usize + 'static) -> Self {
-        let turns = Self::default();
-        let Self { most, is_over } = turns.clone();
+        let counter = Self::default();
+        let Self { most, is_over } = counter.clone();
         actix_rt::spawn(async move {
             let mut before = done();
             while !is_over.get() {
@@ -78,7 +78,7 @@ impl Turns {
                 before = now;
             }
         });
-        turns
+        counter
     }
 
     /// Stops sampling, which itself costs CPU time.

@@ -11,7 +11,7 @@ use meshwork::fair::{FairContext, StartFair, give_way};
 use meshwork_bench_support::median::median;
 
 use super::Measured;
-use super::bystander::{Bystander, TICK, Turns, spin};
+use super::bystander::{Bystander, TICK, WorkPerSlice, spin};
 
 const FLOOD: Duration = Duration::from_secs(2);
 /// The maximum number of queued messages.
@@ -100,7 +100,7 @@ async fn flood(start: impl FnOnce(Work) -> Recipient<One>, is_here: bool) -> Mea
     let bystander = Bystander::start();
     actix_rt::time::sleep(5 * TICK).await;
     let done = work.done.clone();
-    let turns = is_here.then(|| Turns::count(move || done.load(Ordering::Relaxed)));
+    let turns = is_here.then(|| WorkPerSlice::count(move || done.load(Ordering::Relaxed)));
     let is_over = Arc::new(AtomicBool::new(false));
     let (fed, over) = (work.clone(), is_over.clone());
     let began = Instant::now();
@@ -114,7 +114,7 @@ async fn flood(start: impl FnOnce(Work) -> Recipient<One>, is_here: bool) -> Mea
     });
     // The feeder enforces the time limit, because this task may be starved.
     actix_rt::time::sleep(FLOOD / 10).await;
-    turns.iter().for_each(Turns::stop);
+    turns.iter().for_each(WorkPerSlice::stop);
     actix_rt::time::sleep(FLOOD.saturating_sub(began.elapsed())).await;
     is_over.store(true, Ordering::Relaxed);
     let took = began.elapsed();

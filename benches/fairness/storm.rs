@@ -15,16 +15,16 @@ use tokio::sync::mpsc;
 use tokio::task::coop::has_budget_remaining;
 
 use super::Measured;
-use super::bystander::{Bystander, TICK, Turns, spin};
+use super::bystander::{Bystander, TICK, WorkPerSlice, spin};
 
-const CROWD: usize = 2_000;
+const CONNECTIONS: usize = 2_000;
 const STORMS: usize = 10;
 
 pub(crate) type Connection = Pin<Box<dyn Future<Output = ()>>>;
 
 pub(crate) async fn tasks() -> Measured {
-    storm(|crowd| {
-        for future in crowd {
+    storm(|futures| {
+        for future in futures {
             actix_rt::spawn(future);
         }
     })
@@ -32,21 +32,21 @@ pub(crate) async fn tasks() -> Measured {
 }
 
 pub(crate) async fn unordered() -> Measured {
-    storm(|crowd| run(FuturesUnordered::from_iter(crowd))).await
+    storm(|futures| run(FuturesUnordered::from_iter(futures))).await
 }
 
 /// Measures `futures-buffered`, with its feature that respects the cooperative budget.
 pub(crate) async fn buffered() -> Measured {
-    storm(|crowd| run(FuturesUnorderedBounded::from_iter(crowd))).await
+    storm(|futures| run(FuturesUnorderedBounded::from_iter(futures))).await
 }
 
 /// Measures a stream that yields and wakes itself when the cooperative budget is exhausted.
 pub(crate) async fn self_wake() -> Measured {
-    storm(|crowd| {
-        let mut crowd = FuturesUnordered::from_iter(crowd);
+    storm(|futures| {
+        let mut futures = FuturesUnordered::from_iter(futures);
         run(futures_util::stream::poll_fn(move |cx| {
             if has_budget_remaining() {
-                return crowd.poll_next_unpin(cx);
+                return futures.poll_next_unpin(cx);
             }
             cx.waker().wake_by_ref();
             Poll::Pending
@@ -56,27 +56,27 @@ pub(crate) async fn self_wake() -> Measured {
 }
 
 pub(crate) async fn set() -> Measured {
-    storm(|crowd| run(TenantSet::from_iter(crowd))).await
+    storm(|futures| run(TenantSet::from_iter(futures))).await
 }
 
 pub(crate) async fn executor() -> Measured {
-    storm(|crowd| {
+    storm(|futures| {
         let executor = FairExecutor::start(ExecutorOptions::default());
-        for future in crowd {
+        for future in futures {
             executor.spawn("loud", future).expect("there is room");
         }
     })
     .await
 }
 
-fn run(mut crowd: impl Stream<Item = ()> + Unpin + 'static) {
-    actix_rt::spawn(async move { while crowd.next().await.is_some() {} });
+fn run(mut futures: impl Stream<Item = ()> + Unpin + 'static) {
+    actix_rt::spawn(async move { while futures.next().await.is_some() {} });
 }
 
 async fn storm(serve: impl FnOnce(Vec<Connection>)) -> Measured {
     let (polls, done) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
     let mut senders = Vec::new();
-    let connections = (0..CROWD).map(|_| {
+    let connections = (0..CONNECTIONS).map(|_| {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         senders.push(sender);
         let (polls, done) = (polls.clone(), done.clone());
@@ -95,12 +95,12 @@ async fn storm(serve: impl FnOnce(Vec<Connection>)) -> Measured {
     let bystander = Bystander::start();
     actix_rt::time::sleep(5 * TICK).await;
     let counted = done.clone();
-    let turns = Turns::count(move || counted.get());
+    let turns = WorkPerSlice::count(move || counted.get());
     polls.set(0);
     let began = Instant::now();
     for storm in 1..=STORMS {
         senders.iter().for_each(|sender| sender.send(()).expect("it is served"));
-        while done.get() < storm * CROWD {
+        while done.get() < storm * CONNECTIONS {
             actix_rt::time::sleep(TICK).await;
         }
     }

@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use meshwork::fair::{ExecutorOptions, FairExecutor, TenantSet};
 
 use super::Measured;
-use super::bystander::{Late, TICK, spin};
+use super::bystander::{Delays, TICK, spin};
 use super::storm::Connection;
 
 const TENANTS: usize = 32;
@@ -34,16 +34,16 @@ pub(crate) async fn tasks() -> Measured {
 /// Measures one task per tenant, each polling a `FuturesUnordered`.
 pub(crate) async fn unordered() -> Measured {
     flood(Box::new(|_, futures| {
-        let mut crowd = FuturesUnordered::from_iter(futures);
-        actix_rt::spawn(async move { while crowd.next().await.is_some() {} });
+        let mut set = FuturesUnordered::from_iter(futures);
+        actix_rt::spawn(async move { while set.next().await.is_some() {} });
     }))
     .await
 }
 
 pub(crate) async fn sets() -> Measured {
     flood(Box::new(|_, futures| {
-        let mut crowd = TenantSet::from_iter(futures);
-        actix_rt::spawn(async move { while crowd.next().await.is_some() {} });
+        let mut set = TenantSet::from_iter(futures);
+        actix_rt::spawn(async move { while set.next().await.is_some() {} });
     }))
     .await
 }
@@ -61,7 +61,7 @@ pub(crate) async fn executor() -> Measured {
 
 /// Spins for `step` and yields, forever. Tenants use different values of `step`, to show that
 /// shares are measured in time, not in polls.
-async fn never_rests(step: Duration, used: Rc<Cell<Duration>>) {
+async fn busy_loop(step: Duration, used: Rc<Cell<Duration>>) {
     loop {
         let began = Instant::now();
         spin(step);
@@ -74,10 +74,10 @@ async fn flood(spawn: Spawn) -> Measured {
     let used: Vec<Rc<Cell<Duration>>> = (0..TENANTS).map(|_| Rc::default()).collect();
     for (tenant, used) in used.iter().enumerate() {
         let step = Duration::from_micros(5 + tenant as u64 % 4 * 5);
-        let futures = (0..EACH).map(|_| Box::pin(never_rests(step, used.clone())) as Connection);
+        let futures = (0..EACH).map(|_| Box::pin(busy_loop(step, used.clone())) as Connection);
         spawn(tenant, futures.collect());
     }
-    let late = Late::default();
+    let late = Delays::default();
     let noted = late.clone();
     let quiet = async move {
         loop {
@@ -108,7 +108,7 @@ async fn weighted() -> f64 {
         let time: Rc<Cell<Duration>> = Rc::default();
         used.insert(weight, time.clone());
         for _ in 0..EACH {
-            let future = never_rests(Duration::from_micros(10), time.clone());
+            let future = busy_loop(Duration::from_micros(10), time.clone());
             executor.spawn(tenant, future).expect("there is room");
         }
     }

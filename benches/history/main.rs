@@ -96,7 +96,7 @@ async fn p99_ms(cluster: &Cluster) -> f64 {
 }
 
 /// Returns the jobs per second, the server's CPU time per job in microseconds, and the p99.
-async fn turn(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 3] {
+async fn measure_round(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 3] {
     let (cluster, share) = (start(db).await, usize::from(prunes));
     cluster.backlog(0..2_000, order).await;
     let (node, before) = (pruner(db, share * JOBS).await, cpu());
@@ -135,14 +135,14 @@ async fn measure(server: Option<&Server>, cpu: impl Fn() -> f64) -> Figures {
 
     let mut highest = 0.0_f64;
     for _ in 0..5 {
-        let empty = turn(&Database::new(server, folder.path()), &cpu, false).await;
+        let empty = measure_round(&Database::new(server, folder.path()), &cpu, false).await;
         highest = highest.max(it.add("empty_per_s", empty[0]));
         it.add("empty_p99_ms", empty[2]);
         for (prunes, names) in [
             (false, ["unpruned_throughput_ratio", "unpruned_cpu_ratio", "unpruned_p99_ratio"]),
             (true, ["throughput_ratio", "cpu_ratio", "p99_ratio"]),
         ] {
-            let figures = turn(&large, &cpu, prunes).await;
+            let figures = measure_round(&large, &cpu, prunes).await;
             for nth in (0..3).filter(|nth| empty[*nth] > 0.0) {
                 it.add(names[nth], figures[nth] / empty[nth]);
             }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
-use meshwork_actors::store::rollups::Writer;
+use meshwork_actors::store::rollups::RollupWriter;
 use meshwork_bench_support::cluster::NODES;
 use meshwork_bench_support::median::median;
 use meshwork_bench_support::stores::Kind;
@@ -17,7 +17,8 @@ const JOBS: u32 = 100_000;
 /// Returns the fraction of time that the nodes spend on rollups at this job rate, assuming that
 /// rollups block all jobs.
 pub(crate) async fn share(kind: Kind, jobs_per_s: f64) -> f64 {
-    let (mut fresh, metrics, mut writer) = (kind.fresh(), Metrics::default(), Writer::default());
+    let (mut fresh, metrics, mut writer) =
+        (kind.fresh(), Metrics::default(), RollupWriter::default());
     let (store, node) = (fresh.handle().await, "node".parse().expect("a name"));
     let handlers: Vec<_> = (0..HANDLERS).map(|n| format!("handler-{n}")).collect();
     let mut shares = Vec::new();

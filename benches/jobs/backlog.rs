@@ -43,7 +43,7 @@ pub(crate) struct Backlog {
 }
 
 /// A fake node that sends requests to the store directly.
-struct Asker {
+struct FakeNode {
     store: StoreHandle,
     owner: Owner,
     handler: HandlerName,
@@ -54,7 +54,7 @@ struct Asker {
 pub(crate) fn measure(kind: Kind) -> Backlog {
     System::new().block_on(async {
         let mut fresh = kind.fresh();
-        let asker = Asker::new(fresh.handle().await).await;
+        let asker = FakeNode::new(fresh.handle().await).await;
         let (mut backlog, mut inserted) = (Backlog::default(), 0);
         for (at, jobs) in SIZES.into_iter().enumerate() {
             while inserted < jobs {
@@ -70,7 +70,7 @@ pub(crate) fn measure(kind: Kind) -> Backlog {
     })
 }
 
-impl Asker {
+impl FakeNode {
     async fn new(store: StoreHandle) -> Self {
         let node = NodeId::new("a").expect("a name");
         let handler = HandlerName::new("nothing").expect("a name");

@@ -49,7 +49,7 @@ const POSTGRES_STEPS: [&str; 4] = [
 
 /// Returns the jobs per second that one connection inserts, starts and finishes, at 256 per
 /// transaction. Returns NaN for the in-memory store.
-pub(crate) fn whole(kind: Kind) -> f64 {
+pub(crate) fn end_to_end(kind: Kind) -> f64 {
     if kind == Kind::Memory {
         return f64::NAN;
     }
@@ -57,19 +57,19 @@ pub(crate) fn whole(kind: Kind) -> f64 {
         let mut fresh = kind.fresh();
         // The store is opened only to create the tables.
         let _store = fresh.handle().await;
-        let place = fresh.place().expect("a database");
+        let location = fresh.location().expect("a database");
         let seconds = match kind {
-            Kind::Postgres => postgres(&place).await.expect("it does as it is told"),
-            Kind::SqliteNormal => sqlite(&place, "NORMAL").expect("nobody else writes to it"),
-            _ => sqlite(&place, "FULL").expect("nobody else writes to it"),
+            Kind::Postgres => postgres(&location).await.expect("it does as it is told"),
+            Kind::SqliteNormal => sqlite(&location, "NORMAL").expect("nobody else writes to it"),
+            _ => sqlite(&location, "FULL").expect("nobody else writes to it"),
         };
         (BATCHES * BATCH) as f64 / seconds
     })
 }
 
 /// Runs the baseline on SQLite, and returns the elapsed seconds.
-fn sqlite(place: &str, synchronous: &str) -> rusqlite::Result<f64> {
-    let mut connection = Connection::open(place)?;
+fn sqlite(location: &str, synchronous: &str) -> rusqlite::Result<f64> {
+    let mut connection = Connection::open(location)?;
     connection.execute_batch(&format!("{SQLITE} PRAGMA synchronous = {synchronous}"))?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     let (arguments, began) = ("n".repeat(256), Instant::now());
@@ -94,8 +94,8 @@ fn sqlite(place: &str, synchronous: &str) -> rusqlite::Result<f64> {
 
 /// Runs the baseline on PostgreSQL, and returns the elapsed seconds. Each statement handles a whole
 /// batch.
-async fn postgres(place: &str) -> Result<f64, tokio_postgres::Error> {
-    let (mut client, connection) = tokio_postgres::connect(place, NoTls).await?;
+async fn postgres(location: &str) -> Result<f64, tokio_postgres::Error> {
+    let (mut client, connection) = tokio_postgres::connect(location, NoTls).await?;
     actix_rt::spawn(connection);
     client.batch_execute(POSTGRES).await?;
     let mut steps = Vec::new();

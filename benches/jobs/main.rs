@@ -94,10 +94,10 @@ const ROWS: [Row; 22] = [
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if let [role, place] = &args[..]
+    if let [role, location] = &args[..]
         && role == memory::ROLE
     {
-        return memory::tell(place);
+        return memory::run_child(location);
     }
     let args = args.iter().map(String::as_str);
     let named: Vec<&str> = args.filter(|arg| !arg.starts_with('-')).collect();
@@ -142,8 +142,8 @@ fn measure(kind: Kind) -> Figures {
         figure
     };
     let [start_p50_us, start_p99_us] = soon::started_by_key_owner(kind);
-    let e2e_per_s_512 = told("whole, 512 callers", throughput::whole(kind, 512, 64));
-    let bare_per_s = told("bare SQL", bare::whole(kind));
+    let e2e_per_s_512 = told("whole, 512 callers", throughput::end_to_end(kind, 512, 64));
+    let bare_per_s = told("bare SQL", bare::end_to_end(kind));
     let backlog = backlog::measure(kind);
     let [claim_us_10k, claim_us_1m] = backlog.claim_us;
     let [random_claim_us_10k, random_claim_us_1m] = backlog.random_claim_us;
@@ -154,9 +154,12 @@ fn measure(kind: Kind) -> Figures {
         durability,
         enqueue_per_s_64: told("enqueued, 64 callers", throughput::enqueue(kind, 64)),
         enqueue_per_s_512: told("enqueued, 512 callers", throughput::enqueue(kind, 512)),
-        e2e_per_s_64: told("whole, 64 callers", throughput::whole(kind, 64, 64)),
+        e2e_per_s_64: told("whole, 64 callers", throughput::end_to_end(kind, 64, 64)),
         e2e_per_s_512,
-        claimed_e2e_per_s: told("whole, 512 callers, claimed", throughput::whole(kind, 512, 1_024)),
+        claimed_e2e_per_s: told(
+            "whole, 512 callers, claimed",
+            throughput::end_to_end(kind, 512, 1_024),
+        ),
         burn_down_per_s: told("backlog, 64 slots", throughput::burn_down(kind, 64, 1_024)),
         burn_down_per_s_4_slots: told("backlog, 4 slots", throughput::burn_down(kind, 4, 1_024)),
         claim_us_10k: told("claim of 10 k", claim_us_10k),

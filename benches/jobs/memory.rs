@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use actix::System;
 use meshwork::prelude::*;
-use meshwork_bench_support::stores::Fresh;
+use meshwork_bench_support::stores::TempStore;
 
 use crate::throughput;
 
@@ -17,21 +17,21 @@ const JOBS: u64 = 1_000;
 
 /// Returns the megabytes used by a node that processes this store's jobs. Returns NaN for the
 /// in-memory store.
-pub(crate) fn of_a_node(fresh: &Fresh) -> f64 {
-    let Some(place) = fresh.place() else { return f64::NAN };
+pub(crate) fn of_a_node(fresh: &TempStore) -> f64 {
+    let Some(location) = fresh.location() else { return f64::NAN };
     let program = env::current_exe().expect("this program has a path");
-    let node = Command::new(program).args([ROLE, &place]).stderr(Stdio::inherit()).output();
+    let node = Command::new(program).args([ROLE, &location]).stderr(Stdio::inherit()).output();
     let told = String::from_utf8(node.expect("it runs").stdout).expect("text");
     told.trim().parse().expect("a number")
 }
 
 /// Runs a node in the child process, and prints its memory use.
-pub(crate) fn tell(place: &str) {
+pub(crate) fn run_child(location: &str) {
     let megabytes = System::new().block_on(async {
-        let store = if place.starts_with("postgres:") {
-            Store::postgres(place).expect("an address")
+        let store = if location.starts_with("postgres:") {
+            Store::postgres(location).expect("an address")
         } else {
-            Store::sqlite(place)
+            Store::sqlite(location)
         };
         let builder = Mesh::builder("seen").store(store).slots(4).job(throughput::briefly);
         let mesh = builder.start().await.expect("a node");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use actix::System;
 use meshwork::prelude::*;
 use meshwork_bench_support::median::median;
-use meshwork_bench_support::stores::{Fresh, Kind};
+use meshwork_bench_support::stores::{Kind, TempStore};
 use meshwork_protocol::limits::NUDGE_PAUSE;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -28,12 +28,12 @@ static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// A job that reports its start latency and its node.
 #[derive(Serialize, Deserialize)]
-struct Tell {
+struct ReportStart {
     sent_us: u64,
     work_ms: u64,
 }
 
-impl Job for Tell {
+impl Job for ReportStart {
     const NAME: &'static str = "tell";
     type Output = ();
 }
@@ -44,8 +44,8 @@ fn now_us() -> u64 {
     BEGAN.elapsed().as_micros() as u64
 }
 
-async fn tell(
-    Tell { sent_us, work_ms }: Tell,
+async fn report_start(
+    ReportStart { sent_us, work_ms }: ReportStart,
     cx: JobContext,
     told: Data<mpsc::UnboundedSender<Start>>,
 ) -> Result<(), JobError> {
@@ -55,14 +55,14 @@ async fn tell(
 }
 
 async fn node(
-    fresh: &mut Fresh,
+    fresh: &mut TempStore,
     name: &str,
     seeds: &[String],
     told: mpsc::UnboundedSender<Start>,
 ) -> Mesh {
     let builder = Mesh::builder(name).bind("127.0.0.1:0").seeds(seeds).store(fresh.store().await);
     builder
-        .job(tell)
+        .job(report_start)
         .data(told)
         .protocol_period(Duration::from_millis(200))
         .start()
@@ -71,7 +71,7 @@ async fn node(
 }
 
 /// Two nodes that know each other.
-async fn pair(fresh: &mut Fresh) -> ([Mesh; 2], mpsc::UnboundedReceiver<Start>) {
+async fn pair(fresh: &mut TempStore) -> ([Mesh; 2], mpsc::UnboundedReceiver<Start>) {
     let (told, starts) = mpsc::unbounded_channel();
     let here = node(fresh, "here", &[], told.clone()).await;
     let there = node(fresh, "there", &[here.gossip_addr().to_string()], told).await;
@@ -93,7 +93,7 @@ pub(crate) fn started_by_key_owner(kind: Kind) -> [f64; 2] {
         for key in keys.take(STARTS) {
             // Otherwise a faster outcome would make the next job wait longer for its nudge.
             actix_rt::time::sleep(2 * NUDGE_PAUSE).await;
-            let job = Tell { sent_us: now_us(), work_ms: 0 };
+            let job = ReportStart { sent_us: now_us(), work_ms: 0 };
             let ticket = here.enqueue(Enqueue::new(&job).key(&key)).await.expect("there is room");
             took.extend(starts.recv().await.map(|(_, us)| us));
             here.outcome(&ticket).await.expect("it ends");
@@ -113,14 +113,14 @@ fn percentiles(mut took: Vec<f64>) -> [f64; 2] {
 
 /// Returns the median and p99 microseconds from enqueue to start of an urgent job, on a node that
 /// is saturated with 1 ms jobs.
-pub(crate) async fn urgent(fresh: &mut Fresh) -> [f64; 2] {
+pub(crate) async fn urgent(fresh: &mut TempStore) -> [f64; 2] {
     let (told, mut starts) = mpsc::unbounded_channel::<Start>();
     let builder = Mesh::builder("urgent").store(fresh.store().await).slots(4);
-    let builder = builder.data(told).job(tell).job(throughput::briefly);
+    let builder = builder.data(told).job(report_start).job(throughput::briefly);
     let mesh = builder.start().await.expect("a node");
     let mut took = Vec::new();
     for _ in 0..STARTS {
-        let job = Tell { sent_us: now_us(), work_ms: 0 };
+        let job = ReportStart { sent_us: now_us(), work_ms: 0 };
         let job = Enqueue::new(&job).priority(URGENT);
         let ticket = mesh.enqueue(job).await.expect("there is room");
         took.extend(starts.recv().await.map(|(_, us)| us));
@@ -139,7 +139,7 @@ pub(crate) fn stolen(kind: Kind) -> f64 {
         let mut took = Vec::new();
         for _ in 0..BURSTS {
             let sent_us = now_us();
-            let job = Tell { sent_us, work_ms: WORK.as_millis() as u64 };
+            let job = ReportStart { sent_us, work_ms: WORK.as_millis() as u64 };
             let batch = (0..BURST).map(|_| Enqueue::new(&job));
             here.enqueue_all(batch).await.expect("there is room");
             let mut first = None;

@@ -79,7 +79,7 @@ pub(crate) fn enqueue(kind: Kind, callers: usize) -> f64 {
 }
 
 /// Returns the end-to-end rate, from enqueue until the caller receives the outcome.
-pub(crate) fn whole(kind: Kind, callers: usize, buffer: usize) -> f64 {
+pub(crate) fn end_to_end(kind: Kind, callers: usize, buffer: usize) -> f64 {
     runs(async || {
         let mut fresh = kind.fresh();
         let builder = Mesh::builder("bench").store(fresh.store().await).job(nothing);

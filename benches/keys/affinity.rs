@@ -29,7 +29,7 @@ const LOADS: [(&str, Option<f64>, usize, u32); 3] = [
 ];
 
 #[derive(Clone, Copy)]
-enum Way {
+enum EnqueueMethod {
     Node,
     CommandLine,
     Sql,
@@ -62,9 +62,11 @@ pub(crate) fn run(is_quick: bool) -> Value {
         let mut table = format!("{:<28}", "keyed jobs on their owner");
         table.extend(LOADS.map(|(load, ..)| format!("{load:>12}")));
         let mut figures = Map::new();
-        for (name, way) in
-            [("node", Way::Node), ("command line", Way::CommandLine), ("SQL", Way::Sql)]
-        {
+        for (name, way) in [
+            ("node", EnqueueMethod::Node),
+            ("command line", EnqueueMethod::CommandLine),
+            ("SQL", EnqueueMethod::Sql),
+        ] {
             table.push_str(&format!("\n  {name:<26}"));
             let mut row = Map::new();
             for (load, share, jobs, _) in LOADS {
@@ -108,14 +110,14 @@ impl Bench {
 
     /// Runs `jobs` jobs, and returns the percentage that ran on their key's owner. They arrive at
     /// random times, or all at once if `share` is `None`.
-    async fn measure(&self, way: Way, share: Option<f64>, jobs: usize) -> f64 {
+    async fn measure(&self, way: EnqueueMethod, share: Option<f64>, jobs: usize) -> f64 {
         let [done, started, hits] = self.counters();
         let mut rng = fastrand::Rng::with_seed(done);
         let (mut at, mut commands) = (Instant::now(), Vec::new());
         let batch = match (way, share) {
             (_, None) => jobs,
             // A process and a connection per job would overload a small machine at this rate.
-            (Way::CommandLine, Some(0.5..)) => 10,
+            (EnqueueMethod::CommandLine, Some(0.5..)) => 10,
             _ => 1,
         };
         let per_s = share.map(|share| share * CAPACITY / batch as f64);
@@ -123,13 +125,13 @@ impl Bench {
             let job = |_| (format!("customer/{}", rng.u32(..10_000)), rng.u64(50..=150));
             let batch: Vec<_> = (0..batch).map(job).collect();
             match way {
-                Way::Node => {
+                EnqueueMethod::Node => {
                     let jobs =
                         batch.into_iter().map(|(key, ms)| Enqueue::new(&Work { ms }).key(key));
                     self.nodes[rng.usize(..NODES)].enqueue_all(jobs).await.expect("it accepts");
                 }
-                Way::CommandLine => commands.push(self.command(&batch)),
-                Way::Sql => self.sql(batch).await,
+                EnqueueMethod::CommandLine => commands.push(self.command(&batch)),
+                EnqueueMethod::Sql => self.sql(batch).await,
             }
             let gap_s = per_s.map_or(0.0, |per_s| -(1.0 - rng.f64()).ln() / per_s);
             at += Duration::from_secs_f64(gap_s);

@@ -21,12 +21,12 @@ const RATE: u32 = 200;
 const BURST: u32 = 20;
 
 #[derive(Serialize, Deserialize)]
-struct Call {
+struct TimedJob {
     ms: u64,
     is_recorded: bool,
 }
 
-impl Job for Call {
+impl Job for TimedJob {
     const NAME: &'static str = "call";
     type Output = ();
 }
@@ -35,7 +35,7 @@ impl Job for Call {
 #[derive(Default)]
 struct Runs(Mutex<Vec<(Instant, Instant)>>);
 
-async fn call(job: Call, runs: Data<Arc<Runs>>) -> Result<(), JobError> {
+async fn call(job: TimedJob, runs: Data<Arc<Runs>>) -> Result<(), JobError> {
     let began = Instant::now();
     if job.ms > 0 {
         tokio::time::sleep(Duration::from_millis(job.ms)).await;
@@ -46,8 +46,8 @@ async fn call(job: Call, runs: Data<Arc<Runs>>) -> Result<(), JobError> {
     Ok(())
 }
 
-fn job(ms: u64) -> Enqueue<Call> {
-    Enqueue::new(&Call { ms, is_recorded: false })
+fn job(ms: u64) -> Enqueue<TimedJob> {
+    Enqueue::new(&TimedJob { ms, is_recorded: false })
 }
 
 /// Nodes on a new database: in `server`, or else in a SQLite file.
@@ -124,7 +124,7 @@ fn unreached() -> [(LimitTarget, Limit); 3] {
     [
         (LimitTarget::key("customer/*"), many),
         (LimitTarget::key("customer/*"), many.rate(100_000, SECOND)),
-        (LimitTarget::handler(Call::NAME), many),
+        (LimitTarget::handler(TimedJob::NAME), many),
     ]
 }
 
@@ -158,7 +158,7 @@ async fn unreached_ratios(
 /// Runs a backlog of 50 ms jobs with one key, followed by `others` without a key.
 async fn reached(server: Option<&Server>, limit: Limit, others: usize) -> Vec<(Instant, Instant)> {
     let cluster = Bench::start(server, Some(("partner/*".into(), limit))).await;
-    let limited = |_| Enqueue::new(&Call { ms: 50, is_recorded: true }).limit("partner/acme");
+    let limited = |_| Enqueue::new(&TimedJob { ms: 50, is_recorded: true }).limit("partner/acme");
     cluster.nodes.enqueue(0..2_000, limited).await;
     cluster.nodes.enqueue(0..others, |_| job(10)).await;
     tokio::time::sleep(WINDOW).await;

@@ -16,7 +16,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{Delivery, Histogram, JobEvent};
-use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_bench_support::median::median;
@@ -24,7 +24,7 @@ use meshwork_bench_support::report;
 use serde::Serialize;
 
 use self::nap::{Nap, nap, sees};
-use self::statements::{Measured, Way};
+use self::statements::{Measured, WorkSource};
 
 /// The number of nodes in a convergence run.
 const NODES: usize = 64;
@@ -77,8 +77,8 @@ fn main() {
     let (times, datagram_bytes_max) = actix::System::new().block_on(convergence());
     let bursts = actix::System::new().block_on(first_steals());
     let server = statements::server();
-    let polling = |ms| Way::Polling(Duration::from_millis(ms));
-    let [mesh, poll, slow_poll] = [Way::Mesh, polling(50), polling(1_000)].map(|way| {
+    let polling = |ms| WorkSource::Polling(Duration::from_millis(ms));
+    let [mesh, poll, slow_poll] = [WorkSource::Mesh, polling(50), polling(1_000)].map(|way| {
         [5, 16, 64]
             .map(|n| (n, actix::System::new().block_on(statements::measure(&server, n, way))))
     });
@@ -157,8 +157,8 @@ fn print(report: &Report) {
 }
 
 /// Starts an in-memory store for all nodes of a run.
-fn shared_store(on: &Arbiter) -> (Store, Running) {
-    let (deaths, _) = Deaths::new();
+fn shared_store(on: &Arbiter) -> (Store, RunningActor) {
+    let (deaths, _) = DeathReporter::new();
     let slot = Unstarted::<MemoryStore>::new("MemoryStore", 4_096);
     let handle = StoreHandle::of(&slot.addr());
     let running = slot.start(&on.handle(), &deaths, |_| MemoryStore::default());

@@ -19,7 +19,7 @@ const BATCH_JOBS: usize = 60;
 
 /// The way that nodes find work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum WorkSource {
     /// A mesh with default settings.
     Mesh,
     /// Each idle node polls the database at this interval. There is no gossip, stealing or
@@ -43,7 +43,7 @@ pub(crate) fn server() -> Server {
     server
 }
 
-pub(crate) async fn measure(server: &Server, count: usize, way: Way) -> Measured {
+pub(crate) async fn measure(server: &Server, count: usize, way: WorkSource) -> Measured {
     let database = format!("run_{}", fastrand::u32(..));
     server.create(&database, None);
     let mut nodes: Vec<Mesh> = Vec::new();
@@ -51,13 +51,15 @@ pub(crate) async fn measure(server: &Server, count: usize, way: Way) -> Measured
         let store = Store::postgres(&server.url(&database)).expect("a URL");
         let node = Mesh::builder(format!("node-{n}")).store(store).slots(4).job(nap);
         let node = match way {
-            Way::Mesh => node.seeds(nodes.first().map(|seed| seed.gossip_addr().to_string())),
-            Way::Polling(interval) => node.stealing(false).buffer(4).poll_interval(interval),
+            WorkSource::Mesh => {
+                node.seeds(nodes.first().map(|seed| seed.gossip_addr().to_string()))
+            }
+            WorkSource::Polling(interval) => node.stealing(false).buffer(4).poll_interval(interval),
         };
         let node = node.placement(Placement::default().tenant_arbiters(1));
         nodes.push(node.start().await.expect("a node starts"));
     }
-    if way == Way::Mesh {
+    if way == WorkSource::Mesh {
         join_all(nodes.iter().map(|node| sees(node, count))).await;
     }
     server.ask("postgres", "SELECT pg_stat_statements_reset()");

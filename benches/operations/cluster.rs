@@ -13,17 +13,17 @@ use serde::{Deserialize, Serialize};
 use crate::http::TOKEN;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Call {
+pub(crate) struct ProbeJob {
     pub(crate) customer: String,
 }
 
-impl Job for Call {
+impl Job for ProbeJob {
     const NAME: &'static str = "call";
     type Output = ();
 }
 
-pub(crate) fn job() -> Enqueue<Call> {
-    Enqueue::new(&Call { customer: "probe".into() })
+pub(crate) fn job() -> Enqueue<ProbeJob> {
+    Enqueue::new(&ProbeJob { customer: "probe".into() })
 }
 
 pub(crate) struct Dashboards {
@@ -41,7 +41,7 @@ impl Dashboards {
         let builder = |n: usize| {
             register(Mesh::builder(["a", "b"][n]))
                 .store(store.clone())
-                .job(async |_: Call| Ok::<_, JobError>(()))
+                .job(async |_: ProbeJob| Ok::<_, JobError>(()))
         };
         let nodes = Cluster::of(2, builder).await;
         let serve_dashboard = |node| {

@@ -100,8 +100,8 @@ const FULL: u64 = 1;
 
 /// A buffer that belongs to the producer while it is empty, and to the consumer while it is full.
 struct Buffer {
-    turn: Line,
-    /// Never contended, because `turn` decides which side may lock it.
+    state: Line,
+    /// Never contended, because `state` decides which side may lock it.
     bytes: Mutex<Vec<u8>>,
 }
 
@@ -111,26 +111,26 @@ struct Line(AtomicU64);
 
 impl Buffer {
     fn new() -> Self {
-        Self { turn: Line(AtomicU64::new(EMPTY)), bytes: Mutex::new(vec![0; BYTES]) }
+        Self { state: Line(AtomicU64::new(EMPTY)), bytes: Mutex::new(vec![0; BYTES]) }
     }
 
     fn put(&self, from: &[u8]) {
         self.wait_until(EMPTY);
         self.bytes.try_lock().expect("it is this one's turn").copy_from_slice(from);
-        self.turn.0.store(FULL, Release);
+        self.state.0.store(FULL, Release);
     }
 
     fn take(&self, into: &mut [u8]) {
         into.copy_from_slice(&self.bytes.try_lock().expect("it is this one's turn"));
-        self.turn.0.store(EMPTY, Release);
+        self.state.0.store(EMPTY, Release);
     }
 
-    fn is(&self, turn: u64) -> bool {
-        self.turn.0.load(Acquire) == turn
+    fn is(&self, state: u64) -> bool {
+        self.state.0.load(Acquire) == state
     }
 
-    fn wait_until(&self, turn: u64) {
-        while !self.is(turn) {
+    fn wait_until(&self, state: u64) {
+        while !self.is(state) {
             spin_loop();
         }
     }

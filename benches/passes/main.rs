@@ -76,7 +76,7 @@ struct Counted {
 }
 
 /// The figures that appear in the table but not in the JSON.
-struct Beside {
+struct ExtraFigures {
     floors: Floors,
     sustained_ns: f64,
     failovers: usize,
@@ -136,7 +136,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn measure() -> (Report, Beside) {
+fn measure() -> (Report, ExtraFigures) {
     let trips = pinned_rounds("floors and round trips", RoundTrips::measure);
     let of = |each: fn(&RoundTrips) -> f64| median(trips.iter().map(each));
     let floors = Floors::medians(&trips.iter().map(|it| it.floors).collect::<Vec<_>>());
@@ -178,7 +178,7 @@ fn measure() -> (Report, Beside) {
         cpu: pinning::description(),
         scale: scale::measure(),
     };
-    let beside = Beside {
+    let beside = ExtraFigures {
         floors,
         sustained_ns: median(submits.iter().map(|ns| ns.sustained)),
         failovers: failovers.len(),
@@ -236,7 +236,7 @@ fn count() -> Option<Counted> {
     None
 }
 
-fn print(report: &Report, beside: &Beside) {
+fn print(report: &Report, beside: &ExtraFigures) {
     let line = report.line_rtt_ns;
     println!("floors of this run: {}, pinned", report.cpu);
     println!("  cache line, round trip     {line:.0} ns");

@@ -32,17 +32,17 @@ use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 const LINE_BYTES: u64 = 64;
-const WORKER_TURN: u32 = 16;
+const WORKER_BATCH: u32 = 16;
 
 /// The passes that run untraced, which is more than one lap of the ring. `WARM_UP` passes are then
 /// single-stepped to learn each cache line's owner, before `COUNTED` passes are measured.
-const UNSEEN: u32 = 20_480;
+const UNTRACED: u32 = 20_480;
 const WARM_UP: u32 = 128;
 const COUNTED: u32 = 128;
 
 /// The traced process marks its phases by raising these signals.
-const CLIENTS_TURN: Signal = Signal::SIGUSR1;
-const WORKERS_TURN: Signal = Signal::SIGUSR2;
+const SWITCH_TO_CLIENT: Signal = Signal::SIGUSR1;
+const SWITCH_TO_WORKER: Signal = Signal::SIGUSR2;
 const COUNT: Signal = Signal::SIGALRM;
 const END: Signal = Signal::SIGTERM;
 
@@ -73,8 +73,8 @@ pub(crate) fn play(directory: &Path, depth: u32) {
     let mut worker = Worker::join(&host, registry, "").expect("a free row");
     let mut in_flight = 0;
     let mut turns = |passes: u32, say: &dyn Fn(Signal)| {
-        for _ in 0..passes / depth.min(WORKER_TURN) {
-            say(CLIENTS_TURN);
+        for _ in 0..passes / depth.min(WORKER_BATCH) {
+            say(SWITCH_TO_CLIENT);
             while in_flight == depth {
                 let echoed = PassOutcome::Returned((&*pass.args).into());
                 in_flight -= client.poll(|end| assert_eq!(end.outcome, echoed)) as u32;
@@ -82,13 +82,13 @@ pub(crate) fn play(directory: &Path, depth: u32) {
             (in_flight..depth).for_each(|_| assert!(client.submit(&pass).is_ok()));
             in_flight = depth;
             assert_eq!(client.poll(|_| {}), 0);
-            say(WORKERS_TURN);
-            let ran = (0..WORKER_TURN).take_while(|_| worker.run_next(|| {})).count();
-            assert_eq!(ran as u32, depth.min(WORKER_TURN));
+            say(SWITCH_TO_WORKER);
+            let ran = (0..WORKER_BATCH).take_while(|_| worker.run_next(|| {})).count();
+            assert_eq!(ran as u32, depth.min(WORKER_BATCH));
         }
     };
     let say = |signal| raise(signal).expect("a signal to itself");
-    turns(UNSEEN, &|_| {});
+    turns(UNTRACED, &|_| {});
     ptrace::traceme().expect("it may be traced");
     say(Signal::SIGSTOP);
     turns(WARM_UP, &say);
@@ -164,8 +164,8 @@ impl Tracer {
         ptrace::step(self.pid, None).expect(STOPPED);
         match waitpid(self.pid, None).expect("it was started here") {
             WaitStatus::Stopped(_, Signal::SIGTRAP) => self.note(&registers),
-            WaitStatus::Stopped(_, CLIENTS_TURN) => self.side = Side::Client,
-            WaitStatus::Stopped(_, WORKERS_TURN) => self.side = Side::Worker,
+            WaitStatus::Stopped(_, SWITCH_TO_CLIENT) => self.side = Side::Client,
+            WaitStatus::Stopped(_, SWITCH_TO_WORKER) => self.side = Side::Worker,
             WaitStatus::Stopped(_, COUNT) => (self.transfers, self.locked) = Default::default(),
             WaitStatus::Stopped(_, END) => return false,
             // Another process has suspended or resumed the tracee.

@@ -27,7 +27,7 @@ struct Report {
 fn main() {
     let (seal_open_us, datagram_overhead_bytes) = datagram::seal_and_open();
     let (clear_steal_us, sealed_steal_over_clear) = System::new().block_on(steal::compare());
-    let (clear_cores, sealed_over_clear_cpu) = System::new().block_on(mesh::processor_time());
+    let (clear_cores, sealed_over_clear_cpu) = System::new().block_on(mesh::cpu_time());
     let mesh::Junk { per_s: junk_per_s, missed_probes: junk_missed_probes, lost: junk_lost } =
         System::new().block_on(mesh::junk());
     println!("a datagram of 1,400 bytes");

@@ -71,7 +71,7 @@ pub(crate) fn keyring(encryption: Encryption) -> Keyring {
 
 /// Returns the cores that 64 nodes use without encryption, and the ratio of encrypted to plaintext
 /// CPU use.
-pub(crate) async fn processor_time() -> (f64, f64) {
+pub(crate) async fn cpu_time() -> (f64, f64) {
     let (control, work) = (Arbiter::new().handle(), Arbiter::current());
     let placement =
         Placement::default().control(control).work(work.clone()).tenant(work.clone()).store(work);

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_of_the_names_and_of_nothing_else() {
+    fn digest_depends_only_on_the_set_of_names() {
         assert_eq!(set(&["b", "a"]).digest(), set(&["a", "b", "a"]).digest());
         assert_ne!(set(&["ab", "c"]).digest(), set(&["a", "bc"]).digest());
         assert_ne!(set(&["a"]).digest(), set(&[]).digest());
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_other_queues_are_in_another_group() {
+    fn queue_restrictions_change_the_digest() {
         let only = |queues: &[&str]| {
             set(&["a"]).in_queues(queues.iter().map(|queue| queue.parse().ok()).collect())
         };

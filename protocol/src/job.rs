@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::backoff::{backoff, spread};
+use crate::backoff::{backoff, with_jitter};
 use crate::defaults::Inherits;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::limits::{ERROR_BYTES_MAX, HALT_DELAY};
@@ -697,26 +697,28 @@ impl RetryPolicy {
             | AttemptEnd::Led { result, .. } => {
                 return Disposition::Succeeded(result);
             }
-            AttemptEnd::Permanent(error) => return Disposition::Dead(cut(error)),
+            AttemptEnd::Permanent(error) => return Disposition::Dead(truncate_error(error)),
             AttemptEnd::BadArguments(error) => {
-                return Disposition::Dead(cut(format!("failed to decode the arguments: {error}")));
+                return Disposition::Dead(truncate_error(format!(
+                    "failed to decode the arguments: {error}"
+                )));
             }
             AttemptEnd::Panicked(error) => {
-                return Disposition::Dead(cut(format!("handler panicked: {error}")));
+                return Disposition::Dead(truncate_error(format!("handler panicked: {error}")));
             }
             AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
             AttemptEnd::Cancelled => return Disposition::Cancelled,
             AttemptEnd::Halted(error) => {
-                return Disposition::GivenUp { delay: HALT_DELAY, error: cut(error) };
+                return Disposition::GivenUp { delay: HALT_DELAY, error: truncate_error(error) };
             }
             AttemptEnd::Continued => {
                 return Disposition::Snoozed { delay: Duration::ZERO, reason: CONTINUING.into() };
             }
             AttemptEnd::Snoozed { reason, delay } => {
-                return Disposition::Snoozed { delay, reason: cut(reason) };
+                return Disposition::Snoozed { delay, reason: truncate_error(reason) };
             }
             AttemptEnd::NotStarted { error, delay } => {
-                return Disposition::GivenUp { delay, error: cut(error) };
+                return Disposition::GivenUp { delay, error: truncate_error(error) };
             }
             AttemptEnd::TimedOut { limit, after } => {
                 (format!("handler timed out after {limit:?}"), after)
@@ -729,18 +731,18 @@ impl RetryPolicy {
             } else {
                 error
             };
-            return Disposition::Dead(cut(error));
+            return Disposition::Dead(truncate_error(error));
         }
         let failures = attempt.saturating_sub(1);
         let delay = after.unwrap_or_else(|| {
-            spread(backoff(self.backoff, failures, self.backoff_max), job, attempt)
+            with_jitter(backoff(self.backoff, failures, self.backoff_max), job, attempt)
         });
-        Disposition::RetryAfter { delay, error: cut(error) }
+        Disposition::RetryAfter { delay, error: truncate_error(error) }
     }
 }
 
 /// Truncates an error message to [`ERROR_BYTES_MAX`] bytes, at a character boundary.
-pub(crate) fn cut(mut error: String) -> String {
+pub(crate) fn truncate_error(mut error: String) -> String {
     if error.len() > ERROR_BYTES_MAX {
         let mut end = ERROR_BYTES_MAX - '…'.len_utf8();
         while !error.is_char_boundary(end) {
@@ -786,7 +788,7 @@ pub enum Recorded {
 /// discriminants are stored in the database, and never change their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Cause {
+pub enum FinalCause {
     /// The job is dead because it was aborted, not because its handler failed.
     Interrupted = 1,
     /// The job was cancelled because it did not start before its deadline.
@@ -795,7 +797,7 @@ pub enum Cause {
     DependencyFailed = 3,
 }
 
-impl Cause {
+impl FinalCause {
     /// Returns the cause that is stored as `number`, or `None` if there is no such cause.
     pub const fn from_number(number: u8) -> Option<Self> {
         match number {
@@ -830,7 +832,7 @@ mod tests {
                 _ => None,
             })
             .collect();
-        let delay = |secs, attempt| Some(spread(Duration::from_secs(secs), &id, attempt));
+        let delay = |secs, attempt| Some(with_jitter(Duration::from_secs(secs), &id, attempt));
         assert_eq!(delays, [delay(1, 1), delay(2, 2), delay(4, 3), delay(5, 4), None]);
         assert_eq!(
             policy.decide(&id, 5, 5, retry("io")),
@@ -839,7 +841,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_succeed_is_not_tried_again() {
+    fn permanent_errors_bad_arguments_and_panics_are_not_retried() {
         let policy = RetryPolicy::default();
         for (end, says) in [
             (AttemptEnd::Permanent("no such file".into()), "no such file"),
@@ -858,7 +860,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_its_own_is_kept_to_and_a_snooze_is_no_attempt() {
+    fn explicit_delay_overrides_backoff_and_snooze_uses_no_attempt() {
         let (policy, pause) = (RetryPolicy::default(), Duration::from_millis(70));
         let error = "handler timed out after 1s".to_owned();
         assert_eq!(
@@ -874,7 +876,7 @@ mod tests {
     }
 
     #[test]
-    fn long_errors_are_cut_at_a_character() {
+    fn long_errors_are_truncated_at_a_char_boundary() {
         let Disposition::Dead(error) = RetryPolicy::default().decide(
             &JobId::new(),
             1,

@@ -43,7 +43,7 @@ pub const TENANT_ARBITERS_MAX: usize = 1_024;
 pub const RECALLED_MAX: usize = 4_096;
 
 /// The interval between checks for blocked arbiters while any handler is running.
-pub const LOOK_FOR_LONG_POLLS: Duration = Duration::from_millis(25);
+pub const LONG_POLL_CHECK_EVERY: Duration = Duration::from_millis(25);
 
 /// The minimum interval between two warnings of the same kind.
 pub const WARN_EVERY: Duration = Duration::from_secs(1);
@@ -63,11 +63,11 @@ pub const TENANT_ACTIVE_FOR: Duration = Duration::from_secs(30);
 
 /// The longest time that a deque pauses while other tenants' jobs are being claimed. The claim
 /// normally ends the pause much sooner, so this matters only if it fails or is never sent.
-pub const TENANT_HOLD_MAX: Duration = Duration::from_millis(250);
+pub const TENANT_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// The maximum number of tenants whose usage is reported individually, so that the table stays
 /// readable.
-pub const TENANTS_TOLD_MAX: usize = 64;
+pub const TENANTS_REPORTED_MAX: usize = 64;
 
 /// The maximum number of tenants, and of handlers, with their own label in a node's metrics. A
 /// tenant has about 30 series and a handler about 25, so a node has fewer than 4,000.
@@ -167,7 +167,7 @@ pub const MEMBERS_MAX: usize = 1 << 14;
 /// Incarnations are counters. Generations are counters or milliseconds since the Unix epoch, and as
 /// a timestamp this limit is in the year 10889. A higher value must be forged, and accepting it
 /// could leave a node with no higher number to move to.
-pub const GENERATION_HEARD_MAX: u64 = 1 << 48;
+pub const GENERATION_ACCEPTED_MAX: u64 = 1 << 48;
 
 /// The maximum number of tenants for which a node individually remembers that jobs were left in the
 /// store, which takes about 100 KB. Further tenants share one entry.
@@ -483,7 +483,7 @@ pub const WAKE_PAUSE_PER_NODE: Duration = Duration::from_millis(1);
 
 /// The timeout for each phase of a node's shutdown. Handlers and passes have until the caller's
 /// deadline instead.
-pub const STOP_STEP_LIMIT: Duration = Duration::from_secs(5);
+pub const STOP_PHASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum time that a job which was started early waits for a slot before its start is undone.
 /// This is over ten times the expected wait for short jobs, to allow for busy CPUs, but still feels
@@ -504,7 +504,7 @@ pub const AHEAD_GAIN: u64 = 50;
 
 /// The delay before a job is due again after its handler was aborted by a lease expiry. By then the
 /// node has a valid lease again, or another node can take the job.
-pub const LAPSE_PAUSE: Duration = Duration::from_secs(1);
+pub const LEASE_EXPIRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
 /// understand it, and no clock overflows with it.
@@ -513,12 +513,12 @@ pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
 /// The longest time that a job suspected of crashing a node holds back other jobs. The limit
 /// applies once while it waits to run alone, and again while it runs. Most jobs that kill their
 /// process do so immediately, so waiting longer would cost more than it reveals.
-pub const SOLITUDE_MAX: Duration = Duration::from_secs(5);
+pub const EXCLUSIVE_RUN_MAX: Duration = Duration::from_secs(5);
 
 /// The longest total time that a job waits for the exclusive runs of crash suspects, however many
 /// there are. This is enough to run 60 of 64 one-second suspects alone, so a job that keeps
 /// crashing its node costs the other jobs one of their five attempts.
-pub const SOLITUDE_TOTAL_MAX: Duration = Duration::from_secs(15);
+pub const EXCLUSIVE_RUNS_TOTAL_MAX: Duration = Duration::from_secs(15);
 
 /// How long a node leaves suspects to another member: long enough for that member to claim them, or to
 /// be declared dead if it is the one that crashed.
@@ -603,7 +603,7 @@ pub const LOOKUP_JOBS_MAX: usize = 512;
 
 /// The maximum number of awaited jobs that are polled per [`OUTCOME_POLL`] without a hint. With
 /// [`AWAITS_MAX`] awaited jobs, each is polled every 32 s.
-pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
+pub const LOOKUP_ROTATION_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
 /// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
 pub const WATCH_AGAIN: Duration = Duration::from_secs(20);
@@ -632,10 +632,10 @@ pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
 
 /// The shortest interval between notifications of the nodes that accepted finished jobs. The first is sent
 /// at once, because a caller may be waiting for it.
-pub const TELL_AFTER: Duration = Duration::from_millis(2);
+pub const NOTIFY_ORIGINS_EVERY: Duration = Duration::from_millis(2);
 
 const _: () = assert!(
-    AWAITS_MAX.div_ceil(LOOKUP_TURNS_MAX) as u64 * OUTCOME_POLL.as_secs() <= 32,
+    AWAITS_MAX.div_ceil(LOOKUP_ROTATION_MAX) as u64 * OUTCOME_POLL.as_secs() <= 32,
     "each job that is waited for has its turn every 32 s"
 );
 
@@ -720,7 +720,7 @@ pub const DISCOVERY_DIALS_MAX: usize = 3;
 /// The maximum number of replies per protocol period to pings from nodes that are not present
 /// members. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
 /// address.
-pub const STRANGER_REPLIES_MAX: u32 = 64;
+pub const UNKNOWN_PEER_REPLIES_MAX: u32 = 64;
 
 const _: () = assert!(
     ADMISSION_WAIT.as_millis() < RESPONSE_TIMEOUT.as_millis(),
@@ -895,7 +895,7 @@ pub const PASS_TRACE_BYTES_MAX: usize = 112;
 
 /// The interval at which clients and workers scan the slots for unannounced changes, which is also
 /// their longest sleep. It bounds the delay when a killed process leaves a step undone.
-pub const PASS_LOOK_EVERY: Duration = Duration::from_millis(100);
+pub const PASS_POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// The interval between the heartbeats of workers and clients.
 pub const PASS_BEAT_EVERY: Duration = Duration::from_millis(100);
@@ -919,7 +919,7 @@ pub const PASS_LOCK_FILES_MAX: usize = 256;
 /// How long to wait for another process to finish creating a pass file. Creation takes
 /// milliseconds, but a process that is stopped midway blocks all others, so an error is reported
 /// after this time.
-pub const PASS_MAKING_WAIT: Duration = Duration::from_secs(30);
+pub const PASS_CREATION_WAIT: Duration = Duration::from_secs(30);
 
 /// How long a joining client waits for a watchdog to release the lock on its dead predecessor's
 /// row. A watchdog holds the lock for microseconds, unless it is stopped midway.
@@ -963,7 +963,7 @@ pub const PASS_RESTART_FACTOR: u32 = 12;
 /// How long a process initially delays other passes for an exclusive run. A running closure that
 /// depends on a delayed pass stalls for this time, but with a shorter time fewer retries would run
 /// alone.
-pub const PASS_HOLD: Duration = Duration::from_secs(5);
+pub const PASS_EXCLUSIVE_WAIT: Duration = Duration::from_secs(5);
 
 /// The extra starts that a pass gets beyond its limit if its process keeps dying while other passes
 /// run too. This bounds the crashes caused by a faulty pass that never runs alone.

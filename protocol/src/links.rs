@@ -15,7 +15,7 @@ use crate::id::{Generation, NodeId, Owner};
 
 /// Why a live node is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum UnlinkCause {
     /// Gossip has never met the node, or has declared it dead.
     NoMember,
     /// The node is a member, but does not answer this node's pings.
@@ -24,7 +24,7 @@ pub enum Cause {
     NoStreams,
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for UnlinkCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoMember => "gossip does not reach it",
@@ -42,7 +42,7 @@ pub struct Unlinked {
     /// The digest of the node's handlers and queues.
     pub handlers: HandlersDigest,
     /// Why the node is unlinked.
-    pub cause: Cause,
+    pub cause: UnlinkCause,
 }
 
 /// A snapshot of the unlinked nodes. It lags behind the store by up to one scan of the leases.
@@ -62,7 +62,7 @@ impl Links {
 
     /// Returns `false` if `node` is live and a datagram would not reach it.
     pub fn takes_datagrams(&self, node: &NodeId) -> bool {
-        self.0.get(node).is_none_or(|it| it.cause == Cause::NoStreams)
+        self.0.get(node).is_none_or(|it| it.cause == UnlinkCause::NoStreams)
     }
 
     /// Iterates over the unlinked nodes, by name.
@@ -90,7 +90,7 @@ pub enum LinkReport {
 
 /// Evidence about links that comes from neither leases nor membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Observation {
+pub enum LinkObservation {
     /// The current set of members that do not answer this node's pings.
     Silent(BTreeSet<Owner>),
     /// A connection to this member has failed.

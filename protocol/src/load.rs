@@ -67,11 +67,11 @@ pub struct LoadReport {
 /// The newest known load of each node.
 #[derive(Clone, Debug, Default)]
 pub struct LoadTable {
-    rows: HashMap<NodeId, Row>,
+    rows: HashMap<NodeId, LoadEntry>,
 }
 
 #[derive(Clone, Debug)]
-struct Row {
+struct LoadEntry {
     generation: Generation,
     load: Load,
     measured: Instant,
@@ -88,7 +88,7 @@ impl LoadTable {
         {
             return false;
         }
-        let row = Row { generation: report.generation, load: report.load, measured };
+        let row = LoadEntry { generation: report.generation, load: report.load, measured };
         self.rows.insert(report.node.clone(), row);
         true
     }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn surplus_evens_out_the_work_of_each_slot_and_stops_there() {
+    fn surplus_equalizes_jobs_per_slot() {
         let idle = busy(0, 0, 4);
         assert_eq!(busy(60, 4, 4).surplus_over(&idle), 32, "the thief's free slots count");
         assert_eq!(
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_of_the_newest_generation_wins_and_ages() {
+    fn table_keeps_the_newest_report_and_tracks_its_age() {
         let a = NodeId::new("a").unwrap();
         let now = Instant::from_micros(1_000_000);
         let mut table = LoadTable::default();

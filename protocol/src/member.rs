@@ -74,8 +74,8 @@ impl Member {
     /// If both records have the same generation and incarnation, the result lists the accusers (the
     /// members that suspect this one) from both.
     pub fn after(&self, said: &Self) -> Option<Self> {
-        let is_hearsay = said.state == MemberState::Dead && self.is_present();
-        let state = if is_hearsay { MemberState::Suspect } else { said.state };
+        let is_second_hand = said.state == MemberState::Dead && self.is_present();
+        let state = if is_second_hand { MemberState::Suspect } else { said.state };
         let of = (said.generation_at(), said.incarnation);
         let is_same = of == (self.generation_at(), self.incarnation);
         let confirms = || {
@@ -101,7 +101,7 @@ impl Member {
 
     /// Returns the record as it is sent in a datagram. The tags of a member that is not alive are
     /// omitted, because peers already know them and they would displace other updates.
-    pub(crate) fn as_told(&self) -> Cow<'_, Self> {
+    pub(crate) fn for_datagram(&self) -> Cow<'_, Self> {
         if self.state == MemberState::Alive || self.tags.is_empty() {
             return Cow::Borrowed(self);
         }
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn accusers_of_one_record_add_up_and_hearsay_only_accuses() {
+    fn accusers_merge_and_second_hand_death_only_raises_suspicion() {
         use MemberState::{Alive, Dead, Suspect};
         let suspect = |accusers: &[&str]| member(3, Suspect, accusers);
         for (known, said, after) in [
@@ -267,17 +267,17 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_leave_out_the_tags_of_a_suspect_and_who_hears_so_keeps_them() {
+    fn datagram_omits_suspect_tags_and_receiver_keeps_known_tags() {
         let tags = Tags::new([("zone", "eu")]).unwrap();
         let alive = Member { tags: tags.clone(), ..member(0, MemberState::Alive, &[]) };
         let suspect = Member { state: MemberState::Suspect, ..alive.clone() };
-        assert_eq!(alive.as_told().tags, tags);
-        assert!(suspect.as_told().tags.is_empty());
-        assert_eq!(alive.after(&suspect.as_told()), Some(suspect));
+        assert_eq!(alive.for_datagram().tags, tags);
+        assert!(suspect.for_datagram().tags.is_empty());
+        assert_eq!(alive.after(&suspect.for_datagram()), Some(suspect));
     }
 
     #[test]
-    fn a_forged_list_of_accusers_is_put_in_order() {
+    fn decoded_accusers_are_sorted_deduplicated_and_bounded() {
         let names = ["b", "a", "b"].map(|name| NodeId::new(name).unwrap());
         let read: Accusers = codec::decode::<_, 1_000>(&codec::encode(&names.to_vec())).unwrap();
         assert_eq!(read.iter().map(NodeId::as_str).collect::<Vec<_>>(), ["a", "b"]);

@@ -72,7 +72,7 @@ impl fmt::Display for Obstacle {
 /// The jobs that an [`Exclusion`] applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Excluded {
+pub enum ExcludedJobs {
     /// The jobs of a tenant.
     Tenant(Tenant),
     /// The jobs of a handler.
@@ -85,7 +85,7 @@ pub enum Excluded {
     Suspects,
 }
 
-impl Excluded {
+impl ExcludedJobs {
     /// Returns `true` if the exclusion covers a job with this tenant, handler and queue. The job is
     /// assumed not to be a crash suspect.
     pub fn includes(
@@ -105,4 +105,4 @@ impl Excluded {
 }
 
 /// A set of jobs that a node currently does not claim, and the reason.
-pub type Exclusion = (Excluded, Obstacle);
+pub type Exclusion = (ExcludedJobs, Obstacle);

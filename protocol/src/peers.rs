@@ -69,10 +69,10 @@ impl Peers {
     /// The job's id shuffles the members into a cycle, and the choice is this node's successor. Every
     /// node derives the same cycle, so a job that is passed on visits all members before any repeats.
     pub fn successor(&self, job: &JobSpec) -> Option<&NodeId> {
-        let place = |node: &NodeId| rank(node, job.id.as_bytes());
-        let own = place(&self.me);
+        let position = |node: &NodeId| rank(node, job.id.as_bytes());
+        let own = position(&self.me);
         let others = self.others.iter().filter(|(_, set)| !job.pinned && set.runs(job));
-        others.map(|(node, _)| node).min_by_key(|node| place(node).wrapping_sub(own))
+        others.map(|(node, _)| node).min_by_key(|node| position(node).wrapping_sub(own))
     }
 
     /// Returns up to `max` members that run the handler. The sample is stable, differs from node to
@@ -117,12 +117,12 @@ mod tests {
     fn view_of(me: &str) -> Peers {
         let others = NAMES.into_iter().filter(|name| *name != me);
         let others = others.map(|name| (node(name), handlers(&["digest"])));
-        let stranger = (node("z"), handlers(&["mail"]));
-        Peers::new(node(me), handlers(&["digest"]), others.chain([stranger]))
+        let other_handler = (node("z"), handlers(&["mail"]));
+        Peers::new(node(me), handlers(&["digest"]), others.chain([other_handler]))
     }
 
     #[test]
-    fn a_job_that_is_passed_on_visits_every_member_with_its_handler_once() {
+    fn successor_cycles_through_every_member_with_the_handler() {
         let mut first_choices = BTreeSet::new();
         for job in (0..50).map(spec) {
             let mut path = vec![node("a")];

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_is_cut_at_a_character_and_stays_on_its_line() {
+    fn note_is_truncated_and_control_characters_are_replaced() {
         let progress = Progress::new(1, 4, &format!("a\n\0{}", "é".repeat(200)));
         assert_eq!(progress.note, format!("a  {}", "é".repeat(126)));
         assert_eq!(progress.fraction(), Some(0.25));

@@ -33,14 +33,14 @@ impl JobScope {
 
 /// A count of finished attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tally {
+pub struct AttemptTally {
     /// The attempts that succeeded.
     pub succeeded: u32,
     /// The attempts that failed.
     pub failed: u32,
 }
 
-impl Tally {
+impl AttemptTally {
     pub(crate) fn add(&mut self, has_failed: bool) {
         let count = if has_failed { &mut self.failed } else { &mut self.succeeded };
         *count = count.saturating_add(1);
@@ -72,6 +72,6 @@ pub enum Survey {
         /// The jobs that were counted.
         scope: JobScope,
         /// The sender's attempts.
-        tally: Tally,
+        tally: AttemptTally,
     },
 }

@@ -136,7 +136,7 @@ impl<'de> Deserialize<'de> for Tags {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Tags, A::Error> {
                 let mut tags = BTreeMap::new();
-                while let Some((Text(key), Text(value))) = map.next_entry()? {
+                while let Some((TagText(key), TagText(value))) = map.next_entry()? {
                     tags.insert(key, value);
                     // Each tag takes at least two bytes.
                     if tags.len() > TAGS_BYTES_MAX / 2 {
@@ -153,25 +153,25 @@ impl<'de> Deserialize<'de> for Tags {
 
 /// A string that is deserialized from borrowed input, so that a false length prefix causes no
 /// allocation.
-struct Text(Box<str>);
+struct TagText(Box<str>);
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for TagText {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Lies;
+        struct TextVisitor;
 
-        impl Visitor<'_> for Lies {
-            type Value = Text;
+        impl Visitor<'_> for TextVisitor {
+            type Value = TagText;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string")
             }
 
-            fn visit_str<E>(self, text: &str) -> Result<Text, E> {
-                Ok(Text(text.into()))
+            fn visit_str<E>(self, text: &str) -> Result<TagText, E> {
+                Ok(TagText(text.into()))
             }
         }
 
-        d.deserialize_str(Lies)
+        d.deserialize_str(TextVisitor)
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
     use crate::wire::codec;
 
     #[test]
-    fn tags_have_512_bytes_and_not_one_more() {
+    fn encoded_tags_are_limited_to_512_bytes() {
         let of = |bytes: usize| Tags::new([("k", "v".repeat(bytes))]);
         // Six bytes of overhead: the tag count, the key's length, the key, and three for the
         // value's length.
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_spoil_a_table_is_refused_and_named() {
+    fn empty_keys_and_control_characters_are_rejected() {
         let error = |key: &str, value: &str| Tags::new([(key, value)]).unwrap_err().to_string();
         assert_eq!(error("", "x"), "a tag key must not be empty");
         assert_eq!(
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn they_read_as_people_write_them() {
+    fn tags_display_sorted_and_last_duplicate_wins() {
         let tags = Tags::new([("zone", "eu"), ("role", "db"), ("zone", "us")]).unwrap();
         assert_eq!((tags.to_string().as_str(), tags.get("zone")), ("role=db, zone=us", Some("us")));
         assert_eq!((Tags::default().is_empty(), tags.is_empty()), (true, false));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_later_version_what_is_known_is_taken() {
+    fn later_traceparent_version_is_read_as_version_00() {
         for later in ["01", "cc"] {
             let parent = PARENT.replace("00-4", &format!("{later}-4")).replace("-01", "-ff-what");
             assert_eq!(TraceContext::new(&parent, "").unwrap().traceparent(), PARENT);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_state_is_left_out_and_a_long_one_shortened() {
+    fn invalid_tracestate_is_dropped_and_long_tracestate_is_shortened() {
         let many = vec!["a=b"; MEMBERS_MAX + 1].join(",");
         for invalid in ["a", "=b", "a=", "A=b", "a=b=c", "a=ü", "-a=b", "a=b,c", &many] {
             assert_eq!(TraceContext::new(PARENT, invalid).unwrap().tracestate(), "", "{invalid}");

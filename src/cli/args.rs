@@ -564,12 +564,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_command_there_is_none() {
+    fn subcommand_is_optional() {
         assert!(Cli::try_parse_from(["meshwork"]).unwrap().command.is_none());
     }
 
     #[test]
-    fn kill_names_a_node_and_a_share() {
+    fn kill_flag_parses_node_and_percentage() {
         let kill = |node: &str, percent| Kill { node: node.into(), percent };
         assert_eq!(parse_kill("us-east-1"), Ok(kill("us-east-1", 25)));
         assert_eq!(parse_kill("us-east-1@0"), Ok(kill("us-east-1", 0)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use meshwork::control::ndjson::{read_line, to_line};
-use meshwork::control::protocol::{Request, RequestLine, Response};
+use meshwork::control::protocol::{ControlRequest, ControlResponse, RequestLine};
 use meshwork::control::socket::{default_path, runtime_folder};
 use meshwork_actors::platform::local_socket::{self, ClientStream};
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -16,7 +16,7 @@ use crate::cli::args::WhichNode;
 use crate::cli::output;
 
 /// The timeout for a node to accept the connection and respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a client command on a single-threaded runtime and returns its exit code.
 pub(crate) fn run(command: impl Future<Output = Result<(), String>>) -> ExitCode {
@@ -26,35 +26,36 @@ pub(crate) fn run(command: impl Future<Output = Result<(), String>>) -> ExitCode
 
 /// A control connection that has received its first response. `--watch` keeps reading events from
 /// it.
-pub(crate) struct Client {
+pub(crate) struct ControlClient {
     path: PathBuf,
     stream: BufReader<ClientStream>,
 }
 
-impl Client {
+impl ControlClient {
     /// Connects to the node and sends one request. An error response is returned as `Err`.
     pub(crate) async fn ask(
         node: &WhichNode,
-        request: Request,
-    ) -> Result<(Self, Response), String> {
+        request: ControlRequest,
+    ) -> Result<(Self, ControlResponse), String> {
         let path = match (&node.socket, &node.node) {
             (Some(path), _) => path.clone(),
             (None, Some(node)) => default_path(node),
             (None, None) => only_socket(&runtime_folder())?,
         };
-        let nobody = |error: &dyn Display| nobody(&path, error);
+        let no_response = |error: &dyn Display| no_response(&path, error);
         let asked = async {
-            let mut stream = local_socket::connect(&path).await.map_err(|e| nobody(&e))?;
+            let mut stream = local_socket::connect(&path).await.map_err(|e| no_response(&e))?;
             let line = to_line(&RequestLine { id: 1, request });
-            stream.write_all(&line).await.map_err(|e| nobody(&e))?;
+            stream.write_all(&line).await.map_err(|e| no_response(&e))?;
             let mut client = Self { path: path.clone(), stream: BufReader::new(stream) };
-            let line = client.line().await?.ok_or_else(|| nobody(&"the connection was closed"))?;
-            match serde_json::from_slice(&line).map_err(|e| nobody(&e))? {
-                Response::Error { message, .. } => Err(message),
+            let line =
+                client.line().await?.ok_or_else(|| no_response(&"the connection was closed"))?;
+            match serde_json::from_slice(&line).map_err(|e| no_response(&e))? {
+                ControlResponse::Error { message, .. } => Err(message),
                 response => Ok((client, response)),
             }
         };
-        timeout(ANSWER_LIMIT, asked).await.map_err(|e| nobody(&e))?
+        timeout(RESPONSE_TIMEOUT, asked).await.map_err(|e| no_response(&e))?
     }
 
     /// Waits for the next line, without a timeout, and returns it with its newline. Returns `None`
@@ -63,16 +64,16 @@ impl Client {
         let mut line = Vec::new();
         let read = read_line(&mut self.stream, &mut line).await;
         line.push(b'\n');
-        Ok(read.map_err(|e| nobody(&self.path, &e))?.map(|()| line))
+        Ok(read.map_err(|e| no_response(&self.path, &e))?.map(|()| line))
     }
 
     /// Returns the error message for a response that does not match the request.
-    pub(crate) fn unexpected(&self, response: &Response) -> String {
-        nobody(&self.path, &format_args!("unexpected response {response:?}"))
+    pub(crate) fn unexpected(&self, response: &ControlResponse) -> String {
+        no_response(&self.path, &format_args!("unexpected response {response:?}"))
     }
 }
 
-fn nobody(path: &Path, error: &dyn Display) -> String {
+fn no_response(path: &Path, error: &dyn Display) -> String {
     format!(
         "no node answers at {}: {error}; check that the node is running and that its name or socket path is correct",
         path.display()

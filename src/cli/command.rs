@@ -35,28 +35,28 @@ const FORWARD_LIMIT: Duration = Duration::from_secs(5);
 /// How long output is read after the group was killed. A process that left the group may keep it open.
 const LINGER: Duration = Duration::from_secs(1);
 /// The delay before a job is retried if its process could not be spawned.
-const SPAWN_PAUSE: Duration = Duration::from_secs(5);
+const SPAWN_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The running commands of a node.
-pub(crate) struct Commands {
-    drain: Arc<Drain>,
+pub(crate) struct ShellCommands {
+    drain: Arc<CommandDrain>,
     /// The time between SIGTERM and SIGKILL.
     grace: Duration,
 }
 
 /// The state that a node's shutdown shares with the attempts.
 #[derive(Default)]
-struct Drain {
+struct CommandDrain {
     is_over: watch::Sender<bool>,
     has_stopped_any: AtomicBool,
 }
 
-impl Commands {
+impl ShellCommands {
     /// Registers one handler for each command.
     pub(crate) fn register(node: MeshBuilder, run: &RunSettings) -> (MeshBuilder, Self) {
         let grace =
             if run.commands.is_empty() { Duration::ZERO } else { commands::cancel_grace(&node) };
-        let (drain, limit) = (Arc::<Drain>::default(), run.timeout);
+        let (drain, limit) = (Arc::<CommandDrain>::default(), run.timeout);
         let node = run.commands.iter().fold(node, |node, run| {
             let (command, drain) = (run.command.clone(), drain.clone());
             let handler = move |job, cx| attempt(command.clone(), limit, drain.clone(), job, cx);
@@ -83,9 +83,9 @@ impl Commands {
 
 /// A job whose arguments are arbitrary JSON.
 #[derive(Serialize, Deserialize)]
-struct Json(Box<RawValue>);
+struct CommandJob(Box<RawValue>);
 
-impl Job for Json {
+impl Job for CommandJob {
     const NAME: &'static str = "command";
     type Output = Box<RawValue>;
 }
@@ -113,8 +113,8 @@ async fn spawn(command: &str, cx: &JobContext) -> io::Result<Group> {
 async fn attempt(
     command: Arc<str>,
     limit: Option<Duration>,
-    drain: Arc<Drain>,
-    Json(arguments): Json,
+    drain: Arc<CommandDrain>,
+    CommandJob(arguments): CommandJob,
     cx: JobContext,
 ) -> Result<Box<RawValue>, JobError> {
     let spawned = spawn(&command, &cx).await;
@@ -125,7 +125,7 @@ async fn attempt(
             runbook = "docs/RUNBOOK.md#system-limits",
             "failed to start a job's command; retrying later, unless the job is at-most-once",
         );
-        commands::node_error(SPAWN_PAUSE, format!("failed to start the command: {error}"))
+        commands::node_error(SPAWN_BACKOFF, format!("failed to start the command: {error}"))
     })?;
     let (mut stdin, stdout, stderr) = group.take_pipes().expect("they are piped");
     let (mut result, mut complaint) = (Vec::new(), Vec::new());
@@ -135,18 +135,18 @@ async fn attempt(
             stdin.write_all((arguments.get().replace(['\n', '\r'], " ") + "\n").as_bytes()).await;
     };
     let read = async {
-        tokio::try_join!(read_result(stdout, &mut result), read_end(stderr, &mut complaint))
+        tokio::try_join!(read_result(stdout, &mut result), read_tail(stderr, &mut complaint))
             .map(drop)
     };
     let limit = commands::timeout(&cx, limit);
     match supervise(&mut group, write, read, limit, &drain, &cx).await? {
-        End::Exited(status) => outcome(status, result, &complaint),
-        End::TimedOut => {
+        CommandEnd::Exited(status) => outcome(status, result, &complaint),
+        CommandEnd::TimedOut => {
             let error = format!("handler timed out after {limit:?}");
             Err(JobError::retry(with_stderr(error, &complaint)))
         }
         // A script may answer SIGTERM with status 0 although its work is unfinished.
-        End::Drained => Err(commands::node_error(
+        CommandEnd::Drained => Err(commands::node_error(
             Duration::ZERO,
             with_stderr("the command was stopped because its node shut down".into(), &complaint),
         )),
@@ -154,7 +154,7 @@ async fn attempt(
 }
 
 /// How a command ended.
-enum End {
+enum CommandEnd {
     Exited(ExitStatus),
     TimedOut,
     /// The command was still running at the drain limit.
@@ -167,9 +167,9 @@ async fn supervise(
     write: impl Future<Output = ()>,
     read: impl Future<Output = Result<(), JobError>>,
     limit: Duration,
-    drain: &Drain,
+    drain: &CommandDrain,
     cx: &JobContext,
-) -> Result<End, JobError> {
+) -> Result<CommandEnd, JobError> {
     let (mut write, mut read) = (Box::pin(write.fuse()), std::pin::pin!(read));
     let (mut expiry, mut is_over) = (std::pin::pin!(sleep(limit)), drain.is_over.subscribe());
     let (mut has_read, mut is_cancelled, mut is_drained) = (false, false, false);
@@ -217,7 +217,11 @@ async fn supervise(
     if !has_read && let Ok(done) = timeout(LINGER, read).await {
         done?;
     }
-    Ok(if is_drained { End::Drained } else { status.map_or(End::TimedOut, End::Exited) })
+    Ok(if is_drained {
+        CommandEnd::Drained
+    } else {
+        status.map_or(CommandEnd::TimedOut, CommandEnd::Exited)
+    })
 }
 
 async fn read_result(
@@ -235,7 +239,7 @@ async fn read_result(
     Ok(())
 }
 
-async fn read_end(mut pipe: impl AsyncRead + Unpin, end: &mut Vec<u8>) -> Result<(), JobError> {
+async fn read_tail(mut pipe: impl AsyncRead + Unpin, end: &mut Vec<u8>) -> Result<(), JobError> {
     end.reserve(8 * STDERR_BYTES);
     while pipe.read_buf(end).await? > 0 {
         end.drain(..end.len().saturating_sub(STDERR_BYTES));

@@ -36,7 +36,7 @@ pub(crate) enum Database {
 
 /// Whether opening a database may create it or upgrade its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Make {
+pub(crate) enum AutoMigrate {
     /// Create or upgrade the database. Used by commands that run nodes on it.
     Yes,
     /// Use the database as it is, so that a misspelled name does not create an empty database, and
@@ -151,8 +151,8 @@ impl Database {
     }
 
     /// Opens the database without a node.
-    pub(crate) async fn open(&self, make: Make) -> Result<Client, String> {
-        let upgrade = make == Make::Yes;
+    pub(crate) async fn open(&self, make: AutoMigrate) -> Result<Client, String> {
+        let upgrade = make == AutoMigrate::Yes;
         let store = match self {
             Self::Sqlite(path) if !upgrade && !path.exists() => {
                 return Err(format!(
@@ -176,14 +176,14 @@ impl Database {
 /// Opens the command's database, runs `work` on it, and closes it.
 ///
 /// Errors are printed. The exit status is then 1, or 2 if `MESHWORK_STORE` is invalid.
-pub(crate) fn ask<F>(flag: Option<&Database>, work: F) -> ExitCode
+pub(crate) fn with_admin<F>(flag: Option<&Database>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(Admin<'_>) -> Fallible<ExitCode>,
 {
     with_client(flag, async move |client| work(Admin::new(client.store(), None)).await)
 }
 
-/// Does the same as [`ask`] for a command that needs the whole client.
+/// Does the same as [`with_admin`] for a command that needs the whole client.
 pub(crate) fn with_client<F>(flag: Option<&Database>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(&Client) -> Fallible<ExitCode>,
@@ -196,7 +196,7 @@ where
         }
     };
     let done = System::new().block_on(async {
-        let client = database.open(Make::No).await?;
+        let client = database.open(AutoMigrate::No).await?;
         let done = work(&client).await.map_err(|e| e.to_string());
         // No request is still in flight here, unless a signal interrupted the work.
         client.close().await;

@@ -26,12 +26,12 @@ pub(crate) struct Digest {
 
 impl Job for Digest {
     const NAME: &'static str = "digest";
-    type Output = Answer;
+    type Output = FileDigest;
 }
 
 /// The hash, size and line count of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct FileDigest {
     pub(crate) xxh3: Xxh3Digest,
     pub(crate) bytes: u64,
     /// The number of newline characters.
@@ -105,7 +105,7 @@ impl<'de> Deserialize<'de> for FilePath {
 ///
 /// # Errors
 /// Returns any I/O error, or `InvalidInput` if the path is not a regular file.
-pub(crate) fn digest_file(path: &Path) -> io::Result<Answer> {
+pub(crate) fn digest_file(path: &Path) -> io::Result<FileDigest> {
     // Opening a FIFO that has replaced the file would block indefinitely.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
@@ -127,12 +127,12 @@ pub(crate) fn digest_file(path: &Path) -> io::Result<Answer> {
             Err(e) => return Err(e),
         }
     }
-    Ok(Answer { xxh3: Xxh3Digest(hash.digest()), bytes, lines })
+    Ok(FileDigest { xxh3: Xxh3Digest(hash.digest()), bytes, lines })
 }
 
 /// Handles a `digest` job. An unreadable file is unlikely to become readable, so the job fails
 /// permanently.
-pub(crate) async fn handle(job: Digest) -> Result<Answer, JobError> {
+pub(crate) async fn handle(job: Digest) -> Result<FileDigest, JobError> {
     let path = job.path.0;
     let shown = path.display().to_string();
     let answer = actix_rt::task::spawn_blocking(move || digest_file(&path))
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_in_chunks_equals_one_of_the_whole() {
+    fn chunked_digest_equals_one_shot_digest() {
         let dir = tempfile::tempdir().unwrap();
         for len in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES + 7] {
             let bytes: Vec<u8> = (0..len).map(|i| (i % 251) as u8).collect();
@@ -164,14 +164,14 @@ mod tests {
             let xxh3 = Xxh3Digest(xxh3_64(&bytes));
             assert_eq!(
                 digest_file(&path).unwrap(),
-                Answer { xxh3, bytes: len as u64, lines },
+                FileDigest { xxh3, bytes: len as u64, lines },
                 "{len} bytes"
             );
         }
     }
 
     #[test]
-    fn what_is_no_file_is_an_error() {
+    fn directory_or_missing_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(digest_file(dir.path()).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         let gone = dir.path().join("gone");
@@ -179,18 +179,18 @@ mod tests {
     }
 
     #[test]
-    fn the_json_is_for_people() {
-        let answer = Answer { xxh3: Xxh3Digest(0xab), bytes: 3, lines: 1 };
+    fn hash_is_serialized_as_16_hex_digits() {
+        let answer = FileDigest { xxh3: Xxh3Digest(0xab), bytes: 3, lines: 1 };
         let json = r#"{"xxh3":"00000000000000ab","bytes":3,"lines":1}"#;
         assert_eq!(serde_json::to_string(&answer).unwrap(), json);
-        assert_eq!(serde_json::from_str::<Answer>(json).unwrap(), answer);
+        assert_eq!(serde_json::from_str::<FileDigest>(json).unwrap(), answer);
         for bad in ["ab", "+0000000000000ab", "00000000000000xy"] {
             assert!(serde_json::from_value::<Xxh3Digest>(bad.into()).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn paths_that_are_no_text_read_back() {
+    fn non_utf8_paths_round_trip() {
         for bytes in [&b"src/a b.rs"[..], b"\xff\xfe", b""] {
             let path = FilePath(OsString::from_vec(bytes.to_vec()).into());
             let json = serde_json::to_string(&path).unwrap();

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
         None => builder,
     };
     let found = System::new().block_on(builder.diagnose());
-    let line = |it: &Finding| if args.json { to_line(it) } else { for_people(it).into_bytes() };
+    let line = |it: &Finding| if args.json { to_line(it) } else { format_finding(it).into_bytes() };
     let printed = text::print(&found.iter().flat_map(line).collect::<Vec<_>>());
     output::exit_code(printed.and(
         match found.iter().filter(|it| it.severity == Severity::Error).count() {
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     ))
 }
 
-fn for_people(Finding { severity, topic, text, .. }: &Finding) -> String {
+fn format_finding(Finding { severity, topic, text, .. }: &Finding) -> String {
     let (word, text) = match severity {
         Severity::Ok => ("ok", text.clone()),
         Severity::Warning => ("warning", text.clone()),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use actix_rt::System;
 use futures_util::{Stream, StreamExt};
-use meshwork::control::service::{Reload, Service};
+use meshwork::control::service::{ControlService, Reload};
 use meshwork::control::socket::{self, BoundSocket, SocketError};
 use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
 use meshwork::{Change, Delivery, MembershipDelivery, Mesh, MeshBuilder, NodeId, StartError};
@@ -14,13 +14,13 @@ use meshwork_actors::platform::require_passes;
 use meshwork_actors::platform::signals::Signal;
 
 use crate::cli::args::NodeArgs;
-use crate::cli::command::Commands;
+use crate::cli::command::ShellCommands;
 use crate::cli::digest;
 use crate::cli::output;
 use crate::cli::reload::Reloader;
 use crate::cli::run_settings::RunSettings;
 use crate::cli::settings;
-use crate::cli::signals::{self, Signals};
+use crate::cli::signals::{self, ShutdownSignals};
 use crate::cli::systemd;
 use crate::cli::text;
 
@@ -35,11 +35,11 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
         }
     };
     let done = if args.print_config {
-        let config = builder.to_toml().map_err(|e| not_started(e.into()));
+        let config = builder.to_toml().map_err(|e| format_start_error(e.into()));
         let config = config.map(|config| run.to_toml() + &config);
         config.and_then(|config| text::print_exactly(config.as_bytes())).map(|_| ExitCode::SUCCESS)
     } else {
-        System::new().block_on(live(builder, &run, args))
+        System::new().block_on(run_node(builder, &run, args))
     };
     match done {
         Ok(code) => code,
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &NodeArgs) -> ExitCode {
     }
 }
 
-async fn live(
+async fn run_node(
     builder: MeshBuilder,
     run: &RunSettings,
     args: &NodeArgs,
@@ -61,8 +61,9 @@ async fn live(
     }
     // From here on, a signal shuts the node down gracefully, even during startup.
     let mut signals =
-        Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
-    let reloader = Rc::new(Reloader::new(args, &builder, run).map_err(|e| not_started(e.into()))?);
+        ShutdownSignals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
+    let reloader =
+        Rc::new(Reloader::new(args, &builder, run).map_err(|e| format_start_error(e.into()))?);
     let hangup = reloader.has_file().then(|| signals.take_hangup()).transpose();
     let hangup = hangup.map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
@@ -71,20 +72,20 @@ async fn live(
     args.http.warn_of_single_token();
     warn_of_ignored_url(&builder);
     let mut waiting = meshwork::commands::watch_start(&builder);
-    let (builder, commands) = Commands::register(builder, run);
+    let (builder, commands) = ShellCommands::register(builder, run);
     let builder = if run.commands.is_empty() { builder.job(digest::handle) } else { builder };
     let mut start = std::pin::pin!(builder.status_socket(None).start());
     let mesh = tokio::select! {
-        mesh = &mut start => mesh.map_err(not_started)?,
+        mesh = &mut start => mesh.map_err(format_start_error)?,
         _ = signals.next() => {
             // Handlers may already run before a seed has responded, so finish starting and then
             // drain.
             let mesh = tokio::select! {
-                mesh = &mut start => mesh.map_err(not_started)?,
+                mesh = &mut start => mesh.map_err(format_start_error)?,
                 Ok(_) = waiting.wait_for(|is_waiting| *is_waiting) => return Ok(ExitCode::SUCCESS),
                 signal = signals.next() => return Ok(ExitCode::from(signals::exit_status(signal))),
             };
-            return Ok(leave(&mesh, &commands, &mut signals, Cause::Signal).await);
+            return Ok(leave(&mesh, &commands, &mut signals, LeaveCause::Signal).await);
         }
     };
     let mut drain = meshwork::commands::watch_drain(&mesh);
@@ -103,12 +104,12 @@ async fn live(
     let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
         Ok(page) => page.inspect(|page| output::out(&format!("page {}", page.url()))),
         Err(error) => {
-            leave(&mesh, &commands, &mut signals, Cause::Signal).await;
+            leave(&mesh, &commands, &mut signals, LeaveCause::Signal).await;
             return Err(format!("--http: {error}"));
         }
     };
     systemd::started(&mesh);
-    actix_rt::spawn(tell_members(members));
+    actix_rt::spawn(print_membership_changes(members));
     let reload: Reload = Rc::new({
         let mesh = mesh.clone();
         move || {
@@ -117,23 +118,25 @@ async fn live(
         }
     });
     if let Some(hangup) = hangup {
-        actix_rt::spawn(reload_at(hangup, reload.clone()));
+        actix_rt::spawn(reload_on_hangup(hangup, reload.clone()));
     }
     // Dropping this future removes the socket file, before this function returns.
     let serve = async {
         match socket {
-            Some(socket) => socket::serve(socket, Service::new(mesh.clone(), Some(reload))).await,
+            Some(socket) => {
+                socket::serve(socket, ControlService::new(mesh.clone(), Some(reload))).await
+            }
             None => std::future::pending().await,
         }
     };
     let ended = async {
         tokio::select! {
             biased;
-            _ = signals.next() => Ok(Cause::Signal),
-            () = drain.requested() => Ok(Cause::Request),
+            _ = signals.next() => Ok(LeaveCause::Signal),
+            () = drain.requested() => Ok(LeaveCause::Request),
             reason = mesh.stopped() => Err(reason),
             () = mesh.idle_for(args.until_idle.unwrap_or_default()), if args.until_idle.is_some() => {
-                Ok(Cause::Request)
+                Ok(LeaveCause::Request)
             }
         }
     };
@@ -180,7 +183,7 @@ fn warn_of_ignored_url(builder: &MeshBuilder) {
 }
 
 /// Formats a start error, naming the relevant flag.
-fn not_started(error: StartError) -> String {
+fn format_start_error(error: StartError) -> String {
     match error {
         StartError::Store(error) => format!("--db: {error}"),
         StartError::DuplicateHandler(kind) => format!(
@@ -202,7 +205,7 @@ fn serve_page(
     web::serve(&dashboard, listener)
 }
 
-async fn reload_at(mut hangup: Signal, reload: Reload) {
+async fn reload_on_hangup(mut hangup: Signal, reload: Reload) {
     while hangup.recv().await.is_some() {
         // A failed reload has already been logged.
         if let Ok(reloaded) = reload().await {
@@ -212,7 +215,7 @@ async fn reload_at(mut hangup: Signal, reload: Reload) {
 }
 
 /// Prints a line for each membership change.
-async fn tell_members(mut events: impl Stream<Item = MembershipDelivery> + Unpin) {
+async fn print_membership_changes(mut events: impl Stream<Item = MembershipDelivery> + Unpin) {
     while let Some(delivery) = events.next().await {
         let Delivery::Event(event) = delivery else { continue };
         let change = match event.change {
@@ -232,23 +235,28 @@ async fn tell_members(mut events: impl Stream<Item = MembershipDelivery> + Unpin
 
 /// Why the node leaves the mesh.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum LeaveCause {
     /// A signal or an error. The next signal stops the node immediately.
     Signal,
     /// A drain request or `--until-idle`. A SIGTERM that follows must not abort jobs.
     Request,
 }
 
-async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals, cause: Cause) -> ExitCode {
+async fn leave(
+    mesh: &Mesh,
+    commands: &ShellCommands,
+    signals: &mut ShutdownSignals,
+    cause: LeaveCause,
+) -> ExitCode {
     let limit = mesh.drain_limit();
     systemd::stopping(limit);
-    let to_abort = if cause == Cause::Signal { "a second signal" } else { "two signals" };
+    let to_abort = if cause == LeaveCause::Signal { "a second signal" } else { "two signals" };
     output::out(&format!(
         "draining for up to {} s; send {to_abort} to stop immediately",
         limit.as_secs()
     ));
     let abort = async {
-        if cause == Cause::Request {
+        if cause == LeaveCause::Request {
             signals.next().await;
         }
         signals.next().await

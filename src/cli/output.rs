@@ -53,18 +53,18 @@ pub(crate) fn flush() {
 pub(crate) struct Log;
 
 impl<'a> MakeWriter<'a> for Log {
-    type Writer = Event;
+    type Writer = LogEvent;
 
-    fn make_writer(&'a self) -> Event {
-        Event(Vec::new())
+    fn make_writer(&'a self) -> LogEvent {
+        LogEvent(Vec::new())
     }
 }
 
 /// One event while it is being formatted.
 #[derive(Debug)]
-pub(crate) struct Event(Vec<u8>);
+pub(crate) struct LogEvent(Vec<u8>);
 
-impl Write for Event {
+impl Write for LogEvent {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let room = LINE_BYTES_MAX.saturating_sub(self.0.len());
         self.0.extend_from_slice(&bytes[..bytes.len().min(room)]);
@@ -76,7 +76,7 @@ impl Write for Event {
     }
 }
 
-impl Drop for Event {
+impl Drop for LogEvent {
     fn drop(&mut self) {
         if self.0.last().is_some_and(|last| *last != b'\n') {
             self.0.push(b'\n');
@@ -105,7 +105,7 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-enum Piece {
+enum QueueItem {
     Line(Vec<u8>),
     /// A flush marker. The writer drops the sender once all earlier lines are written.
     Flush(SyncSender<()>),
@@ -113,7 +113,7 @@ enum Piece {
 
 /// The queue of lines for one output stream's writer thread.
 struct Lines {
-    queue: SyncSender<Piece>,
+    queue: SyncSender<QueueItem>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -121,7 +121,7 @@ impl Lines {
     fn new<W: Write + 'static>(name: &'static str, stream: fn() -> W) -> Self {
         let (queue, pieces) = sync_channel(LINES_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
-        let writer = Writer { name, dropped: dropped.clone(), told: 0 };
+        let writer = Writer { name, dropped: dropped.clone(), reported: 0 };
         // If the thread cannot be spawned, every line is dropped. There is nowhere to report that
         // error.
         let _ = std::thread::Builder::new().name(name.into()).spawn(move || {
@@ -135,14 +135,14 @@ impl Lines {
             line.truncate(LINE_BYTES_MAX - 1);
             line.push(b'\n');
         }
-        if self.queue.try_send(Piece::Line(line)).is_err() {
+        if self.queue.try_send(QueueItem::Line(line)).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn flush(&self, until: Instant) {
         let (sender, written) = sync_channel(0);
-        if self.queue.try_send(Piece::Flush(sender)).is_ok() {
+        if self.queue.try_send(QueueItem::Flush(sender)).is_ok() {
             let left = until.saturating_duration_since(Instant::now());
             // Continue whether the flush completed or timed out.
             let _: Result<(), RecvTimeoutError> = written.recv_timeout(left);
@@ -154,33 +154,33 @@ struct Writer {
     name: &'static str,
     dropped: Arc<AtomicU64>,
     /// The number of dropped lines that have been reported.
-    told: u64,
+    reported: u64,
 }
 
 impl Writer {
-    fn run<W: Write>(mut self, pieces: &Receiver<Piece>, stream: fn() -> W) {
+    fn run<W: Write>(mut self, pieces: &Receiver<QueueItem>, stream: fn() -> W) {
         while let Ok(piece) = pieces.recv() {
             match piece {
-                Piece::Line(line) => {
+                QueueItem::Line(line) => {
                     let mut stream = stream();
-                    self.tell(&mut stream);
+                    self.report_dropped(&mut stream);
                     if stream.write_all(&line).and_then(|()| stream.flush()).is_err() {
                         self.dropped.fetch_add(1, Ordering::Relaxed);
                     }
                 }
-                Piece::Flush(sender) => drop(sender),
+                QueueItem::Flush(sender) => drop(sender),
             }
         }
     }
 
     /// Writes how many lines were dropped since the last report, if any.
-    fn tell(&mut self, stream: &mut impl Write) {
+    fn report_dropped(&mut self, stream: &mut impl Write) {
         let dropped = self.dropped.load(Ordering::Relaxed);
-        let lost = dropped - self.told;
+        let lost = dropped - self.reported;
         if lost > 0 {
             let said = format!("... {lost} lines of {} were lost ...\n", self.name);
             if stream.write_all(said.as_bytes()).is_ok() {
-                self.told = dropped;
+                self.reported = dropped;
             }
         }
     }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     static FAULT: Mutex<Fault> = Mutex::new(Fault::Fails);
-    static MENDED: Condvar = Condvar::new();
+    static FAULT_CHANGED: Condvar = Condvar::new();
     static IS_WAITING: AtomicBool = AtomicBool::new(false);
     static WRITTEN: Mutex<String> = Mutex::new(String::new());
 
@@ -216,7 +216,7 @@ mod tests {
                 IS_WAITING.store(*fault == Fault::Waits, Ordering::SeqCst);
                 *fault == Fault::Waits
             };
-            let fault = MENDED.wait_while(FAULT.lock().unwrap(), waits).unwrap();
+            let fault = FAULT_CHANGED.wait_while(FAULT.lock().unwrap(), waits).unwrap();
             if *fault == Fault::Fails {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -229,27 +229,27 @@ mod tests {
         }
     }
 
-    fn mend(fault: Fault) {
+    fn set_fault(fault: Fault) {
         *FAULT.lock().unwrap() = fault;
-        MENDED.notify_all();
+        FAULT_CHANGED.notify_all();
     }
 
     /// Waits until all queued lines have been written, even if the queue is full.
     fn written(lines: &Lines) {
         let (sender, written) = sync_channel(0);
-        lines.queue.send(Piece::Flush(sender)).unwrap();
+        lines.queue.send(QueueItem::Flush(sender)).unwrap();
         written.recv().unwrap_err();
     }
 
     #[test]
-    fn what_cannot_be_written_is_counted_and_told_and_nobody_waits() {
+    fn unwritable_lines_are_counted_and_reported_without_blocking() {
         let lines = Lines::new("test", || Stream);
         (0..3).for_each(|_| lines.send(b"lost\n".to_vec()));
         written(&lines);
-        mend(Fault::None);
+        set_fault(Fault::None);
         lines.send(b"one\n".to_vec());
         written(&lines);
-        mend(Fault::Waits);
+        set_fault(Fault::Waits);
         lines.send(b"two\n".to_vec());
         until("the writer waits", || IS_WAITING.load(Ordering::SeqCst));
         for _ in 0..LINES_MAX + 100 {
@@ -257,7 +257,7 @@ mod tests {
         }
         // The flush returns even though the stream is blocked and the queue is full.
         lines.flush(Instant::now());
-        mend(Fault::None);
+        set_fault(Fault::None);
         written(&lines);
         lines.send(vec![b'x'; 2 * LINE_BYTES_MAX]);
         written(&lines);

@@ -24,7 +24,7 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Report<'a> {
+struct PassesReport<'a> {
     directory: Cow<'a, str>,
     #[serde(flatten)]
     snapshot: &'a PassSnapshot,
@@ -45,16 +45,16 @@ pub(crate) fn run(args: &PassesArgs) -> ExitCode {
 fn show(args: &PassesArgs) -> Result<(), String> {
     // Reopen the directory for each sample, so that its removal causes an error instead of stale
     // data.
-    let look = || PassHost::look(&args.directory).map_err(|e| e.to_string());
+    let sample = || PassHost::look(&args.directory).map_err(|e| e.to_string());
     let clears = args.watch && !args.json && io::stdout().is_terminal();
-    let mut earlier = look()?;
+    let mut earlier = sample()?;
     loop {
         sleep(Duration::from_millis(args.interval.into()));
-        let snapshot = look()?;
+        let snapshot = sample()?;
         let rates = PassRates::between(&earlier, &snapshot);
         let text = if args.json {
             let directory = args.directory.to_string_lossy();
-            to_line(&Report { directory, snapshot: &snapshot, rates })
+            to_line(&PassesReport { directory, snapshot: &snapshot, rates })
         } else {
             let table = table(&args.directory, &snapshot, rates);
             let (before, after) = match (clears, args.watch) {
@@ -282,7 +282,7 @@ mod tests {
     const RATES: PassRates = PassRates { finished_per_s: 1_234.4, collected_per_s: 1_200.0 };
 
     #[test]
-    fn the_table_is_for_people() {
+    fn table_lists_workers_clients_and_totals() {
         let text = table(Path::new("/run/app"), &busy(), RATES);
         assert_eq!(
             text.lines().collect::<Vec<_>>(),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_nobody_uses_is_told_as_such() {
+    fn unused_directory_reports_no_workers_or_clients() {
         let rates = PassRates { finished_per_s: 0.0, collected_per_s: 0.0 };
         let text = table(Path::new("d"), &empty(), rates);
         assert_eq!(
@@ -325,9 +325,10 @@ mod tests {
     }
 
     #[test]
-    fn the_object_is_for_programs() {
+    fn json_report_has_snapshot_and_rates() {
         let snapshot = PassSnapshot { clients: Vec::new(), ..busy() };
-        let report = Report { directory: "/run/app".into(), snapshot: &snapshot, rates: RATES };
+        let report =
+            PassesReport { directory: "/run/app".into(), snapshot: &snapshot, rates: RATES };
         let line = String::from_utf8(to_line(&report)).unwrap();
         assert_eq!(
             line,
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_have_a_unit_that_fits() {
+    fn durations_use_a_suitable_unit() {
         let spans = [0, 999_999, 1_000_000, 59_900_000, 90_000_000, 5_400_000_000, 90_000_000_000];
         assert_eq!(
             spans.map(span),
@@ -358,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_past_its_deadline_is_told() {
+    fn overdue_pass_shows_time_past_its_deadline() {
         let pass = RunningPass {
             progress: None,
             pass: PassId { slot: 0, generation: 1 },

@@ -65,16 +65,16 @@ impl Plot {
         let mut plot = Self { axes: (x, y), named: 0, svg: heading(title) };
         for (value, label) in y.ticks() {
             plot.curve("grid", &[(0.0, value), (f64::MAX, value)]);
-            plot.svg += &text((MARGIN - 6.0, plot.place((0.0, value)).1 + 4.0), "end", &label);
+            plot.svg += &text((MARGIN - 6.0, plot.position((0.0, value)).1 + 4.0), "end", &label);
         }
         for (value, label) in x.ticks() {
-            let (x, y) = plot.place((value, 0.0));
+            let (x, y) = plot.position((value, 0.0));
             plot.svg += &text((x, y + 18.0), "middle", &label);
         }
         plot
     }
 
-    fn place(&self, (x, y): (f64, f64)) -> (f64, f64) {
+    fn position(&self, (x, y): (f64, f64)) -> (f64, f64) {
         (MARGIN + WIDTH * self.axes.0.share(x), MARGIN + HEIGHT * (1.0 - self.axes.1.share(y)))
     }
 
@@ -83,7 +83,8 @@ impl Plot {
     pub(crate) fn curve(&mut self, class: &str, curve: &[(f64, f64)]) {
         let Some((last, others)) = curve.split_last() else { return };
         let points = others.iter().step_by(curve.len().div_ceil(POINTS_MAX)).chain([last]);
-        let points = points.map(|point| self.place(*point)).map(|(x, y)| format!("{x:.1} {y:.1}"));
+        let points =
+            points.map(|point| self.position(*point)).map(|(x, y)| format!("{x:.1} {y:.1}"));
         let path = points.collect::<Vec<_>>().join("L");
         self.svg += &format!("<path class=\"{class}\" d=\"M{path}\"/>\n");
     }

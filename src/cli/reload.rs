@@ -3,12 +3,12 @@
 
 use std::process::ExitCode;
 
-use meshwork::control::protocol::{Reloaded, Request, Response};
+use meshwork::control::protocol::{ControlRequest, ControlResponse, Reloaded};
 use meshwork::{ConfigError, Mesh, MeshBuilder, commands};
 use tokio::sync::Mutex;
 
 use crate::cli::args::{NodeArgs, ReloadArgs};
-use crate::cli::client::{self, Client};
+use crate::cli::client::{self, ControlClient};
 use crate::cli::run_settings::RunSettings;
 use crate::cli::{settings, text};
 
@@ -18,8 +18,8 @@ const RELOADED: [&str; 3] = ["key_file", "keys", "encryption"];
 /// Sends a reload request to the node and prints the result.
 pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
     client::run(async {
-        match Client::ask(&args.node, Request::Reload).await? {
-            (_, Response::Reloaded { reloaded, .. }) => {
+        match ControlClient::ask(&args.node, ControlRequest::Reload).await? {
+            (_, ControlResponse::Reloaded { reloaded, .. }) => {
                 text::print(format!("{reloaded}\n").as_bytes()).map(drop)
             }
             (client, other) => Err(client.unexpected(&other)),
@@ -59,14 +59,14 @@ impl Reloader {
     /// Applies the current keys and schedules. An error is also logged, and leaves the node
     /// unchanged.
     pub(crate) async fn reload(&self, mesh: &Mesh) -> Result<Reloaded, String> {
-        let _turn = self.one_at_a_time.lock().await;
-        let reloaded = self.take(mesh).await;
+        let _guard = self.one_at_a_time.lock().await;
+        let reloaded = self.apply(mesh).await;
         reloaded.map_err(|error| format!("nothing was reloaded: {error}")).inspect_err(|error| {
             tracing::error!(runbook = "docs/RUNBOOK.md#reload-failed", "{error}");
         })
     }
 
-    async fn take(&self, mesh: &Mesh) -> Result<Reloaded, Box<dyn std::error::Error>> {
+    async fn apply(&self, mesh: &Mesh) -> Result<Reloaded, Box<dyn std::error::Error>> {
         let (builder, run) = self.args.configure()?;
         let (before, now) = (&self.started_with, values(&(run.to_toml() + &builder.to_toml()?)));
         let keyring = builder.keyring()?;

@@ -7,14 +7,14 @@ use meshwork_actors::platform::signals::{Signal, SignalKind, ignores_hangup};
 
 /// Receives SIGINT, SIGTERM and SIGHUP from the moment it is created.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub(crate) struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
     /// `None` if SIGHUP is ignored, as under `nohup`.
     hangup: Option<Signal>,
 }
 
-impl Signals {
+impl ShutdownSignals {
     /// # Errors
     /// Returns the operating system's error if a signal handler cannot be installed.
     pub(crate) fn new() -> io::Result<Self> {

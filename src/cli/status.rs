@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, Table};
 use meshwork::control::ndjson::to_line;
-use meshwork::control::protocol::{Request, Response, Status};
+use meshwork::control::protocol::{ControlRequest, ControlResponse, ControlStatus};
 use meshwork::{AttentionKind, TenantMetrics, Urgency};
 use meshwork_protocol::overview::attention::HALT_REMEDY;
 
 use crate::cli::args::StatusArgs;
-use crate::cli::client::{self, Client};
+use crate::cli::client::{self, ControlClient};
 use crate::cli::text::{new_table, print, push};
 
 const INSECURE: &str = "warning: insecure: any process that reaches this node can join\n";
@@ -17,11 +17,15 @@ const INSECURE: &str = "warning: insecure: any process that reaches this node ca
 /// Requests the node's status or events, and prints the response.
 pub(crate) fn run(args: &StatusArgs) -> ExitCode {
     client::run(async {
-        let request = if args.watch { Request::Watch } else { Request::Status };
-        match Client::ask(&args.node, request).await? {
-            (_, Response::Status { status, .. }) if args.json => print(&to_line(&status)).map(drop),
-            (_, Response::Status { status, .. }) => print(table(&status).as_bytes()).map(drop),
-            (mut client, watching @ Response::Watching { .. }) => {
+        let request = if args.watch { ControlRequest::Watch } else { ControlRequest::Status };
+        match ControlClient::ask(&args.node, request).await? {
+            (_, ControlResponse::Status { status, .. }) if args.json => {
+                print(&to_line(&status)).map(drop)
+            }
+            (_, ControlResponse::Status { status, .. }) => {
+                print(table(&status).as_bytes()).map(drop)
+            }
+            (mut client, watching @ ControlResponse::Watching { .. }) => {
                 let mut next = Some(to_line(&watching));
                 while let Some(line) = next
                     && print(&line)?
@@ -35,7 +39,7 @@ pub(crate) fn run(args: &StatusArgs) -> ExitCode {
     })
 }
 
-fn table(status: &Status) -> String {
+fn table(status: &ControlStatus) -> String {
     let mut text = format!(
         "{}: generation {}, gossip {}, steal {}\n{}\nkeys: {}\n{}\n",
         status.id,
@@ -128,7 +132,7 @@ fn table(status: &Status) -> String {
 }
 
 /// Returns a paragraph for each problem, except for the kinds that have exact counts of their own.
-fn attention(status: &Status) -> String {
+fn attention(status: &ControlStatus) -> String {
     let problems = status.attention.as_deref().unwrap_or_default();
     let counted = [AttentionKind::Unserved, AttentionKind::HaltedFlow].map(AttentionKind::name);
     let mut text = String::new();
@@ -143,7 +147,7 @@ fn attention(status: &Status) -> String {
 }
 
 /// Returns the line with the affinity hit rate, or nothing if the node has run no job with a key.
-fn affinity(status: &Status) -> String {
+fn affinity(status: &ControlStatus) -> String {
     let count = |name: &str| status.counters.get(name).copied().unwrap_or_default();
     let (hits, jobs) = (count("keyed_jobs_on_owner"), count("keyed_jobs"));
     if jobs == 0 {
@@ -154,7 +158,7 @@ fn affinity(status: &Status) -> String {
 }
 
 /// Describes the node's assessment of its own health.
-fn health(status: &Status) -> String {
+fn health(status: &ControlStatus) -> String {
     match (status.health.is_isolated, status.health.score) {
         (true, _) => "isolated: no other member responds to this node".into(),
         (false, 0) => "healthy".into(),
@@ -213,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_for_people() {
+    fn table_lists_workers_clients_and_totals() {
         let addr = |port| format!("127.0.0.1:{port}").parse().unwrap();
         let member = |id, state| Member {
             id: NodeId::new(id).unwrap(),
@@ -231,7 +235,7 @@ mod tests {
         let mut acme = TenantMetrics::default();
         acme.tenant = Some("acme".parse().unwrap());
         (acme.attempts, acme.queued_us_mean, acme.busy_us) = (7, 1_250, 34_000);
-        let status = Status {
+        let status = ControlStatus {
             id: NodeId::new("a").unwrap(),
             generation: Generation(2),
             gossip: addr(1),
@@ -239,7 +243,7 @@ mod tests {
             members: vec![member("a", MemberState::Alive), member("b", MemberState::Dead)],
             round_trips_us: BTreeMap::from([(NodeId::new("b").unwrap(), 2_340)]),
             health: LocalHealth::new(0, false),
-            keys: meshwork::control::protocol::Keys::of(&Default::default()),
+            keys: meshwork::control::protocol::KeyringSummary::of(&Default::default()),
             insecure: true,
             load,
             counters: BTreeMap::from([("local_pops".into(), 12)]),

@@ -18,7 +18,7 @@ use meshwork_protocol::store::{
 use super::Client;
 use crate::durable::actor::DurableActor;
 use crate::durable::calls::{CallError, StateError, may_await, state};
-use crate::follow::tail::{Events, events};
+use crate::follow::tail::{TailEvents, events};
 use crate::follow::{JobUpdate, updates};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
@@ -74,7 +74,7 @@ impl Client {
         updates(self.tail(ticket.id(), None))
     }
 
-    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> Events {
+    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> TailEvents {
         match self.open_store() {
             Ok(_) => events(self.0.connection.poller.clone(), Some(self.live().clone()), job, from),
             Err(_) => Box::pin(futures_util::stream::iter([Err(OutcomeError::Stopped)])),

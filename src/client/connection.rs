@@ -5,14 +5,14 @@ use std::time::Duration;
 use actix_rt::System;
 use actix_rt::time::timeout;
 use futures_util::future::BoxFuture;
-use meshwork_actors::output::poller::Poller;
+use meshwork_actors::output::poller::OutputPoller;
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_protocol::hint::client_name;
 use meshwork_protocol::id::{JobId, NodeId};
-use meshwork_protocol::limits::LOOKUP_TURNS_MAX;
+use meshwork_protocol::limits::LOOKUP_ROTATION_MAX;
 use meshwork_protocol::store::StoreError;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -24,10 +24,10 @@ use crate::node::{Store, StoreKind};
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
 /// A handle to the client's thread. The thread stops when the handle is closed or dropped.
-pub(super) struct Connection {
+pub(super) struct ClientConnection {
     pub(super) store: StoreHandle,
     pub(super) live: ClientLive,
-    pub(super) poller: Poller,
+    pub(super) poller: OutputPoller,
     pub(super) awaits: mpsc::Sender<Awaited>,
     /// The jobs that this client has cancelled, which its callers may await.
     pub(super) cancelled: mpsc::Sender<JobId>,
@@ -35,7 +35,7 @@ pub(super) struct Connection {
     is_closing: watch::Sender<bool>,
 }
 
-impl Connection {
+impl ClientConnection {
     /// Starts the thread and opens the store. The future is boxed, so that the stores are compiled
     /// in this crate and not in every calling crate.
     pub(super) fn open(
@@ -52,8 +52,8 @@ impl Connection {
         wait: Duration,
     ) -> Result<Self, StoreError> {
         let (mut opened, handle) = oneshot::channel();
-        let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
-        let (cancelled, cancellations) = mpsc::channel(LOOKUP_TURNS_MAX);
+        let (awaits, awaited) = mpsc::channel(LOOKUP_ROTATION_MAX);
+        let (cancelled, cancellations) = mpsc::channel(LOOKUP_ROTATION_MAX);
         let (is_closing, mut closing) = watch::channel(false);
         let serve = async move || {
             let is_own = !matches!(store.0, StoreKind::Shared(_));
@@ -68,7 +68,7 @@ impl Connection {
             };
             let (live, route) = ClientLive::start(&store, &name, notices.is_some());
             // If the caller has given up, the channels below are closed too.
-            drop(opened.send(Ok((store.clone(), live, Poller::start(&store)))));
+            drop(opened.send(Ok((store.clone(), live, OutputPoller::start(&store)))));
             tokio::select! {
                 () = outcomes::serve(&store, name, notices, &route, awaited, cancellations) => {}
                 _ = closing.changed() => {}

@@ -14,7 +14,7 @@ use meshwork_actors::transport::messages::{Dispatch, LinkLost, Parcels};
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::error::LiveError;
-use meshwork_protocol::live::frame::Payload;
+use meshwork_protocol::live::frame::LivePayload;
 use meshwork_protocol::live::limits::CLIENT_PEERS_FRESH_FOR;
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::machine::Machine;
@@ -28,7 +28,7 @@ use tokio::sync::Mutex;
 pub(crate) struct ClientLive {
     pub(crate) live: Live,
     /// `None` if the client shares a node's hub.
-    peers: Option<Arc<Peers>>,
+    peers: Option<Arc<ClientPeers>>,
 }
 
 impl ClientLive {
@@ -44,15 +44,16 @@ impl ClientLive {
         has_notices: bool,
     ) -> (Self, Recipient<ParcelsStored>) {
         let status = if has_notices { Ok(()) } else { Err(LiveError::NoRoute) };
-        let known = Mutex::new(Known { nodes: BTreeMap::new(), status, until: Instant::ZERO });
-        let peers = Arc::new(Peers { store: store.clone(), name: name.clone(), known });
+        let known =
+            Mutex::new(CachedPeers { nodes: BTreeMap::new(), status, until: Instant::ZERO });
+        let peers = Arc::new(ClientPeers { store: store.clone(), name: name.clone(), known });
         let shared = peers.clone();
         let find_peers: FindPeers = Box::new(move || {
             let peers = shared.clone();
             Box::pin(async move { peers.known().await.nodes })
         });
         let (live, commands) = Live::channel(Arc::default());
-        let route = Route::create_fair(Budget::default(), |ctx| {
+        let route = ClientRoute::create_fair(Budget::default(), |ctx| {
             let recipients =
                 Recipients { dispatch: ctx.address().recipient(), read: store.read_actors.clone() };
             let hub = LiveHub::new(commands, find_peers, recipients).start_fair().into_addr();
@@ -60,7 +61,7 @@ impl ClientLive {
             // The route can assume that the client is listening, because the hub learns of no node
             // before then.
             route.handle(Clock.now(), Input::Listening(true));
-            Route { driver: Driver::new(route), store: store.clone(), hub }
+            ClientRoute { driver: Driver::new(route), store: store.clone(), hub }
         });
         (Self { live, peers: Some(peers) }, route.into_addr().recipient())
     }
@@ -73,7 +74,11 @@ impl ClientLive {
         }
     }
 
-    pub(crate) async fn publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+    pub(crate) async fn publish(
+        &self,
+        topic: &Subject,
+        message: LivePayload,
+    ) -> Result<(), LiveError> {
         if self.peers.is_none() {
             return self.live.publish(topic, message).await;
         }
@@ -83,29 +88,29 @@ impl ClientLive {
 }
 
 /// The nodes that a client can reach.
-struct Peers {
+struct ClientPeers {
     store: StoreHandle,
     name: NodeId,
-    known: Mutex<Known>,
+    known: Mutex<CachedPeers>,
 }
 
 #[derive(Clone)]
-struct Known {
+struct CachedPeers {
     /// The result of the last read that succeeded.
     nodes: BTreeMap<NodeId, Generation>,
     status: Result<(), LiveError>,
     until: Instant,
 }
 
-impl Peers {
-    async fn known(&self) -> Known {
+impl ClientPeers {
+    async fn known(&self) -> CachedPeers {
         let mut known = self.known.lock().await;
         if known.until <= Clock.now() && known.status != Err(LiveError::NoRoute) {
             let status = self.read().await.map(|nodes| known.nodes = nodes);
             known.status = status;
             known.until = Clock.now() + CLIENT_PEERS_FRESH_FOR;
         }
-        Known::clone(&known)
+        CachedPeers::clone(&known)
     }
 
     async fn read(&self) -> Result<BTreeMap<NodeId, Generation>, LiveError> {
@@ -128,13 +133,13 @@ impl Peers {
 pub(super) struct ParcelsStored(pub(super) NodeId);
 
 /// The client's counterpart of a node's `Relay`.
-struct Route {
+struct ClientRoute {
     driver: Driver<StoreRoute>,
     store: StoreHandle,
     hub: Addr<LiveHub>,
 }
 
-impl Carrier for Route {
+impl Carrier for ClientRoute {
     type Machine = StoreRoute;
 
     fn driver(&mut self) -> &mut Driver<StoreRoute> {
@@ -164,11 +169,11 @@ impl Carrier for Route {
     }
 }
 
-impl Actor for Route {
+impl Actor for ClientRoute {
     type Context = FairContext<Self>;
 }
 
-impl Handler<Dispatch> for Route {
+impl Handler<Dispatch> for ClientRoute {
     type Result = ();
 
     fn handle(&mut self, Dispatch { to, service, payloads }: Dispatch, ctx: &mut Self::Context) {
@@ -177,7 +182,7 @@ impl Handler<Dispatch> for Route {
     }
 }
 
-impl Handler<ParcelsStored> for Route {
+impl Handler<ParcelsStored> for ClientRoute {
     type Result = ();
 
     fn handle(&mut self, ParcelsStored(from): ParcelsStored, ctx: &mut Self::Context) {

@@ -25,7 +25,7 @@ use meshwork_protocol::store::{Leases, StoreError};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
 
-use self::connection::Connection;
+use self::connection::ClientConnection;
 use self::live::ClientLive;
 use crate::node::Store;
 use crate::outcome::Outcome;
@@ -66,7 +66,7 @@ const NEW_FOR_MS: u64 = 25;
 pub struct Client(Arc<Inner>);
 
 struct Inner {
-    connection: Connection,
+    connection: ClientConnection,
     /// The latest placer, and when its nodes were read.
     placer: Mutex<(Arc<Placer>, Instant)>,
 }
@@ -101,23 +101,23 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn connect_within(store: Store, wait: Duration) -> Result<Self, StoreError> {
-        Self::over(Connection::open(store, false, wait).await?).await
+        Self::over(ClientConnection::open(store, false, wait).await?).await
     }
 
     /// Connects, and with `may_upgrade` treats the schema as a node does. For the binary's commands.
     #[doc(hidden)]
     pub async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
-        Self::over(Connection::open(store, may_upgrade, Duration::ZERO).await?).await
+        Self::over(ClientConnection::open(store, may_upgrade, Duration::ZERO).await?).await
     }
 
     /// Connects to the store and the subscriptions of a node in this process.
     pub(crate) async fn of_node(store: Store, live: Live) -> Result<Self, StoreError> {
-        let mut connection = Connection::open(store, false, Duration::ZERO).await?;
+        let mut connection = ClientConnection::open(store, false, Duration::ZERO).await?;
         connection.live = ClientLive::of_node(live);
         Self::over(connection).await
     }
 
-    async fn over(connection: Connection) -> Result<Self, StoreError> {
+    async fn over(connection: ClientConnection) -> Result<Self, StoreError> {
         let placer = Arc::new(Placer::new(connection.store.call(Leases).await?));
         Ok(Self(Arc::new(Inner { connection, placer: Mutex::new((placer, Instant::now())) })))
     }

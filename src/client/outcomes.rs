@@ -15,7 +15,7 @@ use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::jobs::outcomes::{Answer, Effect, Input, Outcomes, WaiterId};
+use meshwork_protocol::jobs::outcomes::{AwaitReply, Effect, Input, Outcomes, WaiterId};
 use meshwork_protocol::limits::LOOKUP_JOBS_MAX;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::relay::notifier::Notifier;
@@ -24,10 +24,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::live::ParcelsStored;
 
-type Caller = oneshot::Sender<Result<Recorded, OutcomeError>>;
+type OutcomeSender = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
 /// A job, its handler if it has just been enqueued, and the caller that waits for its outcome.
-pub(super) type Awaited = (JobId, Option<&'static str>, Caller);
+pub(super) type Awaited = (JobId, Option<&'static str>, OutcomeSender);
 
 /// Answers callers until `awaited` is closed or the store is permanently unavailable.
 pub(super) async fn serve(
@@ -41,7 +41,7 @@ pub(super) async fn serve(
     let mut outcomes = Outcomes::without_hints(name.clone(), Clock.now());
     outcomes.set_watching(notices.is_some());
     let (mut notifier, mut notify) = (Notifier::new(name), Box::pin(Fuse::terminated()));
-    let mut callers = HashMap::<WaiterId, Caller>::new();
+    let mut callers = HashMap::<WaiterId, OutcomeSender>::new();
     let (mut arrived, mut last_waiter) = (Vec::new(), 0);
     let (mut lookup, mut asked) = (Box::pin(Fuse::terminated()), Vec::new());
     loop {
@@ -101,9 +101,9 @@ pub(super) async fn serve(
                     if let Some(caller) = callers.remove(&waiter) {
                         // The caller may have given up.
                         drop(caller.send(match answer {
-                            Answer::Outcome(recorded) => Ok(recorded),
-                            Answer::NoSuchJob(job) => Err(OutcomeError::NoSuchJob(job)),
-                            Answer::Busy => Err(OutcomeError::Busy),
+                            AwaitReply::Outcome(recorded) => Ok(recorded),
+                            AwaitReply::NoSuchJob(job) => Err(OutcomeError::NoSuchJob(job)),
+                            AwaitReply::Busy => Err(OutcomeError::Busy),
                         }));
                     }
                 }
@@ -118,7 +118,7 @@ pub(super) async fn serve(
                         .handle(Clock.now(), Input::Abandoned(gone.map(|(id, _)| id).collect()));
                 }
                 // These effects occur only when jobs finish or are cancelled on a node.
-                Effect::Tell { .. } | Effect::TellCancelled { .. } => {}
+                Effect::NotifyFinished { .. } | Effect::NotifyCancelled { .. } => {}
             }
         }
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use actix_rt::System;
 use meshwork::control::ndjson::{read_line_blocking, write_line};
-use meshwork::control::protocol::{Arrangement, Peer, Response};
-use meshwork::control::service::{Outlet, Service, addresses};
+use meshwork::control::protocol::{Arrangement, ControlResponse, DemoPeer};
+use meshwork::control::service::{ControlService, ResponseSender, addresses};
 use meshwork::control::socket;
 use meshwork::testing::{Link, LinkTable};
 use meshwork::{Mesh, NodeId, StartError};
@@ -66,10 +66,10 @@ pub(crate) fn run(setup: &str) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    System::new().block_on(live(setup))
+    System::new().block_on(run_node(setup))
 }
 
-async fn live(setup: Setup) -> ExitCode {
+async fn run_node(setup: Setup) -> ExitCode {
     let mut requests = read_requests();
     let (outlet, lines) = mpsc::channel(LINES_MAX);
     actix_rt::spawn(write_lines(lines));
@@ -97,7 +97,7 @@ async fn live(setup: Setup) -> ExitCode {
     // Wait until the node's actors have been polled once.
     mesh.liveness().await;
     let requeued = mesh.metrics().jobs_requeued;
-    let ready = Response::Ready { id: setup.id.clone(), gossip, steal, requeued };
+    let ready = ControlResponse::Ready { id: setup.id.clone(), gossip, steal, requeued };
     if outlet.send(ready).await.is_err() {
         return ExitCode::FAILURE;
     }
@@ -132,12 +132,12 @@ async fn start(setup: &Setup, links: &LinkTable) -> Result<Mesh, StartError> {
 
 /// Creates the control service. The node joins the mesh only when the parent sends its peers, so
 /// that the emulated latency applies from the start.
-fn service(setup: &Setup, mesh: &Mesh, links: LinkTable) -> Service {
+fn service(setup: &Setup, mesh: &Mesh, links: LinkTable) -> ControlService {
     let me = setup.id.clone();
     let joiner = mesh.clone();
     let start = move |Arrangement { peers, seeds, latency, stealing }| {
         joiner.pause_stealing(!stealing);
-        for Peer { region, gossip, steal } in peers {
+        for DemoPeer { region, gossip, steal } in peers {
             let Some(one_way) = regions::one_way(me.as_str(), &region) else { continue };
             if region != me.as_str() {
                 let both: [SocketAddr; 2] = [gossip, steal];
@@ -151,10 +151,14 @@ fn service(setup: &Setup, mesh: &Mesh, links: LinkTable) -> Service {
             tracing::error!(%error, "the demo supplied an invalid seed address; not joining");
         }
     };
-    Service::with_start(mesh.clone(), Rc::new(start))
+    ControlService::with_start(mesh.clone(), Rc::new(start))
 }
 
-async fn answer(service: &Service, requests: &mut mpsc::Receiver<Vec<u8>>, outlet: &Outlet) {
+async fn answer(
+    service: &ControlService,
+    requests: &mut mpsc::Receiver<Vec<u8>>,
+    outlet: &ResponseSender,
+) {
     while let Some(line) = requests.recv().await {
         service.answer_line(&line, outlet).await;
     }
@@ -191,10 +195,10 @@ fn read_requests() -> mpsc::Receiver<Vec<u8>> {
     receiver
 }
 
-async fn write_lines(mut lines: mpsc::Receiver<Response>) {
+async fn write_lines(mut lines: mpsc::Receiver<ControlResponse>) {
     let mut stdout = tokio::io::stdout();
-    while let Some(said) = lines.recv().await {
-        if write_line(&mut stdout, &said).await.is_err() {
+    while let Some(response) = lines.recv().await {
+        if write_line(&mut stdout, &response).await.is_err() {
             // The parent has exited, which also closes stdin and so ends this process.
             return;
         }

@@ -10,7 +10,7 @@ use same_file::Handle;
 
 /// The result of a file search.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct FoundFiles {
     /// The files, sorted by path.
     pub(crate) files: Vec<PathBuf>,
     /// Folders that could not be read, and why.
@@ -31,9 +31,9 @@ pub(crate) fn regular_files(
     root: &Path,
     max: usize,
     except: &BTreeSet<PathBuf>,
-) -> io::Result<Found> {
+) -> io::Result<FoundFiles> {
     let metadata = fs::metadata(root)?;
-    let mut found = Found::default();
+    let mut found = FoundFiles::default();
     if metadata.is_file() {
         found.files.push(root.into());
         return Ok(found);
@@ -124,13 +124,13 @@ mod tests {
         dir
     }
 
-    fn names(root: &Path, found: &Found) -> Vec<String> {
+    fn names(root: &Path, found: &FoundFiles) -> Vec<String> {
         let name = |p: &PathBuf| p.strip_prefix(root).unwrap().display().to_string();
         found.files.iter().map(name).collect()
     }
 
     #[test]
-    fn regular_files_in_order_without_links_git_and_caches() {
+    fn lists_files_in_order_and_skips_symlinks_git_and_caches() {
         let dir = tree();
         let found = regular_files(dir.path(), 100, &BTreeSet::new()).unwrap();
         assert_eq!(names(dir.path(), &found), ["a", "b/10", "b/2", "b/deep/x", "c"]);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_asked_for() {
+    fn listing_stops_at_the_maximum() {
         let dir = tree();
         let found = regular_files(dir.path(), 2, &BTreeSet::new()).unwrap();
         assert_eq!(
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn excepted_files_are_left_out() {
+    fn excluded_files_are_skipped() {
         let dir = tree();
         let except = BTreeSet::from([dir.path().join("c"), dir.path().join("b/2")]);
         let found = regular_files(dir.path(), 100, &except).unwrap();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_itself_and_nothing_is_an_error() {
+    fn file_root_is_listed_and_missing_root_is_an_error() {
         let dir = tree();
         let file = dir.path().join("b/2");
         let found = regular_files(&file, 100, &BTreeSet::new()).unwrap();

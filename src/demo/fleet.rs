@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use meshwork::control::ndjson::{read_line, to_line};
-use meshwork::control::protocol::{RequestLine, Response};
+use meshwork::control::protocol::{ControlResponse, RequestLine};
 use tokio::io::{AsyncRead, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, oneshot};
@@ -19,7 +19,7 @@ use crate::demo::child::Setup;
 
 /// The maximum number of unread events from all nodes. Beyond it, their pipes fill up and their
 /// writes block.
-const HEARD_MAX: usize = 1_024;
+const EVENTS_MAX: usize = 1_024;
 /// The maximum number of requests queued for one node's pipe. The parent keeps far fewer in flight.
 const REQUESTS_MAX: usize = 64;
 /// How long nodes have to exit after their stdin is closed.
@@ -29,11 +29,11 @@ const STDERR_LINE_BYTES_MAX: usize = 2_000;
 
 /// An event from a node's process.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum ProcessEvent {
     /// The node wrote a response to stdout.
-    Response(Box<Response>),
+    Response(Box<ControlResponse>),
     /// The node wrote this line to stderr. It may be truncated.
-    Complained(String),
+    Stderr(String),
     /// The node's stdout could not be read or parsed.
     Garbled(String),
     /// The process has exited. This is its last event.
@@ -44,12 +44,12 @@ pub(crate) enum Heard {
 pub(crate) struct Fleet {
     program: PathBuf,
     setups: Vec<Setup>,
-    nodes: Vec<Node>,
-    sender: mpsc::Sender<(usize, Heard)>,
-    heard: mpsc::Receiver<(usize, Heard)>,
+    nodes: Vec<NodeProcess>,
+    sender: mpsc::Sender<(usize, ProcessEvent)>,
+    events: mpsc::Receiver<(usize, ProcessEvent)>,
 }
 
-struct Node {
+struct NodeProcess {
     requests: Option<mpsc::Sender<Vec<u8>>>,
     kill: Option<oneshot::Sender<()>>,
     exited: bool,
@@ -58,8 +58,8 @@ struct Node {
 impl Fleet {
     /// Creates a fleet that runs `program` once per setup. No process is started yet.
     pub(crate) fn new(program: PathBuf, setups: Vec<Setup>) -> Self {
-        let (sender, heard) = mpsc::channel(HEARD_MAX);
-        Self { program, setups, nodes: Vec::new(), sender, heard }
+        let (sender, heard) = mpsc::channel(EVENTS_MAX);
+        Self { program, setups, nodes: Vec::new(), sender, events: heard }
     }
 
     /// Starts the next process, if there is one left.
@@ -82,7 +82,7 @@ impl Fleet {
         Ok(())
     }
 
-    fn spawn(&self, node: usize) -> io::Result<Node> {
+    fn spawn(&self, node: usize) -> io::Result<NodeProcess> {
         let setup = &self.setups[node];
         // Only the parent should receive the terminal's Ctrl-C.
         let mut child = detach(&mut Command::new(&self.program))
@@ -100,11 +100,11 @@ impl Fleet {
         let (kill, killed) = oneshot::channel();
         actix_rt::spawn(write_requests(stdin, lines));
         actix_rt::spawn(follow(node, child, killed, self.sender.clone()));
-        Ok(Node { requests: Some(requests), kill: Some(kill), exited: false })
+        Ok(NodeProcess { requests: Some(requests), kill: Some(kill), exited: false })
     }
 
     /// Sends a request to a node. The request is dropped if the node has exited.
-    pub(crate) fn ask(&self, node: usize, asked: &RequestLine) {
+    pub(crate) fn send(&self, node: usize, asked: &RequestLine) {
         if let Some(requests) = self.nodes.get(node).and_then(|node| node.requests.as_ref()) {
             // If the node stops reading requests, the run's progress timeout detects that.
             let _ = requests.try_send(to_line(asked));
@@ -120,10 +120,10 @@ impl Fleet {
     }
 
     /// Waits for the next event from any node, and returns it with the node's index.
-    pub(crate) async fn hear(&mut self) -> (usize, Heard) {
-        let heard = self.heard.recv().await;
+    pub(crate) async fn next_event(&mut self) -> (usize, ProcessEvent) {
+        let heard = self.events.recv().await;
         let (node, heard) = heard.expect("the fleet holds a sender itself");
-        if matches!(heard, Heard::Exited(_)) {
+        if matches!(heard, ProcessEvent::Exited(_)) {
             self.nodes[node].exited = true;
             self.nodes[node].requests = None;
         }
@@ -147,7 +147,7 @@ impl Fleet {
 
     async fn all_exited(&mut self) {
         while self.nodes.iter().any(|node| !node.exited) {
-            self.hear().await;
+            self.next_event().await;
         }
     }
 }
@@ -165,12 +165,12 @@ async fn follow(
     index: usize,
     mut child: Child,
     killed: oneshot::Receiver<()>,
-    sender: mpsc::Sender<(usize, Heard)>,
+    sender: mpsc::Sender<(usize, ProcessEvent)>,
 ) {
     let stdout = child.stdout.take().expect("stdout is piped");
     let stderr = child.stderr.take().expect("stderr is piped");
-    let speech = listen(index, stdout, sender.clone());
-    let complaints = complain(index, stderr, sender.clone());
+    let speech = forward_stdout(index, stdout, sender.clone());
+    let complaints = forward_stderr(index, stderr, sender.clone());
     let end = async {
         tokio::select! {
             status = child.wait() => status,
@@ -183,10 +183,10 @@ async fn follow(
     };
     let (status, (), ()) = tokio::join!(end, speech, complaints);
     // If the receiver is gone, the run is over.
-    let _ = sender.send((index, Heard::Exited(status))).await;
+    let _ = sender.send((index, ProcessEvent::Exited(status))).await;
 }
 
-async fn listen<R>(index: usize, stdout: R, sender: mpsc::Sender<(usize, Heard)>)
+async fn forward_stdout<R>(index: usize, stdout: R, sender: mpsc::Sender<(usize, ProcessEvent)>)
 where
     R: AsyncRead + Unpin,
 {
@@ -196,22 +196,22 @@ where
         let heard = match read_line(&mut reader, &mut line).await {
             Ok(None) => return,
             Ok(Some(())) => match serde_json::from_slice(&line) {
-                Ok(said) => Heard::Response(said),
+                Ok(response) => ProcessEvent::Response(response),
                 Err(e) => {
                     let text = String::from_utf8_lossy(&line[..line.len().min(200)]);
-                    Heard::Garbled(format!("{e} in {text:?}"))
+                    ProcessEvent::Garbled(format!("{e} in {text:?}"))
                 }
             },
-            Err(e) => Heard::Garbled(e.to_string()),
+            Err(e) => ProcessEvent::Garbled(e.to_string()),
         };
-        let last = matches!(heard, Heard::Garbled(_));
+        let last = matches!(heard, ProcessEvent::Garbled(_));
         if sender.send((index, heard)).await.is_err() || last {
             return;
         }
     }
 }
 
-async fn complain<R>(index: usize, stderr: R, sender: mpsc::Sender<(usize, Heard)>)
+async fn forward_stderr<R>(index: usize, stderr: R, sender: mpsc::Sender<(usize, ProcessEvent)>)
 where
     R: AsyncRead + Unpin,
 {
@@ -219,7 +219,7 @@ where
     let mut line = Vec::new();
     while let Ok(Some(())) = read_line(&mut reader, &mut line).await {
         let text = String::from_utf8_lossy(&line[..line.len().min(STDERR_LINE_BYTES_MAX)]);
-        if sender.send((index, Heard::Complained(text.into_owned()))).await.is_err() {
+        if sender.send((index, ProcessEvent::Stderr(text.into_owned()))).await.is_err() {
             return;
         }
     }

@@ -9,13 +9,13 @@ use crate::demo::child::socket_path;
 use crate::demo::plan::{self, Stealing};
 use crate::demo::regions;
 use crate::demo::report::counted;
-use crate::demo::tenants::Tenants;
-use crate::demo::work::Work;
+use crate::demo::tenants::TenantPlan;
+use crate::demo::work::DemoWorkload;
 
 /// Returns the summary printed before a run.
 pub(crate) fn text(
     args: &DemoArgs,
-    work: &Work,
+    work: &DemoWorkload,
     stealing: Stealing,
     folder: &Path,
     db: &Database,
@@ -66,7 +66,7 @@ pub(crate) fn text(
             ),
         );
     }
-    if let Some(Tenants { small, large }) = work.tenants {
+    if let Some(TenantPlan { small, large }) = work.tenants {
         let (small, large) = (counted(small as u64, "job"), counted(large as u64, "job"));
         line(
             "tenants",

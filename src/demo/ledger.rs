@@ -7,16 +7,16 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use meshwork::control::protocol::JobNews;
+use meshwork::control::protocol::ControlJobEvent;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 
-use crate::cli::digest::Answer;
+use crate::cli::digest::FileDigest;
 
 /// The outcome of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Succeeded(Answer),
+pub(crate) enum DigestOutcome {
+    Succeeded(FileDigest),
     /// The recorded result is not a valid digest.
     Garbled(String),
     Failed(String),
@@ -24,7 +24,7 @@ pub(crate) enum Outcome {
     Cancelled,
 }
 
-impl From<&Recorded> for Outcome {
+impl From<&Recorded> for DigestOutcome {
     fn from(recorded: &Recorded) -> Self {
         match recorded {
             Recorded::Succeeded(json) => match serde_json::from_str(json) {
@@ -54,7 +54,7 @@ pub(crate) struct JobEntry {
     /// The number of recorded outcomes.
     pub(crate) outcomes: u32,
     /// The first recorded outcome.
-    pub(crate) outcome: Option<Outcome>,
+    pub(crate) outcome: Option<DigestOutcome>,
     /// The node that last started the job, and whether that node stole it.
     pub(crate) ran: Option<(usize, bool)>,
     /// Set if the outcome was read from the database. Holds the attempt, and the killed node to
@@ -109,7 +109,7 @@ pub(crate) fn wait_ms(mut waits_us: Vec<u64>, percent: usize) -> Option<f64> {
 
 /// The records of all jobs and nodes of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct RunLedger {
     pub(crate) jobs: Vec<JobEntry>,
     pub(crate) nodes: Vec<NodeEntry>,
     by_id: HashMap<JobId, usize>,
@@ -131,7 +131,7 @@ pub(crate) struct Ledger {
     last_end_us: Option<u64>,
 }
 
-impl Ledger {
+impl RunLedger {
     /// Creates a ledger for these nodes and jobs, with no events yet.
     pub(crate) fn new(nodes: &[NodeId], jobs: Vec<JobId>) -> Self {
         let by_name = nodes.iter().cloned().zip(0..).collect();
@@ -174,7 +174,7 @@ impl Ledger {
     }
 
     /// Returns the elapsed run time at `at_us`, excluding idle time.
-    fn lasted_us(&self, at_us: u64) -> Option<u64> {
+    fn elapsed_us(&self, at_us: u64) -> Option<u64> {
         Some(at_us.saturating_sub(self.first_sent_us? + self.idle_us))
     }
 
@@ -188,14 +188,14 @@ impl Ledger {
     }
 
     /// Reverses the count of jobs that `node` did not accept, so that they can be sent again.
-    pub(crate) fn taken_back(&mut self, node: usize, jobs: usize) {
+    pub(crate) fn undo_sent(&mut self, node: usize, jobs: usize) {
         self.nodes[node].enqueued -= jobs as u64;
     }
 
     /// Records an event from `node`. Ignores unknown jobs, which a reused database may contain.
-    pub(crate) fn hear(&mut self, node: usize, news: &JobNews) {
-        match news {
-            JobNews::Started { at_us, job, attempt, stolen } => {
+    pub(crate) fn record_event(&mut self, node: usize, event: &ControlJobEvent) {
+        match event {
+            ControlJobEvent::Started { at_us, job, attempt, stolen } => {
                 let Some(seq) = self.by_id.get(job) else { return };
                 let job = &mut self.jobs[*seq];
                 job.ran = Some((node, *stolen));
@@ -217,8 +217,8 @@ impl Ledger {
                 }
             }
             // Cancellations are read from the database instead, whether or not the job had started.
-            JobNews::Ended { recorded: None | Some(Recorded::Cancelled), .. } => {}
-            JobNews::Ended {
+            ControlJobEvent::Ended { recorded: None | Some(Recorded::Cancelled), .. } => {}
+            ControlJobEvent::Ended {
                 at_us,
                 job,
                 attempt,
@@ -228,13 +228,13 @@ impl Ledger {
                 ..
             } => {
                 let Some(&seq) = self.by_id.get(job) else { return };
-                let end_us = self.lasted_us(*at_us).unwrap_or(0);
+                let end_us = self.elapsed_us(*at_us).unwrap_or(0);
                 self.nodes[node].runs_us.push((end_us.saturating_sub(*ran_us), end_us));
-                self.tell_again(seq, *attempt);
+                self.discard_looked_up(seq, *attempt);
                 let job = &mut self.jobs[seq];
                 job.outcomes += 1;
                 if job.outcome.is_none() {
-                    job.outcome = Some(Outcome::from(recorded));
+                    job.outcome = Some(DigestOutcome::from(recorded));
                     job.ran = Some((node, *stolen));
                     job.outcome_after_us = Some(at_us.saturating_sub(job.sent_us));
                     self.succeeded += u64::from(matches!(recorded, Recorded::Succeeded(_)));
@@ -243,7 +243,7 @@ impl Ledger {
                     self.last_end_us = self.last_end_us.max(Some(*at_us));
                 }
             }
-            JobNews::Stolen { from, jobs, .. } => {
+            ControlJobEvent::Stolen { from, jobs, .. } => {
                 self.steals += 1;
                 self.stolen += u64::from(*jobs);
                 self.nodes[node].stolen_in += u64::from(*jobs);
@@ -252,7 +252,7 @@ impl Ledger {
                     *self.stolen_between.entry((*from, node)).or_default() += u64::from(*jobs);
                 }
             }
-            JobNews::Requeued { buffered, interrupted, .. } => {
+            ControlJobEvent::Requeued { buffered, interrupted, .. } => {
                 let ids = buffered.iter().chain(interrupted);
                 self.requeued += ids.filter(|id| self.by_id.contains_key(id)).count() as u64;
             }
@@ -264,7 +264,7 @@ impl Ledger {
         let Some(seq) = self.by_id.get(&id) else { return };
         let job = &mut self.jobs[*seq];
         if job.outcome.is_none() {
-            job.outcome = Some(Outcome::from(recorded));
+            job.outcome = Some(DigestOutcome::from(recorded));
             job.outcomes = 1;
             self.done += 1;
             if *recorded == Recorded::Cancelled {
@@ -280,10 +280,11 @@ impl Ledger {
 
     /// Discards an outcome read from the database when a node reports the same attempt, so that it
     /// is not counted twice.
-    fn tell_again(&mut self, seq: usize, attempt: u32) {
+    fn discard_looked_up(&mut self, seq: usize, attempt: u32) {
         let job = &mut self.jobs[seq];
         if let Some((_, node)) = job.looked_up.take_if(|(looked_up, _)| *looked_up == attempt) {
-            self.succeeded -= u64::from(matches!(job.outcome.take(), Some(Outcome::Succeeded(_))));
+            self.succeeded -=
+                u64::from(matches!(job.outcome.take(), Some(DigestOutcome::Succeeded(_))));
             job.outcomes -= 1;
             self.done -= 1;
             self.looked_up -= 1;
@@ -308,7 +309,7 @@ impl Ledger {
 
     /// Returns the time from the first enqueue to the last outcome, in milliseconds.
     pub(crate) fn elapsed_ms(&self) -> Option<f64> {
-        Some(self.lasted_us(self.last_end_us?)? as f64 / 1_000.0)
+        Some(self.elapsed_us(self.last_end_us?)? as f64 / 1_000.0)
     }
 }
 
@@ -319,24 +320,24 @@ mod tests {
     use super::*;
     use crate::cli::digest::Xxh3Digest;
 
-    const ANSWER: Answer = Answer { xxh3: Xxh3Digest(1), bytes: 2, lines: 3 };
+    const ANSWER: FileDigest = FileDigest { xxh3: Xxh3Digest(1), bytes: 2, lines: 3 };
 
     fn id(n: u8) -> JobId {
         JobId::from_bytes([n; 16])
     }
 
-    fn ledger(jobs: u8) -> Ledger {
+    fn ledger(jobs: u8) -> RunLedger {
         let nodes = ["a", "b"].map(|n| NodeId::new(n).unwrap());
-        Ledger::new(&nodes, (0..jobs).map(id).collect())
+        RunLedger::new(&nodes, (0..jobs).map(id).collect())
     }
 
-    fn started(at_us: u64, job: u8, stolen: bool) -> JobNews {
-        JobNews::Started { at_us, job: id(job), attempt: 1, stolen }
+    fn started(at_us: u64, job: u8, stolen: bool) -> ControlJobEvent {
+        ControlJobEvent::Started { at_us, job: id(job), attempt: 1, stolen }
     }
 
-    fn ended(at_us: u64, job: u8, recorded: Option<Recorded>) -> JobNews {
+    fn ended(at_us: u64, job: u8, recorded: Option<Recorded>) -> ControlJobEvent {
         let error = None;
-        JobNews::Ended {
+        ControlJobEvent::Ended {
             at_us,
             job: id(job),
             attempt: 1,
@@ -352,23 +353,24 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_counted() {
+    fn ledger_counts_starts_steals_and_outcomes() {
         let mut ledger = ledger(3);
         ledger.sent(0, &[0, 1], 1_000);
         ledger.sent(1, &[2], 2_000);
-        ledger.hear(0, &started(3_000, 0, false));
-        let stolen = JobNews::Stolen { at_us: 4_000, from: NodeId::new("a").unwrap(), jobs: 1 };
-        ledger.hear(1, &stolen);
-        ledger.hear(1, &started(5_000, 1, true));
-        ledger.hear(1, &started(4_500, 2, false));
-        ledger.hear(1, &ended(9_000, 2, Some(answer())));
-        ledger.hear(0, &ended(8_000, 0, Some(answer())));
+        ledger.record_event(0, &started(3_000, 0, false));
+        let stolen =
+            ControlJobEvent::Stolen { at_us: 4_000, from: NodeId::new("a").unwrap(), jobs: 1 };
+        ledger.record_event(1, &stolen);
+        ledger.record_event(1, &started(5_000, 1, true));
+        ledger.record_event(1, &started(4_500, 2, false));
+        ledger.record_event(1, &ended(9_000, 2, Some(answer())));
+        ledger.record_event(0, &ended(8_000, 0, Some(answer())));
         assert_eq!(ledger.unfinished().collect::<Vec<_>>(), [id(1)]);
         let dead = Recorded::Dead { error: "gone".into(), attempts: 1 };
-        ledger.hear(1, &ended(8_500, 1, Some(dead)));
+        ledger.record_event(1, &ended(8_500, 1, Some(dead)));
         assert!(ledger.is_done());
-        assert_eq!(ledger.jobs[0].outcome, Some(Outcome::Succeeded(ANSWER)));
-        assert_eq!(ledger.jobs[1].outcome, Some(Outcome::Failed("gone".into())));
+        assert_eq!(ledger.jobs[0].outcome, Some(DigestOutcome::Succeeded(ANSWER)));
+        assert_eq!(ledger.jobs[1].outcome, Some(DigestOutcome::Failed("gone".into())));
         assert_eq!((ledger.steals, ledger.stolen), (1, 1));
         assert_eq!(
             (ledger.nodes[0].enqueued, ledger.nodes[0].ran, ledger.nodes[0].stolen_out),
@@ -385,25 +387,25 @@ mod tests {
     }
 
     #[test]
-    fn second_outcomes_and_second_starts_are_seen() {
+    fn duplicate_starts_and_outcomes_are_counted() {
         let mut ledger = ledger(1);
         ledger.sent(0, &[0], 0);
         for node in 0..2 {
-            ledger.hear(node, &started(1, 0, false));
-            ledger.hear(node, &ended(2, 0, Some(answer())));
+            ledger.record_event(node, &started(1, 0, false));
+            ledger.record_event(node, &ended(2, 0, Some(answer())));
         }
         assert_eq!((ledger.jobs[0].starts, ledger.jobs[0].outcomes, ledger.done), (2, 2, 1));
     }
 
     #[test]
-    fn an_attempt_that_is_to_be_repeated_is_no_outcome() {
+    fn retried_attempt_is_not_an_outcome() {
         let mut ledger = ledger(1);
-        ledger.hear(0, &ended(2, 0, None));
+        ledger.record_event(0, &ended(2, 0, None));
         assert_eq!((ledger.jobs[0].outcomes, ledger.done), (0, 0));
     }
 
     #[test]
-    fn what_a_killed_node_could_not_tell_is_looked_up_once() {
+    fn repeated_lookup_records_one_outcome() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 1, &answer(), 0);
         ledger.look_up(id(0), 1, &answer(), 0);
@@ -412,35 +414,39 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_after_it_was_looked_up_is_the_same_outcome() {
+    fn report_after_lookup_is_not_a_duplicate() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 1, &answer(), 0);
         // Even the job's start is reported after the lookup.
-        ledger.hear(1, &started(1, 0, false));
-        ledger.hear(1, &ended(2, 0, Some(answer())));
+        ledger.record_event(1, &started(1, 0, false));
+        ledger.record_event(1, &ended(2, 0, Some(answer())));
         assert_eq!((ledger.looked_up, ledger.done, ledger.jobs[0].outcomes), (0, 1, 1));
         assert_eq!((ledger.nodes[0].ran, ledger.nodes[1].ran), (0, 1));
-        ledger.hear(0, &ended(3, 0, Some(answer())));
+        ledger.record_event(0, &ended(3, 0, Some(answer())));
         assert_eq!((ledger.done, ledger.jobs[0].outcomes), (1, 2), "and once only");
     }
 
     #[test]
-    fn an_outcome_of_another_attempt_than_was_looked_up_is_a_second_one() {
+    fn report_of_another_attempt_after_lookup_is_a_duplicate() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 2, &answer(), 0);
-        ledger.hear(1, &ended(2, 0, Some(answer())));
+        ledger.record_event(1, &ended(2, 0, Some(answer())));
         assert_eq!((ledger.looked_up, ledger.done, ledger.jobs[0].outcomes), (1, 1, 2));
     }
 
     #[test]
-    fn jobs_of_others_are_passed_over() {
+    fn unknown_jobs_are_ignored() {
         let mut ledger = ledger(1);
-        ledger.hear(0, &started(1, 9, true));
-        ledger.hear(0, &ended(1, 9, Some(answer())));
+        ledger.record_event(0, &started(1, 9, true));
+        ledger.record_event(0, &ended(1, 9, Some(answer())));
         let from = NodeId::new("a").unwrap();
-        let requeued =
-            JobNews::Requeued { at_us: 1, from, buffered: vec![id(0), id(9)], interrupted: vec![] };
-        ledger.hear(0, &requeued);
+        let requeued = ControlJobEvent::Requeued {
+            at_us: 1,
+            from,
+            buffered: vec![id(0), id(9)],
+            interrupted: vec![],
+        };
+        ledger.record_event(0, &requeued);
         assert_eq!((ledger.done, ledger.requeued, ledger.first_steal_ms()), (0, 1, None));
     }
 

@@ -14,19 +14,19 @@ use meshwork::{JobId, NodeId};
 use meshwork_actors::platform::files::private_folder_permissions;
 
 use crate::cli::args::DemoArgs;
-use crate::cli::database::{Database, Make};
+use crate::cli::database::{AutoMigrate, Database};
 use crate::cli::digest::{Digest, FilePath};
-use crate::cli::signals::{self, Signals};
+use crate::cli::signals::{self, ShutdownSignals};
 use crate::demo::child::{Setup, socket_path};
 use crate::demo::fleet::Fleet;
-use crate::demo::ledger::Ledger;
+use crate::demo::ledger::RunLedger;
 use crate::demo::page::Page;
 use crate::demo::plan::Stealing;
-use crate::demo::report::{Conditions, Report, counted, write_rows};
-use crate::demo::run::{KillAt, Parts, Run, Stop};
+use crate::demo::report::{Conditions, DemoReport, counted, write_rows};
+use crate::demo::run::{DemoRun, KillAt, RunError, RunParts};
 use crate::demo::screen::{Screen, ScreenOptions};
-use crate::demo::verify::{Direct, Findings, verify};
-use crate::demo::work::Work;
+use crate::demo::verify::{ReferenceDigests, Verification, verify};
+use crate::demo::work::DemoWorkload;
 
 pub(crate) mod child;
 mod files;
@@ -50,19 +50,19 @@ const OUTPUT_CLOSED: u8 = 128 + 13;
 /// Runs the demo.
 pub(crate) fn run(args: &DemoArgs) -> ExitCode {
     let screen = Screen::new(ScreenOptions { headless: args.headless, json: args.json });
-    let work = match Work::find(args) {
+    let work = match DemoWorkload::find(args) {
         Ok(work) => work,
         Err(error) => {
             screen.problem(&format!("error: {error}"));
             return ExitCode::FAILURE;
         }
     };
-    match System::new().block_on(live(args, screen, work)) {
+    match System::new().block_on(run_demo(args, screen, work)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(Stop::Interrupted(signal)) => ExitCode::from(signals::exit_status(signal)),
-        Err(Stop::OutputClosed) => ExitCode::from(OUTPUT_CLOSED),
-        Err(Stop::Failed(error)) => {
+        Err(RunError::Interrupted(signal)) => ExitCode::from(signals::exit_status(signal)),
+        Err(RunError::OutputClosed) => ExitCode::from(OUTPUT_CLOSED),
+        Err(RunError::Failed(error)) => {
             let options = ScreenOptions { headless: args.headless, json: args.json };
             Screen::new(options).problem(&format!("error: {error}"));
             ExitCode::FAILURE
@@ -72,10 +72,15 @@ pub(crate) fn run(args: &DemoArgs) -> ExitCode {
 
 /// Sets up and executes a run, and returns whether it succeeded. Always stops the nodes and removes
 /// the temporary folder.
-async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, Stop> {
-    let failed = |what: &str, e: &dyn std::fmt::Display| Stop::Failed(format!("{what}: {e}"));
-    let signals = Signals::new().map_err(|e| failed("failed to install signal handlers", &e))?;
-    let http = (!args.no_page).then(|| args.http.bind()).transpose().map_err(Stop::Failed)?;
+async fn run_demo(
+    args: &DemoArgs,
+    screen: Screen,
+    mut work: DemoWorkload,
+) -> Result<bool, RunError> {
+    let failed = |what: &str, e: &dyn std::fmt::Display| RunError::Failed(format!("{what}: {e}"));
+    let signals =
+        ShutdownSignals::new().map_err(|e| failed("failed to install signal handlers", &e))?;
+    let http = (!args.no_page).then(|| args.http.bind()).transpose().map_err(RunError::Failed)?;
     let mut folder = tempfile::Builder::new();
     if let Some(private) = private_folder_permissions() {
         folder.permissions(private);
@@ -84,7 +89,7 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
     let folder = folder.map_err(|e| failed("failed to create a temporary directory", &e))?;
     let db = args.db.clone().unwrap_or_else(|| Database::Sqlite(folder.path().join("jobs.db")));
     let db = db.absolute().map_err(|e| failed("--db", &e))?;
-    let client = db.open(Make::Yes).await.map_err(Stop::Failed)?;
+    let client = db.open(AutoMigrate::Yes).await.map_err(RunError::Failed)?;
     let store = client.store().clone();
 
     let stealing = Stealing::on(!args.no_latency, work.names.len(), args.work_ms);
@@ -107,7 +112,7 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
     // The thread is detached, so that an interrupted run does not wait for it.
     std::thread::Builder::new()
         .name("digests".into())
-        .spawn(move || sender.send(Direct::compute(file_list)))
+        .spawn(move || sender.send(ReferenceDigests::compute(file_list)))
         .map_err(|e| failed("failed to start a thread", &e))?;
 
     let ids: Vec<JobId> = (0..work.jobs).map(|_| JobId::new()).collect();
@@ -118,13 +123,13 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
         std::env::current_exe().map_err(|e| failed("failed to locate the meshwork binary", &e))?;
     let fleet = Fleet::new(program, setups);
     let wait_ms = args.work_ms;
-    let mut run = Run::new(Parts {
+    let mut run = DemoRun::new(RunParts {
         names: work.names.clone(),
         fleet,
         screen,
         signals,
         store,
-        ledger: Ledger::new(&nodes, ids),
+        ledger: RunLedger::new(&nodes, ids),
         job: Box::new(move |seq| Digest {
             path: FilePath(files[seq % files.len()].clone()),
             wait_ms,
@@ -141,21 +146,21 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
         stealing: !args.no_steal,
         latency: !args.no_latency,
         page: serving.is_some().then_some(page),
-        pressed,
+        actions: pressed,
         lingers: args.page,
     });
-    let ended = through(args, &work, &mut run, direct).await;
+    let ended = run_and_verify(args, &work, &mut run, direct).await;
     drop(serving);
     run.end().await;
     ended
 }
 
-async fn through(
+async fn run_and_verify(
     args: &DemoArgs,
-    work: &Work,
-    run: &mut Run,
-    direct: tokio::sync::oneshot::Receiver<Direct>,
-) -> Result<bool, Stop> {
+    work: &DemoWorkload,
+    run: &mut DemoRun,
+    direct: tokio::sync::oneshot::Receiver<ReferenceDigests>,
+) -> Result<bool, RunError> {
     let converged_ms = run.form_mesh().await?;
     let all = work.names.len();
     run.screen().live(&format!("all {all} nodes see each other after {converged_ms:.0} ms"))?;
@@ -163,7 +168,7 @@ async fn through(
     // A stalled run also gets a report, which counts its lost jobs.
     let stuck = match run.do_work().await {
         Ok(()) => None,
-        Err(Stop::Failed(error)) => Some(error),
+        Err(RunError::Failed(error)) => Some(error),
         Err(stop) => return Err(stop),
     };
     run.end_nodes().await;
@@ -182,7 +187,7 @@ async fn through(
         converged_ms: Some(converged_ms),
         tenants: work.tenants,
     };
-    let report = Report::new(&conditions, run.ledger(), &findings);
+    let report = DemoReport::new(&conditions, run.ledger(), &findings);
     let mut out = Ok(());
     if let Some(file) = &work.out {
         // Truncation fails on a pipe, which is harmless.
@@ -196,7 +201,7 @@ async fn through(
     if let Err(error) = &pictures {
         run.screen().problem(&format!("error: {error}"));
     }
-    tell(run.screen(), &report, &findings)?;
+    print_report(run.screen(), &report, &findings)?;
     if args.json {
         let json = serde_json::to_string(&report).expect("a report is JSON");
         run.screen().result(&json)?;
@@ -205,15 +210,19 @@ async fn through(
 }
 
 /// The maximum number of distinct errors that are printed.
-const FAILURES_TOLD: usize = 20;
+const FAILURES_SHOWN: usize = 20;
 
-fn tell(screen: &Screen, report: &Report, findings: &Findings) -> Result<(), Stop> {
+fn print_report(
+    screen: &Screen,
+    report: &DemoReport,
+    findings: &Verification,
+) -> Result<(), RunError> {
     screen.text(&format!("\n{}", report.text()))?;
     let mut text = String::new();
-    for (reason, jobs) in findings.failures.iter().take(FAILURES_TOLD) {
+    for (reason, jobs) in findings.failures.iter().take(FAILURES_SHOWN) {
         text.push_str(&format!("failed, {}: {reason}\n", counted(*jobs as u64, "job")));
     }
-    if let more @ 1.. = findings.failures.len().saturating_sub(FAILURES_TOLD) {
+    if let more @ 1.. = findings.failures.len().saturating_sub(FAILURES_SHOWN) {
         text.push_str(&format!("and {more} other errors\n"));
     }
     if report.looked_up > 0 {

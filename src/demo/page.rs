@@ -12,11 +12,11 @@ use meshwork_protocol::store::StoreResult;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of page actions queued for the run. Further HTTP requests wait for space.
-const PRESSED_MAX: usize = 16;
+const ACTIONS_MAX: usize = 16;
 
 /// A user's action on the page, with its reply channel. Retries and cancellations also go through
 /// the run, so that it can update its ledger.
-pub(crate) enum Pressed {
+pub(crate) enum PageAction {
     Control { action: String, of: String, answer: oneshot::Sender<Result<String, String>> },
     Retry(Vec<JobId>, oneshot::Sender<StoreResult<Vec<JobId>>>),
     Cancel(Vec<JobId>, oneshot::Sender<StoreResult<Vec<JobId>>>),
@@ -26,12 +26,12 @@ pub(crate) struct Page {
     seen: Arc<Mutex<Observation>>,
     overviews: Overviews,
     store: StoreHandle,
-    run: mpsc::Sender<Pressed>,
+    run: mpsc::Sender<PageAction>,
 }
 
 impl Page {
-    pub(crate) fn new(store: StoreHandle) -> (Self, mpsc::Receiver<Pressed>) {
-        let (run, pressed) = mpsc::channel(PRESSED_MAX);
+    pub(crate) fn new(store: StoreHandle) -> (Self, mpsc::Receiver<PageAction>) {
+        let (run, pressed) = mpsc::channel(ACTIONS_MAX);
         let seen = Arc::<Mutex<Observation>>::default();
         let observed = seen.clone();
         let overviews = Overviews::new(store.clone(), move || {
@@ -47,7 +47,7 @@ impl Page {
     }
 
     /// Sends an action to the run and waits for the reply. Returns `None` if the run is over.
-    async fn ask<T>(&self, pressed: impl FnOnce(oneshot::Sender<T>) -> Pressed) -> Option<T> {
+    async fn ask<T>(&self, pressed: impl FnOnce(oneshot::Sender<T>) -> PageAction) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.run.send(pressed(answer)).await.ok()?;
         answered.await.ok()
@@ -86,17 +86,17 @@ impl Source for Page {
     }
 
     fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>> {
-        let asked = self.ask(|answer| Pressed::Retry(jobs, answer));
+        let asked = self.ask(|answer| PageAction::Retry(jobs, answer));
         Box::pin(async { asked.await.unwrap_or(Err(StoreError::Stopped)) })
     }
 
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>> {
-        let asked = self.ask(|answer| Pressed::Cancel(jobs, answer));
+        let asked = self.ask(|answer| PageAction::Cancel(jobs, answer));
         Box::pin(async { asked.await.unwrap_or(Err(StoreError::Stopped)) })
     }
 
     fn control(&self, action: String, of: String) -> LocalBoxFuture<'_, Result<String, String>> {
-        let asked = self.ask(|answer| Pressed::Control { action, of, answer });
+        let asked = self.ask(|answer| PageAction::Control { action, of, answer });
         Box::pin(async { asked.await.unwrap_or_else(|| Err("the demo is shutting down".into())) })
     }
 }

@@ -4,9 +4,9 @@ use std::fs;
 
 use crate::cli::args::DemoArgs;
 use crate::cli::plot::{Axis, Curve, Plot, heading, image, text};
-use crate::demo::ledger::{Ledger, NodeEntry};
+use crate::demo::ledger::{NodeEntry, RunLedger};
 use crate::demo::regions::REGIONS;
-use crate::demo::report::{Report, grouped};
+use crate::demo::report::{DemoReport, grouped};
 
 /// The opening text of every HTML report.
 pub(super) const REPORT_START: &str =
@@ -14,10 +14,14 @@ pub(super) const REPORT_START: &str =
 /// The files of `--svg`.
 pub(super) const FILES: [&str; 3] = ["slots.svg", "steals.svg", "waits.svg"];
 /// The number of time buckets into which a run is divided.
-const STEPS: usize = 120;
+const BUCKETS: usize = 120;
 
 /// Writes the plots requested by `--svg` and `--report`. An error names the flag.
-pub(super) fn write(args: &DemoArgs, report: &Report, ledger: &Ledger) -> Result<(), String> {
+pub(super) fn write(
+    args: &DemoArgs,
+    report: &DemoReport,
+    ledger: &RunLedger,
+) -> Result<(), String> {
     let plots = || [slots(report, ledger), steals(ledger), waits(report, ledger)];
     if let Some(folder) = &args.svg {
         for (path, plot) in FILES.map(|name| folder.join(name)).iter().zip(plots()) {
@@ -29,7 +33,7 @@ pub(super) fn write(args: &DemoArgs, report: &Report, ledger: &Ledger) -> Result
         .map_err(|e| format!("--report: {}: {e}", path.display()))
 }
 
-fn page(report: &Report, plots: &[String]) -> String {
+fn page(report: &DemoReport, plots: &[String]) -> String {
     format!(
         "{REPORT_START}
 <meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">
@@ -50,44 +54,44 @@ and there is no overhead.
 }
 
 /// Returns the indexes and names of the regions that have nodes.
-fn regions(ledger: &Ledger) -> impl Iterator<Item = (usize, &'static str)> {
+fn regions(ledger: &RunLedger) -> impl Iterator<Item = (usize, &'static str)> {
     REGIONS.into_iter().enumerate().take(ledger.nodes.len())
 }
 
-fn nodes_of(ledger: &Ledger, region: usize) -> impl Iterator<Item = &NodeEntry> {
+fn nodes_of(ledger: &RunLedger, region: usize) -> impl Iterator<Item = &NodeEntry> {
     ledger.nodes.iter().skip(region).step_by(REGIONS.len())
 }
 
 /// Returns the total number of slots, and the minimum time in which they can do the work, in
 /// milliseconds.
-fn bound(report: &Report) -> (f64, f64) {
+fn bound(report: &DemoReport) -> (f64, f64) {
     let slots = report.slots_per_node * report.nodes as u64;
     (slots as f64, (report.succeeded.div_ceil(slots) * report.work_ms) as f64)
 }
 
-/// Adds to each bucket of length `step_us` the fraction of it that the given interval covers.
-fn spread(steps: &mut [f64], step_us: u64, (from_us, to_us): (u64, u64)) {
-    for step in from_us / step_us..to_us.div_ceil(step_us) {
-        let within = to_us.min((step + 1) * step_us) - from_us.max(step * step_us);
-        steps[step as usize] += within as f64 / step_us as f64;
+/// Adds to each bucket of length `bucket_us` the fraction of it that the given interval covers.
+fn spread(buckets: &mut [f64], bucket_us: u64, (from_us, to_us): (u64, u64)) {
+    for bucket in from_us / bucket_us..to_us.div_ceil(bucket_us) {
+        let within = to_us.min((bucket + 1) * bucket_us) - from_us.max(bucket * bucket_us);
+        buckets[bucket as usize] += within as f64 / bucket_us as f64;
     }
 }
 
-fn slots(report: &Report, ledger: &Ledger) -> String {
+fn slots(report: &DemoReport, ledger: &RunLedger) -> String {
     const TITLE: &str = "Slots in use, stacked by region";
     let ends = ledger.nodes.iter().flat_map(|node| &node.runs_us).map(|(_, end)| *end);
-    let step_us = ends.max().unwrap_or(0) / STEPS as u64 + 1;
-    let ms = |step: usize| (step as f64 + 0.5) * step_us as f64 / 1e3;
+    let bucket_us = ends.max().unwrap_or(0) / BUCKETS as u64 + 1;
+    let ms = |bucket: usize| (bucket as f64 + 0.5) * bucket_us as f64 / 1e3;
     let (slots, bound_ms) = bound(report);
-    let mut plot = Plot::new(TITLE, Axis::up_to(ms(STEPS), " ms"), Axis::up_to(slots * 1.05, ""));
-    let mut used = [0.0; STEPS];
+    let mut plot = Plot::new(TITLE, Axis::up_to(ms(BUCKETS), " ms"), Axis::up_to(slots * 1.05, ""));
+    let mut used = [0.0; BUCKETS];
     for (region, name) in regions(ledger) {
         let below = used;
         for run in nodes_of(ledger, region).flat_map(|node| &node.runs_us) {
-            spread(&mut used, step_us, *run);
+            spread(&mut used, bucket_us, *run);
         }
         let outline = used.into_iter().enumerate().chain(below.into_iter().enumerate().rev());
-        let outline: Curve = outline.map(|(step, slots)| (ms(step), slots)).collect();
+        let outline: Curve = outline.map(|(bucket, slots)| (ms(bucket), slots)).collect();
         plot.curve(&format!("area c{region}"), &outline);
         plot.name(&format!("c{region}"), name);
     }
@@ -96,7 +100,7 @@ fn slots(report: &Report, ledger: &Ledger) -> String {
     image(TITLE, &[plot.svg])
 }
 
-fn steals(ledger: &Ledger) -> String {
+fn steals(ledger: &RunLedger) -> String {
     const TITLE: &str = "Jobs stolen (row: victim, column: thief)";
     let mut stolen = [[0; REGIONS.len()]; REGIONS.len()];
     for (&(victim, thief), jobs) in &ledger.stolen_between {
@@ -126,7 +130,7 @@ fn steals(ledger: &Ledger) -> String {
     image(TITLE, &[svg])
 }
 
-fn waits(report: &Report, ledger: &Ledger) -> String {
+fn waits(report: &DemoReport, ledger: &RunLedger) -> String {
     const TITLE: &str = "Cumulative distribution of wait times, by region";
     let longest_us = ledger.nodes.iter().flat_map(|node| &node.waits_us).copied().fold(0, u64::max);
     let (_, bound_ms) = bound(report);
@@ -150,11 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_counts_in_each_step_for_its_share_of_it() {
-        let mut steps = [0.0; 4];
+    fn interval_is_spread_over_buckets_by_overlap() {
+        let mut buckets = [0.0; 4];
         for run in [(50, 225), (100, 200), (310, 310)] {
-            spread(&mut steps, 100, run);
+            spread(&mut buckets, 100, run);
         }
-        assert_eq!(steps, [0.5, 2.0, 0.25, 0.0]);
+        assert_eq!(buckets, [0.5, 2.0, 0.25, 0.0]);
     }
 }

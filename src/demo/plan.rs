@@ -32,7 +32,7 @@ const STEAL_BATCH_MAX: usize = 256;
 
 /// The jobs of one enqueue request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Batch {
+pub(crate) struct PlannedBatch {
     /// The number of jobs that must finish before this batch is enqueued.
     pub(crate) after: usize,
     /// The sequence numbers of the jobs.
@@ -47,9 +47,9 @@ pub(crate) fn busy_nodes(nodes: usize) -> usize {
 /// Returns the node that is given job number `seq`.
 pub(crate) fn home(seq: usize, nodes: usize) -> usize {
     let busy = busy_nodes(nodes);
-    let (round, place) = (seq / 5, seq % 5);
-    if place < 4 || nodes == busy {
-        (4 * round + place) % busy
+    let (round, position) = (seq / 5, seq % 5);
+    if position < 4 || nodes == busy {
+        (4 * round + position) % busy
     } else {
         busy + round % (nodes - busy)
     }
@@ -61,14 +61,15 @@ pub(crate) fn batches(
     jobs: usize,
     nodes: usize,
     after: impl Fn(usize) -> usize,
-) -> Vec<VecDeque<Batch>> {
-    let mut batches = vec![VecDeque::<Batch>::new(); nodes];
+) -> Vec<VecDeque<PlannedBatch>> {
+    let mut batches = vec![VecDeque::<PlannedBatch>::new(); nodes];
     for seq in 0..jobs {
         let (queue, after) = (&mut batches[home(seq, nodes)], after(seq));
-        let has_room = |batch: &&mut Batch| batch.after == after && batch.seqs.len() < BATCH_JOBS;
+        let has_room =
+            |batch: &&mut PlannedBatch| batch.after == after && batch.seqs.len() < BATCH_JOBS;
         match queue.back_mut().filter(has_room) {
             Some(batch) => batch.seqs.push(seq),
-            None => queue.push_back(Batch { after, seqs: vec![seq] }),
+            None => queue.push_back(PlannedBatch { after, seqs: vec![seq] }),
         }
     }
     batches
@@ -81,9 +82,9 @@ pub(crate) fn burst(work: Duration) -> usize {
 }
 
 /// Splits jobs into batches that are enqueued immediately.
-pub(crate) fn at_once(seqs: Range<usize>) -> Vec<Batch> {
+pub(crate) fn at_once(seqs: Range<usize>) -> Vec<PlannedBatch> {
     let seqs: Vec<_> = seqs.collect();
-    seqs.chunks(BATCH_JOBS).map(|seqs| Batch { after: 0, seqs: seqs.into() }).collect()
+    seqs.chunks(BATCH_JOBS).map(|seqs| PlannedBatch { after: 0, seqs: seqs.into() }).collect()
 }
 
 /// Returns the lease term for a mesh of this size. Renewals are serialized by one database file, so
@@ -139,12 +140,13 @@ mod tests {
     use super::*;
 
     fn shares(jobs: usize, nodes: usize) -> Vec<usize> {
-        let lens = |queue: &VecDeque<Batch>| queue.iter().map(|batch| batch.seqs.len()).sum();
+        let lens =
+            |queue: &VecDeque<PlannedBatch>| queue.iter().map(|batch| batch.seqs.len()).sum();
         batches(jobs, nodes, |_| 0).iter().map(lens).collect()
     }
 
     #[test]
-    fn four_of_five_go_to_the_first_two() {
+    fn first_two_nodes_get_80_percent_of_the_jobs() {
         assert_eq!(shares(4_000, 5), [1_600, 1_600, 267, 267, 266]);
         assert_eq!(shares(7, 5), [3, 3, 1, 0, 0]);
         assert_eq!(shares(100, 3), [40, 40, 20]);
@@ -153,13 +155,13 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_is_short_only_for_kills_among_few_nodes() {
+    fn lease_is_short_only_in_small_runs_with_kills() {
         assert_eq!([1, 5, 10, 11, 64].map(|nodes| lease(nodes, true).as_secs()), [3, 3, 3, 6, 21]);
         assert_eq!([5, 64].map(|nodes| lease(nodes, false).as_secs()), [15, 21]);
     }
 
     #[test]
-    fn every_job_is_given_once_in_bounded_requests() {
+    fn every_job_is_in_exactly_one_bounded_batch() {
         let batches = batches(1_003, 5, |_| 0);
         let mut seqs: Vec<_> = batches.iter().flatten().flat_map(|batch| &batch.seqs).collect();
         seqs.sort_unstable();
@@ -168,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn jobs_of_one_request_are_enqueued_at_one_time() {
+    fn batches_split_where_the_enqueue_time_changes() {
         let batches = batches(6, 1, |seq| seq / 4);
-        let batch = |after, seqs: &[usize]| Batch { after, seqs: seqs.to_vec() };
+        let batch = |after, seqs: &[usize]| PlannedBatch { after, seqs: seqs.to_vec() };
         assert_eq!(batches, [[batch(0, &[0, 1, 2, 3]), batch(1, &[4, 5])]]);
     }
 
     #[test]
-    fn a_slow_link_needs_a_higher_threshold_and_more_at_once() {
+    fn latency_raises_the_steal_threshold_and_batch_size() {
         let on = |latency, nodes, work_ms| {
             let s = Stealing::on(latency, nodes, work_ms);
             (s.threshold, s.batch)

@@ -8,7 +8,7 @@ pub(crate) const REGIONS: [&str; 5] =
 
 /// The position of each region on the page, as fractions of its width and height. The layout
 /// follows a map, but is spread out.
-pub(crate) const PLACES: [(f64, f64); 5] =
+pub(crate) const POSITIONS: [(f64, f64); 5] =
     [(0.36, 0.0), (0.0, 0.36), (0.78, 0.04), (1.0, 0.76), (0.4, 1.0)];
 
 /// One-way latency in milliseconds from each region to each: half of the usual round trip between
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_regions_then_zones() {
+    fn node_names_are_regions_with_zone_suffixes() {
         assert_eq!(node_name(0), "us-east-1");
         assert_eq!(node_name(4), "sa-east-1");
         assert_eq!(node_name(5), "us-east-1b");
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn latency_is_that_of_the_regions() {
+    fn latency_between_nodes_depends_on_their_regions() {
         let ms = |from, to| one_way(from, to).map(|d| d.as_millis());
         assert_eq!(ms("us-east-1", "ap-southeast-1"), Some(110));
         assert_eq!(ms("sa-east-1c", "ap-southeast-1"), Some(163));

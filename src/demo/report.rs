@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use crate::cli::digest::Xxh3Digest;
 use crate::cli::text::push;
-use crate::demo::ledger::{JobEntry, Ledger, Outcome, wait_ms};
-use crate::demo::tenants::{Part, Tenants};
-use crate::demo::verify::{Direct, Findings};
+use crate::demo::ledger::{DigestOutcome, JobEntry, RunLedger, wait_ms};
+use crate::demo::tenants::{JobGroup, TenantPlan};
+use crate::demo::verify::{ReferenceDigests, Verification};
 
 /// The result of a run. Scripts depend on these field names. Add new fields at the end.
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct DemoReport {
     pub(crate) nodes: usize,
     pub(crate) jobs: usize,
     pub(crate) succeeded: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Report {
     pub(crate) elapsed_ms: Option<f64>,
     /// The fraction of total slot time that jobs spent in simulated I/O.
     pub(crate) efficiency: Option<f64>,
-    pub(crate) per_node: Vec<NodeReport>,
+    pub(crate) per_node: Vec<NodeResults>,
     pub(crate) verified: bool,
     pub(crate) slots_per_node: u64,
     pub(crate) work_ms: u64,
@@ -81,7 +81,7 @@ pub(crate) struct PartReport {
 
 /// The results of one node.
 #[derive(Debug, Serialize)]
-pub(crate) struct NodeReport {
+pub(crate) struct NodeResults {
     #[serde(skip)]
     was_killed: bool,
     pub(crate) node: String,
@@ -104,11 +104,11 @@ pub(crate) struct Conditions {
     pub(crate) stealing: bool,
     pub(crate) killed: Option<usize>,
     pub(crate) converged_ms: Option<f64>,
-    pub(crate) tenants: Option<Tenants>,
+    pub(crate) tenants: Option<TenantPlan>,
 }
 
 impl PartReport {
-    fn new(part: Part, tenants: &Tenants, ledger: &Ledger) -> Self {
+    fn new(part: JobGroup, tenants: &TenantPlan, ledger: &RunLedger) -> Self {
         let numbered = ledger.jobs.iter().enumerate();
         let jobs: Vec<_> =
             numbered.filter(|(seq, _)| tenants.part(*seq) == part).map(|(_, job)| job).collect();
@@ -178,9 +178,13 @@ impl TenantsReport {
     }
 }
 
-impl Report {
-    pub(crate) fn new(conditions: &Conditions, ledger: &Ledger, findings: &Findings) -> Self {
-        let node = |(name, node): (&String, &crate::demo::ledger::NodeEntry)| NodeReport {
+impl DemoReport {
+    pub(crate) fn new(
+        conditions: &Conditions,
+        ledger: &RunLedger,
+        findings: &Verification,
+    ) -> Self {
+        let node = |(name, node): (&String, &crate::demo::ledger::NodeEntry)| NodeResults {
             was_killed: node.was_killed,
             node: name.clone(),
             enqueued: node.enqueued,
@@ -224,7 +228,7 @@ impl Report {
             cancelled: findings.cancelled,
             problems: findings.problems.clone(),
             tenants: conditions.tenants.map(|tenants| {
-                let parts = [Part::Alone, Part::Beside, Part::Flood];
+                let parts = [JobGroup::Alone, JobGroup::Beside, JobGroup::Flood];
                 TenantsReport::new(parts.map(|part| PartReport::new(part, &tenants, ledger)))
             }),
         }
@@ -261,7 +265,7 @@ impl Report {
                 milliseconds(node.wait_ms_p99),
             ]);
         }
-        let total = |field: fn(&NodeReport) -> u64| grouped(self.per_node.iter().map(field).sum());
+        let total = |field: fn(&NodeResults) -> u64| grouped(self.per_node.iter().map(field).sum());
         table.add_row([
             "total".into(),
             total(|node| node.enqueued),
@@ -360,7 +364,7 @@ pub(crate) fn grouped(n: u64) -> String {
 }
 
 #[derive(Serialize)]
-struct Row<'a> {
+struct OutputRow<'a> {
     seq: usize,
     path: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -382,17 +386,17 @@ struct Row<'a> {
 pub(crate) fn write_rows<W: Write>(
     writer: &mut W,
     names: &[String],
-    ledger: &Ledger,
-    direct: &Direct,
+    ledger: &RunLedger,
+    direct: &ReferenceDigests,
 ) -> io::Result<()> {
     for (seq, job) in ledger.jobs.iter().enumerate() {
         let path: &Path = direct.file(seq);
         let text = path.to_string_lossy();
         let answer = match &job.outcome {
-            Some(Outcome::Succeeded(answer)) => Some(answer),
+            Some(DigestOutcome::Succeeded(answer)) => Some(answer),
             _ => None,
         };
-        let row = Row {
+        let row = OutputRow {
             seq,
             path: &text,
             path_bytes: path.to_str().is_none().then_some(path.as_os_str().as_encoded_bytes()),
@@ -402,9 +406,11 @@ pub(crate) fn write_rows<W: Write>(
             node: job.ran.map(|(node, _)| names[node].as_str()),
             stolen: job.ran.is_some_and(|(_, stolen)| stolen),
             error: match &job.outcome {
-                Some(Outcome::Succeeded(_)) => None,
-                Some(Outcome::Failed(reason) | Outcome::Garbled(reason)) => Some(reason),
-                Some(Outcome::Cancelled) => Some("cancelled"),
+                Some(DigestOutcome::Succeeded(_)) => None,
+                Some(DigestOutcome::Failed(reason) | DigestOutcome::Garbled(reason)) => {
+                    Some(reason)
+                }
+                Some(DigestOutcome::Cancelled) => Some("cancelled"),
                 None => Some("no outcome"),
             },
         };
@@ -422,16 +428,16 @@ mod tests {
     use meshwork_protocol::job::Recorded;
 
     use super::*;
-    use meshwork::control::protocol::JobNews;
+    use meshwork::control::protocol::ControlJobEvent;
 
-    fn run() -> (Conditions, Ledger) {
+    fn run() -> (Conditions, RunLedger) {
         let names = ["us-east-1", "us-west-2"].map(String::from).to_vec();
         let ids = [0, 1].map(|n| JobId::from_bytes([n; 16]));
         let nodes: Vec<_> = names.iter().map(|n| NodeId::new(n).unwrap()).collect();
-        let mut ledger = Ledger::new(&nodes, ids.to_vec());
+        let mut ledger = RunLedger::new(&nodes, ids.to_vec());
         ledger.sent(0, &[0, 1], 0);
         let from = nodes[0].clone();
-        ledger.hear(1, &JobNews::Stolen { at_us: 1_000, from, jobs: 1 });
+        ledger.record_event(1, &ControlJobEvent::Stolen { at_us: 1_000, from, jobs: 1 });
         let answer = r#"{"xxh3":"00000000000000ab","bytes":3,"lines":1}"#;
         let ends = [
             Recorded::Succeeded(Arc::from(answer)),
@@ -439,10 +445,14 @@ mod tests {
         ];
         for (node, (job, recorded)) in ids.into_iter().zip(ends).enumerate() {
             let (attempt, stolen) = (1, node == 1);
-            ledger.hear(node, &JobNews::Started { at_us: 2_040, job, attempt, stolen });
+            ledger.record_event(
+                node,
+                &ControlJobEvent::Started { at_us: 2_040, job, attempt, stolen },
+            );
             let (recorded, error, at_us, ran_us) = (Some(recorded), None, 25_000, 1);
-            let ended = JobNews::Ended { at_us, job, attempt, stolen, ran_us, recorded, error };
-            ledger.hear(node, &ended);
+            let ended =
+                ControlJobEvent::Ended { at_us, job, attempt, stolen, ran_us, recorded, error };
+            ledger.record_event(node, &ended);
         }
         let conditions = Conditions {
             names,
@@ -458,10 +468,10 @@ mod tests {
     }
 
     #[test]
-    fn the_json_has_the_promised_fields_in_their_order() {
+    fn json_report_has_stable_fields_in_order() {
         let (conditions, ledger) = run();
-        let findings = Findings { succeeded: 1, failed: 1, ..Findings::default() };
-        let report = Report::new(&conditions, &ledger, &findings);
+        let findings = Verification { succeeded: 1, failed: 1, ..Verification::default() };
+        let report = DemoReport::new(&conditions, &ledger, &findings);
         assert_eq!(
             serde_json::to_string(&report).unwrap(),
             concat!(
@@ -478,11 +488,11 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_for_people() {
+    fn table_lists_workers_clients_and_totals() {
         let (conditions, ledger) = run();
-        let findings = Findings { succeeded: 1, failed: 1, ..Findings::default() };
+        let findings = Verification { succeeded: 1, failed: 1, ..Verification::default() };
         let conditions = Conditions { killed: Some(1), ..conditions };
-        let text = Report::new(&conditions, &ledger, &findings).text();
+        let text = DemoReport::new(&conditions, &ledger, &findings).text();
         assert_eq!(
             text.lines().map(str::trim_end).collect::<Vec<_>>(),
             [
@@ -499,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_are_compared_by_their_outcomes() {
+    fn tenant_slowdown_compares_times_to_outcome() {
         let part = |jobs, outcome_ms| PartReport {
             jobs,
             start_ms_median: Some(1.0),
@@ -523,9 +533,9 @@ mod tests {
     }
 
     #[test]
-    fn a_row_a_job() {
+    fn output_has_one_row_per_job() {
         let (conditions, ledger) = run();
-        let direct = Direct::compute(vec!["/nowhere".into()]);
+        let direct = ReferenceDigests::compute(vec!["/nowhere".into()]);
         let mut rows = Vec::new();
         write_rows(&mut rows, &conditions.names, &ledger, &direct).unwrap();
         assert_eq!(

@@ -14,7 +14,8 @@ use actix_rt::time::{Instant, Interval, interval, timeout};
 use meshwork::JobId;
 use meshwork::JobRow;
 use meshwork::control::protocol::{
-    Change, JobNews, JobRequest, Request, RequestLine, Response, Status,
+    Change, ControlJobEvent, ControlRequest, ControlResponse, ControlStatus, JobRequest,
+    RequestLine,
 };
 use meshwork::control::service::now_us;
 use meshwork_actors::store::messages::StoreHandle;
@@ -24,21 +25,21 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::cli::digest::Digest;
-use crate::cli::signals::Signals;
-use crate::demo::fleet::{Fleet, Heard};
-use crate::demo::ledger::Ledger;
-use crate::demo::page::{Page, Pressed};
-use crate::demo::plan::Batch;
+use crate::cli::signals::ShutdownSignals;
+use crate::demo::fleet::{Fleet, ProcessEvent};
+use crate::demo::ledger::RunLedger;
+use crate::demo::page::{Page, PageAction};
+use crate::demo::plan::PlannedBatch;
 use crate::demo::report::grouped;
 use crate::demo::screen::Screen;
-use crate::demo::tenants::Tenants;
+use crate::demo::tenants::TenantPlan;
 
 /// The maximum number of enqueue requests in flight per node.
 const UNANSWERED_MAX: usize = 4;
 /// The maximum number of nodes that start concurrently. More would only contend for the database.
 const STARTING_MAX: usize = 5;
 /// The maximum number of stderr lines forwarded per node.
-const COMPLAINTS_MAX: usize = 20;
+const STDERR_LINES_MAX: usize = 20;
 /// The interval of the periodic work that no node event triggers.
 const TICK: Duration = Duration::from_millis(50);
 /// The backoff before a request to a busy node is retried.
@@ -56,7 +57,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// Why a run ended before it was done.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum RunError {
     /// The demo received this signal.
     Interrupted(i32),
     /// The output pipe was closed.
@@ -64,7 +65,7 @@ pub(crate) enum Stop {
     Failed(String),
 }
 
-impl From<io::Error> for Stop {
+impl From<io::Error> for RunError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::OutputClosed,
@@ -81,35 +82,35 @@ pub(crate) struct KillAt {
 }
 
 /// The components and options of a run.
-pub(crate) struct Parts {
+pub(crate) struct RunParts {
     pub(crate) names: Vec<String>,
     pub(crate) fleet: Fleet,
     pub(crate) screen: Screen,
-    pub(crate) signals: Signals,
+    pub(crate) signals: ShutdownSignals,
     pub(crate) store: StoreHandle,
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: RunLedger,
     /// Builds the job with a given sequence number.
     pub(crate) job: Box<dyn Fn(usize) -> Digest>,
-    pub(crate) batches: Vec<VecDeque<Batch>>,
+    pub(crate) batches: Vec<VecDeque<PlannedBatch>>,
     /// The assignment of jobs to tenants, with `--tenants`.
-    pub(crate) tenants: Option<Tenants>,
+    pub(crate) tenants: Option<TenantPlan>,
     pub(crate) kill: Option<KillAt>,
     /// The minimum duration of a job. The progress timeout allows for it.
     pub(crate) work: Duration,
     pub(crate) stealing: bool,
     pub(crate) latency: bool,
     pub(crate) page: Option<Arc<Page>>,
-    pub(crate) pressed: mpsc::Receiver<Pressed>,
+    pub(crate) actions: mpsc::Receiver<PageAction>,
     /// Whether the run stays open after all jobs have finished, until a signal arrives.
     pub(crate) lingers: bool,
 }
 
 /// The parent process's state for one run.
-pub(crate) struct Run {
-    parts: Parts,
-    nodes: Vec<Node>,
+pub(crate) struct DemoRun {
+    parts: RunParts,
+    nodes: Vec<DemoNode>,
     /// The enqueue requests in flight, by request id.
-    unanswered: HashMap<u64, (usize, Batch)>,
+    unanswered: HashMap<u64, (usize, PlannedBatch)>,
     next_request: u64,
     /// The most recently killed node.
     killed: Option<usize>,
@@ -120,7 +121,7 @@ pub(crate) struct Run {
     /// When nodes were last asked for their figures.
     read: Instant,
     /// A node with unreported events, because it was killed or fell behind.
-    untold: Option<usize>,
+    unreported: Option<usize>,
     started_us: u64,
     working: bool,
     progress: Instant,
@@ -130,7 +131,7 @@ pub(crate) struct Run {
 
 /// The status of a node's process.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Life {
+enum ProcessStatus {
     #[default]
     Starting,
     Up,
@@ -138,7 +139,7 @@ enum Life {
     Down,
 }
 
-impl Life {
+impl ProcessStatus {
     fn name(self) -> &'static str {
         match self {
             Self::Starting => "starting",
@@ -150,8 +151,8 @@ impl Life {
 }
 
 #[derive(Default)]
-struct Node {
-    life: Life,
+struct DemoNode {
+    process_status: ProcessStatus,
     /// Whether a request for the node's figures is in flight. `last_read` is the id of the latest
     /// such request.
     is_read: bool,
@@ -164,26 +165,26 @@ struct Node {
     /// The time since which this node has seen all nodes.
     converged_us: Option<u64>,
     /// The node's response to the latest status request.
-    status: Option<Box<Status>>,
+    status: Option<Box<ControlStatus>>,
     unanswered: usize,
     /// No batch is sent to the node before this time.
     busy_until: Option<Instant>,
-    complaints: usize,
+    stderr_lines: usize,
 }
 
-impl Run {
-    pub(crate) fn new(parts: Parts) -> Self {
+impl DemoRun {
+    pub(crate) fn new(parts: RunParts) -> Self {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            nodes: parts.names.iter().map(|_| Node::default()).collect(),
+            nodes: parts.names.iter().map(|_| DemoNode::default()).collect(),
             unanswered: HashMap::new(),
             next_request: 1,
             killed: None,
             observer: 0,
             switches: (parts.stealing, parts.latency),
             read: Instant::now(),
-            untold: None,
+            unreported: None,
             started_us: 0,
             working: false,
             progress: Instant::now(),
@@ -193,7 +194,7 @@ impl Run {
         }
     }
 
-    pub(crate) fn ledger(&self) -> &Ledger {
+    pub(crate) fn ledger(&self) -> &RunLedger {
         &self.parts.ledger
     }
 
@@ -214,7 +215,7 @@ impl Run {
     }
 
     /// Starts the nodes, joins them into a mesh, and waits until they all see each other.
-    pub(crate) async fn form_mesh(&mut self) -> Result<f64, Stop> {
+    pub(crate) async fn form_mesh(&mut self) -> Result<f64, RunError> {
         for _ in 0..STARTING_MAX {
             self.start_next()?;
         }
@@ -231,7 +232,7 @@ impl Run {
 
     /// Enqueues the jobs, and waits until each has an outcome and the nodes have sent all their
     /// events.
-    pub(crate) async fn do_work(&mut self) -> Result<(), Stop> {
+    pub(crate) async fn do_work(&mut self) -> Result<(), RunError> {
         self.working = true;
         self.parts.screen.start_bar(self.parts.ledger.jobs.len());
         for node in 0..self.nodes.len() {
@@ -252,7 +253,7 @@ impl Run {
     }
 
     /// Reads the rows of all jobs from the database.
-    pub(crate) async fn rows(&self) -> Result<HashMap<JobId, JobRow>, Stop> {
+    pub(crate) async fn rows(&self) -> Result<HashMap<JobId, JobRow>, RunError> {
         let ids: Vec<_> = self.parts.ledger.jobs.iter().map(|job| job.id).collect();
         Ok(self.look_up(&ids).await?.into_iter().map(|row| (row.id, row)).collect())
     }
@@ -271,20 +272,20 @@ impl Run {
     }
 
     /// Processes events until `done` returns `true`.
-    async fn until(&mut self, what: &str, done: fn(&Self) -> bool) -> Result<(), Stop> {
+    async fn until(&mut self, what: &str, done: fn(&Self) -> bool) -> Result<(), RunError> {
         self.progress = Instant::now();
         while !done(self) {
             tokio::select! {
-                (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
+                (node, heard) = self.parts.fleet.next_event() => self.on_process_event(node, heard)?,
                 signal = self.parts.signals.next() => self.signalled(signal).await?,
-                Some(pressed) = self.parts.pressed.recv(), if self.working => self.pressed(pressed).await?,
+                Some(pressed) = self.parts.actions.recv(), if self.working => self.on_page_action(pressed).await?,
                 _ = self.ticks.tick() => self.tick().await?,
             }
             if self.parts.ledger.is_done() {
                 self.progress = Instant::now();
             }
             if self.progress.elapsed() > STUCK_AFTER + 2 * self.parts.work {
-                if !self.report_hold().await? {
+                if !self.report_blockers().await? {
                     return Err(self.stuck(what).await);
                 }
                 self.progress = Instant::now();
@@ -297,51 +298,53 @@ impl Run {
     pub(crate) async fn wait_for<T>(
         &mut self,
         mut receiver: tokio::sync::oneshot::Receiver<T>,
-    ) -> Result<T, Stop> {
+    ) -> Result<T, RunError> {
         loop {
             tokio::select! {
                 value = &mut receiver => {
-                    return value.map_err(|_| Stop::Failed("a background thread of the demo panicked before it returned its result".into()));
+                    return value.map_err(|_| RunError::Failed("a background thread of the demo panicked before it returned its result".into()));
                 }
-                (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
-                signal = self.parts.signals.next() => return Err(Stop::Interrupted(signal)),
+                (node, heard) = self.parts.fleet.next_event() => self.on_process_event(node, heard)?,
+                signal = self.parts.signals.next() => return Err(RunError::Interrupted(signal)),
             }
         }
     }
 
     /// Handles a signal. A run that stays open ends gracefully at the first signal. Any other
     /// signal interrupts the run.
-    async fn signalled(&mut self, signal: i32) -> Result<(), Stop> {
+    async fn signalled(&mut self, signal: i32) -> Result<(), RunError> {
         if !(self.working && std::mem::take(&mut self.parts.lingers)) {
-            return Err(Stop::Interrupted(signal));
+            return Err(RunError::Interrupted(signal));
         }
         if !self.parts.ledger.is_done() {
             self.parts
                 .screen
                 .text("waiting for the remaining jobs; press Ctrl-C again to exit immediately\n")?;
-            self.report_hold().await?;
+            self.report_blockers().await?;
         }
-        // Reject page actions only after `report_hold`, because a user's next action could change
+        // Reject page actions only after `report_blockers`, because a user's next action could change
         // what it reports.
-        self.parts.pressed.close();
-        while self.parts.pressed.try_recv().is_ok() {}
+        self.parts.actions.close();
+        while self.parts.actions.try_recv().is_ok() {}
         Ok(())
     }
 
     /// Returns the indexes of the running nodes.
     fn up(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].life == Life::Up).collect()
+        (0..self.nodes.len())
+            .filter(|node| self.nodes[*node].process_status == ProcessStatus::Up)
+            .collect()
     }
 
-    fn start_next(&mut self) -> Result<(), Stop> {
+    fn start_next(&mut self) -> Result<(), RunError> {
         let started = self.parts.fleet.start_next();
-        started.map_err(|e| Stop::Failed(format!("failed to start a node: {e}")))
+        started.map_err(|e| RunError::Failed(format!("failed to start a node: {e}")))
     }
 
-    fn ask(&mut self, node: usize, request: Request) -> u64 {
+    fn ask(&mut self, node: usize, request: ControlRequest) -> u64 {
         let id = self.next_request;
         self.next_request += 1;
-        self.parts.fleet.ask(node, &RequestLine { id, request });
+        self.parts.fleet.send(node, &RequestLine { id, request });
         id
     }
 
@@ -362,32 +365,36 @@ impl Run {
             };
             let jobs = batch.seqs.iter().map(job).collect();
             self.parts.ledger.sent(node, &batch.seqs, now_us());
-            let id = self.ask(node, Request::Enqueue { jobs });
+            let id = self.ask(node, ControlRequest::Enqueue { jobs });
             self.nodes[node].unanswered += 1;
             self.unanswered.insert(id, (node, batch));
         }
     }
 
-    fn heard(&mut self, node: usize, heard: Heard) -> Result<(), Stop> {
+    fn on_process_event(&mut self, node: usize, heard: ProcessEvent) -> Result<(), RunError> {
         match heard {
-            Heard::Response(said) => self.said(node, *said),
-            Heard::Complained(line) => {
-                self.complained(node, &line);
+            ProcessEvent::Response(said) => self.on_response(node, *said),
+            ProcessEvent::Stderr(line) => {
+                self.on_stderr(node, &line);
                 Ok(())
             }
             // The node may have been killed in the middle of a line.
-            Heard::Garbled(_) if self.nodes[node].life == Life::Ending => Ok(()),
-            Heard::Garbled(what) => {
-                Err(self.fault(node, &format!("sent an invalid message: {what}")))
-            }
-            Heard::Exited(_) if self.nodes[node].life == Life::Ending => {
-                self.nodes[node].life = Life::Down;
+            ProcessEvent::Garbled(_)
+                if self.nodes[node].process_status == ProcessStatus::Ending =>
+            {
                 Ok(())
             }
-            Heard::Exited(Ok(status)) => {
+            ProcessEvent::Garbled(what) => {
+                Err(self.fault(node, &format!("sent an invalid message: {what}")))
+            }
+            ProcessEvent::Exited(_) if self.nodes[node].process_status == ProcessStatus::Ending => {
+                self.nodes[node].process_status = ProcessStatus::Down;
+                Ok(())
+            }
+            ProcessEvent::Exited(Ok(status)) => {
                 Err(self.fault(node, &format!("exited unexpectedly: {status}")))
             }
-            Heard::Exited(Err(e)) => Err(self.fault(
+            ProcessEvent::Exited(Err(e)) => Err(self.fault(
                 node,
                 &format!(
                     "could not be monitored, because reading its process's exit status failed: \
@@ -397,24 +404,24 @@ impl Run {
         }
     }
 
-    fn complained(&mut self, node: usize, line: &str) {
+    fn on_stderr(&mut self, node: usize, line: &str) {
         let state = &mut self.nodes[node];
-        state.complaints += 1;
-        if state.complaints <= COMPLAINTS_MAX {
+        state.stderr_lines += 1;
+        if state.stderr_lines <= STDERR_LINES_MAX {
             self.parts.screen.problem(&format!("  {}: {line}", self.parts.names[node]));
         }
     }
 
-    fn fault(&self, node: usize, what: &str) -> Stop {
-        Stop::Failed(format!("{} {what}", self.parts.names[node]))
+    fn fault(&self, node: usize, what: &str) -> RunError {
+        RunError::Failed(format!("{} {what}", self.parts.names[node]))
     }
 
-    fn said(&mut self, node: usize, said: Response) -> Result<(), Stop> {
+    fn on_response(&mut self, node: usize, said: ControlResponse) -> Result<(), RunError> {
         match said {
-            Response::Ready { gossip, steal, requeued, .. } => {
+            ControlResponse::Ready { gossip, steal, requeued, .. } => {
                 self.nodes[node].addresses = Some((gossip, steal));
-                self.nodes[node].life = Life::Up;
-                self.ask(node, Request::Watch);
+                self.nodes[node].process_status = ProcessStatus::Up;
+                self.ask(node, ControlRequest::Watch);
                 if self.working {
                     self.parts.ledger.requeued += requeued;
                     let seed = self.observer;
@@ -423,31 +430,35 @@ impl Run {
                 self.start_next()?;
                 self.progress = Instant::now();
             }
-            Response::Arranged { re } => {
+            ControlResponse::Arranged { re } => {
                 self.nodes[node].joining = true;
                 self.nodes[node].arranging.take_if(|last| *last == re);
             }
-            Response::Read { reading, members, .. } => self.show_reading(node, *reading, members),
-            Response::Watching { .. } | Response::Reloaded { .. } => {}
-            Response::Status { status, .. } => self.nodes[node].status = Some(status),
-            Response::Enqueued { re, .. } => {
+            ControlResponse::Read { reading, members, .. } => {
+                self.show_reading(node, *reading, members)
+            }
+            ControlResponse::Watching { .. } | ControlResponse::Reloaded { .. } => {}
+            ControlResponse::Status { status, .. } => self.nodes[node].status = Some(status),
+            ControlResponse::Enqueued { re, .. } => {
                 if self.unanswered.remove(&re).is_some() {
                     self.nodes[node].unanswered -= 1;
                     self.progress = Instant::now();
                     self.send_batches(node);
                 }
             }
-            Response::Error { re, message, retryable } => match self.unanswered.remove(&re) {
-                Some((_, batch)) if retryable => {
-                    self.nodes[node].unanswered -= 1;
-                    self.nodes[node].busy_until = Some(Instant::now() + RETRY_AFTER);
-                    self.parts.ledger.taken_back(node, batch.seqs.len());
-                    self.parts.batches[node].push_front(batch);
+            ControlResponse::Error { re, message, retryable } => {
+                match self.unanswered.remove(&re) {
+                    Some((_, batch)) if retryable => {
+                        self.nodes[node].unanswered -= 1;
+                        self.nodes[node].busy_until = Some(Instant::now() + RETRY_AFTER);
+                        self.parts.ledger.undo_sent(node, batch.seqs.len());
+                        self.parts.batches[node].push_front(batch);
+                    }
+                    None if self.nodes[node].process_status == ProcessStatus::Ending => {}
+                    _ => return Err(self.fault(node, &format!("rejected a request: {message}"))),
                 }
-                None if self.nodes[node].life == Life::Ending => {}
-                _ => return Err(self.fault(node, &format!("rejected a request: {message}"))),
-            },
-            Response::Membership { at_us, change, member, present } => {
+            }
+            ControlResponse::Membership { at_us, change, member, present } => {
                 self.membership(node, at_us, present as usize);
                 if let Some(member) = member {
                     self.show_change(node, &member, change);
@@ -458,15 +469,15 @@ impl Run {
                     }
                 }
             }
-            Response::Jobs { events } => self.news(node, &events)?,
-            Response::Missed { events } => {
-                self.untold = Some(node);
+            ControlResponse::Jobs { events } => self.on_job_events(node, &events)?,
+            ControlResponse::Missed { events } => {
+                self.unreported = Some(node);
                 let name = &self.parts.names[node];
                 self.parts.screen.problem(&format!(
                     "  {name} dropped {events} events because the demo read them too slowly"
                 ));
             }
-            Response::Stopped { reason } => {
+            ControlResponse::Stopped { reason } => {
                 return Err(self.fault(node, &format!("has stopped: {reason}")));
             }
         }
@@ -484,15 +495,15 @@ impl Run {
         }
     }
 
-    fn news(&mut self, node: usize, events: &[JobNews]) -> Result<(), Stop> {
+    fn on_job_events(&mut self, node: usize, events: &[ControlJobEvent]) -> Result<(), RunError> {
         let done = self.parts.ledger.done;
         for event in events {
-            self.parts.ledger.hear(node, event);
+            self.parts.ledger.record_event(node, event);
             match event {
-                JobNews::Stolen { from, jobs, .. } => {
+                ControlJobEvent::Stolen { from, jobs, .. } => {
                     self.parts.screen.steal(&self.parts.names[node], from.as_str(), *jobs)?;
                 }
-                JobNews::Requeued { from, buffered, interrupted, .. } => {
+                ControlJobEvent::Requeued { from, buffered, interrupted, .. } => {
                     let by = &self.parts.names[node];
                     let (buffered, interrupted) = (buffered.len(), interrupted.len());
                     self.parts.screen.live(&format!(
@@ -502,7 +513,7 @@ impl Run {
                     ))?;
                     self.progress = Instant::now();
                 }
-                JobNews::Started { .. } | JobNews::Ended { .. } => {}
+                ControlJobEvent::Started { .. } | ControlJobEvent::Ended { .. } => {}
             }
         }
         if self.parts.ledger.done > done {
@@ -516,7 +527,7 @@ impl Run {
         self.kill_when_due()
     }
 
-    async fn tick(&mut self) -> Result<(), Stop> {
+    async fn tick(&mut self) -> Result<(), RunError> {
         self.ask_readings();
         if !self.working {
             return Ok(());
@@ -531,18 +542,18 @@ impl Run {
         if self.unanswered.is_empty() {
             self.kill_when_due()?;
         }
-        if let Some(node) = self.untold
+        if let Some(node) = self.unreported
             && self.progress.elapsed() > LOOK_UP_AFTER
             && self.looked_up.elapsed() > LOOK_UP_AFTER
         {
-            self.look_up_untold(node).await?;
+            self.look_up_unreported(node).await?;
             self.looked_up = Instant::now();
         }
         Ok(())
     }
 
     /// Reads the outcomes that a node did not report from the database.
-    async fn look_up_untold(&mut self, node: usize) -> Result<(), Stop> {
+    async fn look_up_unreported(&mut self, node: usize) -> Result<(), RunError> {
         let ids: Vec<_> = self.parts.ledger.unfinished().collect();
         for row in self.look_up(&ids).await? {
             if let Some(recorded) = &row.recorded {
@@ -552,9 +563,10 @@ impl Run {
         Ok(())
     }
 
-    async fn look_up(&self, ids: &[JobId]) -> Result<Vec<JobRow>, Stop> {
-        let failed =
-            |what: String| Stop::Failed(format!("failed to read jobs from the database: {what}"));
+    async fn look_up(&self, ids: &[JobId]) -> Result<Vec<JobRow>, RunError> {
+        let failed = |what: String| {
+            RunError::Failed(format!("failed to read jobs from the database: {what}"))
+        };
         let mut rows = Vec::with_capacity(ids.len());
         for ids in ids.chunks(LOOK_UP_JOBS) {
             let sent = self.parts.store.call(Lookup { jobs: ids.to_vec() });
@@ -565,16 +577,17 @@ impl Run {
     }
 
     /// Requests every node's status, and waits up to `STATUS_LIMIT` for the responses.
-    async fn ask_statuses(&mut self) -> Result<(), Stop> {
+    async fn ask_statuses(&mut self) -> Result<(), RunError> {
         for node in 0..self.nodes.len() {
             self.nodes[node].status = None;
-            self.ask(node, Request::Status);
+            self.ask(node, ControlRequest::Status);
         }
         let until = Instant::now() + STATUS_LIMIT;
-        while self.nodes.iter().any(|n| n.status.is_none() && n.life == Life::Up) {
+        while self.nodes.iter().any(|n| n.status.is_none() && n.process_status == ProcessStatus::Up)
+        {
             tokio::select! {
-                (node, heard) = self.parts.fleet.hear() => self.heard(node, heard)?,
-                signal = self.parts.signals.next() => return Err(Stop::Interrupted(signal)),
+                (node, heard) = self.parts.fleet.next_event() => self.on_process_event(node, heard)?,
+                signal = self.parts.signals.next() => return Err(RunError::Interrupted(signal)),
                 () = actix_rt::time::sleep_until(until) => break,
             }
         }
@@ -582,16 +595,16 @@ impl Run {
     }
 
     /// Builds the error for a stalled run, with the status of each node and of the database.
-    async fn stuck(&mut self, what: &str) -> Stop {
+    async fn stuck(&mut self, what: &str) -> RunError {
         let waited = self.progress.elapsed().as_secs();
         let mut text = format!("no progress for {waited} s while waiting for {what}\n");
-        if let Err(stop @ Stop::Interrupted(_)) = self.ask_statuses().await {
+        if let Err(stop @ RunError::Interrupted(_)) = self.ask_statuses().await {
             return stop;
         }
         for (index, node) in self.nodes.iter().enumerate() {
             let ended = self.parts.ledger.nodes[index].ran;
             let unsent = self.parts.batches[index].len();
-            let says = match (&node.status, node.life == Life::Down) {
+            let says = match (&node.status, node.process_status == ProcessStatus::Down) {
                 (_, true) => "killed".into(),
                 (None, _) if node.addresses.is_none() => "has not reported ready".into(),
                 (None, _) => "not responding".into(),
@@ -617,6 +630,6 @@ impl Run {
             }
             _ => text.push_str("  database: not responding"),
         }
-        Stop::Failed(text)
+        RunError::Failed(text)
     }
 }

@@ -34,20 +34,20 @@ pub(crate) struct Screen {
     colored: bool,
     bar: ProgressBar,
     steals: Steals,
-    told: HashMap<String, Change>,
+    last_printed: HashMap<String, Change>,
 }
 
 /// The steals since the last summary.
 struct Steals {
     since: Instant,
     lines: u32,
-    untold: u64,
-    untold_jobs: u64,
+    unprinted: u64,
+    unprinted_jobs: u64,
 }
 
 impl Default for Steals {
     fn default() -> Self {
-        Self { since: Instant::now(), lines: 0, untold: 0, untold_jobs: 0 }
+        Self { since: Instant::now(), lines: 0, unprinted: 0, unprinted_jobs: 0 }
     }
 }
 
@@ -69,7 +69,7 @@ impl Screen {
             colored: terminal && !no_color() && !dumb,
             bar: ProgressBar::hidden(),
             steals: Steals::default(),
-            told: HashMap::new(),
+            last_printed: HashMap::new(),
         }
     }
 
@@ -161,8 +161,8 @@ impl Screen {
                 &format!("{thief} steals {} from {victim}", counted(jobs.into(), "job")),
             );
         }
-        self.steals.untold += 1;
-        self.steals.untold_jobs += u64::from(jobs);
+        self.steals.unprinted += 1;
+        self.steals.unprinted_jobs += u64::from(jobs);
         Ok(())
     }
 
@@ -174,11 +174,11 @@ impl Screen {
         if self.steals.since.elapsed() < STEAL_LINES_EVERY {
             return Ok(());
         }
-        let Steals { untold, untold_jobs, .. } = std::mem::take(&mut self.steals);
-        if untold == 0 {
+        let Steals { unprinted, unprinted_jobs, .. } = std::mem::take(&mut self.steals);
+        if unprinted == 0 {
             return Ok(());
         }
-        let (steals, jobs) = (counted(untold, "more steal"), counted(untold_jobs, "job"));
+        let (steals, jobs) = (counted(unprinted, "more steal"), counted(unprinted_jobs, "job"));
         self.live_in(Color::Cyan, &format!("{steals} moved {jobs}"))
     }
 
@@ -199,7 +199,7 @@ impl Screen {
         };
         let is_of_itself = matches!(change, Change::Isolated | Change::Reconnected);
         if (by == member && !is_of_itself)
-            || self.told.insert(member.into(), change) == Some(change)
+            || self.last_printed.insert(member.into(), change) == Some(change)
         {
             return Ok(());
         }

@@ -11,7 +11,7 @@ pub(crate) const JOBS_MIN: usize = SKEW + 2;
 
 /// The group of the workload to which a job belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum JobGroup {
     /// The small tenant's jobs before the flood.
     Alone,
     /// The large tenant's jobs.
@@ -20,7 +20,7 @@ pub(crate) enum Part {
     Beside,
 }
 
-impl Part {
+impl JobGroup {
     /// Returns the tenant of this group's jobs.
     pub(crate) fn tenant(self) -> Tenant {
         let name = match self {
@@ -33,14 +33,14 @@ impl Part {
 
 /// The assignment of jobs to tenants, and their enqueue schedule.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tenants {
+pub(crate) struct TenantPlan {
     /// The number of jobs that the small tenant runs alone. It runs as many again during the flood.
     pub(crate) small: usize,
     /// The number of the large tenant's jobs.
     pub(crate) large: usize,
 }
 
-impl Tenants {
+impl TenantPlan {
     /// Splits `jobs` between the tenants. `jobs` must be at least [`JOBS_MIN`].
     pub(crate) fn new(jobs: usize) -> Self {
         let small = jobs / JOBS_MIN;
@@ -48,13 +48,13 @@ impl Tenants {
     }
 
     /// Returns the group of job number `seq`.
-    pub(crate) fn part(&self, seq: usize) -> Part {
+    pub(crate) fn part(&self, seq: usize) -> JobGroup {
         match seq {
-            _ if seq < self.small => Part::Alone,
-            _ if seq < self.small + self.large => Part::Flood,
-            _ if seq < 2 * self.small + self.large => Part::Beside,
+            _ if seq < self.small => JobGroup::Alone,
+            _ if seq < self.small + self.large => JobGroup::Flood,
+            _ if seq < 2 * self.small + self.large => JobGroup::Beside,
             // Later jobs come from bursts on the web page.
-            _ => Part::Flood,
+            _ => JobGroup::Flood,
         }
     }
 
@@ -64,9 +64,9 @@ impl Tenants {
     /// whole flood has been accepted.
     pub(crate) fn after(&self, seq: usize) -> usize {
         match self.part(seq) {
-            Part::Alone => seq,
-            Part::Flood => self.small,
-            Part::Beside => {
+            JobGroup::Alone => seq,
+            JobGroup::Flood => self.small,
+            JobGroup::Beside => {
                 let beside = seq - self.small - self.large;
                 self.small + self.large / 10 + beside * (self.large * 8 / 10) / self.small
             }
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn one_tenant_has_a_hundred_times_as_many_jobs_as_the_other() {
         let shares = |jobs| {
-            let Tenants { small, large } = Tenants::new(jobs);
+            let TenantPlan { small, large } = TenantPlan::new(jobs);
             (small, large)
         };
         assert_eq!(shares(JOBS_MIN), (1, 100));
@@ -91,11 +91,11 @@ mod tests {
 
     #[test]
     fn the_small_tenant_is_alone_and_then_spread_over_the_flood() {
-        let tenants = Tenants::new(1_020);
+        let tenants = TenantPlan::new(1_020);
         let after = |seq| (tenants.part(seq), tenants.after(seq));
-        assert_eq!([0, 9].map(after), [(Part::Alone, 0), (Part::Alone, 9)]);
-        assert_eq!([10, 1_009].map(after), [(Part::Flood, 10), (Part::Flood, 10)]);
-        assert_eq!([1_010, 1_019].map(after), [(Part::Beside, 110), (Part::Beside, 830)]);
+        assert_eq!([0, 9].map(after), [(JobGroup::Alone, 0), (JobGroup::Alone, 9)]);
+        assert_eq!([10, 1_009].map(after), [(JobGroup::Flood, 10), (JobGroup::Flood, 10)]);
+        assert_eq!([1_010, 1_019].map(after), [(JobGroup::Beside, 110), (JobGroup::Beside, 830)]);
         assert!((1..1_020).all(|seq| tenants.after(seq) >= tenants.after(seq - 1)));
         assert!((0..1_020).all(|seq| tenants.after(seq) <= seq), "each is enqueued at some time");
     }

@@ -8,20 +8,20 @@ use meshwork::JobRow;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 
-use crate::cli::digest::{Answer, digest_file};
-use crate::demo::ledger::{Ledger, Outcome};
+use crate::cli::digest::{FileDigest, digest_file};
+use crate::demo::ledger::{DigestOutcome, RunLedger};
 
 /// The maximum number of problems that are printed. The rest are only counted.
 const PROBLEMS_MAX: usize = 20;
 
 /// The reference digests, computed directly and not by jobs.
 #[derive(Debug)]
-pub(crate) struct Direct {
+pub(crate) struct ReferenceDigests {
     files: Vec<PathBuf>,
-    answers: Vec<Result<Answer, String>>,
+    answers: Vec<Result<FileDigest, String>>,
 }
 
-impl Direct {
+impl ReferenceDigests {
     /// Digests the files.
     pub(crate) fn compute(files: Vec<PathBuf>) -> Self {
         let answers = files.iter().map(|path| direct(path)).collect();
@@ -34,13 +34,13 @@ impl Direct {
     }
 }
 
-fn direct(path: &Path) -> Result<Answer, String> {
+fn direct(path: &Path) -> Result<FileDigest, String> {
     digest_file(path).map_err(|e| format!("{}: {e}", path.display()))
 }
 
 /// The result of verifying a run.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Findings {
+pub(crate) struct Verification {
     /// The first [`PROBLEMS_MAX`] problems.
     pub(crate) problems: Vec<String>,
     /// The total number of problems.
@@ -60,7 +60,7 @@ pub(crate) struct Findings {
     pub(crate) reruns: u64,
 }
 
-impl Findings {
+impl Verification {
     pub(crate) fn verified(&self) -> bool {
         self.problem_count == 0
     }
@@ -81,13 +81,13 @@ impl Findings {
 
 /// Compares the nodes' reports with the database's rows and with the files.
 pub(crate) fn verify(
-    ledger: &Ledger,
+    ledger: &RunLedger,
     rows: &HashMap<JobId, JobRow>,
-    direct_answers: &Direct,
-) -> Findings {
-    let mut findings = Findings::default();
+    direct_answers: &ReferenceDigests,
+) -> Verification {
+    let mut findings = Verification::default();
     let mut failures = HashMap::<&str, usize>::new();
-    let mut now = HashMap::<&Path, Result<Answer, String>>::new();
+    let mut now = HashMap::<&Path, Result<FileDigest, String>>::new();
     for (seq, job) in ledger.jobs.iter().enumerate() {
         let path = direct_answers.file(seq);
         let name = || format!("job {seq} ({}, {})", path.display(), job.id);
@@ -105,7 +105,7 @@ pub(crate) fn verify(
             continue;
         };
         match outcome {
-            Outcome::Succeeded(answer) => {
+            DigestOutcome::Succeeded(answer) => {
                 findings.succeeded += 1;
                 let before = &direct_answers.answers[seq % direct_answers.answers.len()];
                 if before.as_ref() != Ok(answer) {
@@ -127,12 +127,12 @@ pub(crate) fn verify(
                     }
                 }
             }
-            Outcome::Cancelled => findings.cancelled += 1,
-            Outcome::Garbled(text) => {
+            DigestOutcome::Cancelled => findings.cancelled += 1,
+            DigestOutcome::Garbled(text) => {
                 findings.failed += 1;
                 findings.problem(format!("{}: the result is not a valid digest: {text}", name()));
             }
-            Outcome::Failed(reason) => {
+            DigestOutcome::Failed(reason) => {
                 findings.failed += 1;
                 if let Some(index) = failures.get(reason.as_str()) {
                     findings.failures[*index].1 += 1;
@@ -146,12 +146,12 @@ pub(crate) fn verify(
             None => findings.problem(format!("{}: missing from the database", name())),
             Some(row) => {
                 let final_state = match outcome {
-                    Outcome::Failed(_) => JobState::Dead,
-                    Outcome::Cancelled => JobState::Cancelled,
+                    DigestOutcome::Failed(_) => JobState::Dead,
+                    DigestOutcome::Cancelled => JobState::Cancelled,
                     _ => JobState::Succeeded,
                 };
                 let agrees = row.state == final_state
-                    && row.recorded.as_ref().is_some_and(|r| Outcome::from(r) == *outcome);
+                    && row.recorded.as_ref().is_some_and(|r| DigestOutcome::from(r) == *outcome);
                 if !agrees {
                     findings.problem(format!(
                         "{}: the node reported {outcome:?}, but the database has {} {:?}",
@@ -174,7 +174,7 @@ mod tests {
     use meshwork_protocol::job::Recorded;
 
     use super::*;
-    use meshwork::control::protocol::JobNews;
+    use meshwork::control::protocol::ControlJobEvent;
 
     fn id(n: u8) -> JobId {
         JobId::from_bytes([n; 16])
@@ -182,9 +182,9 @@ mod tests {
 
     struct Case {
         dir: tempfile::TempDir,
-        ledger: Ledger,
+        ledger: RunLedger,
         rows: HashMap<JobId, JobRow>,
-        direct: Direct,
+        direct: ReferenceDigests,
     }
 
     impl Case {
@@ -195,8 +195,8 @@ mod tests {
             for file in &files {
                 std::fs::write(file, "one\ntwo\n").unwrap();
             }
-            let ledger = Ledger::new(&[NodeId::new("a").unwrap()], (0..4).map(id).collect());
-            let direct = Direct::compute(files);
+            let ledger = RunLedger::new(&[NodeId::new("a").unwrap()], (0..4).map(id).collect());
+            let direct = ReferenceDigests::compute(files);
             let mut case = Self { dir, ledger, rows: HashMap::new(), direct };
             for n in 0..4 {
                 let answer = case.direct.answers[0].clone().unwrap();
@@ -209,15 +209,17 @@ mod tests {
         fn end(&mut self, n: u8, recorded: Recorded) {
             let job = id(n);
             let (attempt, stolen, at_us, ran_us) = (1, false, 1, 1);
-            self.ledger.hear(0, &JobNews::Started { at_us, job, attempt, stolen });
+            self.ledger.record_event(0, &ControlJobEvent::Started { at_us, job, attempt, stolen });
             let state = match recorded {
                 Recorded::Succeeded(_) => JobState::Succeeded,
                 _ => JobState::Dead,
             };
             self.row(n, state, Some(recorded.clone()));
             let (recorded, error) = (Some(recorded), None);
-            self.ledger
-                .hear(0, &JobNews::Ended { at_us, job, attempt, stolen, ran_us, recorded, error });
+            self.ledger.record_event(
+                0,
+                &ControlJobEvent::Ended { at_us, job, attempt, stolen, ran_us, recorded, error },
+            );
         }
 
         fn row(&mut self, n: u8, state: JobState, recorded: Option<Recorded>) {
@@ -232,7 +234,7 @@ mod tests {
             self.rows.insert(id(n), row);
         }
 
-        fn verify(&self) -> Findings {
+        fn verify(&self) -> Verification {
             verify(&self.ledger, &self.rows, &self.direct)
         }
     }
@@ -240,7 +242,7 @@ mod tests {
     #[test]
     fn a_run_where_everything_agrees_is_verified() {
         let findings = Case::new().verify();
-        assert_eq!(findings, Findings { succeeded: 4, ..Findings::default() });
+        assert_eq!(findings, Verification { succeeded: 4, ..Verification::default() });
         assert!(findings.verified());
     }
 
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_changed_in_mid_run_answers_for_before_or_after() {
+    fn file_changed_during_the_run_is_not_a_problem() {
         let mut case = Case::new();
         case.direct.answers[1] = Err("not yet there".into());
         let findings = case.verify();
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_database_must_agree() {
+    fn mismatch_with_the_database_is_a_problem() {
         for (state, recorded) in [
             (JobState::Queued, None),
             (JobState::Succeeded, Some(Recorded::Succeeded(Arc::from("{}")))),
@@ -303,7 +305,7 @@ mod tests {
     fn a_failure_with_its_reason_is_verified_and_counted() {
         let mut case = Case::new();
         let dead = || Recorded::Dead { error: "x: gone".into(), attempts: 1 };
-        let mut ledger = Ledger::new(&[NodeId::new("a").unwrap()], (0..4).map(id).collect());
+        let mut ledger = RunLedger::new(&[NodeId::new("a").unwrap()], (0..4).map(id).collect());
         std::mem::swap(&mut case.ledger, &mut ledger);
         for n in 0..2 {
             let recorded = case.rows[&id(n)].recorded.clone().unwrap();

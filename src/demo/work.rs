@@ -6,25 +6,25 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use crate::cli::args::{DemoArgs, JOBS_DEFAULT, JOBS_MAX, TENANTS_JOBS_DEFAULT};
-use crate::demo::files::{self, Found};
+use crate::demo::files::{self, FoundFiles};
 use crate::demo::report::grouped;
-use crate::demo::tenants::{self, Tenants};
+use crate::demo::tenants::{self, TenantPlan};
 use crate::demo::{pictures, regions};
 
 /// The demo's validated workload.
-pub(super) struct Work {
+pub(super) struct DemoWorkload {
     pub(super) names: Vec<String>,
     pub(super) kill: Option<usize>,
     pub(super) root: PathBuf,
-    pub(super) found: Found,
+    pub(super) found: FoundFiles,
     pub(super) jobs: usize,
     /// The assignment of jobs to tenants, with `--tenants`.
-    pub(super) tenants: Option<Tenants>,
+    pub(super) tenants: Option<TenantPlan>,
     /// The `--out` file. It is opened early, so that a bad path fails before the run.
     pub(super) out: Option<File>,
 }
 
-impl Work {
+impl DemoWorkload {
     /// Finds the input files and validates the command line.
     pub(super) fn find(args: &DemoArgs) -> Result<Self, String> {
         let names: Vec<_> = (0..usize::from(args.nodes)).map(regions::node_name).collect();
@@ -44,7 +44,7 @@ impl Work {
             }
         };
         let root = args.path.clone().unwrap_or_else(|| ".".into());
-        let except = written_by_us(args);
+        let except = output_files(args);
         let wanted = match (&args.path, args.jobs) {
             (_, Some(jobs)) => jobs,
             _ if args.tenants => TENANTS_JOBS_DEFAULT,
@@ -74,7 +74,7 @@ impl Work {
                 tenants::JOBS_MIN
             ));
         }
-        let tenants = args.tenants.then(|| Tenants::new(jobs));
+        let tenants = args.tenants.then(|| TenantPlan::new(jobs));
         let named = [
             args.out.as_deref(),
             args.report.as_deref(),
@@ -100,7 +100,7 @@ impl Work {
 /// which marks it as the output of an earlier run.
 fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
     let failed = |e: std::io::Error| format!("{flag}: {}: {e}", path.display());
-    if is_something_else(path, start).map_err(failed)? {
+    if is_foreign_file(path, start).map_err(failed)? {
         return Err(format!(
             "{flag}: {} exists and is not the output of an earlier demo; choose another file",
             path.display()
@@ -110,7 +110,7 @@ fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
 }
 
 /// Returns `true` if `out` is a non-empty file that no earlier run wrote.
-fn is_something_else(out: &Path, start: &[u8]) -> std::io::Result<bool> {
+fn is_foreign_file(out: &Path, start: &[u8]) -> std::io::Result<bool> {
     // Check the file type first, because opening a FIFO would block.
     match std::fs::metadata(out) {
         Ok(found) if found.is_file() => {}
@@ -127,7 +127,7 @@ fn is_something_else(out: &Path, start: &[u8]) -> std::io::Result<bool> {
 const ROW_START: &[u8] = b"{\"seq\":";
 
 /// Returns the files that the demo writes during a run, which are excluded from its input.
-fn written_by_us(args: &DemoArgs) -> BTreeSet<PathBuf> {
+fn output_files(args: &DemoArgs) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::new();
     if let Some(db) = args.db.as_ref().and_then(|db| std::path::absolute(db.file()?).ok()) {
         for suffix in ["", "-wal", "-shm", "-journal", "-turn"] {

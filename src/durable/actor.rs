@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::signal::SendSignal;
-use meshwork_protocol::durable::{Timer, Timers, address, message_of_timer, timer_origin};
+use meshwork_protocol::durable::{TimerEntry, Timers, address, message_of_timer, timer_origin};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::{BATCH_UNITS_MAX, STEP_NAME_BYTES_MAX, TIMERS_MAX};
@@ -295,7 +295,7 @@ impl<A: DurableActor> DurableContext<A> {
     where
         A: Handles<M>,
     {
-        let timer = Timer::Once(self.schedule(name, millis(delay), message)?);
+        let timer = TimerEntry::Once(self.schedule(name, millis(delay), message)?);
         self.timers.0.insert(name.into(), timer);
         Ok(())
     }
@@ -343,7 +343,7 @@ impl<A: DurableActor> DurableContext<A> {
                 "the period of the timer `{name}` is zero; use at least 1 ms"
             )));
         };
-        let timer = Timer::repeating(self.schedule(name, every_ms, message)?, every_ms);
+        let timer = TimerEntry::repeating(self.schedule(name, every_ms, message)?, every_ms);
         self.timers.0.insert(name.into(), timer);
         Ok(())
     }

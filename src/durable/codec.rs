@@ -11,20 +11,20 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::actor::DurableActor;
 
 /// Wraps a state so that a panic in its destructor is caught when a cache drops it.
-struct Held<A>(Option<A>);
+struct GuardedState<A>(Option<A>);
 
-impl<A> Drop for Held<A> {
+impl<A> Drop for GuardedState<A> {
     fn drop(&mut self) {
         drop_guarded(self.0.take());
     }
 }
 
 pub(super) fn erase<A: DurableActor>(state: A) -> Box<dyn Any> {
-    Box::new(Held(Some(state)))
+    Box::new(GuardedState(Some(state)))
 }
 
 pub(crate) fn recover<A: DurableActor>(state: Option<Box<dyn Any>>) -> Option<A> {
-    state?.downcast_mut::<Held<A>>()?.0.take()
+    state?.downcast_mut::<GuardedState<A>>()?.0.take()
 }
 
 pub(crate) struct CodecOf<A>(pub(crate) PhantomData<fn() -> A>);
@@ -48,7 +48,7 @@ impl<A: DurableActor> Codec for CodecOf<A> {
 
     fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String> {
         let state = state
-            .downcast_ref::<Held<A>>()
+            .downcast_ref::<GuardedState<A>>()
             .and_then(|it| it.0.as_ref())
             .ok_or("it has another type")?;
         let encode =

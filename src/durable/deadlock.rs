@@ -7,13 +7,15 @@ use std::time::Duration;
 use actix_rt::Arbiter;
 use futures_util::FutureExt;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::durable::deadlock::{WaitingCall, WaitingCalls, next_pause, shared_limits};
+use meshwork_protocol::durable::deadlock::{
+    WaitingCall, WaitingCalls, next_check_delay, shared_limits,
+};
 use meshwork_protocol::durable::limits::{DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete};
 use meshwork_protocol::store::mesh_limits::{LimitTarget, ListLimits};
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
+use meshwork_protocol::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk};
 use meshwork_protocol::store::{Lookup, ReadJob, StoreResult};
 
 /// Watches a pending call for a deadlock. Dropping this removes the call from the store's records.
@@ -22,7 +24,7 @@ pub(crate) struct DeadlockWatch {
     caller: Arc<JobSpec>,
     call: WaitingCall,
     recorded: BTreeSet<LimitTarget>,
-    pause: Duration,
+    check_delay: Duration,
 }
 
 impl DeadlockWatch {
@@ -33,21 +35,21 @@ impl DeadlockWatch {
             caller: caller.spec.clone(),
             call,
             recorded: BTreeSet::new(),
-            pause: DEADLOCK_CHECK_EVERY,
+            check_delay: DEADLOCK_CHECK_EVERY,
         }
     }
 
     /// Returns the delay before the next check. Jitter keeps callers from writing the shared record
     /// at the same time.
-    pub(crate) fn pause(&self) -> Duration {
-        self.pause.mul_f64(0.5 + fastrand::f64())
+    pub(crate) fn check_delay(&self) -> Duration {
+        self.check_delay.mul_f64(0.5 + fastrand::f64())
     }
 
     /// Returns the limit on which the call is deadlocked, if any. Store errors are ignored, because
     /// the check is repeated.
     pub(crate) async fn check(&mut self) -> Option<LimitTarget> {
         let limits = self.store.call(ListLimits { waiting_max: Some(1) }).await.ok()?;
-        self.pause = next_pause(&limits, &self.caller, self.pause);
+        self.check_delay = next_check_delay(&limits, &self.caller, self.check_delay);
         // The message matters only if one of the caller's own limits is reached.
         if shared_limits(&limits, &self.caller, &self.caller).is_empty() {
             return None;
@@ -56,10 +58,10 @@ impl DeadlockWatch {
         if message.summary.state == JobState::Running {
             return None;
         }
-        for (name, places) in shared_limits(&limits, &self.caller, &message.spec) {
+        for (name, permits) in shared_limits(&limits, &self.caller, &message.spec) {
             self.recorded.insert(name.clone());
             let (calls, _) = record(&self.store, &name, self.call, true).await.ok()?;
-            if calls.is_deadlock(&self.call, places) {
+            if calls.is_deadlock(&self.call, permits) {
                 return Some(name);
             }
         }
@@ -110,7 +112,7 @@ async fn record(
     is_waiting: bool,
 ) -> StoreResult<(WaitingCalls, bool)> {
     let key = WaitingCalls::key(name);
-    let (old, _) = store.call(ReadTurn::state(key.clone())).await?;
+    let (old, _) = store.call(ReadSerialChunk::state(key.clone())).await?;
     let mut calls = WaitingCalls::decode(&old);
     if is_waiting {
         calls.add(call);
@@ -124,6 +126,7 @@ async fn record(
         return Ok((calls, true));
     }
     let change = Some((key, old.version, new));
-    let committed = store.call(CommitTurn { change, ..CommitTurn::default() }).await?;
+    let committed =
+        store.call(CommitSerialChunk { change, ..CommitSerialChunk::default() }).await?;
     Ok((calls, committed != Committed::Conflict))
 }

@@ -5,10 +5,10 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::durable::stage::DESK;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::durable::stage::TURN_DATA;
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
-use meshwork_protocol::durable::Desk;
+use meshwork_protocol::durable::TurnData;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::actor::{DurableContext, Handles};
@@ -21,7 +21,7 @@ pub(crate) struct MessageRunner<A, M>(
     pub(crate) PhantomData<fn() -> (A, M)>,
 );
 
-impl<A: Handles<M>, M: Job> Runner for MessageRunner<A, M> {
+impl<A: Handles<M>, M: Job> HandlerRunner for MessageRunner<A, M> {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         Box::pin(async { handle::<A, M>(attempt).await.unwrap_or_else(|end| end) })
     }
@@ -40,14 +40,14 @@ impl<A: Handles<M>, M: Job> Runner for MessageRunner<A, M> {
 }
 
 async fn handle<A: Handles<M>, M: Job>(attempt: Attempt) -> Result<AttemptEnd, AttemptEnd> {
-    let (message, desk) = (arguments::<M>(&attempt)?, DESK.with(RefCell::take));
-    let mut actor = recover::<A>(desk.state).expect("the host runs it with its actor");
-    let mut cx = DurableContext::new(JobContext(attempt), desk.timers, desk.jobs);
+    let (message, data) = (arguments::<M>(&attempt)?, TURN_DATA.with(RefCell::take));
+    let mut actor = recover::<A>(data.state).expect("the host runs it with its actor");
+    let mut cx = DurableContext::new(JobContext(attempt), data.timers, data.jobs);
     let returned = actor.handle(message, &mut cx).await;
     let end = checked_end_of::<M>(cx.job(), returned);
     let DurableContext { timers, jobs, signals, is_deleted, .. } = cx;
-    DESK.with(|it| {
-        it.replace(Desk { state: Some(erase(actor)), timers, jobs, signals, is_deleted })
+    TURN_DATA.with(|it| {
+        it.replace(TurnData { state: Some(erase(actor)), timers, jobs, signals, is_deleted })
     });
     Ok(end)
 }

@@ -3,7 +3,7 @@
 use actix::dev::Envelope;
 use actix::{Actor, Context, Handler, Message};
 use futures_util::FutureExt as _;
-use meshwork_actors::singletons::instance::Letter;
+use meshwork_actors::singletons::instance::DecodedCall;
 use meshwork_protocol::durable::singleton::limits::MESSAGE_BYTES_MAX;
 use meshwork_protocol::durable::singleton::wire::Reply;
 use meshwork_protocol::flow::json::check_options;
@@ -52,7 +52,7 @@ pub(crate) fn decode<T: DeserializeOwned>(json: &str) -> Result<T, String> {
 }
 
 /// Decodes a message for the actor.
-pub(crate) fn forward<A, M>(json: &str) -> Result<Letter<A>, String>
+pub(crate) fn forward<A, M>(json: &str) -> Result<DecodedCall<A>, String>
 where
     A: Actor<Context = Context<A>> + Handler<M>,
     M: SingletonMessage,

@@ -5,43 +5,48 @@ use std::collections::VecDeque;
 use actix_rt::time::{Instant, sleep};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use meshwork_actors::jobs::messages::OutcomeError;
-use meshwork_actors::live::handle::{Live, Reader};
-use meshwork_actors::output::news::News;
-use meshwork_actors::output::poller::{Poller, Polls};
+use meshwork_actors::live::handle::{FeedReader, Live};
+use meshwork_actors::output::news::JobAnnouncement;
+use meshwork_actors::output::poller::{OutputPoller, PollReceiver};
 use meshwork_actors::runtime::subscribers::Delivery;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::output::entry::{Body, Entry};
+use meshwork_protocol::output::entry::{ChunkBody, OutputEntry};
 use meshwork_protocol::output::limits::{REPORT_FRESH_FOR, RETRY_AFTER};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::JobRow;
 
-pub(crate) enum Event {
+pub(crate) enum TailEvent {
     /// The row has changed. If it has an outcome, this is the last event.
     Row(JobRow),
-    Entry(Entry),
+    Entry(OutputEntry),
     /// This many entries were skipped, because the store no longer has them.
     Missed(u64),
 }
 
-pub(crate) type Events = BoxStream<'static, Result<Event, OutcomeError>>;
+pub(crate) type TailEvents = BoxStream<'static, Result<TailEvent, OutcomeError>>;
 
 /// Follows a job until its outcome, and its output if `from` is set. The stream rides out outages.
-pub(crate) fn events(poller: Poller, live: Option<Live>, job: JobId, from: Option<u64>) -> Events {
+pub(crate) fn events(
+    poller: OutputPoller,
+    live: Option<Live>,
+    job: JobId,
+    from: Option<u64>,
+) -> TailEvents {
     let start = async move {
         outside_actors()?;
         // If subscribing fails, polling still finds every change.
-        let news = live.and_then(|live| live.subscribe(Subject::output(job)).ok());
+        let announcements = live.and_then(|live| live.subscribe(Subject::output(job)).ok());
         let polls = poller.watch(job).await.map_err(|_| OutcomeError::Stopped)?;
-        let seen = Seen { from, ..Seen::default() };
-        Ok::<_, OutcomeError>(Tail { job, poller, polls: Some(polls), news, seen })
+        let seen = TailState { from, ..TailState::default() };
+        Ok::<_, OutcomeError>(Tail { job, poller, polls: Some(polls), announcements, seen })
     };
     stream::once(start).flat_map(|tail| stream::try_unfold(tail, advance)).boxed()
 }
 
-type Started = Result<Tail, OutcomeError>;
+type TailResult = Result<Tail, OutcomeError>;
 
-async fn advance(tail: Started) -> Result<Option<(Event, Started)>, OutcomeError> {
+async fn advance(tail: TailResult) -> Result<Option<(TailEvent, TailResult)>, OutcomeError> {
     outside_actors()?;
     let mut tail = tail?;
     let event = tail.next_event().await?;
@@ -54,17 +59,17 @@ fn outside_actors() -> Result<(), OutcomeError> {
 
 struct Tail {
     job: JobId,
-    poller: Poller,
+    poller: OutputPoller,
     /// `None` once the outcome is known.
-    polls: Option<Polls>,
-    news: Option<Reader>,
-    seen: Seen,
+    polls: Option<PollReceiver>,
+    announcements: Option<FeedReader>,
+    seen: TailState,
 }
 
 #[derive(Default)]
-struct Seen {
+struct TailState {
     /// The events to yield next, at most one page of them.
-    ready: VecDeque<Event>,
+    ready: VecDeque<TailEvent>,
     /// The offset of the next entry, if the output is wanted.
     from: Option<u64>,
     /// The offset up to which the store has to be read.
@@ -78,7 +83,7 @@ struct Seen {
 }
 
 impl Tail {
-    async fn next_event(&mut self) -> Result<Option<Event>, OutcomeError> {
+    async fn next_event(&mut self) -> Result<Option<TailEvent>, OutcomeError> {
         loop {
             if let Some(event) = self.seen.ready.pop_front() {
                 return Ok(Some(event));
@@ -99,7 +104,7 @@ impl Tail {
             Ok(page) if page.is_empty() => return Err(OutcomeError::NoSuchJob(self.job)),
             Ok(page) => {
                 for chunk in page {
-                    let body = Body::parse(&chunk.body);
+                    let body = ChunkBody::parse(&chunk.body);
                     self.seen.accept(
                         body.map_err(|e| OutcomeError::ItemNotDecoded(from, e.to_string()))?,
                     );
@@ -113,17 +118,19 @@ impl Tail {
 
     /// Waits for an announcement or a poll. Returns `false` if the job has finished.
     async fn wait(&mut self) -> Result<bool, OutcomeError> {
-        let (Some(polls), news) = (&mut self.polls, &mut self.news) else { return Ok(false) };
-        let listens = news.is_some() && self.seen.shown.is_some();
+        let (Some(polls), announcements) = (&mut self.polls, &mut self.announcements) else {
+            return Ok(false);
+        };
+        let listens = announcements.is_some() && self.seen.shown.is_some();
         let delivery = tokio::select! {
             biased;
-            delivery = async { news.as_mut()?.next().await }, if listens => delivery,
+            delivery = async { announcements.as_mut()?.next().await }, if listens => delivery,
             changed = polls.changed() => {
                 changed.map_err(|_| OutcomeError::Stopped)?;
                 let polled = polls.borrow_and_update().clone();
                 let row = polled.row.clone().ok_or(OutcomeError::NoSuchJob(self.job))?;
                 if row.recorded.is_some() {
-                    (self.polls, self.news) = (None, None);
+                    (self.polls, self.announcements) = (None, None);
                 }
                 // The job was deleted during the poll. Yielding its outcome could hide that unread
                 // items are gone.
@@ -135,23 +142,23 @@ impl Tail {
             }
         };
         match delivery {
-            None => self.news = None,
+            None => self.announcements = None,
             Some(Delivery::Missed(_)) => self.seen.awaited_end = None,
             Some(Delivery::Snapshot(_)) => self.poller.refresh(self.job).await,
-            Some(Delivery::Event(item)) => match News::decode(item.bytes()) {
-                News::Chunk(body) => self.seen.announced(body),
-                News::Progress(text) => {
+            Some(Delivery::Event(item)) => match JobAnnouncement::decode(item.bytes()) {
+                JobAnnouncement::Chunk(body) => self.seen.announced(body),
+                JobAnnouncement::Progress(text) => {
                     self.seen.reported = Progress::parse(text).map(|it| (it, Instant::now()));
                     self.seen.row.clone_from(&self.seen.shown);
                 }
-                News::Changed => self.poller.refresh(self.job).await,
+                JobAnnouncement::Changed => self.poller.refresh(self.job).await,
             },
         }
         Ok(true)
     }
 }
 
-impl Seen {
+impl TailState {
     fn polled(&mut self, row: JobRow, end: u64) {
         // If the poll has overtaken an announcement, wait for the announcement until the next poll.
         let due = match &mut self.awaited_end {
@@ -163,8 +170,8 @@ impl Seen {
 
     fn announced(&mut self, body: &str) {
         let Some(from) = self.from else { return };
-        let Ok(body) = Body::parse(body) else { return };
-        match body.entries.first().map(Entry::offset) {
+        let Ok(body) = ChunkBody::parse(body) else { return };
+        match body.entries.first().map(OutputEntry::offset) {
             Some(first) if first > from => self.end = first + 1,
             _ => {
                 self.awaited_end.get_or_insert(0);
@@ -173,16 +180,16 @@ impl Seen {
         }
     }
 
-    fn accept(&mut self, body: Body) {
+    fn accept(&mut self, body: ChunkBody) {
         for entry in body.entries {
             let Some(gap) = self.from.and_then(|from| entry.offset().checked_sub(from)) else {
                 continue;
             };
             if gap > 0 {
-                self.ready.push_back(Event::Missed(gap));
+                self.ready.push_back(TailEvent::Missed(gap));
             }
             self.from = Some(entry.offset().saturating_add(1));
-            self.ready.push_back(Event::Entry(entry));
+            self.ready.push_back(TailEvent::Entry(entry));
         }
     }
 
@@ -194,7 +201,7 @@ impl Seen {
         }
         if self.shown.as_ref() != Some(&row) {
             self.shown = Some(row.clone());
-            self.ready.push_back(Event::Row(row));
+            self.ready.push_back(TailEvent::Row(row));
         }
     }
 }

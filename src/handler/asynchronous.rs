@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::enqueue::Job;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
-use meshwork_protocol::flow::{Fault, Stop};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
+use meshwork_protocol::flow::{Fault, FlowStop};
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::options::JobOptions;
@@ -72,7 +72,7 @@ fn end_of_flow<J: Job>(cx: &JobContext, returned: Result<J::Output, JobError>) -
     if let (true, AttemptEnd::Permanent(error)) = (has_result, &end)
         && let Some(mut flow) = cx.0.steps.get()
     {
-        flow.journal.stop(Stop::Fault(Fault::Mistake, error.clone()));
+        flow.journal.stop(FlowStop::Fault(Fault::Mistake, error.clone()));
     }
     end
 }
@@ -98,7 +98,7 @@ impl<J: Job, Args, H: JobHandler<J, Args>> TypedRunner<J, Args, H> {
     }
 }
 
-impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Args, H> {
+impl<J: Job, Args: 'static, H: JobHandler<J, Args>> HandlerRunner for TypedRunner<J, Args, H> {
     fn run(&self, mut attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         if self.options.renews_attempts && attempt.job.attempt > 1 {
             attempt.extensions = attempt.extensions.with(RenewsAttempts);

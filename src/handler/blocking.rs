@@ -8,14 +8,14 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::attempt_log::{self, AttemptLog};
 use meshwork_actors::jobs::enqueue::Job;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::runtime::fair::BlockingPool;
 use meshwork_actors::runtime::work::WORK;
-use meshwork_protocol::fair::Tenants;
+use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use tokio::sync::oneshot;
 
-use super::not_begun::not_begun;
+use super::not_begun::not_started;
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::steps::state::verdict;
@@ -58,7 +58,7 @@ where
 #[derive(Clone)]
 pub(crate) struct Threads {
     pub(crate) pool: BlockingPool,
-    pub(crate) tenants: Arc<Tenants>,
+    pub(crate) tenants: Arc<TenantOptionsMap>,
 }
 
 pub(crate) struct BlockingRunner<J, Args, H> {
@@ -83,12 +83,14 @@ async fn run_in_thread(
     run: impl Future<Output = Result<AttemptEnd, String>>,
 ) -> AttemptEnd {
     if begun.await.is_err() {
-        return not_begun(at_most_once, run.await.err().unwrap_or_default());
+        return not_started(at_most_once, run.await.err().unwrap_or_default());
     }
     timed(limit, run).await
 }
 
-impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> Runner for BlockingRunner<J, Args, H> {
+impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> HandlerRunner
+    for BlockingRunner<J, Args, H>
+{
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         let (handler, tenant) = (self.handler.clone(), attempt.job.spec.tenant.clone());
         let weight = self.threads.tenants.of(&tenant).share();
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[actix::test]
-    async fn a_function_that_gets_no_thread_has_cost_its_job_no_attempt() {
+    async fn handler_that_gets_no_thread_uses_no_attempt() {
         let end = |at_most_once| {
             let (begins, begun) = oneshot::channel();
             // The pool drops queued functions like this if it cannot start a thread.
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_panic_of_a_function_that_has_begun_is_the_end_of_its_job() {
+    async fn panic_in_started_handler_ends_the_attempt_as_panicked() {
         let (begins, begun) = oneshot::channel();
         begins.send(()).unwrap();
         let end = run_in_thread(begun, false, None, ready(Err("unlucky".into()))).await;

@@ -13,11 +13,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared, WeakShared};
 use meshwork_actors::jobs::enqueue::Job;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::executor::Seat;
-use meshwork_protocol::limits::LAPSE_PAUSE;
+use meshwork_protocol::jobs::executor::ChunkPosition;
+use meshwork_protocol::limits::LEASE_EXPIRY_DELAY;
 use tokio::sync::{mpsc, oneshot};
 
 use super::options::JobOptions;
@@ -27,7 +27,7 @@ use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 /// How long a chunk waits for an attempt that middleware delays or rejects. A late attempt joins
 /// the next handler call. The wait restarts with each arrival, so that a busy CPU does not split a
 /// large chunk.
-const MEETING_WAIT: Duration = Duration::from_millis(50);
+const CHUNK_JOIN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The jobs of one call of a batch handler, each with its context. They have the same tenant.
 ///
@@ -68,26 +68,26 @@ where
     }
 }
 
-struct Member<J> {
+struct ChunkMember<J> {
     job: Result<J, AttemptEnd>,
     attempt: Attempt,
     end: oneshot::Sender<AttemptEnd>,
 }
 
-type Call = LocalBoxFuture<'static, ()>;
+type HandlerCall = LocalBoxFuture<'static, ()>;
 
 /// A chunk that is still collecting attempts: the type-erased sender for its members, and its
 /// handler call.
-type Meeting = (Box<dyn Any>, WeakShared<Call>);
+type OpenChunk = (Box<dyn Any>, WeakShared<HandlerCall>);
 
-thread_local!(static MEETINGS: RefCell<HashMap<Claim, Meeting>> = RefCell::default());
+thread_local!(static OPEN_CHUNKS: RefCell<HashMap<Claim, OpenChunk>> = RefCell::default());
 
 /// Closes a chunk to new members when dropped.
-struct Door(Claim);
+struct OpenChunkGuard(Claim);
 
-impl Drop for Door {
+impl Drop for OpenChunkGuard {
     fn drop(&mut self) {
-        let _meeting = MEETINGS.try_with(|open| open.borrow_mut().remove(&self.0));
+        let _entry = OPEN_CHUNKS.try_with(|open| open.borrow_mut().remove(&self.0));
     }
 }
 
@@ -100,37 +100,42 @@ pub(crate) struct ChunkRunner<J, Args, H> {
 impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
     /// Returns the member sender and the handler call of an open chunk, and opens the chunk if
     /// necessary.
-    fn meet(&self, Seat { chunk, len, .. }: Seat) -> (mpsc::Sender<Member<J>>, Shared<Call>) {
-        let open = MEETINGS.with_borrow(|open| {
+    fn join_chunk(
+        &self,
+        ChunkPosition { chunk, len, .. }: ChunkPosition,
+    ) -> (mpsc::Sender<ChunkMember<J>>, Shared<HandlerCall>) {
+        let open = OPEN_CHUNKS.with_borrow(|open| {
             let (members, call) = open.get(&chunk)?;
             Some((members.downcast_ref().cloned()?, call.upgrade()?))
         });
         open.unwrap_or_else(|| {
-            let ((sender, mut arrivals), door) = (mpsc::channel(len), Door(chunk));
+            let ((sender, mut arrivals), guard) = (mpsc::channel(len), OpenChunkGuard(chunk));
             let runner =
                 Self { handler: self.handler.clone(), options: self.options.clone(), ..*self };
             let call = async move {
                 let mut members = Vec::new();
                 while members.len() < len {
                     let next = arrivals.recv_many(&mut members, len);
-                    let Ok(1..) = actix_rt::time::timeout(MEETING_WAIT, next).await else { break };
+                    let Ok(1..) = actix_rt::time::timeout(CHUNK_JOIN_TIMEOUT, next).await else {
+                        break;
+                    };
                 }
-                drop(door);
+                drop(guard);
                 members.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
                 runner.serve(members).await;
             };
             let call = call.boxed_local().shared();
-            let meeting: Meeting = (Box::new(sender.clone()), call.downgrade().expect("it is new"));
-            MEETINGS.with_borrow_mut(|open| open.insert(chunk, meeting));
+            let entry: OpenChunk = (Box::new(sender.clone()), call.downgrade().expect("it is new"));
+            OPEN_CHUNKS.with_borrow_mut(|open| open.insert(chunk, entry));
             (sender, call)
         })
     }
 
-    async fn serve(self, mut members: Vec<Member<J>>) {
-        let nth = |attempt: &Attempt| attempt.seat.map_or(0, |seat| seat.nth);
+    async fn serve(self, mut members: Vec<ChunkMember<J>>) {
+        let nth = |attempt: &Attempt| attempt.chunk_position.map_or(0, |seat| seat.nth);
         members.sort_by_key(|member| nth(&member.attempt));
         let (mut jobs, mut waiting) = (Chunk::new(), Vec::new());
-        for Member { job, attempt, end } in members {
+        for ChunkMember { job, attempt, end } in members {
             match job {
                 Err(undecodable) => drop(end.send(undecodable)),
                 // A job with a serial key must not overtake an earlier job that is missing from the
@@ -156,7 +161,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
                         true if timeouts > 1 && !attempt.job.spec.terms.at_most_once => {
                             AttemptEnd::Snoozed {
                                 reason: "other jobs of its chunk timed out".into(),
-                                delay: LAPSE_PAUSE,
+                                delay: LEASE_EXPIRY_DELAY,
                             }
                         }
                         true => self.call_alone(&attempt).await,
@@ -205,12 +210,16 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
     }
 }
 
-impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> Runner for ChunkRunner<J, Args, H> {
+impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> HandlerRunner for ChunkRunner<J, Args, H> {
     fn run(&self, mut attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
-        let seat = *attempt.seat.get_or_insert(Seat { chunk: attempt.job.claim(), nth: 0, len: 1 });
+        let seat = *attempt.chunk_position.get_or_insert(ChunkPosition {
+            chunk: attempt.job.claim(),
+            nth: 0,
+            len: 1,
+        });
         let (job, (end, mut ended)) = (arguments(&attempt), oneshot::channel());
-        let (members, call) = self.meet(seat);
-        drop(members.try_send(Member { job, attempt, end }));
+        let (members, call) = self.join_chunk(seat);
+        drop(members.try_send(ChunkMember { job, attempt, end }));
         Box::pin(async move {
             let end = tokio::select! {
                 biased;

@@ -1,4 +1,4 @@
-//! Runs [serial chunks](meshwork_protocol::store::turns): the chunks of a batch handler whose jobs
+//! Runs [serial chunks](meshwork_protocol::store::chunks): the chunks of a batch handler whose jobs
 //! share a serial key.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -6,30 +6,32 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
-use meshwork_actors::jobs::attempt::attempted;
+use meshwork_actors::jobs::attempt::run_attempt;
 use meshwork_actors::jobs::hooks::{Hooks, hooked};
-use meshwork_actors::jobs::runner::{Attempt, Handlers, Runner};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner, Handlers};
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
+use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
 use meshwork_protocol::store::limits::CHUNK_JOBS_MAX;
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, StateKey, may_follow};
+use meshwork_protocol::store::turns::{
+    CommitSerialChunk, Committed, ReadSerialChunk, StateKey, may_follow,
+};
 use tokio::sync::watch;
 
-use crate::handler::steps::store::{StepStore, ask};
+use crate::handler::steps::store::{StepStore, call_with_retries};
 
 /// The state shared by all serial chunks of a node.
-struct Turns {
+struct SerialChunks {
     /// The handlers inside their middleware.
     handlers: Arc<Handlers>,
     hooks: Hooks,
     sharing: Sharing,
     /// The followers that recently failed in a chunk. The store does not record those failures.
     failed: Mutex<VecDeque<JobId>>,
-    isolation: Mutex<Isolation>,
+    exclusive_keys: Mutex<ExclusiveKeys>,
 }
 
 /// The serial keys that were recently running when a node crashed, each with the number of jobs
@@ -37,11 +39,11 @@ struct Turns {
 ///
 /// The store suspects only the leader, but any job of its chunk may be the cause.
 #[derive(Default)]
-struct Isolation(VecDeque<(StateKey, usize)>);
+struct ExclusiveKeys(VecDeque<(StateKey, usize)>);
 
-impl Isolation {
+impl ExclusiveKeys {
     /// Counts the start of a leader, and returns `true` if it must have no followers.
-    fn isolates(&mut self, key: &StateKey, is_suspect: bool, max_jobs: usize) -> bool {
+    fn must_run_alone(&mut self, key: &StateKey, is_suspect: bool, max_jobs: usize) -> bool {
         let at = self.0.iter().position(|(it, _)| it == key);
         let left = at.and_then(|at| self.0.remove(at)).map_or(0, |(_, left)| left);
         let left = if is_suspect { max_jobs } else { left };
@@ -61,32 +63,35 @@ pub(crate) fn lead(
     sharing: Sharing,
 ) -> Arc<Handlers> {
     let mut all = Handlers::clone(&handlers);
-    let (failed, isolation) = Default::default();
-    let turns = Arc::new(Turns { handlers, hooks, sharing, failed, isolation });
+    let (failed, exclusive_keys) = Default::default();
+    let chunks = Arc::new(SerialChunks { handlers, hooks, sharing, failed, exclusive_keys });
     for (name, rule) in rules {
-        let policy = turns.handlers[name].retry_policy();
-        all.insert(name.clone(), Arc::new(Leader { turns: turns.clone(), rule: *rule, policy }));
+        let policy = chunks.handlers[name].retry_policy();
+        all.insert(
+            name.clone(),
+            Arc::new(SerialChunkRunner { chunks: chunks.clone(), rule: *rule, policy }),
+        );
     }
     Arc::new(all)
 }
 
-struct Leader {
-    turns: Arc<Turns>,
+struct SerialChunkRunner {
+    chunks: Arc<SerialChunks>,
     rule: ChunkRule,
     policy: RetryPolicy,
 }
 
-impl Runner for Leader {
+impl HandlerRunner for SerialChunkRunner {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
-        let (turns, rule) = (self.turns.clone(), self.rule);
+        let (chunks, rule) = (self.chunks.clone(), self.rule);
         Box::pin(async move {
             let store = attempt.extensions.get::<StepStore>();
             let Some(StepStore::Node(store)) = store.as_deref() else {
                 unreachable!("a node runs it")
             };
             match StateKey::of(&attempt.job.spec) {
-                None => turns.attempt(attempt).await,
-                Some(key) => turns.chunk(store, &attempt, key, rule).await,
+                None => chunks.attempt(attempt).await,
+                Some(key) => chunks.chunk(store, &attempt, key, rule).await,
             }
         })
     }
@@ -104,11 +109,11 @@ impl Runner for Leader {
     }
 }
 
-impl Turns {
+impl SerialChunks {
     /// Runs one attempt with an unlimited cancellation grace period, because the leader's outer
     /// attempt already enforces one.
     async fn attempt(&self, attempt: Attempt) -> AttemptEnd {
-        attempted(self.handlers.clone(), attempt, Duration::MAX).await
+        run_attempt(self.handlers.clone(), attempt, Duration::MAX).await
     }
 
     /// Runs the leader or one of its followers.
@@ -119,11 +124,16 @@ impl Turns {
         nth: usize,
         len: usize,
     ) -> AttemptEnd {
-        let seat = Some(Seat { chunk: leader.job.claim(), nth, len });
+        let seat = Some(ChunkPosition { chunk: leader.job.claim(), nth, len });
         if Arc::ptr_eq(&job, &leader.job) {
-            return self.attempt(Attempt { seat, ..leader.clone() }).await;
+            return self.attempt(Attempt { chunk_position: seat, ..leader.clone() }).await;
         }
-        let attempt = Attempt { job, seat, cancelled: watch::channel(false).1, ..leader.clone() };
+        let attempt = Attempt {
+            job,
+            chunk_position: seat,
+            cancelled: watch::channel(false).1,
+            ..leader.clone()
+        };
         hooked(&self.hooks, attempt.clone(), self.attempt(attempt)).await
     }
 
@@ -146,16 +156,19 @@ impl Turns {
     ) -> AttemptEnd {
         let own = &leader.job.spec;
         let failed = || self.failed.lock().unwrap_or_else(PoisonError::into_inner);
-        let isolation = || self.isolation.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_suspect = isolation().isolates(&key, leader.job.is_suspect, rule.max_jobs);
+        let exclusive_keys = || self.exclusive_keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_suspect =
+            exclusive_keys().must_run_alone(&key, leader.job.is_suspect, rule.max_jobs);
         let has_failed = leader.job.attempt > 1 || is_suspect || failed().contains(&own.id);
         let concurrency = self.sharing.handlers.get(&own.handler).and_then(|it| it.concurrency);
         let size = concurrency.map_or(rule.max_jobs, |it| rule.max_jobs.min(it as usize));
         // A job that has failed runs alone. Otherwise each of its retries would rerun its
         // followers.
         let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
-        let (_, next) =
-            store.call(ReadTurn { max, ..ReadTurn::state(key) }).await.unwrap_or_default();
+        let (_, next) = store
+            .call(ReadSerialChunk { max, ..ReadSerialChunk::state(key) })
+            .await
+            .unwrap_or_default();
         let may_join = |job: &Arc<JobSpec>| {
             job.handler == own.handler && may_follow(own, job) && self.is_unmetered(job)
         };
@@ -182,15 +195,16 @@ impl Turns {
         let (AttemptEnd::Succeeded(result), false) = (first.clone(), followers.is_empty()) else {
             return first;
         };
-        let commit = CommitTurn {
+        let commit = CommitSerialChunk {
             leader: Some((leader.job.claim(), result.clone())),
             followers: followers
                 .iter()
                 .map(|(job, result, _)| (job.spec.id, result.clone()))
                 .collect(),
-            ..CommitTurn::default()
+            ..CommitSerialChunk::default()
         };
-        let Ok(Committed::Done { skipped }) = ask(&store.commit_turn, commit).await else {
+        let Ok(Committed::Done { skipped }) = call_with_retries(&store.commit_turn, commit).await
+        else {
             return first;
         };
         followers.retain(|(job, ..)| !skipped.contains(&job.spec.id));
@@ -205,16 +219,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_job_of_a_crashed_chunk_runs_alone_and_no_other() {
+    fn only_the_jobs_of_a_crashed_chunk_run_alone() {
         let [crashed, other] =
             ["a", "b"].map(|key| StateKey { tenant: Tenant::default_tenant(), key: key.into() });
         for max_jobs in [1, 2, 10] {
-            let mut isolation = Isolation::default();
+            let mut exclusive_keys = ExclusiveKeys::default();
             for nth in 0..12 {
-                assert_eq!(isolation.isolates(&crashed, nth == 0, max_jobs), nth < max_jobs);
-                assert!(!isolation.isolates(&other, false, max_jobs));
+                assert_eq!(
+                    exclusive_keys.must_run_alone(&crashed, nth == 0, max_jobs),
+                    nth < max_jobs
+                );
+                assert!(!exclusive_keys.must_run_alone(&other, false, max_jobs));
             }
-            assert!(isolation.0.is_empty());
+            assert!(exclusive_keys.0.is_empty());
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Keeps the effects of a durable actor's handler inside its commit.
 
-use meshwork_actors::durable::stage::DESK;
+use meshwork_actors::durable::stage::TURN_DATA;
 use meshwork_protocol::store::StoreError;
 
 pub(crate) fn is_in_actor() -> bool {
-    DESK.try_with(|_| ()).is_ok()
+    TURN_DATA.try_with(|_| ()).is_ok()
 }
 
 /// Refuses a job or a signal from inside an actor. It would be sent even if the message fails, and again

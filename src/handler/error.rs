@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use meshwork_protocol::flow::Origin;
-use meshwork_protocol::flow::notes::{Failure, FailureKind};
+use meshwork_protocol::flow::notes::{FailureKind, StepFailure};
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
 use meshwork_protocol::time::micros;
 
@@ -176,9 +176,9 @@ impl JobError {
     }
 
     /// Tags the error with the number of its observed failure, just before the handler gets it.
-    pub(super) fn of(self, setback: usize) -> Self {
-        polling::attribute(Some(setback));
-        Self { origin: Tag(Origin::Setback(setback)), ..self }
+    pub(super) fn of(self, observed_failure: usize) -> Self {
+        polling::attribute(Some(observed_failure));
+        Self { origin: Tag(Origin::Setback(observed_failure)), ..self }
     }
 
     pub(super) fn origin(&self) -> Origin {
@@ -186,7 +186,7 @@ impl JobError {
     }
 
     /// Returns the form in which a flow stores the error.
-    pub(super) fn failure(&self) -> Failure {
+    pub(super) fn failure(&self) -> StepFailure {
         let kind = match self.again {
             Again::Backoff | Again::After(_) | Again::At(_) => FailureKind::Retry,
             Again::Snooze(_) => FailureKind::Snoozed,
@@ -194,10 +194,10 @@ impl JobError {
             Again::Never => FailureKind::Permanent,
         };
         let delay_ms = self.delay().map(|delay| micros(delay).div_ceil(1_000));
-        Failure { message: self.error.clone(), kind, delay_ms }
+        StepFailure { message: self.error.clone(), kind, delay_ms }
     }
 
-    pub(super) fn replayed(Failure { message, kind, delay_ms }: Failure) -> Self {
+    pub(super) fn replayed(StepFailure { message, kind, delay_ms }: StepFailure) -> Self {
         let delay = delay_ms.map(Duration::from_millis);
         let again = match kind {
             FailureKind::Retry => delay.map_or(Again::Backoff, Again::After),

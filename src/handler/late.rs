@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::attempt::timed;
-use meshwork_actors::jobs::runner::{Attempt, Extensions, Runner};
+use meshwork_actors::jobs::runner::{Attempt, Extensions, HandlerRunner};
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use tokio::sync::watch;
 
-use super::not_begun::not_begun;
+use super::not_begun::not_started;
 
 /// How long an attempt keeps its slot while it waits for a value.
 const WAIT: Duration = Duration::from_secs(5);
@@ -23,11 +23,11 @@ pub(crate) struct LateData(pub(crate) watch::Sender<Extensions>);
 /// Wraps a handler so that it starts only once a required value is provided. Its timeout starts
 /// then too.
 pub(crate) struct Awaiting {
-    pub(crate) runner: Arc<dyn Runner>,
+    pub(crate) runner: Arc<dyn HandlerRunner>,
     pub(crate) value: (TypeId, &'static str),
 }
 
-impl Runner for Awaiting {
+impl HandlerRunner for Awaiting {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         let (runner, (id, name)) = (self.runner.clone(), self.value);
         Box::pin(async move {
@@ -42,7 +42,7 @@ impl Runner for Awaiting {
                 let reason = format!(
                     "the handler needs a {name}, which has not been passed to Mesh::provide yet"
                 );
-                return not_begun(attempt.job.spec.terms.at_most_once, reason);
+                return not_started(attempt.job.spec.terms.at_most_once, reason);
             }
             timed(runner.timeout(&attempt.job.spec), runner.run(attempt).map(Ok)).await
         })

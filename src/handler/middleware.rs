@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::steps::state::verdict;
@@ -47,7 +47,7 @@ pub trait Middleware: Send + Sync + 'static {
 
 /// The handler of an attempt, inside any further [`Middleware`].
 pub struct Next<'a> {
-    runner: &'a dyn Runner,
+    runner: &'a dyn HandlerRunner,
     attempt: Attempt,
     end: &'a mut Option<AttemptEnd>,
 }
@@ -69,8 +69,9 @@ impl fmt::Debug for Next<'_> {
 }
 
 /// A function that runs an attempt by calling the runner that it wraps.
-pub(crate) type Layer =
-    Arc<dyn Fn(Arc<dyn Runner>, Attempt) -> LocalBoxFuture<'static, AttemptEnd> + Send + Sync>;
+pub(crate) type Layer = Arc<
+    dyn Fn(Arc<dyn HandlerRunner>, Attempt) -> LocalBoxFuture<'static, AttemptEnd> + Send + Sync,
+>;
 
 pub(crate) fn layer(middleware: impl Middleware) -> Layer {
     let middleware = Arc::new(middleware);
@@ -95,9 +96,9 @@ pub(crate) fn layer(middleware: impl Middleware) -> Layer {
 }
 
 /// A runner inside a [`Layer`].
-pub(crate) struct Wrapped(pub(crate) Arc<dyn Runner>, pub(crate) Layer);
+pub(crate) struct Wrapped(pub(crate) Arc<dyn HandlerRunner>, pub(crate) Layer);
 
-impl Runner for Wrapped {
+impl HandlerRunner for Wrapped {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         self.1(self.0.clone(), attempt)
     }

@@ -214,7 +214,7 @@ impl JobContext {
     /// ```
     pub async fn cancelled(&self) {
         let mut cancelled = self.0.cancelled.clone();
-        polling::unseen(async {
+        polling::hide_from_probes(async {
             if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
                 // The attempt is over, and nobody can cancel it any more.
                 std::future::pending::<()>().await;
@@ -525,7 +525,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_to_try_again_at_is_a_pause_from_now() {
+    fn retry_at_is_converted_to_a_delay_from_now() {
         let hour = Duration::from_secs(3_600);
         let pause = |time| match JobError::retry_at(time, "closed").into_end() {
             AttemptEnd::Retry { after, .. } => after,

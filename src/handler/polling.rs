@@ -7,17 +7,17 @@ use std::task::Poll;
 
 use meshwork_protocol::flow::Origin;
 
-struct Polling {
+struct CurrentPoll {
     /// The origin to assign to newly created errors.
     origin: Cell<Origin>,
     is_probe: bool,
 }
 
-tokio::task_local!(static POLLING: Polling);
+tokio::task_local!(static POLLING: CurrentPoll);
 
 /// Runs one poll of a handler. A *probe* finds out whether the handler awaits anything but its steps.
 pub(super) fn scope<T>(is_probe: bool, poll: impl FnOnce() -> T) -> T {
-    POLLING.sync_scope(Polling { origin: Cell::default(), is_probe }, poll)
+    POLLING.sync_scope(CurrentPoll { origin: Cell::default(), is_probe }, poll)
 }
 
 pub(super) fn origin() -> Origin {
@@ -25,8 +25,9 @@ pub(super) fn origin() -> Origin {
 }
 
 /// Attributes the errors that the handler creates next to the given observed failure, or to none.
-pub(super) fn attribute(setback: Option<usize>) {
-    let _ = POLLING.try_with(|it| it.origin.set(setback.map_or(Origin::Unknown, Origin::After)));
+pub(super) fn attribute(observed_failure: Option<usize>) {
+    let _ = POLLING
+        .try_with(|it| it.origin.set(observed_failure.map_or(Origin::Unknown, Origin::After)));
 }
 
 /// Notes that the handler reads the message of an error, perhaps to quote it in another.
@@ -39,7 +40,7 @@ pub(super) fn read(error: Origin) {
 }
 
 /// Hides a future from probes, so that it does not delay a suspension.
-pub(super) async fn unseen(future: impl Future<Output = ()>) {
+pub(super) async fn hide_from_probes(future: impl Future<Output = ()>) {
     let (mut future, mut has_waker) = (pin!(future), false);
     poll_fn(|task| {
         let is_probe = POLLING.try_with(|it| it.is_probe).unwrap_or(false);

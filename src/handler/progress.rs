@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use meshwork_actors::live::handle::Live;
-use meshwork_actors::output::news::News;
+use meshwork_actors::output::news::JobAnnouncement;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::limits::ANNOUNCED_REPORTS_MAX;
 use meshwork_protocol::progress::Progress;
@@ -20,14 +20,14 @@ const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The latest report of each running handler, until it is written.
 #[derive(Default)]
 pub(crate) struct ProgressBoard {
-    reports: Mutex<Reports>,
+    reports: Mutex<ProgressReports>,
     changed: Notify,
     flush_requested: Notify,
     written: Notify,
 }
 
 #[derive(Default)]
-struct Reports {
+struct ProgressReports {
     unwritten: BTreeMap<Claim, Progress>,
     in_flight: BTreeSet<Claim>,
     /// The number of reports that each attempt has made for followers since the last write.
@@ -38,17 +38,17 @@ struct Reports {
 }
 
 impl ProgressBoard {
-    pub(crate) fn say(&self, claim: Claim, progress: Progress) {
+    pub(crate) fn report(&self, claim: Claim, progress: Progress) {
         self.reports().unwritten.insert(claim, progress);
         self.changed.notify_one();
     }
 
-    fn say_and_announce(&self, claim: Claim, progress: Progress, live: &Live) {
+    fn report_and_announce(&self, claim: Claim, progress: Progress, live: &Live) {
         let mut reports = self.reports();
         let count = reports.announced.entry(claim).or_default();
         *count += 1;
         if *count <= ANNOUNCED_REPORTS_MAX {
-            News::Progress(&progress.to_string()).announce(live, claim.job);
+            JobAnnouncement::Progress(&progress.to_string()).announce(live, claim.job);
         } else {
             reports.withheld.entry(claim).or_insert_with(|| live.clone());
         }
@@ -62,11 +62,11 @@ impl ProgressBoard {
         if let Some(live) = reports.withheld.remove(&claim)
             && let Some(progress) = reports.unwritten.get(&claim)
         {
-            News::Progress(&progress.to_string()).announce(&live, claim.job);
+            JobAnnouncement::Progress(&progress.to_string()).announce(&live, claim.job);
         }
     }
 
-    /// Waits until there is an unwritten report, and takes all of them. Call [`rest`](Self::rest)
+    /// Waits until there is an unwritten report, and takes all of them. Call [`finish_write_and_wait`](Self::finish_write_and_wait)
     /// after writing them.
     pub(crate) async fn take(&self) -> Vec<(Claim, Progress)> {
         loop {
@@ -78,7 +78,7 @@ impl ProgressBoard {
             // the stored one.
             for (claim, live) in std::mem::take(&mut reports.withheld) {
                 if let Some(progress) = taken.get(&claim) {
-                    News::Progress(&progress.to_string()).announce(&live, claim.job);
+                    JobAnnouncement::Progress(&progress.to_string()).announce(&live, claim.job);
                 }
             }
             if !taken.is_empty() {
@@ -89,7 +89,7 @@ impl ProgressBoard {
     }
 
     /// Marks the write as complete, and waits for `pause` or until a handler needs a flush.
-    pub(crate) async fn rest(&self, pause: Duration) {
+    pub(crate) async fn finish_write_and_wait(&self, pause: Duration) {
         self.reports().in_flight.clear();
         self.written.notify_waiters();
         let _ = timeout(pause, self.flush_requested.notified()).await;
@@ -99,14 +99,14 @@ impl ProgressBoard {
     pub(crate) async fn flush(&self, claim: Claim) {
         loop {
             let written = self.written.notified();
-            if !self.hurry(claim) || timeout(FLUSH_WAIT_MAX, written).await.is_err() {
+            if !self.request_flush(claim) || timeout(FLUSH_WAIT_MAX, written).await.is_err() {
                 return;
             }
         }
     }
 
     /// Requests an early write if `claim` needs one. Returns whether it has a pending report.
-    fn hurry(&self, claim: Claim) -> bool {
+    fn request_flush(&self, claim: Claim) -> bool {
         let reports = self.reports();
         let is_unwritten = reports.unwritten.contains_key(&claim);
         if is_unwritten {
@@ -115,7 +115,7 @@ impl ProgressBoard {
         is_unwritten || reports.in_flight.contains(&claim)
     }
 
-    fn reports(&self) -> MutexGuard<'_, Reports> {
+    fn reports(&self) -> MutexGuard<'_, ProgressReports> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -151,9 +151,9 @@ impl JobContext {
                 && !live.is_idle()
             {
                 let _ = self.0.steps.has_announced.set(());
-                board.say_and_announce(claim, progress, &live);
+                board.report_and_announce(claim, progress, &live);
             } else {
-                board.say(claim, progress);
+                board.report(claim, progress);
             }
         }
     }

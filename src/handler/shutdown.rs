@@ -38,7 +38,7 @@ impl JobContext {
     /// # let node = Mesh::builder("worker-1").job(import);
     /// ```
     pub async fn shutting_down(&self) {
-        polling::unseen(async {
+        polling::hide_from_probes(async {
             if let Some(requested) = self.0.extensions.get::<ShutdownRequested>()
                 && requested.0.clone().wait_for(Option::is_some).await.is_ok()
             {

@@ -12,7 +12,7 @@ use meshwork_actors::store::postgres::{JobTransaction, Transactions};
 use meshwork_protocol::job::AttemptEnd;
 use tokio_postgres::Client;
 
-use super::not_begun::not_begun;
+use super::not_begun::not_started;
 
 /// A handler argument that provides an open transaction on the node's PostgreSQL database.
 ///
@@ -76,7 +76,7 @@ pub(super) async fn run(
     let transaction = match transactions.begin(attempt.job.claim()).await {
         Ok(transaction) => transaction,
         Err(error) => {
-            let mut end = not_begun(attempt.job.spec.terms.at_most_once, error);
+            let mut end = not_started(attempt.job.spec.terms.at_most_once, error);
             if let AttemptEnd::NotStarted { delay, .. } = &mut end {
                 // Back off in proportion to the length of the outage.
                 *delay += transactions.outage();

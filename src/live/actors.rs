@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use meshwork_actors::live::feed::Item;
+use meshwork_actors::live::feed::FeedItem;
 use meshwork_actors::live::handle::Live;
 use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::id::Tenant;
@@ -16,14 +16,14 @@ use crate::durable::actor::DurableActor;
 use crate::durable::codec::{CodecOf, recover};
 use crate::node::Mesh;
 
-struct States;
+struct StateDecoder;
 
-impl<A: DurableActor> Decoder<Option<A>, Option<A>> for States {
-    fn event(item: &Item) -> Option<Option<A>> {
+impl<A: DurableActor> Decoder<Option<A>, Option<A>> for StateDecoder {
+    fn event(item: &FeedItem) -> Option<Option<A>> {
         Self::snapshot(item).ok()
     }
 
-    fn snapshot(item: &Item) -> Result<Option<A>, String> {
+    fn snapshot(item: &FeedItem) -> Result<Option<A>, String> {
         let record = std::str::from_utf8(item.bytes()).map_err(|error| error.to_string())?;
         if record.is_empty() {
             return Ok(None);
@@ -40,7 +40,7 @@ async fn watch<A: DurableActor>(
     key: &str,
 ) -> Result<Subscription<Option<A>, Option<A>>, LiveError> {
     let reader = live.subscribe(Subject::Actor(tenant.clone(), address(A::NAME, key).into()))?;
-    Subscription::begin::<States>(reader).await
+    Subscription::begin::<StateDecoder>(reader).await
 }
 
 impl Mesh {

@@ -5,12 +5,12 @@ use std::future::ready;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::jobs::messages::OutcomeError;
-use meshwork_protocol::output::entry::{Entry, OutputItem, Reset, with_value};
+use meshwork_protocol::output::entry::{OutputEntry, OutputItem, Reset, with_value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
-use crate::follow::tail::{Event, Events};
+use crate::follow::tail::{TailEvent, TailEvents};
 use crate::node::Mesh;
 use crate::outcome::Outcome;
 
@@ -80,20 +80,22 @@ impl Client {
     }
 }
 
-fn typed<T, R>(events: Events) -> OutputStream<T, R>
+fn typed<T, R>(events: TailEvents) -> OutputStream<T, R>
 where
     T: DeserializeOwned + Send + 'static,
     R: DeserializeOwned + Send + 'static,
 {
     let updates = events.try_filter_map(|event| {
         ready(match event {
-            Event::Entry(Entry::Item(item)) => match serde_json::from_str::<T>(item.value.get()) {
-                Ok(value) => Ok(Some(OutputUpdate::Item(with_value(item, value)))),
-                Err(error) => Err(OutcomeError::ItemNotDecoded(item.offset, error.to_string())),
-            },
-            Event::Entry(Entry::Reset(reset)) => Ok(Some(OutputUpdate::Reset(reset))),
-            Event::Missed(count) => Ok(Some(OutputUpdate::Missed(count))),
-            Event::Row(row) => row
+            TailEvent::Entry(OutputEntry::Item(item)) => {
+                match serde_json::from_str::<T>(item.value.get()) {
+                    Ok(value) => Ok(Some(OutputUpdate::Item(with_value(item, value)))),
+                    Err(error) => Err(OutcomeError::ItemNotDecoded(item.offset, error.to_string())),
+                }
+            }
+            TailEvent::Entry(OutputEntry::Reset(reset)) => Ok(Some(OutputUpdate::Reset(reset))),
+            TailEvent::Missed(count) => Ok(Some(OutputUpdate::Missed(count))),
+            TailEvent::Row(row) => row
                 .recorded
                 .map(|it| Outcome::<R>::try_from(it).map(OutputUpdate::Finished))
                 .transpose(),

@@ -8,8 +8,8 @@ use std::time::Duration;
 use actix::Recipient;
 use actix::prelude::SendError;
 use futures_util::{Stream, StreamExt};
-use meshwork_actors::live::feed::Item;
-use meshwork_actors::live::handle::Reader;
+use meshwork_actors::live::feed::FeedItem;
+use meshwork_actors::live::handle::FeedReader;
 use meshwork_actors::runtime::subscribers::Delivery;
 use meshwork_protocol::live::error::LiveError;
 
@@ -19,11 +19,11 @@ const CHECK_RECIPIENT_EVERY: Duration = Duration::from_secs(2);
 
 /// Decodes the items of one kind of subscription.
 pub(super) trait Decoder<E, S> {
-    fn event(item: &Item) -> Option<E>;
-    fn snapshot(item: &Item) -> Result<S, String>;
+    fn event(item: &FeedItem) -> Option<E>;
+    fn snapshot(item: &FeedItem) -> Result<S, String>;
 }
 
-type Polled<E, S> = Poll<Option<Delivery<E, S>>>;
+type DeliveryPoll<E, S> = Poll<Option<Delivery<E, S>>>;
 
 /// A stream of events of type `E` from any node, with snapshots of type `S`.
 ///
@@ -34,18 +34,18 @@ type Polled<E, S> = Poll<Option<Delivery<E, S>>>;
 /// The stream ends when its node stops or its client is closed. Drop it to unsubscribe.
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E, S = ()> {
-    reader: Reader,
+    reader: FeedReader,
     /// Hides the [`Decoder`] from the public type, at the cost of one call per delivery.
-    poll: fn(&mut Self, &mut Context<'_>) -> Polled<E, S>,
+    poll: fn(&mut Self, &mut Context<'_>) -> DeliveryPoll<E, S>,
     /// The item to deliver next, as a snapshot.
-    held: Option<Item>,
+    held: Option<FeedItem>,
     /// Whether the last snapshot could not be decoded, so that the next event has to serve as one.
     lacks_snapshot: bool,
 }
 
 impl<E, S> Subscription<E, S> {
     /// Waits for the first snapshot.
-    pub(super) async fn begin<D: Decoder<E, S>>(mut reader: Reader) -> Result<Self, LiveError> {
+    pub(super) async fn begin<D: Decoder<E, S>>(mut reader: FeedReader) -> Result<Self, LiveError> {
         let Some(Delivery::Snapshot(first)) = reader.next().await else {
             return Err(LiveError::Stopped);
         };
@@ -85,14 +85,14 @@ impl<E: Send + 'static, S: Send + 'static> Subscription<E, S> {
 
 impl<E, S> Subscription<E, S> {
     #[cold]
-    fn skip(&mut self, event: Item) -> Delivery<E, S> {
+    fn skip(&mut self, event: FeedItem) -> Delivery<E, S> {
         let expected = std::any::type_name::<E>();
         tracing::debug!(expected, "skipped an event that cannot be decoded");
         self.held = Some(event);
         Delivery::Missed(1)
     }
 
-    fn poll_with<D: Decoder<E, S>>(&mut self, task: &mut Context<'_>) -> Polled<E, S> {
+    fn poll_with<D: Decoder<E, S>>(&mut self, task: &mut Context<'_>) -> DeliveryPoll<E, S> {
         if self.held.is_none()
             && !self.lacks_snapshot
             && let Some(item) = ready!(self.reader.poll_lend(task))
@@ -107,7 +107,7 @@ impl<E, S> Subscription<E, S> {
     }
 
     #[inline(never)]
-    fn poll_reader<D: Decoder<E, S>>(&mut self, task: &mut Context<'_>) -> Polled<E, S> {
+    fn poll_reader<D: Decoder<E, S>>(&mut self, task: &mut Context<'_>) -> DeliveryPoll<E, S> {
         loop {
             if let Some(item) = self.held.take() {
                 let snapshot = D::snapshot(&item);

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use meshwork_actors::live::feed::Item;
+use meshwork_actors::live::feed::FeedItem;
 use meshwork_actors::live::handle::Live;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::live::error::LiveError;
-use meshwork_protocol::live::frame::Payload;
+use meshwork_protocol::live::frame::LivePayload;
 use meshwork_protocol::live::subject::Subject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -72,19 +72,21 @@ impl<T> fmt::Debug for Topic<T> {
     }
 }
 
-fn encode(message: &impl Serialize) -> Result<Payload, LiveError> {
-    serde_json::to_vec(message).map(Payload).map_err(|error| LiveError::NotJson(error.to_string()))
+fn encode(message: &impl Serialize) -> Result<LivePayload, LiveError> {
+    serde_json::to_vec(message)
+        .map(LivePayload)
+        .map_err(|error| LiveError::NotJson(error.to_string()))
 }
 
 struct Messages;
 
 impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Decoder<T, ()> for Messages {
     #[inline]
-    fn event(item: &Item) -> Option<T> {
+    fn event(item: &FeedItem) -> Option<T> {
         item.decoded(|bytes| serde_json::from_slice(bytes).ok())
     }
 
-    fn snapshot(_: &Item) -> Result<(), String> {
+    fn snapshot(_: &FeedItem) -> Result<(), String> {
         Ok(())
     }
 }

@@ -9,8 +9,8 @@ use meshwork_protocol::job::JobState;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
-use super::scrape::Value::{Counter, Gauge, Spent};
-use super::scrape::{Scrape, Series, Value};
+use super::scrape::MetricValue::{Counter, Gauge, Spent};
+use super::scrape::{MetricValue, Scrape, Series};
 use crate::node::Mesh;
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Collector for LocalMetrics {
 
 /// Sums the scheduling delays and time slices by actor type, because a node has several tenant
 /// shards.
-fn actors<'a>(mesh: &Mesh, value: fn((Duration, u64)) -> Value<'a>) -> Vec<Series<'a>> {
+fn actors<'a>(mesh: &Mesh, value: fn((Duration, u64)) -> MetricValue<'a>) -> Vec<Series<'a>> {
     let mut sums = BTreeMap::<_, (Duration, u64)>::new();
     for (name, recorder) in &mesh.instruments().actors {
         let (stats, (delay, turns)) = (recorder.read(), sums.entry(*name).or_default());

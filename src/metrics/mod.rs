@@ -46,8 +46,8 @@ use prometheus_client::registry::Registry;
 
 use self::local::LocalMetrics;
 use self::queues::QueueMetrics;
-use self::scrape::Value::{Counter, Gauge, Spent, Times};
-use self::scrape::{Scrape, Series, Value};
+use self::scrape::MetricValue::{Counter, Gauge, Spent, Times};
+use self::scrape::{MetricValue, Scrape, Series};
 use crate::node::{Mesh, Overviews, Sample};
 
 /// Adds the metrics of `nodes` to `registry`.
@@ -115,7 +115,7 @@ impl Collector for Sampler {
 fn rows<'a, V: Default>(
     label: &'static str,
     table: &'a ByName<V>,
-    value: impl Fn(&'a V) -> Value<'a>,
+    value: impl Fn(&'a V) -> MetricValue<'a>,
 ) -> Vec<Series<'a>> {
     table.iter().map(|(name, row)| (Some((label, name)), value(row))).collect()
 }
@@ -126,7 +126,7 @@ fn rows<'a, V: Default>(
 fn usage<'a>(
     sample: &'a Sample,
     total: fn(&TenantMetrics) -> u64,
-    value: fn(u64) -> Value<'a>,
+    value: fn(u64) -> MetricValue<'a>,
 ) -> Vec<Series<'a>> {
     let mut totals: BTreeMap<_, _> =
         sample.activity.jobs.tenants.iter().map(|(name, _)| (name, 0)).collect();
@@ -140,7 +140,7 @@ fn usage<'a>(
 impl<'a> Scrape<'a, '_, Sample> {
     fn counters(&mut self) -> fmt::Result {
         for (row, (name, _)) in MetricsSnapshot::default().rows().into_iter().enumerate() {
-            let (name, value): (_, fn(u64) -> Value<'a>) = match name {
+            let (name, value): (_, fn(u64) -> MetricValue<'a>) = match name {
                 // The round trip is exported as a histogram instead.
                 "round_trip_us" => continue,
                 "prefetch_count" => ("prefetches", Counter),
@@ -191,7 +191,7 @@ impl<'a> Scrape<'a, '_, Sample> {
     }
 
     fn of_tenants(&mut self) -> fmt::Result {
-        let mut family = |name, help, value: fn(&'a Flow) -> Value<'a>| {
+        let mut family = |name, help, value: fn(&'a Flow) -> MetricValue<'a>| {
             self.family(name, help, |it| rows("tenant", &it.activity.jobs.tenants, value))
         };
         family("tenant_enqueued", "Jobs enqueued on this node.", |it| Counter(it.enqueued))?;
@@ -233,7 +233,7 @@ impl<'a> Scrape<'a, '_, Sample> {
     }
 
     fn of_handlers(&mut self) -> fmt::Result {
-        let mut family = |name, help, value: fn(&'a Runs) -> Value<'a>| {
+        let mut family = |name, help, value: fn(&'a Runs) -> MetricValue<'a>| {
             self.family(name, help, |it| rows("handler", &it.activity.jobs.handlers, value))
         };
         family("handler_run_seconds", "Duration of attempts.", |it| Times(&it.times))?;

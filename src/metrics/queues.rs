@@ -33,19 +33,21 @@ impl Collector for QueueMetrics {
 type Labels<'a> = Vec<(&'static str, &'a str)>;
 
 /// The queues that share one value of the `queue` label.
-struct Group<'a> {
+struct QueueGroup<'a> {
     label: &'a str,
     jobs: [u64; Workload::STATUSES.len()],
     rows: Vec<&'a QueueOverview>,
 }
 
-fn groups(overview: &Overview) -> Vec<Group<'_>> {
+fn groups(overview: &Overview) -> Vec<QueueGroup<'_>> {
     let jobs = |of: &Workload| Workload::STATUSES.map(|status| of.of(status).unwrap_or(0));
-    let mut other = Group { label: OTHER_LABEL, jobs: jobs(&overview.totals), rows: Vec::new() };
+    let mut other =
+        QueueGroup { label: OTHER_LABEL, jobs: jobs(&overview.totals), rows: Vec::new() };
     let mut groups = Vec::new();
     for row in &overview.queues {
         if overview.labels.contains(&row.queue) {
-            let group = Group { label: row.queue.as_str(), jobs: jobs(&row.jobs), rows: vec![row] };
+            let group =
+                QueueGroup { label: row.queue.as_str(), jobs: jobs(&row.jobs), rows: vec![row] };
             for (rest, own) in other.jobs.iter_mut().zip(group.jobs) {
                 *rest = rest.saturating_sub(own);
             }

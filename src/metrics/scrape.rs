@@ -36,16 +36,16 @@ const BUCKETS_US: [u64; 21] = [
 ];
 
 #[derive(Clone, Copy)]
-pub(super) enum Value<'a> {
+pub(super) enum MetricValue<'a> {
     Counter(u64),
     /// A counter of time.
     Spent(Duration),
     Gauge(u64),
     Times(&'a Histogram),
 }
-use Value::{Counter, Gauge, Spent, Times};
+use MetricValue::{Counter, Gauge, Spent, Times};
 
-impl Value<'_> {
+impl MetricValue<'_> {
     fn kind(self) -> MetricType {
         match self {
             Counter(_) | Spent(_) => MetricType::Counter,
@@ -74,7 +74,7 @@ impl Value<'_> {
 }
 
 /// One series: an optional label in addition to `node`, and the metric's value.
-pub(super) type Series<'a> = (Option<(&'static str, &'a str)>, Value<'a>);
+pub(super) type Series<'a> = (Option<(&'static str, &'a str)>, MetricValue<'a>);
 
 /// Encodes metrics from one `T` per node.
 pub(super) struct Scrape<'a, 'e, T> {
@@ -111,7 +111,7 @@ impl<'a, T> Scrape<'a, '_, T> {
         &mut self,
         name: &str,
         help: &str,
-        of: impl Fn(&'a T) -> Value<'a>,
+        of: impl Fn(&'a T) -> MetricValue<'a>,
     ) -> fmt::Result {
         self.family(name, help, |sample| vec![(None, of(sample))])
     }

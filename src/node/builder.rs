@@ -42,12 +42,12 @@ use crate::node::diagnose::{self, finding::Finding};
 use crate::node::handle::context::OwnMesh;
 use crate::node::handle::mesh::Mesh;
 use crate::node::lifecycle::error::StartError;
-use crate::node::lifecycle::launch::{Program, Runners, start_actors};
-use crate::node::lifecycle::registrations::Registration;
+use crate::node::lifecycle::launch::{AppParts, NodeRunners, start_actors};
+use crate::node::lifecycle::registrations::HandlerRegistration;
 #[cfg(feature = "periodic")]
 use crate::node::schedules::{
     cron::Schedule,
-    declaration::{Declaration, given_twice},
+    declaration::{ScheduleDeclaration, duplicate_name},
 };
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
@@ -93,9 +93,9 @@ pub struct MeshBuilder {
     pub(crate) config: Config,
     /// Overrides the default socket path. `Some(None)` disables the socket.
     status_socket: Option<Option<PathBuf>>,
-    pub(super) program: Program,
+    pub(super) program: AppParts,
     #[cfg(feature = "periodic")]
-    periodic: Vec<Declaration>,
+    periodic: Vec<ScheduleDeclaration>,
 }
 
 // These methods are defined here so that the builder depends on `Mesh`, and not the reverse.
@@ -136,7 +136,7 @@ impl MeshBuilder {
     fn new(id: &str) -> Self {
         Self {
             config: Config::new(id),
-            program: Program::default(),
+            program: AppParts::default(),
             status_socket: None,
             #[cfg(feature = "periodic")]
             periodic: Vec::new(),
@@ -267,7 +267,7 @@ impl MeshBuilder {
         let (max_attempts, limits) = (options.attempts(), options.limits());
         let (runner, needs) = (TypedRunner::<J, Args, H>::new(handler, options), H::needs());
         let runner = Arc::new(runner);
-        self.program.handlers.here.push(Registration {
+        self.program.handlers.here.push(HandlerRegistration {
             name: name.into(),
             queue: J::QUEUE,
             runner,
@@ -318,7 +318,7 @@ impl MeshBuilder {
         Args: 'static,
         H: BlockingHandler<J, Args>,
     {
-        self.program.blocking.push(Box::new(move |threads| Registration {
+        self.program.blocking.push(Box::new(move |threads| HandlerRegistration {
             name: J::NAME.into(),
             queue: J::QUEUE,
             max_attempts: options.attempts(),
@@ -380,7 +380,7 @@ impl MeshBuilder {
         schedule: Schedule,
         make: impl Fn(SystemTime) -> Enqueue<J> + Send + 'static,
     ) -> Self {
-        self.periodic.push(Declaration::in_code(name.into(), &schedule, make));
+        self.periodic.push(ScheduleDeclaration::in_code(name.into(), &schedule, make));
         self
     }
 
@@ -444,7 +444,7 @@ impl MeshBuilder {
 
     /// Removes the features that reach outside the process or act on their own, such as passes and
     /// schedules. Jobs whose handlers need them can still be enqueued.
-    pub(crate) fn isolated(mut self) -> Self {
+    pub(crate) fn sandboxed(mut self) -> Self {
         self.program.singletons.clear();
         #[cfg(feature = "periodic")]
         self.periodic.clear();
@@ -1143,7 +1143,7 @@ impl MeshBuilder {
         #[cfg(feature = "periodic")]
         let periodic = std::mem::take(&mut self.periodic);
         #[cfg(feature = "periodic")]
-        if let Some(name) = given_twice(&periodic) {
+        if let Some(name) = duplicate_name(&periodic) {
             return Err(StartError::DuplicatePeriodic(name.into()));
         }
         let (own, status_socket) = (Arc::<OwnMesh>::default(), self.status_socket.take());
@@ -1156,7 +1156,7 @@ impl MeshBuilder {
         #[cfg(feature = "periodic")]
         mesh.start_scheduler(periodic);
         // If this future is dropped, the caller has no handle with which to stop the node.
-        let given_up = EndWhenDropped(Some(mesh.clone()));
+        let given_up = ShutdownOnDrop(Some(mesh.clone()));
         if has_seeds {
             mesh.await_joined().await?;
         }
@@ -1215,18 +1215,18 @@ impl MeshBuilder {
     }
 }
 
-type Launched = Result<(Mesh, Runners), StartError>;
+type Launched = Result<(Mesh, NodeRunners), StartError>;
 
 /// A guard that shuts the node down when dropped, unless `keep` was called.
-struct EndWhenDropped(Option<Mesh>);
+struct ShutdownOnDrop(Option<Mesh>);
 
-impl EndWhenDropped {
+impl ShutdownOnDrop {
     fn keep(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for EndWhenDropped {
+impl Drop for ShutdownOnDrop {
     fn drop(&mut self) {
         if let Some(mesh) = self.0.take() {
             mesh.request_shutdown(Duration::ZERO);
@@ -1241,11 +1241,11 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::node::config::store::Kind;
+    use crate::node::config::store::StoreKind;
     use crate::{Await, Enqueue, JobContext, JobError, Recorded};
 
     /// Stops the actor with index `struck`, and returns its name and the node's stop reason.
-    async fn end_of(struck: usize) -> Option<(&'static str, StopReason)> {
+    async fn stop_actor(struck: usize) -> Option<(&'static str, StopReason)> {
         let placement = Placement::default().tenant_arbiters(1);
         let builder = Mesh::builder("a").placement(placement);
         let (mut started, _) =
@@ -1254,7 +1254,7 @@ mod tests {
         let actors = wired.running.iter_mut().chain([&mut wired.lease_keeper]);
         let actor = actors.chain(&mut started.own_store).nth(struck);
         let name = actor.map(|actor| {
-            actor.strike();
+            actor.inject_failure();
             actor.name()
         });
         let mesh = Mesh::new(started);
@@ -1268,7 +1268,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_that_need_no_actix_system_are_send() {
+    fn start_futures_that_need_no_actix_system_are_send() {
         fn assert_send(_: impl Send) {}
         assert_send(Mesh::builder("a").start_on_own_thread());
         assert_send(crate::testing::TestMesh::start(Mesh::builder("a")));
@@ -1276,9 +1276,9 @@ mod tests {
     }
 
     #[actix::test]
-    async fn the_end_of_any_actor_ends_its_node_by_name() {
+    async fn death_of_any_actor_stops_the_node_and_names_the_actor() {
         let mut ended = Vec::new();
-        while let Some((actor, reason)) = end_of(ended.len()).await {
+        while let Some((actor, reason)) = stop_actor(ended.len()).await {
             match reason {
                 StopReason::ActorDied { actor: named, .. } => assert_eq!(named, actor),
                 other => panic!("{actor} ended, and its node because {other}"),
@@ -1306,7 +1306,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_handler_that_begins_before_the_start_returns_can_enqueue() {
+    async fn handler_can_enqueue_before_start_returns() {
         let builder = Mesh::builder("a").job(relay);
         let (started, _) = start_actors(builder.config, builder.program).await.expect("it starts");
         let job = Enqueue::new(&Relay(true)).max_attempts(1);
@@ -1317,19 +1317,21 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_said_of_a_database_the_last_counts() {
+    fn last_store_setting_wins() {
         let options = SqliteOptions { durability: Durability::Normal, ..SqliteOptions::default() };
         let mut node = Mesh::builder("a").store(Store::sqlite_with("jobs.db", options));
         assert_eq!(node.config.of_store.durability, Durability::Normal);
         node = node.durability(Durability::Full).busy_wait(Duration::from_secs(3)).crash_budget(5);
         node.config.of_store.put_into(&mut node.config.store);
-        let Kind::Sqlite { options, .. } = &node.config.store.0 else { panic!("it is a file") };
+        let StoreKind::Sqlite { options, .. } = &node.config.store.0 else {
+            panic!("it is a file")
+        };
         assert_eq!(options.durability, Durability::Full);
         assert_eq!(options.busy_wait, Duration::from_secs(3));
         let crash_rule = CrashRule { crash_budget: 5, ..CrashRule::default() };
         assert_eq!(options.crash_rule, crash_rule);
         let mut node = Mesh::builder("a").crash_budget(5);
         node.config.of_store.put_into(&mut node.config.store);
-        assert!(matches!(node.config.store.0, Kind::Memory(rule) if rule == crash_rule));
+        assert!(matches!(node.config.store.0, StoreKind::Memory(rule) if rule == crash_rule));
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::builder::MeshBuilder;
 use super::handle::mesh::Mesh;
-use super::lifecycle::registrations::{Group, Registration};
+use super::lifecycle::registrations::{HandlerGroup, HandlerRegistration};
 use crate::durable::actor::{DurableActor, Handles};
 use crate::durable::calls::{CallError, StateError, may_await, state};
 use crate::durable::codec::CodecOf;
@@ -58,10 +58,10 @@ impl MeshBuilder {
         options: JobOptions,
     ) -> Self {
         let (group, max_attempts, limits) =
-            (Group::Chunks(options.chunk), options.attempts(), options.limits());
+            (HandlerGroup::Chunks(options.chunk), options.attempts(), options.limits());
         let (runner, needs) =
             (Arc::new(ChunkRunner { handler, options, types: PhantomData }), H::needs());
-        let job = Registration {
+        let job = HandlerRegistration {
             name: J::NAME.into(),
             queue: J::QUEUE,
             runner,
@@ -106,7 +106,7 @@ impl MeshBuilder {
     pub fn actor_with<A: Handles<M>, M: Job>(mut self, options: JobOptions) -> Self {
         let (max_attempts, limits, needs) = (options.attempts(), options.limits(), Vec::new());
         let runner = Arc::new(MessageRunner::<A, M>(options, PhantomData));
-        let job = Registration {
+        let job = HandlerRegistration {
             name: M::NAME.into(),
             queue: M::QUEUE,
             runner,
@@ -114,7 +114,8 @@ impl MeshBuilder {
             limits,
             needs,
         };
-        let group = Group::Actor(A::NAME, DataType::of::<A>(), Arc::new(CodecOf::<A>(PhantomData)));
+        let group =
+            HandlerGroup::Actor(A::NAME, DataType::of::<A>(), Arc::new(CodecOf::<A>(PhantomData)));
         self.program.handlers.add_grouped(job, group);
         self
     }
@@ -199,7 +200,7 @@ impl Mesh {
         let mut watch = DeadlockWatch::new(self.store().clone(), &caller, ticket.id());
         let mut deadlock = None;
         loop {
-            if let Some(outcome) = self.outcome_within(ticket, watch.pause()).await? {
+            if let Some(outcome) = self.outcome_within(ticket, watch.check_delay()).await? {
                 return match (outcome, deadlock) {
                     (Outcome::Cancelled, Some(limit)) => Err(CallError::Deadlock(limit)),
                     (outcome, _) => Ok(outcome.into_result()?),

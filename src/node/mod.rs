@@ -38,8 +38,8 @@ pub use config::settings::Setting;
 pub use config::settings::parse_duration;
 #[cfg(feature = "settings")]
 pub use config::sources::SettingError;
-pub(crate) use config::store::Kind as StoreKind;
 pub use config::store::Store;
+pub(crate) use config::store::StoreKind;
 pub use diagnose::finding::{Finding, Severity};
 pub use handle::health::{HealthCheck, HealthReport};
 pub use handle::mesh::Mesh;
@@ -47,7 +47,7 @@ pub use handle::mesh::Mesh;
 pub use handle::reading::{MemberView, Reading};
 pub use handle::sample::Sample;
 pub use lifecycle::error::StartError;
-pub(crate) use lifecycle::launch::Runners;
+pub(crate) use lifecycle::launch::NodeRunners;
 pub use lifecycle::shutdown::ShutdownReport;
 pub use overview::Overviews;
 #[cfg(all(feature = "periodic", feature = "web"))]

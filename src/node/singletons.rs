@@ -20,7 +20,7 @@ use super::handle::mesh::Mesh;
 use crate::durable::singleton::{SingletonMessage, decode, encode, forward};
 use crate::handler::Data;
 use crate::handler::effects::is_in_actor;
-use crate::wiring::singletons::Definition;
+use crate::wiring::singletons::SingletonDefinition;
 
 /// An actix actor that runs on one node of the mesh at a time, with the messages that it accepts.
 ///
@@ -157,7 +157,7 @@ impl MeshBuilder {
         let create = Box::new(move |token, extensions| {
             instance(create(SingletonContext { token, extensions }), messages.clone())
         });
-        self.program.singletons.insert(name, Definition { create, revision, problem });
+        self.program.singletons.insert(name, SingletonDefinition { create, revision, problem });
         self
     }
 }

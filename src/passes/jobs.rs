@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::jobs::enqueue::Job;
-use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::passes::client::pass::{Pass, PassError, PassOutcome, SubmitError};
 use meshwork_actors::passes::client::{CallError, PassClient, is_registered};
 use meshwork_actors::passes::memory::progress::PassProgress;
@@ -30,13 +30,13 @@ use meshwork_protocol::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
 use crate::handler::JobError;
-use crate::handler::not_begun::not_begun;
+use crate::handler::not_begun::not_started;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 
 /// The result of an attempt, as serialized by the worker.
 #[derive(Serialize, Deserialize)]
-enum Ended {
+enum WorkerReply {
     Succeeded(String),
     Retry { error: String, after_ms: Option<u64> },
     Snoozed { reason: String, delay_ms: u64 },
@@ -45,7 +45,7 @@ enum Ended {
     BadArguments(String),
 }
 
-impl From<AttemptEnd> for Ended {
+impl From<AttemptEnd> for WorkerReply {
     fn from(end: AttemptEnd) -> Self {
         let millis = |delay: Duration| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         match end {
@@ -67,28 +67,28 @@ impl From<AttemptEnd> for Ended {
     }
 }
 
-impl From<Ended> for AttemptEnd {
-    fn from(ended: Ended) -> Self {
+impl From<WorkerReply> for AttemptEnd {
+    fn from(ended: WorkerReply) -> Self {
         match ended {
-            Ended::Succeeded(json) => Self::Succeeded(Arc::from(json)),
-            Ended::Retry { error, after_ms } => {
+            WorkerReply::Succeeded(json) => Self::Succeeded(Arc::from(json)),
+            WorkerReply::Retry { error, after_ms } => {
                 Self::Retry { error, after: after_ms.map(Duration::from_millis) }
             }
-            Ended::Snoozed { reason, delay_ms } => {
+            WorkerReply::Snoozed { reason, delay_ms } => {
                 Self::Snoozed { reason, delay: Duration::from_millis(delay_ms) }
             }
-            Ended::NotStarted { error, delay_ms } => {
+            WorkerReply::NotStarted { error, delay_ms } => {
                 Self::NotStarted { error, delay: Duration::from_millis(delay_ms) }
             }
-            Ended::Permanent(error) => Self::Permanent(error),
-            Ended::BadArguments(error) => Self::BadArguments(error),
+            WorkerReply::Permanent(error) => Self::Permanent(error),
+            WorkerReply::BadArguments(error) => Self::BadArguments(error),
         }
     }
 }
 
 /// The first line of a worker's input, which identifies the job attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Begun {
+struct AttemptHeader {
     id: JobId,
     attempt: u32,
     max_attempts: u32,
@@ -99,7 +99,7 @@ struct Begun {
     trace: Option<String>,
 }
 
-impl Begun {
+impl AttemptHeader {
     fn of(attempt: &Attempt) -> Self {
         let job = &attempt.job;
         let (id, max_attempts) = (job.spec.id, job.spec.max_attempts);
@@ -121,8 +121,8 @@ impl Begun {
     fn read(bytes: &[u8]) -> Result<(Self, &[u8]), String> {
         let end =
             bytes.iter().position(|byte| *byte == b'\n').ok_or("the job header is missing")?;
-        let begun = serde_json::from_slice(&bytes[..end]).map_err(|error| error.to_string())?;
-        Ok((begun, &bytes[end + 1..]))
+        let header = serde_json::from_slice(&bytes[..end]).map_err(|error| error.to_string())?;
+        Ok((header, &bytes[end + 1..]))
     }
 }
 
@@ -207,8 +207,8 @@ impl RegisterJob for PassRegistry {
         handler: impl Fn(J, &JobCall<'_>) -> Result<J::Output, JobError> + Send + Sync + 'static,
     ) -> Result<ClosureId, RegisterError> {
         self.register(&closure_name(J::NAME), move |call| {
-            let (begun, arguments) = Begun::read(call.args)?;
-            let Begun { id, attempt, max_attempts, token, trace } = begun;
+            let (header, arguments) = AttemptHeader::read(call.args)?;
+            let AttemptHeader { id, attempt, max_attempts, token, trace } = header;
             let trace = trace.as_deref().and_then(TraceContext::parse);
             let trace_context = trace.as_ref();
             let span = tracing::info_span!(
@@ -241,7 +241,7 @@ impl RegisterJob for PassRegistry {
                     },
                 },
             };
-            serde_json::to_vec(&Ended::from(end)).map_err(|error| error.to_string())
+            serde_json::to_vec(&WorkerReply::from(end)).map_err(|error| error.to_string())
         })
     }
 }
@@ -264,19 +264,19 @@ impl WorkerRunner {
     }
 }
 
-impl Runner for WorkerRunner {
+impl HandlerRunner for WorkerRunner {
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
         let (client, closure) = (self.client.clone(), self.closure);
         let limit = self.options.limit(&attempt.job.spec);
         Box::pin(async move {
-            let arguments = Begun::of(&attempt).with(&attempt.job.spec.arguments);
+            let arguments = AttemptHeader::of(&attempt).with(&attempt.job.spec.arguments);
             let mut pass = Pass::new(closure, arguments).attempts(1);
             if let Some(limit) = limit {
                 pass = pass.deadline(limit);
             }
             let report = |report: &PassProgress| {
                 if let Some(board) = attempt.extensions.get::<ProgressBoard>() {
-                    board.say(attempt.job.claim(), report.progress.clone());
+                    board.report(attempt.job.claim(), report.progress.clone());
                 }
             };
             let mut end = client.call_with_progress(&pass, report).await;
@@ -289,7 +289,7 @@ impl Runner for WorkerRunner {
                 reruns += 1;
                 end = client.call_alone(&pass, report).await;
             }
-            let uncharged = |error: &str| not_begun(at_most_once, error.to_owned());
+            let uncharged = |error: &str| not_started(at_most_once, error.to_owned());
             match end.map(|end| end.outcome) {
                 Ok(PassOutcome::NoWorker) if is_registered(&client, closure) => uncharged(
                     "every worker for this job is stuck in a pass that exceeded its deadline",
@@ -326,7 +326,7 @@ impl Runner for WorkerRunner {
 
 fn ended(outcome: PassOutcome<'_>, limit: Option<Duration>) -> AttemptEnd {
     match outcome {
-        PassOutcome::Returned(bytes) => match serde_json::from_slice::<Ended>(&bytes) {
+        PassOutcome::Returned(bytes) => match serde_json::from_slice::<WorkerReply>(&bytes) {
             Ok(ended) => ended.into(),
             Err(error) => AttemptEnd::Permanent(format!(
                 "failed to decode the worker's reply as a job result: {error}"
@@ -364,22 +364,22 @@ mod tests {
     #[test]
     fn a_node_error_does_not_become_a_snooze() {
         let end = AttemptEnd::NotStarted { error: "no thread".into(), delay: Duration::ZERO };
-        assert_eq!(AttemptEnd::from(Ended::from(end.clone())), end);
+        assert_eq!(AttemptEnd::from(WorkerReply::from(end.clone())), end);
     }
 
     #[test]
-    fn a_worker_reads_which_attempt_it_runs() {
-        let begun = Begun {
+    fn attempt_header_round_trips() {
+        let header = AttemptHeader {
             id: JobId::from_bytes([7; 16]),
             attempt: 2,
             max_attempts: 5,
             token: 11,
             trace: None,
         };
-        let bytes = begun.with(r#"{"text":"a\nb"}"#);
-        let (read, arguments) = Begun::read(&bytes).unwrap();
-        assert_eq!((read, arguments), (begun, br#"{"text":"a\nb"}"#.as_slice()));
-        assert_eq!(Begun::read(b"{}"), Err("the job header is missing".into()));
-        assert!(Begun::read(b"{}\n{}").unwrap_err().starts_with("missing field `id`"));
+        let bytes = header.with(r#"{"text":"a\nb"}"#);
+        let (read, arguments) = AttemptHeader::read(&bytes).unwrap();
+        assert_eq!((read, arguments), (header, br#"{"text":"a\nb"}"#.as_slice()));
+        assert_eq!(AttemptHeader::read(b"{}"), Err("the job header is missing".into()));
+        assert!(AttemptHeader::read(b"{}\n{}").unwrap_err().starts_with("missing field `id`"));
     }
 }

@@ -39,7 +39,7 @@ use actix::prelude::*;
 use actix_rt::System;
 use futures_util::Stream;
 use meshwork_actors::runtime::overseer::StopReason;
-use meshwork_actors::runtime::start::{Death, Deaths, Running};
+use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
 use meshwork_actors::runtime::traces;
 use meshwork_protocol::limits::PASS_EVENTS_WAITING;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -296,16 +296,17 @@ impl PassesBuilder {
         System::try_current().ok_or(PassesError::NoSystem)?;
         let (parts, placement) = self.join(submits)?;
         let arbiters = Arbiters::of_passes(&placement).map_err(PassesError::Arbiter)?;
-        let (deaths, reports) = Deaths::new();
+        let (deaths, reports) = DeathReporter::new();
         let (client, registry) = (parts.client.clone(), parts.registry.clone());
         let (wired, record, running) = wire_passes(parts, &arbiters, &deaths)?;
         let (stop, stopped) = watch::channel(None);
         let stop = Arc::new(stop);
         actix_rt::spawn(watch_deaths(reports, stop.clone()));
         let running = Mutex::new(Some((running, deaths, arbiters)));
-        let own = Some(Own { running, stop, record });
+        let standalone = Some(Standalone { running, stop, record });
         let WiredPasses { submitter, worker, watchdog } = wired;
-        let workers = PassWorkers(Arc::new(Inner { registry, worker, watchdog, stopped, own }));
+        let workers =
+            PassWorkers(Arc::new(Inner { registry, worker, watchdog, stopped, standalone }));
         Ok((client.zip(submitter), workers))
     }
 }
@@ -315,7 +316,7 @@ type Submitting = (PassClient, Addr<PassSubmitter>);
 
 /// Reports the workers as stopped as soon as any pass actor fails.
 async fn watch_deaths(
-    mut reports: mpsc::UnboundedReceiver<Death>,
+    mut reports: mpsc::UnboundedReceiver<ActorDeath>,
     stop: Arc<watch::Sender<Option<StopReason>>>,
 ) {
     if let Some(death) = reports.recv().await {
@@ -325,7 +326,7 @@ async fn watch_deaths(
             runbook = "docs/RUNBOOK.md#node-stops",
             "an actor that handles passes (calls to worker processes) failed and will not be restarted; restart this process's pass workers and clients",
         );
-        let Death { actor, reason } = death;
+        let ActorDeath { actor, reason } = death;
         stop.send_replace(Some(StopReason::ActorDied { actor: actor.into(), reason }));
     }
 }
@@ -342,11 +343,11 @@ struct Inner {
     watchdog: Addr<Watchdog>,
     stopped: watch::Receiver<Option<StopReason>>,
     /// The state needed to stop the actors. `None` if they belong to a node.
-    own: Option<Own>,
+    standalone: Option<Standalone>,
 }
 
-struct Own {
-    running: Mutex<Option<(Vec<Running>, Deaths, Arbiters)>>,
+struct Standalone {
+    running: Mutex<Option<(Vec<RunningActor>, DeathReporter, Arbiters)>>,
     stop: Arc<watch::Sender<Option<StopReason>>>,
     record: WiringRecord,
 }
@@ -365,7 +366,7 @@ impl PassWorkers {
         watchdog: Addr<Watchdog>,
         stopped: watch::Receiver<Option<StopReason>>,
     ) -> Self {
-        Self(Arc::new(Inner { registry, worker, watchdog, stopped, own: None }))
+        Self(Arc::new(Inner { registry, worker, watchdog, stopped, standalone: None }))
     }
 
     /// Returns the registry of closures that the workers can run.
@@ -398,7 +399,7 @@ impl PassWorkers {
     /// Returns a description of the pass actors and their connections, or `None` if these actors
     /// were started by a node.
     pub fn wiring(&self) -> Option<&WiringRecord> {
-        self.0.own.as_ref().map(|own| &own.record)
+        self.0.standalone.as_ref().map(|standalone| &standalone.record)
     }
 
     /// Shuts down the workers, waiting up to `deadline` for each to finish its current pass.
@@ -413,20 +414,20 @@ impl PassWorkers {
     /// waits for the first to complete. If the workers were started by a node, this method does not
     /// stop them, but waits until the node has stopped.
     pub async fn shutdown(&self, deadline: Duration) -> bool {
-        let Some(own) = &self.0.own else {
+        let Some(standalone) = &self.0.standalone else {
             self.stopped().await;
             return true;
         };
-        let mut held = own.running.lock().await;
+        let mut held = standalone.running.lock().await;
         let Some((running, deaths, arbiters)) = held.take() else { return true };
         // Stop the workers before their heartbeats.
         let ended = actix_rt::time::timeout(deadline, self.0.worker.send(StopWorkers)).await;
-        deaths.expect();
+        deaths.silence();
         for actor in running.into_iter().rev() {
             actor.stop().await;
         }
         arbiters.stop();
-        own.stop.send_if_modified(|reason| {
+        standalone.stop.send_if_modified(|reason| {
             let by_itself = reason.is_some();
             reason.get_or_insert(StopReason::ShutDown);
             !by_itself

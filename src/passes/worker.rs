@@ -34,15 +34,15 @@ const SECOND_SIGNAL: &str = "received a second signal; exiting without waiting f
 
 /// The command-line arguments of a worker process.
 #[derive(Debug, PartialEq, Eq)]
-struct Arguments {
+struct WorkerArguments {
     directory: PathBuf,
     workers: usize,
     name: String,
     geometry: Option<Geometry>,
 }
 
-enum Command {
-    Run(Arguments),
+enum WorkerCommand {
+    Run(WorkerArguments),
     Help,
 }
 
@@ -74,17 +74,17 @@ enum Command {
 /// ```
 pub fn worker_main(registry: PassRegistry) -> ExitCode {
     let arguments = match parse(std::env::args_os().skip(1)) {
-        Ok(Command::Run(arguments)) => arguments,
-        Ok(Command::Help) => {
-            say(std::io::stdout(), USAGE);
+        Ok(WorkerCommand::Run(arguments)) => arguments,
+        Ok(WorkerCommand::Help) => {
+            print_line(std::io::stdout(), USAGE);
             return ExitCode::SUCCESS;
         }
         Err(error) => {
-            say(std::io::stderr(), &format!("error: {error}\n\n{USAGE}"));
+            print_line(std::io::stderr(), &format!("error: {error}\n\n{USAGE}"));
             return ExitCode::from(2);
         }
     };
-    say(std::io::stderr(), &greeting(&arguments, &registry));
+    print_line(std::io::stderr(), &startup_message(&arguments, &registry));
     let builder = Passes::builder(arguments.directory)
         .disposable(true)
         .name(arguments.name)
@@ -96,7 +96,7 @@ pub fn worker_main(registry: PassRegistry) -> ExitCode {
     match actix_rt::System::new().block_on(run(builder)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(std::io::stderr(), &format!("error: {error}"));
+            print_line(std::io::stderr(), &format!("error: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -122,15 +122,15 @@ async fn run(builder: PassesBuilder) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Prints a line, ignoring errors such as a closed pipe.
-fn say(mut to: impl Write, text: &str) {
+fn print_line(mut to: impl Write, text: &str) {
     let _ = writeln!(to, "{text}");
 }
 
 /// The maximum number of closure names in the startup message.
 const NAMES_MAX: usize = 8;
 
-fn greeting(arguments: &Arguments, registry: &PassRegistry) -> String {
-    let Arguments { directory, workers, name, .. } = arguments;
+fn startup_message(arguments: &WorkerArguments, registry: &PassRegistry) -> String {
+    let WorkerArguments { directory, workers, name, .. } = arguments;
     let name_of = |(id, closure): (ClosureId, Registered)| match &*closure.name {
         "" => id.to_string(),
         name => name.to_owned(),
@@ -148,13 +148,13 @@ fn greeting(arguments: &Arguments, registry: &PassRegistry) -> String {
     format!("{name}: {workers} {threads} in {}, serving {closures}", directory.display())
 }
 
-fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexopt::Error> {
+fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<WorkerCommand, lexopt::Error> {
     let mut parser = lexopt::Parser::from_args(arguments);
     let (mut directory, mut workers, mut name) = (None, 1, None);
     let mut geometry: Option<Geometry> = None;
     while let Some(argument) = parser.next()? {
         match argument {
-            Arg::Long("help") | Arg::Short('h') => return Ok(Command::Help),
+            Arg::Long("help") | Arg::Short('h') => return Ok(WorkerCommand::Help),
             Arg::Long("workers") => {
                 let value = parser.value()?;
                 workers = value.parse_with(|text| match text.parse() {
@@ -191,7 +191,7 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexop
     if let Some(Err(error)) = geometry.map(Layout::new) {
         return Err(format!("invalid capacity: {error}").into());
     }
-    Ok(Command::Run(Arguments { directory, workers, name, geometry }))
+    Ok(WorkerCommand::Run(WorkerArguments { directory, workers, name, geometry }))
 }
 
 /// Returns the name of this program.
@@ -204,50 +204,64 @@ fn program() -> String {
 mod tests {
     use super::*;
 
-    fn told(arguments: &[&str]) -> Result<Arguments, String> {
+    fn parse_arguments(arguments: &[&str]) -> Result<WorkerArguments, String> {
         match parse(arguments.iter().map(OsString::from)).map_err(|error| error.to_string())? {
-            Command::Run(arguments) => Ok(arguments),
-            Command::Help => Err("help".into()),
+            WorkerCommand::Run(arguments) => Ok(arguments),
+            WorkerCommand::Help => Err("help".into()),
         }
     }
 
     #[test]
-    fn a_command_line_is_read_in_any_order() {
-        let expected = Arguments {
+    fn options_are_parsed_in_any_order() {
+        let expected = WorkerArguments {
             directory: "/d".into(),
             workers: 4,
             name: "a worker".into(),
             geometry: None,
         };
-        assert_eq!(told(&["/d", "--workers", "4", "--name", "a worker"]), Ok(expected));
+        assert_eq!(parse_arguments(&["/d", "--workers", "4", "--name", "a worker"]), Ok(expected));
         let of_process = format!("{}-{}", program(), std::process::id());
-        let expected =
-            Arguments { directory: "/d".into(), workers: 1, name: of_process, geometry: None };
-        assert_eq!(told(&["/d"]), Ok(expected));
-        let expected =
-            Arguments { directory: "-d".into(), workers: 2, name: "w".into(), geometry: None };
-        assert_eq!(told(&["--workers=2", "--name=w", "--", "-d"]), Ok(expected));
+        let expected = WorkerArguments {
+            directory: "/d".into(),
+            workers: 1,
+            name: of_process,
+            geometry: None,
+        };
+        assert_eq!(parse_arguments(&["/d"]), Ok(expected));
+        let expected = WorkerArguments {
+            directory: "-d".into(),
+            workers: 2,
+            name: "w".into(),
+            geometry: None,
+        };
+        assert_eq!(parse_arguments(&["--workers=2", "--name=w", "--", "-d"]), Ok(expected));
     }
 
     #[test]
-    fn a_worker_process_says_what_it_is() {
+    fn startup_message_lists_name_threads_and_closures() {
         let registry = PassRegistry::new();
-        let arguments = told(&["/d", "--name", "w"]).unwrap();
-        assert_eq!(greeting(&arguments, &registry), "w: 1 worker in /d, serving no closures");
+        let arguments = parse_arguments(&["/d", "--name", "w"]).unwrap();
+        assert_eq!(
+            startup_message(&arguments, &registry),
+            "w: 1 worker in /d, serving no closures"
+        );
         registry.register("resize", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
         registry.register("encode", |call| Ok::<_, String>(call.args.to_vec())).unwrap();
-        let arguments = told(&["/d", "--name", "w", "--workers", "4"]).unwrap();
-        assert_eq!(greeting(&arguments, &registry), "w: 4 workers in /d, serving encode, resize");
+        let arguments = parse_arguments(&["/d", "--name", "w", "--workers", "4"]).unwrap();
+        assert_eq!(
+            startup_message(&arguments, &registry),
+            "w: 4 workers in /d, serving encode, resize"
+        );
         for name in ["a", "b", "c", "d", "e", "f", "g"] {
             registry.register(name, |call| Ok::<_, String>(call.args.to_vec())).unwrap();
         }
-        let many = greeting(&arguments, &registry);
+        let many = startup_message(&arguments, &registry);
         assert_eq!(many, "w: 4 workers in /d, serving a, b, c, d, e, encode, f, g and 1 more");
     }
 
     #[test]
-    fn what_is_wrong_with_a_command_line_is_named() {
-        let error = |arguments: &[&str]| told(arguments).unwrap_err();
+    fn command_line_errors_name_the_problem() {
+        let error = |arguments: &[&str]| parse_arguments(arguments).unwrap_err();
         assert_eq!(error(&[]), "missing argument DIRECTORY");
         assert_eq!(error(&["/d", "/e"]), "expected one DIRECTORY, but got a second: /e");
         assert_eq!(error(&["/d", "--workers"]), "missing argument for option '--workers'");

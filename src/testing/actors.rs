@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use meshwork_actors::durable::actor_host::StoreRecipients;
-use meshwork_actors::durable::stage::Stage;
+use meshwork_actors::durable::stage::TurnRunner;
 use meshwork_protocol::durable::Host;
-use meshwork_protocol::durable::host::{Effect, Event, Input, Request};
+use meshwork_protocol::durable::host::{Effect, Event, HostRequest, Input};
 use meshwork_protocol::job::{ClaimedJob, Disposition};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::time::Instant;
@@ -15,25 +15,25 @@ use tokio::sync::watch;
 /// attempts. Returns the outcome of each attempt.
 pub(super) async fn run(
     mut host: Host,
-    (store, stage): (&StoreRecipients, &Stage),
+    (store, runner): (&StoreRecipients, &TurnRunner),
     job: ClaimedJob,
     max: usize,
 ) -> Vec<Disposition> {
-    let mut inputs = VecDeque::from([Input::Time(stage.extensions.now_ms()), Input::Claimed(job)]);
+    let mut inputs = VecDeque::from([Input::Time(runner.extensions.now_ms()), Input::Claimed(job)]);
     let mut ends = Vec::new();
     while let Some(input) = inputs.pop_front().filter(|_| ends.len() < max) {
         host.handle(Instant::ZERO, input);
         while let Some(effect) = host.poll_effect() {
             match effect {
                 // The test claims messages together with its other jobs.
-                Effect::Store(Request::Claim(_)) => {}
+                Effect::Store(HostRequest::Claim(_)) => {}
                 Effect::Store(request) => {
-                    inputs.push_back(Input::Response(store.ask(request).await));
+                    inputs.push_back(Input::Response(store.send(request).await));
                 }
                 Effect::Run(task) => {
                     inputs.push_back(Input::Ran(
                         task.number,
-                        stage.run(task, None, watch::channel(false).1).await.0,
+                        runner.run(task, None, watch::channel(false).1).await.0,
                     ));
                 }
                 Effect::Event(Event::Ended { disposition, .. }) => ends.push(disposition),

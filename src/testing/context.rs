@@ -204,7 +204,7 @@ pub(super) fn attempt(
         extensions,
         cancelled,
         steps,
-        seat: None,
+        chunk_position: None,
     }
 }
 

@@ -6,22 +6,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::durable::stage::Stage;
-use meshwork_actors::jobs::attempt::attempted;
-use meshwork_actors::output::news::News;
+use meshwork_actors::durable::stage::TurnRunner;
+use meshwork_actors::jobs::attempt::run_attempt;
+use meshwork_actors::output::news::JobAnnouncement;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::durable::Host;
-use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::{
-    ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, ReadJob, Start,
+    ClaimDue, Finish, FinishedAttempt, JobFilter, JobSummary, ListJobs, ReadJob, Start,
 };
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::handler::steps::store::UnderTest;
-use crate::node::{Mesh, Runners};
+use crate::node::{Mesh, NodeRunners};
 use crate::testing::actors;
 use crate::testing::context::attempt;
 use crate::testing::runtime::sleep_in_real_time;
@@ -33,28 +33,28 @@ const DRAIN_ATTEMPTS_MAX: usize = 100_000;
 const POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// The outcome of each attempt that has run.
-type Ends = Vec<Disposition>;
+type Dispositions = Vec<Disposition>;
 /// Handlers whose jobs are not claimed.
-type Excluded = BTreeSet<HandlerName>;
+type ExcludedHandlers = BTreeSet<HandlerName>;
 
-pub(super) struct Driver {
+pub(super) struct TestDriver {
     pub(super) mesh: Mesh,
-    pub(super) runners: Runners,
+    pub(super) runners: NodeRunners,
     pub(super) owner: Owner,
     pub(super) now_ms: Arc<AtomicU64>,
 }
 
-impl Driver {
+impl TestDriver {
     pub(super) fn advance(&self, by: Duration) {
         let by = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
         self.now_ms.update(Ordering::SeqCst, Ordering::SeqCst, |now| now.saturating_add(by));
     }
 
     /// Runs jobs until none is due.
-    pub(super) fn drain(&self) -> LocalBoxFuture<'_, Ends> {
+    pub(super) fn drain(&self) -> LocalBoxFuture<'_, Dispositions> {
         Box::pin(async move {
-            let mut ends = Ends::new();
-            while self.run_next(&Excluded::new(), &mut ends).await {}
+            let mut ends = Dispositions::new();
+            while self.run_next(&ExcludedHandlers::new(), &mut ends).await {}
             ends
         })
     }
@@ -64,9 +64,9 @@ impl Driver {
         &self,
         mut calls: broadcast::Receiver<JobId>,
         mut ended: oneshot::Receiver<()>,
-    ) -> LocalBoxFuture<'_, Ends> {
+    ) -> LocalBoxFuture<'_, Dispositions> {
         Box::pin(async move {
-            let (mut ends, none) = (Ends::new(), Excluded::new());
+            let (mut ends, none) = (Dispositions::new(), ExcludedHandlers::new());
             while ended.try_recv() == Err(TryRecvError::Empty) {
                 if let Ok(job) = calls.try_recv() {
                     self.answer(job, &none, &mut ends).await;
@@ -81,15 +81,16 @@ impl Driver {
     /// Runs the next due job. Returns `false` if there is none.
     fn run_next<'a>(
         &'a self,
-        excluded: &'a Excluded,
-        ends: &'a mut Ends,
+        excluded: &'a ExcludedHandlers,
+        ends: &'a mut Dispositions,
     ) -> LocalBoxFuture<'a, bool> {
         Box::pin(async move {
             assert!(
                 ends.len() < DRAIN_ATTEMPTS_MAX,
                 "jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does a job enqueue itself?"
             );
-            let except = Arc::new(AtLimit { handlers: excluded.clone(), ..AtLimit::default() });
+            let except =
+                Arc::new(ClaimFilter { handlers: excluded.clone(), ..ClaimFilter::default() });
             let claim = ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except };
             let Some(job) = self.ask(claim).await.pop() else { return false };
             let id = job.spec.id;
@@ -99,7 +100,7 @@ impl Driver {
             } else {
                 self.run_with_calls(job, excluded.clone(), ends).await;
             }
-            News::Changed.announce(self.mesh.live(), id);
+            JobAnnouncement::Changed.announce(self.mesh.live(), id);
             self.mesh.hint_outcome(id).await;
             true
         })
@@ -110,7 +111,12 @@ impl Driver {
     }
 
     /// Runs a job, and the jobs and messages that it calls.
-    async fn run_with_calls(&self, job: ClaimedJob, mut callers: Excluded, ends: &mut Ends) {
+    async fn run_with_calls(
+        &self,
+        job: ClaimedJob,
+        mut callers: ExcludedHandlers,
+        ends: &mut Dispositions,
+    ) {
         // Exclude the caller's own handler. Otherwise each job of a backlog would run nested in the
         // previous job's call.
         callers.insert(job.spec.handler.clone());
@@ -139,11 +145,11 @@ impl Driver {
     }
 
     /// Runs a called job or message, and advances the clock past any backoffs that delay it.
-    async fn answer(&self, called: JobId, callers: &Excluded, ends: &mut Ends) {
+    async fn answer(&self, called: JobId, callers: &ExcludedHandlers, ends: &mut Dispositions) {
         while let Some(record) = self.ask(ReadJob { job: called }).await {
             let JobSummary { handler, state, due_in, .. } = record.summary;
             let backoff = if self.is_message(&handler) {
-                let jobs: Excluded =
+                let jobs: ExcludedHandlers =
                     self.runners.set.names().filter(|it| !self.is_message(it)).cloned().collect();
                 while self.run_next(&jobs, ends).await {}
                 self.backoff_before(called).await
@@ -176,8 +182,8 @@ impl Driver {
     }
 
     async fn run_actors(&self, job: ClaimedJob, max: usize) -> Vec<Disposition> {
-        let Runners { handlers, extensions, host, host_store, codecs, .. } = &self.runners;
-        let stage = Stage {
+        let NodeRunners { handlers, extensions, host, host_store, codecs, .. } = &self.runners;
+        let runner = TurnRunner {
             node: self.mesh.id().clone(),
             codecs: codecs.clone(),
             handlers: handlers.clone(),
@@ -186,24 +192,25 @@ impl Driver {
             cancel_grace: Duration::ZERO,
         };
         let host = Host::new(self.owner.clone(), host.clone(), fastrand::u64(..));
-        Box::pin(actors::run(host, (host_store, &stage), job, max)).await
+        Box::pin(actors::run(host, (host_store, &runner), job, max)).await
     }
 
-    async fn run(&self, job: ClaimedJob) -> Ends {
-        let (Runners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
+    async fn run(&self, job: ClaimedJob) -> Dispositions {
+        let (NodeRunners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
         if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
-            return Ends::new();
+            return Dispositions::new();
         }
         let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions, false);
-        let end = attempted(handlers.clone(), attempt, Duration::ZERO).await;
-        let mut ends = Ends::new();
+        let end = run_attempt(handlers.clone(), attempt, Duration::ZERO).await;
+        let mut ends = Dispositions::new();
         if let AttemptEnd::Led { followers, .. } = &end {
             ends.extend(
                 followers.iter().map(|(_, result, _)| Disposition::Succeeded(result.clone())),
             );
         }
         let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
-        self.ask(Finish::new(vec![Ended { claim, disposition: disposition.clone() }])).await;
+        self.ask(Finish::new(vec![FinishedAttempt { claim, disposition: disposition.clone() }]))
+            .await;
         ends.push(disposition);
         ends
     }

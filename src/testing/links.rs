@@ -106,11 +106,11 @@ impl LinkTable {
     }
 
     /// Waits until the link to `to` satisfies the predicate.
-    async fn until(&self, to: SocketAddr, is_so: impl Fn(&Link) -> bool) {
+    async fn until(&self, to: SocketAddr, predicate: impl Fn(&Link) -> bool) {
         let mut links = self.0.subscribe();
-        let is_so = |links: &HashMap<_, _>| links.get(&to).is_none_or(&is_so);
+        let predicate = |links: &HashMap<_, _>| links.get(&to).is_none_or(&predicate);
         // This cannot fail, because `self` keeps the sender alive.
-        let _ = links.wait_for(is_so).await;
+        let _ = links.wait_for(predicate).await;
     }
 }
 
@@ -168,7 +168,7 @@ impl Connector for EmulatedConnector {
         let table = self.table.clone();
         Box::pin(async move {
             table.until(to, |link| link.sends && link.receives).await;
-            sleep(2 * late(&table.link(to))).await;
+            sleep(2 * chunk_delay(&table.link(to))).await;
             let stream = TcpConnector.dial(to).await?;
             Ok(Box::new(emulate_stream(stream, &table, to)) as Box<dyn Stream>)
         })
@@ -176,7 +176,7 @@ impl Connector for EmulatedConnector {
 }
 
 /// Returns the one-way delay of a chunk, including a random retransmission.
-fn late(link: &Link) -> Duration {
+fn chunk_delay(link: &Link) -> Duration {
     link.one_way + if fastrand::f64() < link.loss { RETRANSMIT } else { Duration::ZERO }
 }
 
@@ -188,20 +188,20 @@ where
     let (near, inner) = tokio::io::duplex(CHUNK_BYTES);
     let (inner_read, inner_write) = tokio::io::split(inner);
     let (far_read, far_write) = tokio::io::split(stream);
-    let way = |is_open: fn(&Link) -> bool| Way { table: table.clone(), to, is_open };
+    let way = |is_open: fn(&Link) -> bool| StreamDirection { table: table.clone(), to, is_open };
     actix_rt::spawn(way(|link| link.sends).carry(inner_read, far_write));
     actix_rt::spawn(way(|link| link.receives).carry(far_read, inner_write));
     near
 }
 
 /// One direction of a stream.
-struct Way {
+struct StreamDirection {
     table: LinkTable,
     to: SocketAddr,
     is_open: fn(&Link) -> bool,
 }
 
-impl Way {
+impl StreamDirection {
     /// Copies bytes from `from` to `to`, delaying each chunk and the end of the stream by the
     /// link's latency. An error on either side ends the copy.
     async fn carry<R, W>(self, mut from: R, mut to: W)
@@ -214,7 +214,7 @@ impl Way {
             let mut chunk = vec![0; CHUNK_BYTES];
             loop {
                 let len = from.read(&mut chunk).await.unwrap_or(0);
-                let due = Instant::now() + late(&self.table.link(self.to));
+                let due = Instant::now() + chunk_delay(&self.table.link(self.to));
                 if sender.send((due, chunk[..len].to_vec())).await.is_err() || len == 0 {
                     return;
                 }
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_direction_takes_its_time_and_keeps_its_order() {
+    async fn stream_is_delayed_and_ordered_in_both_directions() {
         let test = async {
             let (far, link) = tokio::io::duplex(1 << 10);
             let mut near = delayed(link);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_of_a_stream_travels_too() {
+    async fn end_of_stream_is_delivered_after_the_latency() {
         let test = async {
             let (mut far, link) = tokio::io::duplex(1 << 10);
             let mut near = delayed(link);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_reads_is_bounded() {
+    async fn unread_stream_data_is_bounded() {
         let test = async {
             let (_far, link) = tokio::io::duplex(1 << 10);
             let mut near = delayed(link);
@@ -340,13 +340,13 @@ mod tests {
 
     /// A fake socket that records each datagram and its arrival time.
     #[derive(Default)]
-    struct Kept(Vec<(Instant, Vec<u8>)>);
+    struct RecordingSocket(Vec<(Instant, Vec<u8>)>);
 
-    impl Actor for Kept {
+    impl Actor for RecordingSocket {
         type Context = Context<Self>;
     }
 
-    impl Handler<Transmit> for Kept {
+    impl Handler<Transmit> for RecordingSocket {
         type Result = ();
 
         fn handle(&mut self, transmit: Transmit, _: &mut Self::Context) {
@@ -358,7 +358,7 @@ mod tests {
     #[rtype(result = "Vec<(Instant, Vec<u8>)>")]
     struct Take;
 
-    impl Handler<Take> for Kept {
+    impl Handler<Take> for RecordingSocket {
         type Result = MessageResult<Take>;
 
         fn handle(&mut self, _: Take, _: &mut Self::Context) -> Self::Result {
@@ -367,12 +367,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn datagrams_wait_as_long_as_their_link_is() {
+    async fn datagrams_are_delayed_by_their_links_latency() {
         let test = async {
             let table = LinkTable::default();
             table.set(addr(1), Link::far(ONE_WAY));
             table.set(addr(2), Link::far(ONE_WAY / 2));
-            let kept = Kept::default().start();
+            let kept = RecordingSocket::default().start();
             let link = table.datagrams(kept.clone().recipient());
             let begun = Instant::now();
             for port in 1..=3 {
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_cut_link_loses_datagrams_and_holds_streams_up() {
+    async fn cut_link_drops_datagrams_and_stalls_streams() {
         let test = async {
             let listener = tokio::net::TcpListener::bind(addr(0)).await.unwrap();
             let to = listener.local_addr().unwrap();
@@ -395,7 +395,7 @@ mod tests {
             let mut stream = table.connector().dial(to).await.unwrap();
             let (mut far, _) = listener.accept().await.unwrap();
             table.set(to, Link::CUT);
-            let kept = Kept::default().start();
+            let kept = RecordingSocket::default().start();
             table.datagrams(kept.clone().recipient()).do_send(transmit(to, vec![1]));
             stream.write_all(b"held up").await.unwrap();
             let second = Duration::from_secs(1);
@@ -413,7 +413,7 @@ mod tests {
         let test = async {
             let table = LinkTable::default();
             table.set(addr(1), Link::far(ONE_WAY));
-            let kept = Kept::default().start();
+            let kept = RecordingSocket::default().start();
             let link = table.datagrams(kept.clone().recipient());
             for _ in 0..DATAGRAMS_MAX + 10 {
                 link.do_send(transmit(addr(1), vec![]));

@@ -26,7 +26,7 @@ use crate::handler::steps::store::StepStore;
 use crate::node::{Config, Mesh, MeshBuilder, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::ContextBuilder;
-use crate::testing::driver::Driver;
+use crate::testing::driver::TestDriver;
 use crate::testing::runtime::like_a_node;
 use crate::wiring::live::TEST_LEASE;
 use crate::wiring::placement::Placement;
@@ -75,7 +75,7 @@ use crate::wiring::placement::Placement;
 /// # Ok(()) }
 /// ```
 pub struct TestMesh {
-    driver: Driver,
+    driver: TestDriver,
 }
 
 /// An unfinished job, as returned by [`TestMesh::enqueued`].
@@ -138,7 +138,7 @@ impl TestMesh {
             ..Config::new(builder.node_id())
         };
         let builder = builder.retention(Retention::indefinite());
-        let builder = builder.isolated().placement(Placement::default().tenant_arbiters(1));
+        let builder = builder.sandboxed().placement(Placement::default().tenant_arbiters(1));
         let (mesh, mut runners) = builder.launch_on_own_thread().await?;
         runners.extensions =
             runners.extensions.with(StepStore::of(mesh.store())).with(TestClock(now_ms.clone()));
@@ -155,7 +155,7 @@ impl TestMesh {
             term: None,
         };
         let owner = Owner { node, generation: mesh.store().call(register).await?.generation };
-        Ok(Self { driver: Driver { mesh, runners, owner, now_ms } })
+        Ok(Self { driver: TestDriver { mesh, runners, owner, now_ms } })
     }
 
     /// Returns the node, to pass to the code under test.

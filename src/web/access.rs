@@ -24,8 +24,8 @@ use zeroize::Zeroizing;
 use crate::node::read_secret;
 use crate::web::audit;
 use crate::web::redaction::JobPart;
-use crate::web::refusal::Refusal;
-use crate::web::user::{Caller, Role, User};
+use crate::web::refusal::ApiError;
+use crate::web::user::{Principal, Role, User};
 
 /// The maximum number of wrong tokens per second from one machine. Beyond it, even a correct token
 /// is rejected, because the response would otherwise still confirm a guess.
@@ -34,9 +34,9 @@ const WRONG_TOKENS_MAX: u32 = 5;
 /// with an outdated token does not lock out the others behind its proxy.
 const KNOWN_TOKENS_MAX: usize = 64;
 /// The headers that mark a request as forwarded by a proxy.
-const OF_PROXIES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
-type Login = Box<
+type LoginHook = Box<
     dyn Fn(HttpRequest) -> LocalBoxFuture<'static, actix_web::Result<Option<User>>> + Send + Sync,
 >;
 
@@ -114,7 +114,7 @@ pub struct Access {
     read_token: Option<Zeroizing<String>>,
     // The login hook. It is unwind safe, because a panicking closure cannot leave the policy half
     // updated.
-    login: AssertUnwindSafe<Option<Login>>,
+    login: AssertUnwindSafe<Option<LoginHook>>,
     redaction: AssertUnwindSafe<Redaction>,
     is_local: bool,
     hosts: Vec<String>,
@@ -337,7 +337,7 @@ impl Access {
         &self.redaction
     }
 
-    pub(super) fn check_host(&self, request: &HttpRequest) -> Result<(), Refusal> {
+    pub(super) fn check_host(&self, request: &HttpRequest) -> Result<(), ApiError> {
         let authority = authority(request);
         let name = authority.as_ref().map_or("", Authority::host);
         let mut known = self.hosts.iter().map(String::as_str).chain(["localhost"]);
@@ -347,22 +347,22 @@ impl Access {
             return Ok(());
         }
         let reason = "this Host is not allowed; add it with --http-host or Access::host";
-        Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, reason))
+        Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, reason))
     }
 
-    pub(super) async fn may_look(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
+    pub(super) async fn may_view(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
         self.check_host(request)?;
         // A cross-origin page could not read the response, but could exhaust the limit on
         // concurrent readers.
         if matches!(header(request, "sec-fetch-site"), Some("cross-site" | "same-site"))
             && header(request, "sec-fetch-dest") != Some("document")
         {
-            return Err(Refusal::forbidden("cross-origin requests are not allowed"));
+            return Err(ApiError::forbidden("cross-origin requests are not allowed"));
         }
         let is_of_this_machine = peer(request).is_some_and(|peer| peer.is_loopback())
-            && !OF_PROXIES.iter().any(|name| request.headers().contains_key(*name));
+            && !PROXY_HEADERS.iter().any(|name| request.headers().contains_key(*name));
         if self.is_local && is_of_this_machine {
-            return Ok(Caller::Local);
+            return Ok(Principal::Local);
         }
         self.authenticate(request).await
     }
@@ -371,10 +371,10 @@ impl Access {
         &self,
         request: &HttpRequest,
         origin: OriginHeader,
-    ) -> Result<Caller, Refusal> {
+    ) -> Result<Principal, ApiError> {
         self.check_host(request)?;
         let forgery = || {
-            Refusal::forbidden(
+            ApiError::forbidden(
                 "this request requires the header `Sec-Fetch-Site: same-origin`, or an Origin that \
                  matches its Host",
             )
@@ -386,27 +386,27 @@ impl Access {
         let caller = self.authenticate(request).await?;
         audit::identify(request, &caller);
         // A browser adds cookies to a forged request by itself, but never a token.
-        if is_same_origin.is_none() && matches!(caller, Caller::Login(_)) {
+        if is_same_origin.is_none() && matches!(caller, Principal::Login(_)) {
             return Err(forgery());
         }
         if caller.role() != Role::Operator {
             let reason = "this token or user may only view; changes require the role `operator`";
-            return Err(Refusal::forbidden(reason));
+            return Err(ApiError::forbidden(reason));
         }
         Ok(caller)
     }
 
     /// Authenticates a request. The login hook runs first, so that the application's own bearer
     /// tokens do not count as wrong guesses.
-    async fn authenticate(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
+    async fn authenticate(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
         let Some(login) = &*self.login else { return self.check_token(request) };
         let refusal = match login(request.clone()).await {
-            Ok(Some(user)) => return Ok(Caller::Login(user)),
-            Ok(None) => Refusal::new(
+            Ok(Some(user)) => return Ok(Principal::Login(user)),
+            Ok(None) => ApiError::new(
                 StatusCode::UNAUTHORIZED,
                 "sign in to the application, or send a valid token",
             ),
-            Err(error) => Refusal::new(
+            Err(error) => ApiError::new(
                 error.as_response_error().status_code(),
                 "the application's login did not admit this request",
             ),
@@ -415,25 +415,25 @@ impl Access {
             .map_err(|wrong| if wrong.status == StatusCode::UNAUTHORIZED { refusal } else { wrong })
     }
 
-    pub(super) fn check_token(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
+    pub(super) fn check_token(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
         let given = header(request, "authorization").and_then(|value| value.split_once(' '));
         let Some((_, given)) = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
         else {
             let reason = "a token is required; send it as `Authorization: Bearer TOKEN`";
-            return Err(Refusal::no_token(reason));
+            return Err(ApiError::no_token(reason));
         };
         let (now, machine) = (Clock.now(), peer(request).map(machine));
         let mut wrong = self.wrong_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         if wrong.rates.is_spent(now, &machine) {
             let reason = "too many invalid tokens from this address; retry in one second";
-            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, reason));
+            return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, reason));
         }
         let is_given = |token: &Zeroizing<String>| given.as_bytes().ct_eq(token.as_bytes()).into();
         if is_given(&self.token) {
-            return Ok(Caller::Token(Role::Operator));
+            return Ok(Principal::Token(Role::Operator));
         }
         if self.read_token.as_ref().is_some_and(is_given) {
-            return Ok(Caller::Token(Role::Viewer));
+            return Ok(Principal::Token(Role::Viewer));
         }
         let hash = wrong.hasher.hash_one(given);
         if !wrong.known.contains(&hash) {
@@ -441,7 +441,7 @@ impl Access {
             wrong.known.push_front(hash);
             wrong.rates.admit(now, machine);
         }
-        Err(Refusal::no_token("the token is invalid"))
+        Err(ApiError::no_token("the token is invalid"))
     }
 }
 
@@ -523,27 +523,27 @@ mod tests {
             .to_http_request()
     }
 
-    fn look(access: &Access, request: &HttpRequest) -> Result<Caller, Refusal> {
-        access.may_look(request).now_or_never().unwrap()
+    fn view(access: &Access, request: &HttpRequest) -> Result<Principal, ApiError> {
+        access.may_view(request).now_or_never().unwrap()
     }
 
     #[test]
-    fn in_an_app_that_others_reach_only_this_machine_looks_without_the_token() {
+    fn local_policy_admits_only_loopback_viewers_without_a_token() {
         let access = Access::local();
         let peers = ["127.0.0.9", "::1", "::ffff:127.0.0.1", "192.0.2.1", "2001:db8::1"];
-        let may = peers.map(|peer| look(&access, &from(peer, "")).is_ok());
+        let may = peers.map(|peer| view(&access, &from(peer, "")).is_ok());
         assert_eq!(may, [true, true, true, false, false]);
     }
 
     #[test]
-    fn a_machine_that_guesses_locks_out_its_own_addresses_and_no_others() {
+    fn wrong_tokens_lock_out_only_the_guessing_machine() {
         let access = Access::token("0123456789abcdef").unwrap();
         let guess = |n| {
-            look(&access, &from(&format!("2001:db8::{n}"), &format!("guess{n}")))
+            view(&access, &from(&format!("2001:db8::{n}"), &format!("guess{n}")))
                 .unwrap_err()
                 .status
         };
         assert!((1..100).map(guess).any(|status| status == StatusCode::TOO_MANY_REQUESTS));
-        assert!(look(&access, &from("2001:db8:0:1::1", "0123456789abcdef")).is_ok());
+        assert!(view(&access, &from("2001:db8:0:1::1", "0123456789abcdef")).is_ok());
     }
 }

@@ -14,16 +14,16 @@ use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest};
 use serde_json::Value;
 
-use crate::web::user::Caller;
+use crate::web::user::Principal;
 
 /// The maximum length of one field of an entry. It fits about 100 job ids.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
-struct Entry {
+struct AuditEntry {
     request: String,
     peer: Option<SocketAddr>,
     forwarded_for: Option<String>,
-    caller: OnceCell<Caller>,
+    caller: OnceCell<Principal>,
     detail: OnceCell<String>,
     is_written: Cell<bool>,
 }
@@ -56,19 +56,19 @@ fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
-impl Drop for Entry {
+impl Drop for AuditEntry {
     fn drop(&mut self) {
         let result = "unknown, because the connection was closed; the change may have been made";
         write_entry!("meshwork::audit", self, None, result);
     }
 }
 
-fn entry_of(request: &HttpRequest) -> Option<Rc<Entry>> {
+fn entry_of(request: &HttpRequest) -> Option<Rc<AuditEntry>> {
     request.extensions().get().cloned()
 }
 
 /// Records the request's authenticated caller.
-pub(super) fn identify(request: &HttpRequest, caller: &Caller) {
+pub(super) fn identify(request: &HttpRequest, caller: &Principal) {
     if let Some(entry) = entry_of(request) {
         entry.caller.get_or_init(|| caller.clone());
     }
@@ -100,7 +100,7 @@ pub(super) async fn log_changes(
     let forwarded_for = ["x-forwarded-for", "forwarded", "x-real-ip"]
         .into_iter()
         .find_map(|name| request.headers().get(name));
-    let entry = Rc::new(Entry {
+    let entry = Rc::new(AuditEntry {
         request: format!("{} {}", request.method(), request.uri()),
         peer: request.peer_addr(),
         forwarded_for: forwarded_for.map(|it| String::from_utf8_lossy(it.as_bytes()).into()),
@@ -141,7 +141,7 @@ mod tests {
     use crate::web::user::{Role, User};
 
     async fn stall(request: HttpRequest) -> HttpResponse {
-        identify(&request, &Caller::Login(User::new("ada\nbob", Role::Operator)));
+        identify(&request, &Principal::Login(User::new("ada\nbob", Role::Operator)));
         std::future::pending().await
     }
 

@@ -17,7 +17,7 @@ use rustix::net::Shutdown;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The time for a client to send the head of its request.
 const HEAD_LIMIT: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ const READS_MAX: usize = 96;
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 
 /// A duplicate handle to a connection's socket, with the progress of its request.
-struct Connection {
+struct HttpConnection {
     socket: std::net::TcpStream,
     has_asked: Cell<bool>,
     awaits_body: Cell<bool>,
@@ -46,7 +46,7 @@ struct Connection {
     is_shut: Cell<bool>,
 }
 
-impl Connection {
+impl HttpConnection {
     /// Shuts down each direction separately. On macOS, shutting down both at once fails if the
     /// client has already shut one.
     fn close(&self) {
@@ -80,8 +80,13 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
     let stream = stream.downcast_ref::<TcpStream>();
     let Some(Ok(socket)) = stream.map(|it| it.as_fd().try_clone_to_owned()) else { return };
     let (has_asked, awaits_body, is_watched, is_shut) = Default::default();
-    let connection =
-        Rc::new(Connection { socket: socket.into(), has_asked, awaits_body, is_watched, is_shut });
+    let connection = Rc::new(HttpConnection {
+        socket: socket.into(),
+        has_asked,
+        awaits_body,
+        is_watched,
+        is_shut,
+    });
     let open = Rc::downgrade(&connection);
     data.insert(connection);
     actix_rt::spawn(async move {
@@ -106,7 +111,7 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
 
 /// Keeps the request's socket open for reading for another [`BODY_LIMIT`]. Does nothing in other servers.
 pub(super) fn await_body(request: &HttpRequest) {
-    if let Some(connection) = request.conn_data::<Rc<Connection>>() {
+    if let Some(connection) = request.conn_data::<Rc<HttpConnection>>() {
         connection.awaits_body.set(true);
     }
 }
@@ -114,11 +119,16 @@ pub(super) fn await_body(request: &HttpRequest) {
 /// Keeps a request's socket open for reading, in order to notice that the client has closed it.
 ///
 /// actix-web could drop the handlers of closed connections, but that would also abort changes halfway.
-pub(super) struct ClientWatch(Option<Rc<Connection>>);
+pub(super) struct ClientWatch(Option<Rc<HttpConnection>>);
 
 impl ClientWatch {
     pub(super) fn new(request: &HttpRequest) -> Self {
-        Self(request.conn_data::<Rc<Connection>>().inspect(|it| it.is_watched.set(true)).cloned())
+        Self(
+            request
+                .conn_data::<Rc<HttpConnection>>()
+                .inspect(|it| it.is_watched.set(true))
+                .cloned(),
+        )
     }
 
     /// Completes once the client has closed its side. Never completes in other servers.
@@ -146,7 +156,7 @@ pub(super) async fn answer_once(
     request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
-    if let Some(connection) = request.conn_data::<Rc<Connection>>()
+    if let Some(connection) = request.conn_data::<Rc<HttpConnection>>()
         && connection.has_asked.replace(true)
     {
         connection.close();
@@ -156,12 +166,12 @@ pub(super) async fn answer_once(
 }
 
 /// Limits the number of API requests in progress.
-pub(super) struct Places {
+pub(super) struct RequestLimiter {
     requests: Arc<Semaphore>,
     reads: Arc<Semaphore>,
 }
 
-impl Places {
+impl RequestLimiter {
     pub(super) fn new() -> Self {
         Self {
             requests: Semaphore::new(REQUESTS_MAX).into(),
@@ -169,28 +179,28 @@ impl Places {
         }
     }
 
-    fn take(&self, is_read: bool) -> Result<Place, Refusal> {
-        let take = |places: &Arc<Semaphore>, max: usize, what: &str| {
-            places.clone().try_acquire_owned().map_err(|_| {
-                Refusal::unavailable(format!(
+    fn take(&self, is_read: bool) -> Result<RequestGuard, ApiError> {
+        let take = |limiter: &Arc<Semaphore>, max: usize, what: &str| {
+            limiter.clone().try_acquire_owned().map_err(|_| {
+                ApiError::unavailable(format!(
                     "{max} {what} are in progress, which is this node's limit; nothing was done; retry later"
                 ))
             })
         };
-        Ok(Place {
+        Ok(RequestGuard {
             _read: is_read.then(|| take(&self.reads, READS_MAX, "reading requests")).transpose()?,
             _request: take(&self.requests, REQUESTS_MAX, "requests")?,
         })
     }
 }
 
-/// Counts one request against the [`Places`] until it is dropped.
-pub(super) struct Place {
+/// Counts one request against the [`RequestLimiter`] until it is dropped.
+pub(super) struct RequestGuard {
     _read: Option<OwnedSemaphorePermit>,
     _request: OwnedSemaphorePermit,
 }
 
-impl Place {
+impl RequestGuard {
     /// Returns the guard of a request to the standalone server, so that a response can hold it
     /// after the handler returns.
     pub(super) fn of(request: &HttpRequest) -> Option<Rc<Self>> {
@@ -202,16 +212,16 @@ impl Place {
 ///
 /// While the store hangs, unlimited requests would take every connection, and the node would fail
 /// its liveness probe. The routes that report such an outage never wait long, and are exempt.
-pub(super) async fn leave_room(
+pub(super) async fn limit_requests(
     request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
     let route = request.path().strip_prefix("/api/v1/");
     let may_wait = route.is_some_and(|route| !matches!(route, "session" | "overview"));
-    let places = request.app_data::<Places>().filter(|_| may_wait);
-    let place = places.map(|it| it.take(request.method().is_safe())).transpose()?.map(Rc::new);
-    if let Some(place) = &place {
-        request.extensions_mut().insert(Rc::downgrade(place));
+    let limiter = request.app_data::<RequestLimiter>().filter(|_| may_wait);
+    let guard = limiter.map(|it| it.take(request.method().is_safe())).transpose()?.map(Rc::new);
+    if let Some(guard) = &guard {
+        request.extensions_mut().insert(Rc::downgrade(guard));
     }
     next.call(request).await
 }
@@ -221,9 +231,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_leave_places_for_changes() {
-        let places = Places::new();
-        let fill = |is_read| std::iter::from_fn(|| places.take(is_read).ok()).collect::<Vec<_>>();
+    fn reads_leave_capacity_for_changes() {
+        let limiter = RequestLimiter::new();
+        let fill = |is_read| std::iter::from_fn(|| limiter.take(is_read).ok()).collect::<Vec<_>>();
         let taken = [true, false].map(fill);
         assert_eq!(taken.each_ref().map(Vec::len), [READS_MAX, REQUESTS_MAX - READS_MAX]);
         drop(taken);

@@ -9,7 +9,7 @@ use actix_web::{FromRequest, HttpRequest};
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::store::rollups;
-use meshwork_protocol::history::{History, MarkKind, Period, Selection};
+use meshwork_protocol::history::{History, HistoryFilter, MarkKind, Period};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::{Redact, Redacted};
 use meshwork_protocol::store::{BulkAction, StoreResult};
@@ -19,15 +19,15 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch
 use crate::metrics::register_samples;
 use crate::node::{HealthReport, Mesh};
 use crate::web::access::{Access, OriginHeader, WebError};
-use crate::web::feed::{Feed, Started};
-use crate::web::ration::{PAUSE_MAX, Ration};
-use crate::web::refusal::Refusal;
-use crate::web::source::{OfNode, Source};
+use crate::web::feed::{Feed, FeedHandle};
+use crate::web::ration::{PAUSE_MAX, ReadThrottle};
+use crate::web::refusal::ApiError;
+use crate::web::source::{NodeSource, Source};
 
 /// How long a health report is cached. Health checks are unauthenticated, so they must not be able
 /// to keep the store busy.
-const HEALTH_KEPT: Duration = Duration::from_millis(100);
-/// The maximum number of requests of each [kind](Waiting) that wait for a job's outcome. Each holds
+const HEALTH_CACHE_TTL: Duration = Duration::from_millis(100);
+/// The maximum number of requests of each [kind](WaiterKind) that wait for a job's outcome. Each holds
 /// a connection.
 const WAITERS_MAX: usize = 64;
 /// The maximum number of running or queued searches and bulk actions. It allows three each for ten
@@ -59,7 +59,7 @@ pub struct Dashboard(pub(super) Arc<Shared>);
 /// The kind of request that waits for an outcome. Each kind has its own limit, so that readers
 /// cannot lock out producers.
 #[derive(Clone, Copy)]
-pub(super) enum Waiting {
+pub(super) enum WaiterKind {
     /// Follows or awaits an existing job.
     Reader,
     /// Awaits the job that the same request enqueues.
@@ -69,17 +69,17 @@ pub(super) enum Waiting {
 pub(super) struct Shared {
     pub(super) source: Arc<dyn Source>,
     pub(super) access: Access,
-    pub(super) started: Started,
+    pub(super) started: FeedHandle,
     pub(super) registry: Registry,
-    pub(super) liveness: Recent,
-    pub(super) readiness: Recent,
+    pub(super) liveness: CachedHealth,
+    pub(super) readiness: CachedHealth,
     pub(super) is_closed: watch::Sender<bool>,
     /// Reads whose cost grows with the number of jobs.
-    scans: Ration,
+    scans: ReadThrottle,
     /// Reads of single jobs and small tables, which do not queue behind the scans.
-    lookups: Ration,
+    lookups: ReadThrottle,
     /// Reads of the history, which can be large and must not delay the others.
-    charts: Ration,
+    charts: ReadThrottle,
     /// Serializes bulk actions. They need no throttle, because each paces itself.
     pub(super) bulk: Mutex<()>,
     waiting_readers: Arc<Semaphore>,
@@ -120,7 +120,7 @@ impl Shared {
     pub(super) async fn scan<T: 'static>(
         &self,
         read: impl AsyncFnOnce(Admin<'_>) -> StoreResult<T> + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, ApiError> {
         let source = self.source.clone();
         self.scans.run(Some(PAUSE_MAX), async move { Ok(read(admin(&*source)).await?) }).await
     }
@@ -128,8 +128,8 @@ impl Shared {
     /// Runs a cheap read in the throttled queue of lookups.
     pub(super) async fn look_up<T: 'static>(
         &self,
-        read: impl AsyncFnOnce(Admin<'_>) -> Result<T, Refusal> + 'static,
-    ) -> Result<T, Refusal> {
+        read: impl AsyncFnOnce(Admin<'_>) -> Result<T, ApiError> + 'static,
+    ) -> Result<T, ApiError> {
         let source = self.source.clone();
         self.lookups.run(Some(PAUSE_MAX), async move { read(admin(&*source)).await }).await
     }
@@ -138,8 +138,8 @@ impl Shared {
     pub(super) async fn history(
         &self,
         period: Period,
-        selection: Selection,
-    ) -> Result<History, Refusal> {
+        selection: HistoryFilter,
+    ) -> Result<History, ApiError> {
         let source = self.source.clone();
         let read = async move {
             if let Some(node) = source.node() {
@@ -154,37 +154,37 @@ impl Shared {
     pub(super) async fn scan_all<T: 'static>(
         &self,
         read: impl AsyncFnOnce(Admin<'_>) -> StoreResult<T> + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, ApiError> {
         let source = self.source.clone();
         self.scans.run(None, async move { Ok(read(admin(&*source)).await?) }).await
     }
 
-    pub(super) fn admit_waiter(&self, kind: Waiting) -> Result<OwnedSemaphorePermit, Refusal> {
-        let (places, who) = match kind {
-            Waiting::Reader => (&self.waiting_readers, "streams and reading requests"),
-            Waiting::Producer => (&self.waiting_producers, "enqueueing requests"),
+    pub(super) fn admit_waiter(&self, kind: WaiterKind) -> Result<OwnedSemaphorePermit, ApiError> {
+        let (semaphore, who) = match kind {
+            WaiterKind::Reader => (&self.waiting_readers, "streams and reading requests"),
+            WaiterKind::Producer => (&self.waiting_producers, "enqueueing requests"),
         };
-        places.clone().try_acquire_owned().map_err(|_| {
+        semaphore.clone().try_acquire_owned().map_err(|_| {
             let reason = format!(
                 "{WAITERS_MAX} {who} are waiting for outcomes, which is this node's limit; \
                  nothing was done; retry, or leave out wait_s"
             );
-            Refusal::unavailable(reason).of_field("wait_s")
+            ApiError::unavailable(reason).of_field("wait_s")
         })
     }
 
-    pub(super) fn admit_searcher(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+    pub(super) fn admit_searcher(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         self.searchers.try_acquire().map_err(|_| {
-            Refusal::unavailable(format!(
+            ApiError::unavailable(format!(
                 "{SEARCHERS_MAX} searches are waiting, which is this node's limit; retry later"
             ))
         })
     }
 
     /// Returns the node. In the demo, which has none, returns the error "the demo cannot `action`".
-    pub(super) fn node(&self, action: &str) -> Result<&Mesh, Refusal> {
+    pub(super) fn node(&self, action: &str) -> Result<&Mesh, ApiError> {
         self.source.node().ok_or_else(|| {
-            Refusal::conflict(format!(
+            ApiError::conflict(format!(
                 "the demo cannot {action}; start a node with `meshwork node`"
             ))
         })
@@ -226,7 +226,7 @@ impl Dashboard {
     /// # Errors
     /// Returns [`WebError::Io`] if the background thread cannot be spawned.
     pub fn new(mesh: &Mesh, access: Access) -> Result<Self, WebError> {
-        Self::of_source(Arc::new(OfNode::new(mesh, None)), access)
+        Self::of_source(Arc::new(NodeSource::new(mesh, None)), access)
     }
 
     /// Creates a dashboard that shows the passes in `directory` instead of the node's own passes. The
@@ -241,7 +241,7 @@ impl Dashboard {
         directory: impl Into<PathBuf>,
     ) -> Result<Self, WebError> {
         meshwork_actors::platform::require_passes()?;
-        Self::of_source(Arc::new(OfNode::new(mesh, Some(directory.into()))), access)
+        Self::of_source(Arc::new(NodeSource::new(mesh, Some(directory.into()))), access)
     }
 
     #[doc(hidden)]
@@ -261,9 +261,9 @@ impl Dashboard {
             liveness,
             readiness,
             is_closed,
-            scans: Ration::default(),
-            lookups: Ration::default(),
-            charts: Ration::default(),
+            scans: ReadThrottle::default(),
+            lookups: ReadThrottle::default(),
+            charts: ReadThrottle::default(),
             bulk: Mutex::default(),
             waiting_readers: Semaphore::new(WAITERS_MAX).into(),
             waiting_producers: Semaphore::new(WAITERS_MAX).into(),
@@ -289,12 +289,15 @@ impl std::fmt::Debug for Dashboard {
 
 /// Caches the latest liveness or readiness report, and runs only one check at a time.
 #[derive(Default)]
-pub(super) struct Recent(Mutex<Option<(Instant, HealthReport)>>);
+pub(super) struct CachedHealth(Mutex<Option<(Instant, HealthReport)>>);
 
-impl Recent {
-    pub(super) async fn or(&self, check: impl Future<Output = HealthReport>) -> HealthReport {
+impl CachedHealth {
+    pub(super) async fn get_or_check(
+        &self,
+        check: impl Future<Output = HealthReport>,
+    ) -> HealthReport {
         let mut last = self.0.lock().await;
-        if let Some((_, report)) = last.as_ref().filter(|(at, _)| at.elapsed() < HEALTH_KEPT) {
+        if let Some((_, report)) = last.as_ref().filter(|(at, _)| at.elapsed() < HEALTH_CACHE_TTL) {
             return report.clone();
         }
         let report = check.await;
@@ -311,14 +314,14 @@ macro_rules! proof {
         pub(super) struct $name(pub(super) Arc<Shared>);
 
         impl FromRequest for $name {
-            type Error = Refusal;
-            type Future = LocalBoxFuture<'static, Result<Self, Refusal>>;
+            type Error = ApiError;
+            type Future = LocalBoxFuture<'static, Result<Self, ApiError>>;
 
             fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
                 let Dashboard(shared) = request.app_data().expect("the scope has its dashboard");
                 let (shared, request) = (shared.clone(), request.clone());
                 Box::pin(async move {
-                    let checked: Result<_, Refusal> = $check(&shared.access, &request).await;
+                    let checked: Result<_, ApiError> = $check(&shared.access, &request).await;
                     checked.map(|_| Self(shared))
                 })
             }
@@ -332,7 +335,7 @@ proof!(
 );
 proof!(
     /// Admits requests that may view data.
-    Viewer, Access::may_look
+    Viewer, Access::may_view
 );
 proof!(
     /// Admits requests that may make changes.

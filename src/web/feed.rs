@@ -1,6 +1,6 @@
 //! The `Feed` actor, which samples the mesh and publishes the state that the dashboard displays.
 //!
-//! It owns the [`Model`] and the latest frame. It receives [`Watch`], [`ReadPoints`] and [`FindOwner`]
+//! It owns the [`DashboardModel`] and the latest frame. It receives [`WatchFeed`], [`ReadPoints`] and [`FindOwner`]
 //! from HTTP handlers, and ticks from its own timer. It samples the mesh four times per second while
 //! there are readers, regardless of their number, and once per second otherwise. Each frame is encoded
 //! once and replaces the previous one, so nothing queues up for a slow reader. If the actor dies, the
@@ -23,22 +23,22 @@ use meshwork_protocol::id::NodeId;
 use serde_json::{Value, json};
 use tokio::sync::{oneshot, watch};
 
-use crate::web::history::Point;
-use crate::web::model::{Model, Movement, merge_patch};
+use crate::web::history::SeriesPoint;
+use crate::web::model::{DashboardModel, Movement, merge_patch};
 use crate::web::source::Source;
 
 /// The maximum number of concurrent readers.
 pub(super) const READERS_MAX: usize = 128;
-const FRAMES_A_SECOND: u32 = 4;
+const FRAMES_PER_SECOND: u32 = 4;
 
 /// Requests a new reader. The reply is `None` if there are already [`READERS_MAX`].
 #[derive(Message)]
-#[rtype(result = "Option<Reader>")]
-pub(super) struct Watch;
+#[rtype(result = "Option<FrameReader>")]
+pub(super) struct WatchFeed;
 
 /// Requests the last ten minutes of a series.
 #[derive(Message)]
-#[rtype(result = "Vec<Point>")]
+#[rtype(result = "Vec<SeriesPoint>")]
 pub(super) struct ReadPoints(pub(super) String);
 
 /// Requests the owner of a key on the hash ring.
@@ -47,7 +47,7 @@ pub(super) struct ReadPoints(pub(super) String);
 pub(super) struct FindOwner(pub(super) String);
 
 #[derive(Default)]
-struct Frame {
+struct FeedFrame {
     number: u64,
     state: Value,
     /// The incremental event for readers that received the previous frame.
@@ -56,7 +56,7 @@ struct Frame {
     whole: OnceLock<String>,
 }
 
-impl Frame {
+impl FeedFrame {
     fn next(&self, state: Value, moved: &Movement) -> Self {
         let change = json!({ "patch": merge_patch(&self.state, &state), "moved": moved });
         let change = format!("event: change\ndata: {change}\n\n").into();
@@ -69,9 +69,9 @@ impl Frame {
     }
 }
 
-pub(super) struct Reader(watch::Receiver<Arc<Frame>>);
+pub(super) struct FrameReader(watch::Receiver<Arc<FeedFrame>>);
 
-impl Reader {
+impl FrameReader {
     /// Returns the server-sent events: a snapshot, and then changes. A reader that missed frames
     /// gets a new snapshot with the number of missed frames.
     pub(super) fn events(mut self) -> impl Stream<Item = Result<Bytes, Infallible>> {
@@ -93,13 +93,13 @@ impl Reader {
 
 pub(super) struct Feed {
     source: Arc<dyn Source>,
-    model: Model,
-    frames: watch::Sender<Arc<Frame>>,
+    model: DashboardModel,
+    frames: watch::Sender<Arc<FeedFrame>>,
     ticks: u32,
 }
 
 /// A handle to the feed, which stops when the handle is dropped.
-pub(super) struct Started {
+pub(super) struct FeedHandle {
     pub(super) feed: Addr<Feed>,
     _stop: oneshot::Sender<()>,
 }
@@ -107,7 +107,7 @@ pub(super) struct Started {
 impl Feed {
     /// Starts the feed on a dedicated thread, so that it neither delays the node's actors nor needs
     /// the program's `System`.
-    pub(super) fn start_on_thread(source: Arc<dyn Source>) -> io::Result<Started> {
+    pub(super) fn start_on_thread(source: Arc<dyn Source>) -> io::Result<FeedHandle> {
         let (started, feed) = std::sync::mpsc::channel();
         let (stop, stopped) = oneshot::channel();
         std::thread::Builder::new().name("meshwork-page".into()).spawn(move || {
@@ -119,12 +119,12 @@ impl Feed {
                 }
             });
         })?;
-        Ok(Started { feed: feed.recv().map_err(io::Error::other)?, _stop: stop })
+        Ok(FeedHandle { feed: feed.recv().map_err(io::Error::other)?, _stop: stop })
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let ends_second = self.ticks == 0;
-        self.ticks = (self.ticks + 1) % FRAMES_A_SECOND;
+        self.ticks = (self.ticks + 1) % FRAMES_PER_SECOND;
         if !ends_second && self.frames.is_closed() {
             return Self::tick_later(ctx);
         }
@@ -145,7 +145,7 @@ impl Feed {
     /// Schedules the next tick. An interval timer is unsuitable, because it would catch up on the
     /// ticks that a suspended machine missed.
     fn tick_later(ctx: &mut Context<Self>) {
-        ctx.run_later(Duration::from_secs(1) / FRAMES_A_SECOND, Self::tick);
+        ctx.run_later(Duration::from_secs(1) / FRAMES_PER_SECOND, Self::tick);
     }
 
     fn publish(&self, moved: &Movement) {
@@ -162,21 +162,25 @@ impl Actor for Feed {
     }
 }
 
-impl Handler<Watch> for Feed {
-    type Result = Option<Reader>;
+impl Handler<WatchFeed> for Feed {
+    type Result = Option<FrameReader>;
 
-    fn handle(&mut self, _: Watch, _: &mut Context<Self>) -> Option<Reader> {
+    fn handle(&mut self, _: WatchFeed, _: &mut Context<Self>) -> Option<FrameReader> {
         if self.frames.is_closed() {
             self.publish(&Movement::default());
         }
-        (self.frames.receiver_count() < READERS_MAX).then(|| Reader(self.frames.subscribe()))
+        (self.frames.receiver_count() < READERS_MAX).then(|| FrameReader(self.frames.subscribe()))
     }
 }
 
 impl Handler<ReadPoints> for Feed {
-    type Result = Vec<Point>;
+    type Result = Vec<SeriesPoint>;
 
-    fn handle(&mut self, ReadPoints(series): ReadPoints, _: &mut Context<Self>) -> Vec<Point> {
+    fn handle(
+        &mut self,
+        ReadPoints(series): ReadPoints,
+        _: &mut Context<Self>,
+    ) -> Vec<SeriesPoint> {
         self.model.history.points(&series)
     }
 }
@@ -196,14 +200,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_reader_gets_the_newest_state_and_the_count_of_what_it_missed() {
-        let frames = watch::Sender::<Arc<Frame>>::default();
+    fn slow_reader_gets_a_snapshot_with_the_number_of_missed_frames() {
+        let frames = watch::Sender::<Arc<FeedFrame>>::default();
         let publish = |n: u64| {
             frames
                 .send_modify(|it| *it = Arc::new(it.next(json!({ "n": n }), &Movement::default())));
         };
         publish(1);
-        let mut events = Box::pin(Reader(frames.subscribe()).events());
+        let mut events = Box::pin(FrameReader(frames.subscribe()).events());
         let mut next = || events.next().now_or_never().flatten().map(Result::unwrap);
         assert_eq!(
             next().unwrap(),

@@ -23,7 +23,7 @@ pub(super) fn earlier<'a>(readings: &'a Readings, sample: &Sample) -> Option<&'a
 }
 
 /// Returns the increase of each tenant's counters since `earlier`, or else since the node started.
-pub(super) fn flows<'a>(
+pub(super) fn counter_deltas<'a>(
     earlier: Option<&'a Sample>,
     sample: &'a Sample,
 ) -> impl Iterator<Item = (&'a str, Flow)> {
@@ -35,7 +35,7 @@ pub(super) fn flows<'a>(
 
 /// One second of a series. Rates are in jobs per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(super) struct Point {
+pub(super) struct SeriesPoint {
     at_ms: u64,
     enqueued: f32,
     started: f32,
@@ -50,12 +50,12 @@ pub(super) struct Point {
 
 /// Accumulates one point. Wait times are kept as a histogram, because quantiles cannot be summed.
 #[derive(Default)]
-struct Sum {
-    point: Point,
+struct PointSum {
+    point: SeriesPoint,
     waits: Histogram,
 }
 
-impl Sum {
+impl PointSum {
     fn add(&mut self, flow: &Flow, seconds: f32) {
         let rate = |jobs: u64| jobs as f32 / seconds;
         self.point.enqueued += rate(flow.enqueued);
@@ -67,34 +67,34 @@ impl Sum {
         self.waits.merge(&flow.waits);
     }
 
-    fn point(&self, at_ms: u64) -> Point {
+    fn point(&self, at_ms: u64) -> SeriesPoint {
         let wait_ms = |share| self.waits.quantile(share).map(|it| it.as_micros() as f32 / 1e3);
-        Point { at_ms, wait_p50_ms: wait_ms(0.5), wait_p99_ms: wait_ms(0.99), ..self.point }
+        SeriesPoint { at_ms, wait_p50_ms: wait_ms(0.5), wait_p99_ms: wait_ms(0.99), ..self.point }
     }
 }
 
 /// The series `all`, `node:NAME` and `tenant:NAME`.
 #[derive(Default)]
-pub(super) struct History {
-    series: BTreeMap<String, VecDeque<Point>>,
+pub(super) struct RecentSeries {
+    series: BTreeMap<String, VecDeque<SeriesPoint>>,
     /// The tenants that have their own series. This keeps the set of tenants under `other` stable.
     tenants: ByName<()>,
     last: Readings,
 }
 
-impl History {
+impl RecentSeries {
     /// Adds a point to each series. A node's rates use its own timestamps, so they do not depend on
     /// when it was sampled.
     pub(super) fn record(&mut self, at_ms: u64, readings: &Readings) {
-        let known = self.series.keys().map(|name| (name.clone(), Sum::default()));
-        let mut sums: BTreeMap<String, Sum> = known.collect();
+        let known = self.series.keys().map(|name| (name.clone(), PointSum::default()));
+        let mut sums: BTreeMap<String, PointSum> = known.collect();
         for (node, reading) in readings {
             let Reading { sample, depths } = &**reading;
             let earlier = earlier(&self.last, sample);
             let from_us = earlier.map_or(sample.started_us, |it| it.taken_us);
             let seconds = sample.taken_us.saturating_sub(from_us).max(1) as f32 / 1e6;
             let mut of_node = Flow::default();
-            for (tenant, flow) in flows(earlier, sample) {
+            for (tenant, flow) in counter_deltas(earlier, sample) {
                 sums.entry(series_of(&mut self.tenants, tenant)).or_default().add(&flow, seconds);
                 of_node.merge(&flow);
             }
@@ -117,11 +117,11 @@ impl History {
         self.last.extend(readings.clone());
     }
 
-    pub(super) fn points(&self, series: &str) -> Vec<Point> {
+    pub(super) fn points(&self, series: &str) -> Vec<SeriesPoint> {
         self.series.get(series).into_iter().flatten().cloned().collect()
     }
 
-    pub(super) fn newest(&self) -> BTreeMap<&str, Option<&Point>> {
+    pub(super) fn newest(&self) -> BTreeMap<&str, Option<&SeriesPoint>> {
         self.series.iter().map(|(name, points)| (name.as_str(), points.back())).collect()
     }
 }
@@ -165,8 +165,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn rates_add_up_over_nodes_and_outlast_a_restart() {
-        let mut history = History::default();
+    fn rates_are_summed_over_nodes_and_survive_a_restart() {
+        let mut history = RecentSeries::default();
         history.record(1, &readings([reading("a", [0, 1], 90, 1), reading("b", [0, 2], 10, 500)]));
         history.record(2, &readings([reading("a", [0, 3], 100, 1)]));
         history.record(3, &readings([reading("a", [0, 4], 100, 1), reading("b", [3, 4], 7, 5)]));
@@ -179,8 +179,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn ten_minutes_are_kept() {
-        let mut history = History::default();
+    fn series_keeps_the_last_ten_minutes() {
+        let mut history = RecentSeries::default();
         (1..=700).for_each(|s| history.record(s, &readings([reading("a", [0, s], 0, 0)])));
         let points = history.points("all");
         assert_eq!((points.len(), points[0].at_ms), (600, 101));

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Json, Path, Query};
-use meshwork_actors::admin::{Inspection, Listed, Retried, Retry};
+use meshwork_actors::admin::{Inspection, Listed, Retried, RetrySelection};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::classify;
 use meshwork_protocol::id::JobId;
@@ -16,19 +16,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::web::dashboard::{Operator, Shared, Viewer};
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The number of jobs per page.
 const LISTED: usize = 50;
 
 /// The response to a change.
-pub(super) type Done = Result<Json<Value>, Refusal>;
+pub(super) type ChangeResponse = Result<Json<Value>, ApiError>;
 
 /// The query parameters that select jobs. Unknown parameters are rejected, because ignoring a
 /// misspelled one would widen a manual retry.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Selection {
+pub(super) struct JobParams {
     state: Option<JobState>,
     handler: Option<String>,
     tenant: Option<String>,
@@ -39,8 +39,8 @@ pub(super) struct Selection {
     before: Option<u64>,
 }
 
-impl Selection {
-    fn request(self, max: usize) -> Result<ListJobs, Refusal> {
+impl JobParams {
+    fn request(self, max: usize) -> Result<ListJobs, ApiError> {
         let ago = |seconds: u64| unix_ms().saturating_sub(seconds.saturating_mul(1_000));
         let filter = JobFilter {
             states: self.state.into_iter().collect(),
@@ -54,39 +54,39 @@ impl Selection {
     }
 }
 
-fn parsed<T: FromStr<Err: std::fmt::Display>>(what: &str, text: &str) -> Result<T, Refusal> {
-    text.parse().map_err(|error| Refusal::bad(what, error))
+fn parsed<T: FromStr<Err: std::fmt::Display>>(what: &str, text: &str) -> Result<T, ApiError> {
+    text.parse().map_err(|error| ApiError::bad(what, error))
 }
 
 #[derive(Serialize)]
-pub(super) struct Listing {
+pub(super) struct JobListing {
     jobs: Vec<Listed>,
     next: Option<ListPlace>,
 }
 
-classify! { Listing: public(next), jobs => nested() }
+classify! { JobListing: public(next), jobs => nested() }
 
 pub(super) async fn list(
     Viewer(page): Viewer,
-    Query(jobs): Query<Selection>,
-) -> Result<Json<Redacted<Listing>>, Refusal> {
+    Query(jobs): Query<JobParams>,
+) -> Result<Json<Redacted<JobListing>>, ApiError> {
     let jobs = jobs.request(LISTED)?;
     let (jobs, next) = page.scan_all(async |admin| admin.list_annotated(jobs).await).await?;
-    Ok(Json(page.redact(Listing { jobs, next })))
+    Ok(Json(page.redact(JobListing { jobs, next })))
 }
 
-pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal> {
+pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, ApiError> {
     Ok(Json(page.scan_all(async |admin| admin.counts().await).await?))
 }
 
-pub(super) fn not_found(job: JobId) -> Refusal {
-    Refusal::not_found(format!("job {job} was not found"))
+pub(super) fn not_found(job: JobId) -> ApiError {
+    ApiError::not_found(format!("job {job} was not found"))
 }
 
 pub(super) async fn read(
     Viewer(page): Viewer,
     id: Path<String>,
-) -> Result<Json<Redacted<Inspection>>, Refusal> {
+) -> Result<Json<Redacted<Inspection>>, ApiError> {
     let job = parsed("job", &id)?;
     let found = page
         .look_up(async move |admin| Ok(admin.inspect(job, LISTED_PREREQUISITES_MAX).await?))
@@ -94,20 +94,20 @@ pub(super) async fn read(
     Ok(Json(page.redact(found.ok_or_else(|| not_found(job))?)))
 }
 
-pub(super) async fn retry(Operator(page): Operator, id: Path<String>) -> Done {
+pub(super) async fn retry(Operator(page): Operator, id: Path<String>) -> ChangeResponse {
     change(&page, BulkAction::Retry, parsed("job", &id)?).await.map_err(as_released)
 }
 
-pub(super) async fn retry_dependants(Operator(page): Operator, id: Path<String>) -> Done {
+pub(super) async fn retry_dependants(Operator(page): Operator, id: Path<String>) -> ChangeResponse {
     retry_dependants_of(&page, parsed("job", &id)?).await.map_err(as_released)
 }
 
-pub(super) async fn cancel(Operator(page): Operator, id: Path<String>) -> Done {
+pub(super) async fn cancel(Operator(page): Operator, id: Path<String>) -> ChangeResponse {
     change(&page, BulkAction::Cancel, parsed("job", &id)?).await.map_err(as_released)
 }
 
 /// Converts 404 to 409, because the older routes report an unknown job as a conflict.
-fn as_released(mut refusal: Refusal) -> Refusal {
+fn as_released(mut refusal: ApiError) -> ApiError {
     if refusal.status == StatusCode::NOT_FOUND {
         refusal.status = StatusCode::CONFLICT;
     }
@@ -116,7 +116,7 @@ fn as_released(mut refusal: Refusal) -> Refusal {
 
 /// Applies `action` to a job. After a retry, the response includes the number of the job's
 /// cancelled dependants, if it has any.
-pub(super) async fn change(page: &Shared, action: BulkAction, job: JobId) -> Done {
+pub(super) async fn change(page: &Shared, action: BulkAction, job: JobId) -> ChangeResponse {
     let (wish, result) = match action {
         BulkAction::Retry => ("retry the job", "was requeued"),
         BulkAction::Cancel => {
@@ -145,10 +145,10 @@ pub(super) async fn change(page: &Shared, action: BulkAction, job: JobId) -> Don
 }
 
 /// Requeues the jobs that were cancelled because of a job.
-pub(super) async fn retry_dependants_of(page: &Shared, job: JobId) -> Done {
+pub(super) async fn retry_dependants_of(page: &Shared, job: JobId) -> ChangeResponse {
     let mut jobs = Retried::default();
     let change = async |jobs| page.apply(BulkAction::Retry, jobs).await;
-    page.admin().retry(Retry::DependantsOf(job), &mut jobs, change).await?;
+    page.admin().retry(RetrySelection::DependantsOf(job), &mut jobs, change).await?;
     let (retried, all) = (jobs.queued.len(), jobs.queued.len() + jobs.left.len());
     if all == 0 {
         page.admin().lookup(vec![job]).await?.pop().ok_or_else(|| not_found(job))?;
@@ -162,14 +162,14 @@ pub(super) async fn retry_dependants_of(page: &Shared, job: JobId) -> Done {
 }
 
 /// Retries one page of dead jobs. The client continues with `next`, which keeps each request short.
-pub(super) async fn replay(
+pub(super) async fn retry_dead(
     Operator(page): Operator,
-    Query(jobs): Query<Selection>,
-) -> Result<Json<Value>, Refusal> {
+    Query(jobs): Query<JobParams>,
+) -> Result<Json<Value>, ApiError> {
     if jobs.state.is_some_and(|state| state != JobState::Dead) {
-        return Err(Refusal::bad("state", "only dead (permanently failed) jobs can be requeued"));
+        return Err(ApiError::bad("state", "only dead (permanently failed) jobs can be requeued"));
     }
-    let dead = Selection { state: Some(JobState::Dead), ..jobs }.request(LIST_MAX)?;
+    let dead = JobParams { state: Some(JobState::Dead), ..jobs }.request(LIST_MAX)?;
     let JobPage { jobs, next } = page.scan_all(async |admin| admin.list(dead).await).await?;
     let retried = page.apply(BulkAction::Retry, jobs.iter().map(|job| job.id).collect()).await?;
     if next.is_none() {
@@ -179,7 +179,7 @@ pub(super) async fn replay(
 }
 
 /// Builds the response to a change: a success message, or a conflict with its reason.
-pub(super) fn done<T: Into<String>>(result: Result<T, T>) -> Done {
-    let done = result.map_err(Refusal::conflict)?;
+pub(super) fn done<T: Into<String>>(result: Result<T, T>) -> ChangeResponse {
+    let done = result.map_err(ApiError::conflict)?;
     Ok(Json(json!({ "done": done.into() })))
 }

@@ -10,7 +10,7 @@ use meshwork_protocol::membership::hash_ring::HashRing;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::web::history::{History, Readings, earlier, flows};
+use crate::web::history::{Readings, RecentSeries, counter_deltas, earlier};
 use crate::web::source::Observation;
 
 /// The maximum number of membership changes that are shown.
@@ -19,7 +19,7 @@ const LOG_MAX: usize = 50;
 /// sample is shown.
 const PULSES_MAX: usize = 48;
 /// The number of positions at which the hash ring is sampled for drawing.
-const RING_PLACES: u64 = 720;
+const RING_POSITIONS: u64 = 720;
 
 /// A source node, a destination node and a count.
 type Traffic = (NodeId, NodeId, u64);
@@ -34,7 +34,7 @@ pub(super) struct Movement {
 }
 
 #[derive(Default)]
-pub(super) struct Model {
+pub(super) struct DashboardModel {
     seen: Observation,
     /// The latest reading of each node, including nodes that are not currently reporting.
     last: Readings,
@@ -43,10 +43,10 @@ pub(super) struct Model {
     stolen: BTreeMap<NodeId, BTreeMap<NodeId, u64>>,
     /// Recent membership changes, newest first.
     log: VecDeque<Value>,
-    pub(super) history: History,
+    pub(super) history: RecentSeries,
 }
 
-impl Model {
+impl DashboardModel {
     pub(super) fn observe(
         &mut self,
         at_ms: u64,
@@ -57,7 +57,7 @@ impl Model {
         for (node, reading) in &seen.readings {
             let (sample, now) = (&reading.sample, &reading.sample.activity);
             let earlier = earlier(&self.last, sample);
-            flows(earlier, sample).for_each(|(_, flow)| self.totals.merge(&flow));
+            counter_deltas(earlier, sample).for_each(|(_, flow)| self.totals.merge(&flow));
             let before = earlier.map_or(&nothing, |it| &it.activity);
             let inward = |(peer, n): (&NodeId, u64)| (peer.clone(), node.clone(), n);
             moved.gossip.extend(now.gossip.heard_from.since(&before.gossip.heard_from).map(inward));
@@ -127,9 +127,9 @@ impl Model {
 }
 
 fn drawn(ring: &HashRing) -> Value {
-    let owner = |place| ring.owner_of_hash(u64::MAX / RING_PLACES * place);
-    let owners =
-        (0..RING_PLACES).filter_map(|place| ring.members().binary_search(owner(place)?).ok());
+    let owner = |position| ring.owner_of_hash(u64::MAX / RING_POSITIONS * position);
+    let owners = (0..RING_POSITIONS)
+        .filter_map(|position| ring.members().binary_search(owner(position)?).ok());
     json!({ "members": ring.members(), "shares": ring.shares(), "owners": owners.collect::<Vec<_>>() })
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use crate::web::history::tests::{reading, readings};
 
     #[test]
-    fn a_patch_has_what_changed_and_nothing_else() {
+    fn merge_patch_contains_only_changes() {
         let before = json!({ "a": { "x": 1, "y": 2 }, "b": [1], "c": 3, "d": null });
         let now = json!({ "a": { "x": 1, "y": 5 }, "b": [1, 2], "d": { "z": 0 } });
         let patch = json!({ "a": { "y": 5 }, "b": [1, 2], "c": null, "d": { "z": 0 } });
@@ -163,14 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn a_steal_counts_once_whether_one_side_tells_of_it_or_both() {
+    fn steal_is_counted_once_whether_one_or_both_nodes_report_it() {
         let [a, b, c] = ["a", "b", "c"].map(|id| NodeId::new(id).unwrap());
         let (mut victim, mut thief) = (reading("a", [0, 1], 0, 0), reading("b", [0, 1], 0, 0));
         victim.sample.activity.jobs.stolen_by.add(&b, 5);
         victim.sample.activity.jobs.stolen_by.add(&c, 2);
         thief.sample.activity.jobs.stolen_from.add(&a, 5);
         let seen = Observation { readings: readings([victim, thief]), ..Observation::default() };
-        let (mut model, rng) = (Model::default(), &mut fastrand::Rng::with_seed(1));
+        let (mut model, rng) = (DashboardModel::default(), &mut fastrand::Rng::with_seed(1));
         assert_eq!(model.observe(0, seen.clone(), rng).steals, [(a.clone(), c, 2), (a, b, 5)]);
         assert_eq!(model.observe(1, seen, rng).steals, []);
     }

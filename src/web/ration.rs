@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use meshwork_protocol::store::StoreError;
 use tokio::sync::Mutex;
 
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// Reads may take at most 1/`PARTS` of the time.
 const PARTS: u32 = 4;
@@ -18,41 +18,43 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A queue of reads, which run one at a time.
 #[derive(Default)]
-pub(super) struct Ration {
+pub(super) struct ReadThrottle {
     /// The earliest start of the next read. `None` before the first read.
-    turn: Arc<Mutex<Option<Instant>>>,
+    earliest_start: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Ration {
+impl ReadThrottle {
     /// Runs `read` after the earlier reads and their delays. It runs in its own task, so that its
     /// time counts even if the client disconnects. The next read is delayed by at most `pause_max`.
     pub(super) async fn run<T: 'static>(
         &self,
         pause_max: Option<Duration>,
-        read: impl Future<Output = Result<T, Refusal>> + 'static,
-    ) -> Result<T, Refusal> {
-        let mut turn = self.turn.clone().lock_owned().await;
-        if let Some(at) = turn.filter(|at| *at > Instant::now()) {
+        read: impl Future<Output = Result<T, ApiError>> + 'static,
+    ) -> Result<T, ApiError> {
+        let mut earliest_start = self.earliest_start.clone().lock_owned().await;
+        if let Some(at) = earliest_start.filter(|at| *at > Instant::now()) {
             actix_rt::time::sleep_until(at.into()).await;
         }
         let task = actix_rt::spawn(async move {
             let started = Instant::now();
             let answer = read.await;
-            *turn = Some(next_turn(*turn, started, started.elapsed(), pause_max));
+            *earliest_start =
+                Some(next_start(*earliest_start, started, started.elapsed(), pause_max));
             answer
         });
         task.await.unwrap_or_else(|_| Err(StoreError::Stopped.into()))
     }
 }
 
-fn next_turn(
-    turn: Option<Instant>,
+fn next_start(
+    earliest_start: Option<Instant>,
     started: Instant,
     took: Duration,
     pause_max: Option<Duration>,
 ) -> Instant {
     let oldest = started.checked_sub(SAVED_MAX).unwrap_or(started);
-    let next = turn.map_or(oldest, |turn| turn.max(oldest)) + PARTS * took;
+    let next =
+        earliest_start.map_or(oldest, |earliest_start| earliest_start.max(oldest)) + PARTS * took;
     pause_max.map_or(next, |max| next.min(started + took + max))
 }
 
@@ -62,12 +64,16 @@ mod tests {
 
     #[test]
     fn reads_pause_once_the_saved_time_is_spent() {
-        let (took, mut now, mut turn) = (Duration::from_millis(500), Instant::now(), None);
+        let (took, mut now, mut earliest_start) =
+            (Duration::from_millis(500), Instant::now(), None);
         let mut pauses_ms = |idle: Duration| {
             now += idle;
             [(); 5].map(|()| {
-                let pause = turn.map_or(Duration::ZERO, |turn: Instant| turn.duration_since(now));
-                turn = Some(next_turn(turn, now + pause, took, Some(PAUSE_MAX)));
+                let pause = earliest_start.map_or(Duration::ZERO, |earliest_start: Instant| {
+                    earliest_start.duration_since(now)
+                });
+                earliest_start =
+                    Some(next_start(earliest_start, now + pause, took, Some(PAUSE_MAX)));
                 now += pause + took;
                 pause.as_millis()
             })
@@ -79,7 +85,7 @@ mod tests {
     #[test]
     fn a_bounded_read_is_not_charged_for_an_outage() {
         let (started, took) = (Instant::now(), Duration::from_secs(30));
-        let pause = |max| next_turn(Some(started), started, took, max) - (started + took);
+        let pause = |max| next_start(Some(started), started, took, max) - (started + took);
         assert_eq!([pause(Some(PAUSE_MAX)), pause(None)], [PAUSE_MAX, 3 * took]);
     }
 }

@@ -1,6 +1,6 @@
 //! The public names for the kinds of data that are redacted.
 
-use meshwork_protocol::redaction::Part;
+use meshwork_protocol::redaction::DataKind;
 
 /// The part of a job that the closure of [`Access::redact`](crate::web::Access::redact) is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,15 +24,15 @@ pub enum JobPart {
 }
 
 impl JobPart {
-    pub(super) fn of(part: Part) -> Self {
+    pub(super) fn of(part: DataKind) -> Self {
         match part {
-            Part::Arguments => Self::Arguments,
-            Part::Result => Self::Result,
-            Part::Step => Self::Step,
-            Part::Metadata => Self::Metadata,
-            Part::ActorState => Self::ActorState,
-            Part::Log => Self::Log,
-            Part::Output => Self::Output,
+            DataKind::Arguments => Self::Arguments,
+            DataKind::Result => Self::Result,
+            DataKind::Step => Self::Step,
+            DataKind::Metadata => Self::Metadata,
+            DataKind::ActorState => Self::ActorState,
+            DataKind::Log => Self::Log,
+            DataKind::Output => Self::Output,
         }
     }
 }

@@ -8,7 +8,7 @@ use meshwork_protocol::store::StoreError;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) status: StatusCode,
     message: String,
     field: Option<String>,
@@ -16,7 +16,7 @@ pub(super) struct Refusal {
     asks_for_token: bool,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self { status, message: message.into(), field: None, asks_for_token: false }
     }
@@ -51,19 +51,19 @@ impl Refusal {
     }
 }
 
-impl From<StoreError> for Refusal {
+impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         Self::unavailable(error.to_string())
     }
 }
 
-impl From<actix::MailboxError> for Refusal {
+impl From<actix::MailboxError> for ApiError {
     fn from(_: actix::MailboxError) -> Self {
         Self::unavailable("the dashboard's background thread has stopped; the node is not affected")
     }
 }
 
-impl ResponseError for Refusal {
+impl ResponseError for ApiError {
     fn status_code(&self) -> StatusCode {
         self.status
     }

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use crate::node::HealthReport;
 use crate::web::assets::{ASSETS, Asset, POLICY};
 use crate::web::dashboard::{Anybody, Dashboard, Operator, Viewer};
-use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, Watch};
-use crate::web::history::Point;
-use crate::web::refusal::Refusal;
+use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, WatchFeed};
+use crate::web::history::SeriesPoint;
+use crate::web::refusal::ApiError;
 use crate::web::{access, api, audit, jobs};
 
 /// Returns an actix-web service that serves the dashboard at `path`, such as `/mesh`. Pass it to
@@ -37,8 +37,8 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
     }
     scope
         .app_data(dashboard.clone())
-        .app_data(QueryConfig::default().error_handler(|e, _| Refusal::bad("query", e).into()))
-        .service(resource("").get(to_the_folder))
+        .app_data(QueryConfig::default().error_handler(|e, _| ApiError::bad("query", e).into()))
+        .service(resource("").get(add_trailing_slash))
         .service(resource("/metrics").get(metrics))
         .service(resource("/healthz").get(liveness).head(liveness))
         .service(resource("/readyz").get(readiness).head(readiness))
@@ -52,7 +52,7 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
         .service(resource("/api/jobs/{id}/retry").post(jobs::retry))
         .service(resource("/api/jobs/{id}/retry-dependants").post(jobs::retry_dependants))
         .service(resource("/api/jobs/{id}/cancel").post(jobs::cancel))
-        .service(resource("/api/replay").post(jobs::replay))
+        .service(resource("/api/replay").post(jobs::retry_dead))
         .service(resource("/api/demo/{action}/{of}").post(control))
         .default_service(web::to(unknown))
         .wrap(from_fn(audit::log_changes))
@@ -61,29 +61,29 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
 
 /// Serves a static file. This needs no authentication, because the files hold no data and the page
 /// itself prompts for the token.
-async fn file(Anybody(page): Anybody, request: HttpRequest) -> Result<HttpResponse, Refusal> {
+async fn file(Anybody(page): Anybody, request: HttpRequest) -> Result<HttpResponse, ApiError> {
     page.access.check_host(&request)?;
     let asset: &&Asset = request.app_data().expect("its resource has it");
     Ok(HttpResponse::Ok().content_type(asset.kind).body(asset.text))
 }
 
 /// Redirects to the path with a trailing slash, because the page uses relative URLs.
-async fn to_the_folder(request: HttpRequest) -> HttpResponse {
+async fn add_trailing_slash(request: HttpRequest) -> HttpResponse {
     let name = request.path().rsplit('/').next().unwrap_or_default();
     HttpResponse::PermanentRedirect()
         .insert_header((header::LOCATION, format!("./{name}/")))
         .finish()
 }
 
-async fn unknown() -> Result<HttpResponse, Refusal> {
-    Err(Refusal::not_found(
+async fn unknown() -> Result<HttpResponse, ApiError> {
+    Err(ApiError::not_found(
         "path not found; try /, /api/v1/overview, /metrics, /healthz or /readyz",
     ))
 }
 
 /// Serves the metrics as OpenMetrics if the client accepts that, as Prometheus does, and otherwise
 /// in the older Prometheus text format.
-async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, Refusal> {
+async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, ApiError> {
     page.source.overviews().prepare_scrape().await;
     let mut body = String::new();
     let (kind, encoded) =
@@ -92,29 +92,29 @@ async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpRespo
         } else {
             ("text/plain; version=0.0.4", prometheus_text::encode(&mut body, &page.registry))
         };
-    encoded.map_err(|_| Refusal::unavailable("failed to encode the metrics"))?;
+    encoded.map_err(|_| ApiError::unavailable("failed to encode the metrics"))?;
     Ok(HttpResponse::Ok().content_type(format!("{kind}; charset=utf-8")).body(body))
 }
 
 async fn liveness(Anybody(page): Anybody) -> HttpResponse {
-    health(&page.liveness.or(page.source.liveness()).await)
+    health(&page.liveness.get_or_check(page.source.liveness()).await)
 }
 
 async fn readiness(Anybody(page): Anybody) -> HttpResponse {
-    health(&page.readiness.or(page.source.readiness()).await)
+    health(&page.readiness.get_or_check(page.source.readiness()).await)
 }
 
 fn health(report: &HealthReport) -> HttpResponse {
     if report.ok { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() }.json(report)
 }
 
-async fn events(Viewer(page): Viewer) -> Result<HttpResponse, Refusal> {
+async fn events(Viewer(page): Viewer) -> Result<HttpResponse, ApiError> {
     let full = || {
-        Refusal::unavailable(format!(
+        ApiError::unavailable(format!(
             "the dashboard has reached its limit of {READERS_MAX} viewers; close another tab"
         ))
     };
-    let reader = page.started.feed.send(Watch).await?.ok_or_else(full)?;
+    let reader = page.started.feed.send(WatchFeed).await?.ok_or_else(full)?;
     Ok(HttpResponse::Ok()
         .content_type("text/event-stream")
         // Keep the app's compression and any proxy from buffering events.
@@ -131,20 +131,20 @@ struct Of {
 async fn flow(
     Viewer(page): Viewer,
     Query(Of { of }): Query<Of>,
-) -> Result<Json<Vec<Point>>, Refusal> {
+) -> Result<Json<Vec<SeriesPoint>>, ApiError> {
     Ok(Json(page.started.feed.send(ReadPoints(of)).await?))
 }
 
-async fn owner(Viewer(page): Viewer, Query(Of { of }): Query<Of>) -> Result<Json<Value>, Refusal> {
-    let place = HashRing::hash_of(&of) as f64 / u64::MAX as f64;
+async fn owner(Viewer(page): Viewer, Query(Of { of }): Query<Of>) -> Result<Json<Value>, ApiError> {
+    let position = HashRing::hash_of(&of) as f64 / u64::MAX as f64;
     let owner = page.started.feed.send(FindOwner(of)).await?;
-    Ok(Json(json!({ "owner": owner, "place": place })))
+    Ok(Json(json!({ "owner": owner, "place": position })))
 }
 
 async fn control(
     Operator(page): Operator,
     path: Path<(String, String)>,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Value>, ApiError> {
     let (action, of) = path.into_inner();
     jobs::done(page.source.control(action, of).await)
 }

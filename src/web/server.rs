@@ -15,7 +15,9 @@ use meshwork_actors::platform::network::limit_stalls;
 use rustix::net::sockopt;
 
 use crate::web::access::{Access, WebError};
-use crate::web::connection::{Places, REQUESTS_MAX, answer_once, leave_room, stop_reading_soon};
+use crate::web::connection::{
+    REQUESTS_MAX, RequestLimiter, answer_once, limit_requests, stop_reading_soon,
+};
 use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
@@ -107,8 +109,8 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
     let (address, page) = (listener.local_addr()?, dashboard.clone());
     let app = move || {
         App::new()
-            .app_data(Places::new())
-            .wrap(from_fn(leave_room))
+            .app_data(RequestLimiter::new())
+            .wrap(from_fn(limit_requests))
             .wrap(from_fn(answer_once))
             .service(scope("", &page))
     };

@@ -76,7 +76,7 @@ pub struct Observation {
 }
 
 /// The source of a single node's dashboard.
-pub(super) struct OfNode {
+pub(super) struct NodeSource {
     mesh: Mesh,
     events: Mutex<BoxStream<'static, MembershipDelivery>>,
     /// A pass directory to show instead of the node's own.
@@ -84,7 +84,7 @@ pub(super) struct OfNode {
     passes: Option<PathBuf>,
 }
 
-impl OfNode {
+impl NodeSource {
     pub(super) fn new(mesh: &Mesh, passes: Option<PathBuf>) -> Self {
         Self { mesh: mesh.clone(), events: Mutex::new(mesh.events().boxed()), passes }
     }
@@ -117,7 +117,7 @@ impl OfNode {
     }
 }
 
-impl Source for OfNode {
+impl Source for NodeSource {
     fn observe(&self) -> LocalBoxFuture<'_, Observation> {
         Box::pin(async {
             let mesh = &self.mesh;

@@ -39,14 +39,14 @@ impl User {
 
 /// The sender of a request, and how it was authenticated.
 #[derive(Clone, Debug)]
-pub(super) enum Caller {
+pub(super) enum Principal {
     /// A client on this machine, under a local policy.
     Local,
     Token(Role),
     Login(User),
 }
 
-impl Caller {
+impl Principal {
     pub(super) fn role(&self) -> Role {
         match self {
             Self::Local => Role::Viewer,

@@ -10,7 +10,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_actors::transport::channel::Endpoint;
 use meshwork_actors::transport::messages::{LinkLost, Parcels, Unsent};
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
@@ -64,9 +64,9 @@ fn services(w: &mut Wiring, from: &'static str, to: &UnstartedNode) -> Services 
     let unsent: Recipient<Unsent> = w.recipient(from, &to.singletons);
     let unsent_live: Recipient<Unsent> = w.recipient(from, &to.live);
     let services = [
-        (Service::Actors, service(w, from, &to.durable.host, None)),
-        (Service::Singletons, service(w, from, &to.singletons, Some(unsent))),
-        (Service::Live, service(w, from, &to.live, Some(unsent_live))),
+        (ParcelService::Actors, service(w, from, &to.durable.host, None)),
+        (ParcelService::Singletons, service(w, from, &to.singletons, Some(unsent))),
+        (ParcelService::Live, service(w, from, &to.live, Some(unsent_live))),
     ];
     Services(services.into())
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix::Recipient;
-use meshwork_actors::durable::actor_host::{self, ActorHost, Shard, StoreRecipients};
+use meshwork_actors::durable::actor_host::{self, ActorHost, ActorShardHandle, StoreRecipients};
 use meshwork_actors::durable::actor_shard::{self, ActorShard};
 use meshwork_actors::durable::messages::TurnsRan;
-use meshwork_actors::durable::stage::Stage;
+use meshwork_actors::durable::stage::TurnRunner;
 use meshwork_actors::jobs::attempt::Polling;
-use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::{Host, HostConfig};
 use meshwork_protocol::id::HandlerName;
@@ -34,7 +34,7 @@ impl Recipients {
     ) -> Self {
         let (from, shards) = ("ActorHost", &to.durable.shards);
         let shards = w.recipients(from, shards).into_iter().zip(w.recipients(from, shards));
-        let shard = |(run, inspect)| Shard {
+        let shard = |(run, inspect)| ActorShardHandle {
             run,
             inspect,
             polling: w.reads(from, &Arc::<Polling>::default()),
@@ -49,7 +49,7 @@ impl Recipients {
                 release: w.given(from, STORE, &store.release),
                 insert: w.given(from, STORE, &store.insert),
                 claim: w.given(from, STORE, &store.claim_and_report),
-                look: w.given(from, STORE, &store.next_due),
+                next_due: w.given(from, STORE, &store.next_due),
                 route: w.given(from, STORE, &store.route),
                 live: shared.live.clone(),
             },
@@ -64,35 +64,35 @@ impl Recipients {
 }
 
 /// The host and its shards, still to be started.
-pub(super) struct Durable {
-    pub(super) unstarted: unstarted::Durable,
+pub(super) struct DurableWiring {
+    pub(super) unstarted: unstarted::UnstartedDurable,
     pub(super) recipients: Recipients,
     pub(super) config: HostConfig,
-    pub(super) stage: Stage,
+    pub(super) runner: TurnRunner,
     pub(super) max_attempts: BTreeMap<HandlerName, u32>,
 }
 
-impl Durable {
+impl DurableWiring {
     pub(super) fn start(
         self,
         w: &mut Wiring,
         arbiters: &Arbiters,
-        deaths: &Deaths,
+        deaths: &DeathReporter,
         shared: &Shared,
-        running: &mut Vec<Running>,
+        running: &mut Vec<RunningActor>,
     ) {
-        let Self { unstarted, recipients, config, stage, max_attempts } = self;
+        let Self { unstarted, recipients, config, runner, max_attempts } = self;
         let tenants = Arc::new(config.sharing.tenants.clone());
         let shards =
             unstarted.shards.into_iter().zip(&arbiters.actors).zip(&recipients.host.shards);
-        for ((unstarted, arbiter), Shard { polling, .. }) in shards {
+        for ((unstarted, arbiter), ActorShardHandle { polling, .. }) in shards {
             let setup = actor_shard::Setup {
                 shards: arbiters.actors.len(),
                 identity: w.reads("ActorShard", &shared.identity),
                 metrics: w.writes("ActorShard", &shared.metrics),
                 polling: w.writes("ActorShard", polling),
                 tenants: tenants.clone(),
-                stage: stage.clone(),
+                runner: runner.clone(),
             };
             let host = recipients.shards.clone();
             running.push(unstarted.start(arbiter, deaths, |_| ActorShard::new(setup, host)));

@@ -19,11 +19,11 @@ use meshwork_actors::jobs::tenant_executor::{self, TenantExecutor};
 use meshwork_actors::jobs::tenant_shard::{self, TenantShard};
 use meshwork_actors::membership::hints::Hints;
 use meshwork_actors::membership::messages::Transmit;
-use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_actors::transport::channel::Endpoint;
-use meshwork_protocol::fair::Tenants;
+use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::jobs::deque::Dispatcher;
 use meshwork_protocol::jobs::lease::LeaseHolder;
@@ -132,7 +132,7 @@ impl Recipients {
                 find_work: steals.then(|| w.recipient("DequeOwner", &jobs.stealer)),
                 events: w.recipient("DequeOwner", &jobs.collector),
                 failed: w.recipient("DequeOwner", &jobs.lease_keeper),
-                news: w.recipient("DequeOwner", &durable.host),
+                host_events: w.recipient("DequeOwner", &durable.host),
                 hints: hints(w, "DequeOwner"),
             },
             stealer: stealer::Recipients {
@@ -174,7 +174,7 @@ impl Recipients {
 }
 
 /// The state machines that the job actors drive.
-pub(crate) struct Machines {
+pub(crate) struct JobMachines {
     pub(crate) dispatcher: Dispatcher,
     pub(crate) thief: Thief,
     /// The limit on each thief's steal requests.
@@ -198,7 +198,7 @@ pub(crate) struct Setup {
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
     pub(crate) extensions: Extensions,
     /// The weights and limits of the tenants.
-    pub(crate) tenants: Arc<Tenants>,
+    pub(crate) tenants: Arc<TenantOptionsMap>,
     /// Time that a handler has to return once its job is cancelled.
     pub(crate) cancel_grace: Duration,
     /// The store's notices about jobs that were enqueued without a node.
@@ -206,14 +206,14 @@ pub(crate) struct Setup {
 }
 
 /// The job actors, connected but not yet started.
-pub(super) struct Jobs {
-    pub(super) unstarted: unstarted::Jobs,
+pub(super) struct JobWiring {
+    pub(super) unstarted: unstarted::UnstartedJobs,
     pub(super) recipients: Recipients,
-    pub(super) machines: Machines,
+    pub(super) machines: JobMachines,
     pub(super) setup: Setup,
 }
 
-impl Jobs {
+impl JobWiring {
     /// Starts the job actors, beginning with the deque owner and the collector, to which the others
     /// send messages. `before_handlers` then starts any other actors that handlers need.
     ///
@@ -223,11 +223,11 @@ impl Jobs {
         self,
         w: &mut Wiring,
         arbiters: &Arbiters,
-        deaths: &Deaths,
+        deaths: &DeathReporter,
         shared: &Shared,
-        running: &mut Vec<Running>,
-        before_handlers: impl FnOnce(&mut Vec<Running>) -> T,
-    ) -> (T, Running) {
+        running: &mut Vec<RunningActor>,
+        before_handlers: impl FnOnce(&mut Vec<RunningActor>) -> T,
+    ) -> (T, RunningActor) {
         let Self { unstarted, recipients, machines, setup } = self;
         let (control, work) = (&arbiters.control, &arbiters.work);
         let rules =

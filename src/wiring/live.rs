@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meshwork_actors::live::handle::Commands;
+use meshwork_actors::live::handle::HubCommands;
 use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients};
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::store::messages::StoreHandle;
@@ -23,7 +23,7 @@ pub(super) fn connect(
     to: &UnstartedNode,
     shared: &Shared,
     store: &StoreHandle,
-    commands: Commands,
+    commands: HubCommands,
 ) -> impl FnOnce(&mut FairContext<LiveHub>) -> LiveHub + Send + use<> {
     let (identity, table) = (w.reads(HUB, &shared.identity), w.reads(HUB, &shared.table));
     let recipients = Recipients {

@@ -7,7 +7,7 @@ use meshwork_actors::membership::membership_store::{self, MembershipStore};
 use meshwork_actors::membership::messages::Transmit;
 use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::membership::swim_prober::{self, SwimProber};
-use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::transport::channel::Endpoint;
 use meshwork_protocol::membership::detector::Detector;
 use meshwork_protocol::membership::members::Members;
@@ -65,30 +65,30 @@ impl Recipients {
 }
 
 /// The state machines that the membership actors drive.
-pub(crate) struct Machines {
+pub(crate) struct MembershipMachines {
     pub(crate) detector: Detector,
     pub(crate) members: Members,
 }
 
 /// The membership actors, connected but not yet started.
-pub(super) struct Membership {
-    pub(super) unstarted: unstarted::Membership,
+pub(super) struct MembershipWiring {
+    pub(super) unstarted: unstarted::UnstartedMembership,
     pub(super) recipients: Recipients,
-    pub(super) machines: Machines,
+    pub(super) machines: MembershipMachines,
     /// The gossip port's UDP socket and TCP listener.
     pub(super) bound: Bound,
 }
 
-impl Membership {
+impl MembershipWiring {
     /// Starts the membership actors on the control arbiter. The socket starts last, because it
     /// feeds the others.
     pub(super) fn start(
         self,
         w: &mut Wiring,
         control: &ArbiterHandle,
-        deaths: &Deaths,
+        deaths: &DeathReporter,
         shared: &Shared,
-        running: &mut Vec<Running>,
+        running: &mut Vec<RunningActor>,
     ) {
         let Self { unstarted, recipients, machines, bound } = self;
         running.push(unstarted.ring_keeper.start(control, deaths, {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_actors::durable::actor_host::StoreRecipients;
-use meshwork_actors::durable::stage::{Codecs, Stage};
+use meshwork_actors::durable::stage::{Codecs, TurnRunner};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
     AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStarts, PauseStealer,
@@ -23,15 +23,15 @@ use meshwork_actors::output::appender::Appender;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
 use meshwork_actors::runtime::metrics::Metrics;
-use meshwork_actors::runtime::overseer::{Overseer, Seeding, StopReason};
-use meshwork_actors::runtime::start::{Death, Deaths, Running};
+use meshwork_actors::runtime::overseer::{JoinStatus, Overseer, StopReason};
+use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
 use meshwork_actors::singletons::messages::{AwaitSingletons, CallSingleton};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::{
-    Foretell, NoteProgress, Prune, Release, Retire, Shrink, WriteReport,
+    DeclareLeaseEnd, NoteProgress, Prune, Release, Retire, Shrink, WriteReport,
 };
 use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
@@ -40,10 +40,10 @@ use crate::handler::enqueuer::Enqueuer;
 use crate::handler::steps::store::{NodeFlows, StepStore};
 use crate::links::Links;
 use crate::wiring::courier;
-use crate::wiring::durable::{self, Durable};
-use crate::wiring::jobs::{self, Jobs};
+use crate::wiring::durable::{self, DurableWiring};
+use crate::wiring::jobs::{self, JobWiring};
 use crate::wiring::live;
-use crate::wiring::membership::{self, Membership};
+use crate::wiring::membership::{self, MembershipWiring};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::{self, PassParts, StopWorkers, WiredPasses};
 use crate::wiring::placement::Arbiters;
@@ -52,11 +52,11 @@ use crate::wiring::shared::Shared;
 use crate::wiring::singletons::Singletons;
 use crate::wiring::unstarted::UnstartedNode;
 
-pub(crate) use crate::wiring::jobs::{Machines as JobMachines, Setup as JobSetup};
-pub(crate) use crate::wiring::membership::Machines as MembershipMachines;
+pub(crate) use crate::wiring::jobs::{JobMachines, Setup as JobSetup};
+pub(crate) use crate::wiring::membership::MembershipMachines;
 
 /// The components from which a node is assembled.
-pub(crate) struct Parts {
+pub(crate) struct NodeParts {
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassParts>,
     pub(crate) identity: Arc<Identity>,
@@ -71,25 +71,25 @@ pub(crate) struct Parts {
     pub(crate) gossip: Bound,
     /// An empty hash ring.
     pub(crate) ring: HashRing,
-    pub(crate) membership: membership::Machines,
-    pub(crate) jobs: jobs::Machines,
+    pub(crate) membership: MembershipMachines,
+    pub(crate) jobs: JobMachines,
     pub(crate) setup: jobs::Setup,
     pub(crate) host: HostConfig,
     pub(crate) codecs: Arc<Codecs>,
     pub(crate) singletons: Singletons,
     /// The channel on which all actors, including the store, report that they have stopped.
-    pub(crate) deaths: Deaths,
-    pub(crate) reports: mpsc::UnboundedReceiver<Death>,
+    pub(crate) deaths: DeathReporter,
+    pub(crate) reports: mpsc::UnboundedReceiver<ActorDeath>,
 }
 
 /// A node's running actors.
 pub(crate) struct Wired {
     pub(crate) record: WiringRecord,
-    pub(crate) deaths: Deaths,
+    pub(crate) deaths: DeathReporter,
     /// The actors in start order. They are stopped in reverse.
-    pub(crate) running: Vec<Running>,
+    pub(crate) running: Vec<RunningActor>,
     /// The lease keeper, which is stopped before the actors in `running`.
-    pub(crate) lease_keeper: Running,
+    pub(crate) lease_keeper: RunningActor,
     pub(crate) drain: DrainRecipients,
     pub(crate) retention: RetentionRecipients,
     pub(crate) progress: ProgressRecipients,
@@ -114,7 +114,7 @@ pub(crate) struct Wired {
     pub(crate) load: Arc<LoadCell>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: watch::Receiver<Option<StopReason>>,
-    pub(crate) seeding: watch::Receiver<Seeding>,
+    pub(crate) seeding: watch::Receiver<JoinStatus>,
     /// Whether an operator has asked the node to drain.
     pub(crate) drain_requested: watch::Receiver<bool>,
     #[cfg(target_os = "linux")]
@@ -134,7 +134,7 @@ pub(crate) struct DrainRecipients {
     pub(crate) await_singletons: Recipient<AwaitSingletons>,
     pub(crate) leave: Recipient<Leave>,
     pub(crate) release: Recipient<Call<Release>>,
-    pub(crate) foretell: Recipient<Call<Foretell>>,
+    pub(crate) declare_lease_end: Recipient<Call<DeclareLeaseEnd>>,
     pub(crate) retire: Recipient<Call<Retire>>,
     /// Closes the store. Used only if this node started it.
     pub(crate) close: Recipient<Close>,
@@ -178,7 +178,7 @@ pub(crate) enum WireError {
 }
 
 /// Creates all addresses, then all recipients, and then starts the actors.
-pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError> {
+pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, WireError> {
     let mut wiring = Wiring::default();
     let w = &mut wiring;
     if let Some(name) = parts.own_store {
@@ -191,7 +191,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         .map(|parts| passes::UnstartedPasses::new(w, parts, &unstarted.jobs.collector))
         .transpose()?;
 
-    let Parts { identity, metrics, store, links, deaths, reports, .. } = parts;
+    let NodeParts { identity, metrics, store, links, deaths, reports, .. } = parts;
     let (live, commands) = Live::channel(w.writes("LiveHub", &metrics));
     let shared = Shared {
         identity,
@@ -232,7 +232,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         await_singletons: w.recipient("Drain", &unstarted.singletons),
         leave: w.recipient("Drain", &unstarted.membership.members),
         release: w.given("Drain", STORE, &store.release),
-        foretell: w.given("Drain", STORE, &store.foretell),
+        declare_lease_end: w.given("Drain", STORE, &store.foretell),
         retire: w.given("Drain", STORE, &store.retire),
         close: w.given("Drain", STORE, &store.close),
         identity: w.writes("Drain", &shared.identity),
@@ -283,7 +283,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     arbiters.work.spawn(appends);
     let extensions = extensions.with(live.clone()).with(appender.clone());
     let (stop_sender, stop) = watch::channel(None);
-    let (seeding_sender, seeding) = watch::channel(Seeding::default());
+    let (seeding_sender, seeding) = watch::channel(JoinStatus::default());
     let (drain_sender, drain_requested) = watch::channel(false);
     let mut running = Vec::new();
     running.push(unstarted.overseer.start(&arbiters.control, &deaths, move |_| {
@@ -292,11 +292,11 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     running.push(unstarted.courier.start(&arbiters.work, &deaths, courier));
     running.push(unstarted.relay.start(&arbiters.work, &deaths, relay));
     running.push(unstarted.live.start(&arbiters.work, &deaths, hub));
-    let durable = Durable {
+    let durable = DurableWiring {
         unstarted: unstarted.durable,
         recipients: durable,
         config: parts.host,
-        stage: Stage {
+        runner: TurnRunner {
             node: shared.identity.node.clone(),
             codecs: parts.codecs,
             handlers: parts.setup.handlers.clone(),
@@ -306,23 +306,24 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         },
         max_attempts: parts.setup.max_attempts.clone(),
     };
-    let jobs = Jobs {
+    let jobs = JobWiring {
         unstarted: unstarted.jobs,
         recipients: jobs,
         machines: parts.jobs,
         setup: jobs::Setup { extensions, ..parts.setup },
     };
     #[cfg(target_os = "linux")]
-    let start_passes =
-        |running: &mut Vec<Running>| passes.map(|passes| passes.start(arbiters, &deaths, running));
+    let start_passes = |running: &mut Vec<RunningActor>| {
+        passes.map(|passes| passes.start(arbiters, &deaths, running))
+    };
     #[cfg(not(target_os = "linux"))]
-    let start_passes = |_: &mut Vec<Running>| ();
+    let start_passes = |_: &mut Vec<RunningActor>| ();
     #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "passes need Linux"))]
     let (passes, lease_keeper) =
         jobs.start(w, arbiters, &deaths, &shared, &mut running, start_passes);
     durable.start(w, arbiters, &deaths, &shared, &mut running);
     running.push(unstarted.singletons.start(&arbiters.work, &deaths, router));
-    let membership = Membership {
+    let membership = MembershipWiring {
         unstarted: unstarted.membership,
         recipients: membership,
         machines: parts.membership,

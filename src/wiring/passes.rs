@@ -16,7 +16,7 @@ use meshwork_actors::passes::watchdog::Watchdog;
 use meshwork_actors::passes::worker::registry::PassRegistry;
 use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
 use meshwork_actors::runtime::fair::FairContext;
-use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor, Unstarted};
 
 pub(super) use meshwork_actors::passes::messages::StopWorkers;
 
@@ -49,8 +49,8 @@ pub(crate) struct WiredPasses {
 pub(crate) fn wire_passes(
     parts: PassParts,
     arbiters: &Arbiters,
-    deaths: &Deaths,
-) -> Result<(WiredPasses, WiringRecord, Vec<Running>), JoinError> {
+    deaths: &DeathReporter,
+) -> Result<(WiredPasses, WiringRecord, Vec<RunningActor>), JoinError> {
     let mut wiring = Wiring::default();
     let collector = wiring.actor("ResultCollector", WORK, 1_024);
     let passes = UnstartedPasses::new(&mut wiring, parts, &collector)?;
@@ -107,8 +107,8 @@ impl UnstartedPasses {
     pub(super) fn start(
         self,
         arbiters: &Arbiters,
-        deaths: &Deaths,
-        running: &mut Vec<Running>,
+        deaths: &DeathReporter,
+        running: &mut Vec<RunningActor>,
     ) -> WiredPasses {
         let Self { parts, submitter, worker, heartbeat, watchdog } = self;
         let wired = WiredPasses {

@@ -117,23 +117,23 @@ pub(crate) struct Arbiters {
     has_own_for_actors: bool,
     pub(crate) store: ArbiterHandle,
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "it is only dropped"))]
-    own: Own,
+    own: OwnedArbiters,
     /// The handler arbiters that the node created. `Mesh` handles keep them alive, because the
     /// application may still use a pooled connection that a handler opened on one.
-    pub(crate) of_handlers: Arc<Own>,
+    pub(crate) of_handlers: Arc<OwnedArbiters>,
 }
 
 /// Arbiters that are stopped when this is dropped, including after a failure to create further
 /// ones.
 #[derive(Default)]
-pub(crate) struct Own(Vec<Arbiter>);
+pub(crate) struct OwnedArbiters(Vec<Arbiter>);
 
 impl Arbiters {
     /// Creates the arbiters of a process that has only passes, and no handlers or store.
     #[cfg(target_os = "linux")]
     pub(crate) fn of_passes(placement: &Placement) -> std::io::Result<Self> {
         let mut placement = placement.clone();
-        let mut own = Own::default();
+        let mut own = OwnedArbiters::default();
         for given in [&mut placement.control, &mut placement.work] {
             if given.is_none() {
                 let arbiter = Arbiter::try_new()?;
@@ -149,7 +149,7 @@ impl Arbiters {
     }
 
     pub(crate) fn new(placement: &Placement, has_actors: bool) -> std::io::Result<Self> {
-        let (mut own, mut of_handlers) = (Own::default(), Own::default());
+        let (mut own, mut of_handlers) = (OwnedArbiters::default(), OwnedArbiters::default());
         let control = own.place(placement.control.as_ref())?;
         let work = own.place(placement.work.as_ref())?;
         let mut tenants = placement.tenants.clone();
@@ -197,7 +197,7 @@ impl Arbiters {
     pub(crate) fn stop(self) {}
 }
 
-impl Own {
+impl OwnedArbiters {
     /// Returns the given arbiter, or else a new one.
     fn place(&mut self, given: Option<&ArbiterHandle>) -> std::io::Result<ArbiterHandle> {
         if let Some(arbiter) = given {
@@ -216,7 +216,7 @@ impl Own {
     }
 }
 
-impl Drop for Own {
+impl Drop for OwnedArbiters {
     fn drop(&mut self) {
         self.stop();
     }

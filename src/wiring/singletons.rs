@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meshwork_actors::jobs::runner::Extensions;
 use meshwork_actors::runtime::fair::FairContext;
-use meshwork_actors::singletons::host::{Host, StoreRecipients};
+use meshwork_actors::singletons::host::{SingletonHost, StoreRecipients};
 use meshwork_actors::singletons::instance::Instance;
 use meshwork_actors::singletons::{Setup, SingletonRouter};
 use meshwork_actors::store::messages::StoreHandle;
@@ -23,7 +23,7 @@ const ROUTER: &str = "SingletonRouter";
 type Create = Box<dyn Fn(u64, Extensions) -> Box<dyn Instance> + Send>;
 
 /// A registered singleton, without its actor's type.
-pub(crate) struct Definition {
+pub(crate) struct SingletonDefinition {
     pub(crate) create: Create,
     pub(crate) revision: u32,
     /// The reason why the definition is invalid, which makes startup fail.
@@ -32,7 +32,7 @@ pub(crate) struct Definition {
 
 /// The definitions and settings of a node's singletons.
 pub(crate) struct Singletons {
-    pub(crate) definitions: BTreeMap<String, Definition>,
+    pub(crate) definitions: BTreeMap<String, SingletonDefinition>,
     pub(crate) crash_budget: usize,
     pub(crate) extensions: Extensions,
     /// The deadline of the drain, once it is requested.
@@ -56,17 +56,18 @@ impl Singletons {
             commit: w.given(ROUTER, STORE, &store.commit_turn),
             lease_of: w.given(ROUTER, STORE, &store.lease_of),
         };
-        let hosts = definitions.into_iter().map(|(name, Definition { create, revision, .. })| {
-            let extensions = extensions.clone();
-            Host {
-                name,
-                create: Box::new(move |token| create(token, extensions.clone())),
-                config: Config { first: identity.owner(), crash_budget, revision },
-                identity: identity.clone(),
-                store: store.clone(),
-                shutdown: shutdown.clone(),
-            }
-        });
+        let hosts =
+            definitions.into_iter().map(|(name, SingletonDefinition { create, revision, .. })| {
+                let extensions = extensions.clone();
+                SingletonHost {
+                    name,
+                    create: Box::new(move |token| create(token, extensions.clone())),
+                    config: Config { first: identity.owner(), crash_budget, revision },
+                    identity: identity.clone(),
+                    store: store.clone(),
+                    shutdown: shutdown.clone(),
+                }
+            });
         let hosts = hosts.zip(arbiters.tenants.iter().cloned().cycle()).collect();
         let setup = Setup {
             identity,

@@ -28,28 +28,28 @@ use crate::wiring::record::{ACTORS, CONTROL, TENANT, WORK, Wiring};
 
 pub(super) struct UnstartedNode {
     pub(super) overseer: Unstarted<Overseer>,
-    pub(super) membership: Membership,
-    pub(super) jobs: Jobs,
-    pub(super) durable: Durable,
+    pub(super) membership: UnstartedMembership,
+    pub(super) jobs: UnstartedJobs,
+    pub(super) durable: UnstartedDurable,
     pub(super) courier: Unstarted<Courier>,
     pub(super) relay: Unstarted<Relay>,
     pub(super) live: Unstarted<LiveHub>,
     pub(super) singletons: Unstarted<SingletonRouter>,
 }
 
-pub(super) struct Durable {
+pub(super) struct UnstartedDurable {
     pub(super) host: Unstarted<ActorHost>,
     pub(super) shards: Vec<Unstarted<ActorShard>>,
 }
 
-pub(super) struct Membership {
+pub(super) struct UnstartedMembership {
     pub(super) socket: Unstarted<GossipSocket>,
     pub(super) prober: Unstarted<SwimProber>,
     pub(super) members: Unstarted<MembershipStore>,
     pub(super) ring_keeper: Unstarted<RingKeeper>,
 }
 
-pub(super) struct Jobs {
+pub(super) struct UnstartedJobs {
     pub(super) lease_keeper: Unstarted<LeaseKeeper>,
     pub(super) collector: Unstarted<ResultCollector>,
     pub(super) deque: Unstarted<DequeOwner>,
@@ -64,13 +64,13 @@ impl UnstartedNode {
     pub(super) fn new(w: &mut Wiring, arbiters: &Arbiters) -> Self {
         Self {
             overseer: w.actor("Overseer", CONTROL, 64),
-            membership: Membership {
+            membership: UnstartedMembership {
                 socket: w.actor("GossipSocket", CONTROL, 1_024),
                 prober: w.actor("SwimProber", CONTROL, 1_024),
                 members: w.actor("MembershipStore", CONTROL, 256),
                 ring_keeper: w.actor("RingKeeper", CONTROL, 256),
             },
-            jobs: Jobs {
+            jobs: UnstartedJobs {
                 lease_keeper: w.actor("LeaseKeeper", CONTROL, 64),
                 collector: w.actor("ResultCollector", WORK, 1_024),
                 deque: w.actor("DequeOwner", WORK, 4_096),
@@ -79,7 +79,7 @@ impl UnstartedNode {
                 executor: w.actor("TenantExecutor", WORK, 1_024),
                 shards: w.actors("TenantShard", TENANT, 1_024, arbiters.tenants.len()),
             },
-            durable: Durable {
+            durable: UnstartedDurable {
                 host: w.actor("ActorHost", WORK, 4_096),
                 shards: w.actors("ActorShard", ACTORS, 1_024, arbiters.actors.len()),
             },

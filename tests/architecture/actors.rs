@@ -94,14 +94,14 @@ const DATABASES: [&str; 2] = ["PostgresStore", "SqliteStore"];
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "includes the actors of passes")]
-async fn the_actor_table_says_what_the_wiring_does() {
+async fn actor_table_matches_wiring() {
     let record = recorded().await;
     let rows = rows();
     let actors: BTreeSet<&str> = record.actors.iter().map(|a| a.name).collect();
     let documented: BTreeSet<&str> =
         rows.keys().map(String::as_str).filter(|name| !DATABASES.contains(name)).collect();
     assert_eq!(documented, actors, "the table has every actor that is started, and no other");
-    agree(&record, &rows);
+    assert_matches_table(&record, &rows);
     for (task, documented) in tasks() {
         assert_eq!(documented, edges_of(&record, &task), "what {task} sends");
     }
@@ -128,7 +128,7 @@ fn the_overview_lists_the_same_actors_and_arbiters_as_the_full_table() {
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "includes the actors of passes")]
-async fn the_table_of_shared_state_says_what_the_wiring_does() {
+async fn shared_state_table_matches_wiring() {
     let record = recorded().await;
     let mut documented = BTreeSet::new();
     for [state, _, writers, readers] in table(RUNTIME, "| state | what it is |") {
@@ -146,7 +146,7 @@ async fn the_table_of_shared_state_says_what_the_wiring_does() {
 
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn the_table_holds_for_passes_without_a_node() {
+async fn actor_table_matches_wiring_of_standalone_passes() {
     let directory = tempfile::tempdir().unwrap();
     let rows = rows();
     let passes = Passes::builder(directory.path()).start().await.unwrap();
@@ -163,7 +163,7 @@ async fn the_table_holds_for_passes_without_a_node() {
         }
         (name, row)
     });
-    agree(&record, &rows.collect());
+    assert_matches_table(&record, &rows.collect());
 
     let workers = Passes::builder(directory.path()).start_workers().await.unwrap();
     let record = workers.wiring().unwrap().clone();
@@ -178,7 +178,7 @@ fn edges_of(record: &WiringRecord, sender: &str) -> BTreeSet<(String, String)> {
 }
 
 /// Asserts that each recorded actor and recipient matches its row in the table.
-fn agree(record: &WiringRecord, rows: &BTreeMap<String, Row>) {
+fn assert_matches_table(record: &WiringRecord, rows: &BTreeMap<String, Row>) {
     let actors: BTreeSet<&str> = record.actors.iter().map(|a| a.name).collect();
     for actor in &record.actors {
         let row = &rows[actor.name];

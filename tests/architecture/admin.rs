@@ -9,7 +9,7 @@ const REQUESTS: [&str; 9] = [
     "Cancel",
     "CancelUnstarted",
     "Delete",
-    "Replay",
+    "RetryJobs",
     "RequestDrain",
     "Rewind",
     "RunNow",

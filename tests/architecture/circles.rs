@@ -13,7 +13,7 @@ use crate::report;
 use crate::sources::{Crate, crates};
 
 /// Returns each import cycle in `sources`, as its parts and the imports that form it.
-fn circles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, String)>> {
+fn cycles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, String)>> {
     let imports = Imports::new(sources);
     let mut levels: BTreeMap<&[String], Vec<(usize, usize)>> = BTreeMap::new();
     for (from, needed) in imports.of.iter().enumerate() {
@@ -23,7 +23,7 @@ fn circles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, Stri
             levels.entry(&a.module[..common]).or_default().push((from, to));
         }
     }
-    let mut circles = BTreeMap::new();
+    let mut cycles = BTreeMap::new();
     for (level, edges) in levels {
         // The name of the part that contains a file, or `None` for the folder's own module file.
         let part = |file: usize| sources.files[file].module.get(level.len()).map(String::as_str);
@@ -31,21 +31,21 @@ fn circles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, Stri
         for &(from, to) in &edges {
             graph.add_edge(part(from), part(to), ());
         }
-        for circle in tarjan_scc(&graph).into_iter().filter(|parts| parts.len() > 1) {
+        for cycle in tarjan_scc(&graph).into_iter().filter(|parts| parts.len() > 1) {
             let within: BTreeSet<(String, String)> = edges
                 .iter()
-                .filter(|(from, to)| circle.contains(&part(*from)) && circle.contains(&part(*to)))
+                .filter(|(from, to)| cycle.contains(&part(*from)) && cycle.contains(&part(*to)))
                 .map(|&(from, to)| {
                     (sources.files[from].path.clone(), sources.files[to].path.clone())
                 })
                 .collect();
-            let parts = circle
+            let parts = cycle
                 .into_iter()
                 .map(|name| [&level.join("::"), name.unwrap_or("(its own file)")].join("::"));
-            circles.insert(parts.collect(), within);
+            cycles.insert(parts.collect(), within);
         }
     }
-    circles
+    cycles
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn no_two_files_and_no_two_folders_import_each_other() {
     let all = crates();
     let mut found = 0;
     let mut text = String::new();
-    for (parts, imports) in all.iter().flat_map(circles) {
+    for (parts, imports) in all.iter().flat_map(cycles) {
         found += 1;
         text.push_str(&format!("circle: {}\n", Vec::from_iter(parts).join(", ")));
         for (from, to) in imports {

@@ -26,7 +26,7 @@ fn section<'a>(text: &'a str, heading: &str) -> &'a str {
 }
 
 /// Returns each source file that `text` cites, and the item name that follows it, if any.
-fn places(text: &str) -> Vec<(&str, Option<&str>)> {
+fn citations(text: &str) -> Vec<(&str, Option<&str>)> {
     let spans: Vec<&str> = text.split('`').collect();
     // The spans at odd indices are between backticks.
     let quoted = (1..spans.len()).step_by(2);
@@ -59,7 +59,7 @@ fn every_cited_file_and_item_exists() {
     assert!(pages.len() >= 9, "only {} pages were found", pages.len());
     let mut wrong = String::new();
     for (page, text) in &pages {
-        for (path, item) in places(text) {
+        for (path, item) in citations(text) {
             let Ok(source) = std::fs::read_to_string(workspace().join(path)) else {
                 wrong.push_str(&format!("{page}: there is no {path}\n"));
                 continue;
@@ -73,7 +73,7 @@ fn every_cited_file_and_item_exists() {
 }
 
 #[test]
-fn flows_and_invariants_lead_to_code() {
+fn flows_and_invariants_cite_code() {
     for (page, heading) in [
         (ARCHITECTURE, "### A job, from `Enqueue` to its commit"),
         (ARCHITECTURE, "### A steal, from an idle node to a busy one"),
@@ -83,8 +83,8 @@ fn flows_and_invariants_lead_to_code() {
         (FAILURES, "# Failures"),
     ] {
         let text = read(page);
-        let places = places(section(&text, heading));
-        assert!(places.len() >= 7, "{page}, {heading}: only {places:?}");
+        let citations = citations(section(&text, heading));
+        assert!(citations.len() >= 7, "{page}, {heading}: only {citations:?}");
     }
     let (text, table) = (read(ARCHITECTURE), read(INVARIANTS));
     let numbers = section(&text, "## Invariants").lines().filter_map(|line| line.split_once(". "));
@@ -92,7 +92,7 @@ fn flows_and_invariants_lead_to_code() {
     assert!(numbers.len() >= 20, "only {numbers:?} were found");
     for number in numbers {
         let row = table.lines().find(|row| row.starts_with(&format!("| {number}. ")));
-        let cited = row.unwrap_or_default().split('|').filter(|cell| !places(cell).is_empty());
+        let cited = row.unwrap_or_default().split('|').filter(|cell| !citations(cell).is_empty());
         assert_eq!(cited.count(), 2, "{INVARIANTS} must name the code and the test of {number}");
     }
 }
@@ -102,12 +102,12 @@ fn every_failure_names_one_test() {
     let text = read(FAILURES);
     let is_row = |line: &&str| line.starts_with("| ") && !line.starts_with("| failure |");
     for row in text.lines().filter(is_row) {
-        assert_eq!(places(row).iter().filter(|(_, test)| test.is_some()).count(), 1, "{row}");
+        assert_eq!(citations(row).iter().filter(|(_, test)| test.is_some()).count(), 1, "{row}");
     }
 }
 
 #[test]
-fn the_tree_is_the_folders_that_there_are() {
+fn documented_tree_matches_source_folders() {
     let text = read(ARCHITECTURE);
     let tree = section(&text, "## Crates").split("```").nth(1).expect("a tree").to_owned();
     let mut named = BTreeSet::new();

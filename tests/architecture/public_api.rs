@@ -218,7 +218,7 @@ fn listing() -> String {
 static LISTING: LazyLock<String> = LazyLock::new(listing);
 
 #[test]
-fn the_public_api_is_as_it_was() {
+fn public_api_matches_golden_file() {
     let (text, path) = (&*LISTING, workspace().join(GOLDEN));
     if std::env::var_os("MESHWORK_BLESS").is_some() {
         std::fs::write(&path, text).unwrap();

@@ -4,7 +4,7 @@
 use crate::sources::texts;
 
 /// Paths that the libraries and the binary must not use, each with its replacement.
-const INSTEAD: [(&str, &str); 9] = [
+const REPLACEMENTS: [(&str, &str); 9] = [
     ("actix::spawn", "actix_rt::spawn"),
     ("actix::clock", "actix_rt::time"),
     ("actix::System", "actix_rt::System"),
@@ -18,7 +18,7 @@ const INSTEAD: [(&str, &str); 9] = [
 
 /// Tokio paths that are allowed, either because `actix_rt` has no equivalent, or because
 /// `meshwork status` runs without an actix system.
-const MISSING: [&str; 7] = [
+const EXEMPT: [&str; 7] = [
     "tokio::signal::windows",
     "tokio::time::timeout_at",
     "tokio::time::MissedTickBehavior",
@@ -29,7 +29,7 @@ const MISSING: [&str; 7] = [
 ];
 
 #[test]
-fn the_runtime_is_named_by_its_own_name() {
+fn runtime_items_are_imported_from_actix_rt() {
     let (mut wrong, mut named) = (String::new(), 0);
     for (path, text) in texts(&["rs"]) {
         if !(path.starts_with("src/") || path.starts_with("actors/src/")) {
@@ -38,8 +38,8 @@ fn the_runtime_is_named_by_its_own_name() {
         for (at, line) in text.lines().enumerate() {
             named += usize::from(line.contains("actix_rt::"));
             let is_code = !line.trim_start().starts_with("//");
-            let is_missing = MISSING.iter().any(|missing| line.contains(missing));
-            for (name, instead) in INSTEAD {
+            let is_missing = EXEMPT.iter().any(|missing| line.contains(missing));
+            for (name, instead) in REPLACEMENTS {
                 if is_code && !is_missing && line.contains(name) {
                     wrong.push_str(&format!("{path}:{}: {name}; write {instead}\n", at + 1));
                 }

@@ -82,7 +82,7 @@ fn row(setting: &Setting) -> String {
 }
 
 #[test]
-fn the_table_of_settings_is_the_list_in_the_code() {
+fn settings_table_matches_code() {
     let rows: String = Setting::all().iter().map(row).collect();
     let table = format!("| Key | Default | Range | Description |\n|---|---|---|---|\n{rows}");
     assert_generated("docs/reference/settings.md", "settings", &table);
@@ -113,7 +113,7 @@ fn methods(builder: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn each_method_of_the_builder_is_a_setting_or_says_why_not() {
+fn each_mesh_builder_method_has_setting_or_exemption() {
     let settings = Setting::all().iter().map(method);
     // `tenant` sets the same options as `tenants`, but for a single tenant.
     let named = settings.chain(["tenant"]).chain(NO_SETTINGS.map(|(method, _)| method));
@@ -126,7 +126,7 @@ fn each_method_of_the_builder_is_a_setting_or_says_why_not() {
 }
 
 #[test]
-fn each_method_of_the_builder_of_passes_is_a_setting_or_says_why_not() {
+fn each_passes_builder_method_has_setting_or_exemption() {
     let settings = Setting::all().iter().filter_map(|it| it.key().strip_prefix("passes."));
     let named = settings.chain(NO_SETTINGS_OF_PASSES.map(|(method, _)| method));
     let named: BTreeSet<String> = named.map(Into::into).collect();
@@ -138,7 +138,7 @@ fn each_method_of_the_builder_of_passes_is_a_setting_or_says_why_not() {
 }
 
 /// Returns the minimum and maximum of a number or duration setting.
-fn ends(setting: &Setting) -> Vec<String> {
+fn bounds(setting: &Setting) -> Vec<String> {
     match setting.range().split(' ').collect::<Vec<_>>()[..] {
         [least, "to", greatest] => vec![least.into(), greatest.into()],
         [least, "or", "more"] => vec![least.into()],
@@ -147,10 +147,10 @@ fn ends(setting: &Setting) -> Vec<String> {
 }
 
 #[test]
-fn each_method_of_the_builder_says_its_range_and_its_default() {
+fn each_builder_method_documents_range_and_default() {
     let source = include_str!("../../src/node/builder.rs");
     for setting in
-        Setting::all().iter().filter(|it| !ends(it).is_empty() && !it.key().contains('.'))
+        Setting::all().iter().filter(|it| !bounds(it).is_empty() && !it.key().contains('.'))
     {
         let (before, _) = source.split_once(&format!("pub fn {}(", setting.key())).unwrap();
         let (_, said) = before.rsplit_once("\n\n").unwrap();
@@ -163,9 +163,9 @@ fn each_method_of_the_builder_says_its_range_and_its_default() {
 
 #[cfg(feature = "settings")]
 #[test]
-fn no_setting_alone_fails_for_the_default_of_another() {
+fn setting_bounds_are_valid_with_all_other_defaults() {
     for setting in Setting::all() {
-        for value in ends(setting) {
+        for value in bounds(setting) {
             let checked =
                 meshwork::Mesh::builder("a").setting(setting.key(), &value).unwrap().to_toml();
             assert!(checked.is_ok(), "{} = {value}: {checked:?}", setting.key());

@@ -2,31 +2,31 @@
 
 use serde_json::{Value, json};
 
-use meshwork_test_support::cli::place::{Node, Place};
+use meshwork_test_support::cli::place::{Node, ShellDir};
 
 /// A node that runs a script for jobs of the kind `it`.
 struct Script {
     node: Node,
-    place: Place,
+    shell: ShellDir,
 }
 
 impl Script {
     fn new(text: &str, flags: &str) -> Self {
-        let place = Place::new();
-        std::fs::write(place.0.path().join("text"), text).unwrap();
+        let shell = ShellDir::new();
+        std::fs::write(shell.0.path().join("text"), text).unwrap();
         // Let another process write the executable. Otherwise a concurrent fork of this process
         // could keep it open for writing, which prevents running it.
-        place.run(0, "install text script");
-        Self { node: place.node(&format!("--run it=./script {flags}")), place }
+        shell.run(0, "install text script");
+        Self { node: shell.node(&format!("--run it=./script {flags}")), shell }
     }
 
     fn enqueue(&self, words: &str) -> String {
-        self.place.run(0, &format!("meshwork enqueue it {words}")).trim().into()
+        self.shell.run(0, &format!("meshwork enqueue it {words}")).trim().into()
     }
 
     fn ended(&self, id: &str) -> Value {
-        self.place.until(&format!(r#"meshwork jobs {id} --json | grep '"outcome":"'"#));
-        serde_json::from_str(&self.place.run(0, &format!("meshwork jobs {id} --json"))).unwrap()
+        self.shell.until(&format!(r#"meshwork jobs {id} --json | grep '"outcome":"'"#));
+        serde_json::from_str(&self.shell.run(0, &format!("meshwork jobs {id} --json"))).unwrap()
     }
 
     fn run(&self, words: &str) -> Value {
@@ -41,7 +41,7 @@ const GONE: &str = "test -s pid && ! grep -s 'State:.[^Z]' /proc/$(cat pid)/stat
 const HANGS: &str = "#!/bin/sh\ntrap '' TERM\nsleep 100 & echo $! >pid\nwait";
 
 #[test]
-fn a_shell_script_tells_its_outcome_by_its_status() {
+fn script_exit_status_determines_outcome() {
     let text = r#"#!/bin/sh
         read -r status
         echo "$JOB_KIND of $JOB_TENANT"
@@ -50,7 +50,7 @@ fn a_shell_script_tells_its_outcome_by_its_status() {
     let script = Script::new(text, "");
     assert_eq!(script.run("0 --tenant acme")["result"], "it of acme");
     assert_eq!(script.run("65")["error"], "exit status: 65: attempt 1");
-    script.place.until("grep 'WARN.*failed permanently.*exit status: 65.*#dead-job' log");
+    script.shell.until("grep 'WARN.*failed permanently.*exit status: 65.*#dead-job' log");
     assert_eq!(
         script.run("3 --max-attempts 2")["error"],
         "exit status: 3: attempt 2 (attempt 2 of 2)"
@@ -65,7 +65,7 @@ fn a_command_is_killed_before_its_node_when_memory_runs_out() {
 }
 
 #[test]
-fn a_python_script_takes_json_and_gives_json() {
+fn python_script_reads_and_returns_json() {
     let text = "#!/usr/bin/env python3\nimport json, sys\nprint(json.dumps({'sum': sum(json.load(sys.stdin))}))";
     let script = Script::new(text, "");
     assert_eq!(script.run("[1,18446744073709551614]")["result"], json!({ "sum": u64::MAX }));
@@ -73,10 +73,10 @@ fn a_python_script_takes_json_and_gives_json() {
 }
 
 #[test]
-fn one_that_hangs_is_killed_with_its_children_at_its_time_limit() {
+fn hung_command_and_its_children_are_killed_on_timeout() {
     let script = Script::new(HANGS, "--run-timeout 2s");
     assert_eq!(script.run("--max-attempts 1")["error"], "handler timed out after 2s");
-    script.place.until(GONE);
+    script.shell.until(GONE);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn output_that_a_child_forwards_after_the_exit_is_kept() {
                 read -r status\necho 42\necho why >&2\nexit $status";
     let script = Script::new(text, "");
     assert_eq!(script.run("0")["result"], 42);
-    assert_eq!(script.place.run(0, "cat out"), "42\n");
+    assert_eq!(script.shell.run(0, "cat out"), "42\n");
     assert_eq!(script.run("65")["error"], "exit status: 65: why");
 }
 
@@ -102,12 +102,12 @@ fn at_the_drain_limit_a_command_gets_sigterm_and_its_job_runs_again() {
                 trap 'sleep 0.3; touch clean; exit 0' TERM\nsleep 100 & echo $! >pid\nwait";
     let script = Script::new(text, "--drain 100ms --cancel-grace 1m");
     let id = script.enqueue("--max-attempts 1");
-    script.place.until("test -s pid");
+    script.shell.until("test -s pid");
     script.node.terminate();
-    script.place.until("grep 'left the mesh: unfinished jobs were aborted' log");
-    script.place.run(0, "test -e clean");
-    script.place.until("! test -e meshwork/a.sock");
-    let _node = script.place.node("--run it=./script");
+    script.shell.until("grep 'left the mesh: unfinished jobs were aborted' log");
+    script.shell.run(0, "test -e clean");
+    script.shell.until("! test -e meshwork/a.sock");
+    let _node = script.shell.node("--run it=./script");
     let job = script.ended(&id);
     assert_eq!(job["result"], 1);
     assert!(job["errors"].to_string().contains("stopped because its node shut down"), "{job}");
@@ -117,31 +117,31 @@ fn at_the_drain_limit_a_command_gets_sigterm_and_its_job_runs_again() {
 fn a_command_that_ignores_sigterm_does_not_prevent_a_shutdown() {
     let script = Script::new(HANGS, "--drain 100ms --cancel-grace 100ms");
     script.enqueue("");
-    script.place.until("test -s pid");
+    script.shell.until("test -s pid");
     script.node.terminate();
-    script.place.until("grep 'left the mesh: unfinished jobs were aborted' log");
-    script.place.until(GONE);
+    script.shell.until("grep 'left the mesh: unfinished jobs were aborted' log");
+    script.shell.until(GONE);
 }
 
 #[test]
 fn commands_come_from_the_settings_file() {
-    let place = Place::new();
-    let write = |text: &str| std::fs::write(place.0.path().join("node.toml"), text).unwrap();
+    let shell = ShellDir::new();
+    let write = |text: &str| std::fs::write(shell.0.path().join("node.toml"), text).unwrap();
     let print = "meshwork node --id a --config node.toml --print-config";
     let printed = "run = [\"it=echo a,b\", \"mail.send=cat\"]\nrun_timeout = \"120s\"\n";
     for text in [printed, "run_timeout = '2m'\n[run]\nit = 'echo a,b'\nmail.send = 'cat'"] {
         write(text);
-        place.says(0, print, printed);
+        shell.assert_prints(0, print, printed);
     }
     let flags = format!("{print} --run x=y --run-timeout 1.5s");
-    place.says(0, &flags, "run = [\"x=y\"]\nrun_timeout = \"1500ms\"\n");
+    shell.assert_prints(0, &flags, "run = [\"x=y\"]\nrun_timeout = \"1500ms\"\n");
 
-    let script = Script { node: place.node("--config node.toml"), place };
+    let script = Script { node: shell.node("--config node.toml"), shell };
     assert_eq!(script.run("")["result"], "a,b");
-    let place = &script.place;
-    let write = |text: &str| std::fs::write(place.0.path().join("node.toml"), text).unwrap();
+    let shell = &script.shell;
+    let write = |text: &str| std::fs::write(shell.0.path().join("node.toml"), text).unwrap();
     write("run_timeout = '2m'\nrun = 'it=true'");
-    place.says(0, "meshwork reload a", "run");
+    shell.assert_prints(0, "meshwork reload a", "run");
     for (text, error) in [
         ("run = [\n'a=b',\n'c']", "node.toml:3: run: expected KIND=COMMAND"),
         ("run = ['a=b', 'a=c']", "the job kind `a` has more than one command"),
@@ -151,95 +151,95 @@ fn commands_come_from_the_settings_file() {
         ("run_timout = '5s'", "did you mean `run_timeout`?"),
     ] {
         write(text);
-        place.says(2, print, error);
+        shell.assert_prints(2, print, error);
     }
-    place.says(2, "meshwork node --id a --run-timeout 1s", "--run-timeout requires --run");
+    shell.assert_prints(2, "meshwork node --id a --run-timeout 1s", "--run-timeout requires --run");
 }
 
 #[test]
-fn none_outlives_a_node_that_is_killed() {
+fn no_command_outlives_killed_node() {
     let script = Script::new(HANGS, "");
     script.enqueue("");
-    script.place.until("test -s pid");
+    script.shell.until("test -s pid");
     drop(script.node);
-    script.place.until(GONE);
+    script.shell.until(GONE);
 }
 
 #[test]
-fn one_that_is_cancelled_may_clean_up() {
+fn cancelled_command_can_clean_up() {
     let text =
         "#!/bin/sh\ntrap 'sleep 0.3; touch clean; exit 1' TERM\nsleep 100 & echo $! >pid\nwait";
     let script = Script::new(text, "");
     let id = script.enqueue("");
-    script.place.until(&format!("test -s pid && meshwork cancel {id}"));
+    script.shell.until(&format!("test -s pid && meshwork cancel {id}"));
     assert_eq!(script.ended(&id)["outcome"], "cancelled");
-    script.place.run(0, "test -e clean");
+    script.shell.run(0, "test -e clean");
 }
 
 #[test]
-fn a_flood_of_stdout_ends_the_job_and_of_stderr_the_end_is_kept() {
+fn excess_stdout_fails_job_and_excess_stderr_is_truncated() {
     let text = "#!/bin/sh\nread -r fd\necho $$ >pid\n[ $fd = 1 ] && exec yes\nyes | head -c 20000000 >&2\necho last >&2\nexit 65";
     let script = Script::new(text, "");
     assert_eq!(
         script.run("1")["error"],
         "the command wrote more than 1048576 bytes to stdout, and was killed"
     );
-    script.place.until(GONE);
+    script.shell.until(GONE);
     assert!(script.run("2")["error"].as_str().unwrap().ends_with("y\nlast"));
 }
 
 #[cfg(target_os = "linux")]
 #[test]
-fn one_that_forks_and_leaves_holds_nobody_up() {
+fn background_children_do_not_block_job_completion() {
     // The script never reads its arguments. One child stays in the process group, and the other
     // leaves the group but keeps the pipes open.
     let text = "#!/bin/sh\nsleep 100 & echo $! >pid\nsetsid sh -c 'echo $$ >left; exec sleep 100' &\n\
                 until [ -s left ]; do sleep 0.01; done\necho 7";
     let script = Script::new(text, "");
     assert_eq!(script.run(&format!("'\"{}\"'", "x".repeat(100_000)))["result"], 7);
-    script.place.until(GONE);
-    script.place.until("grep 'WARN.*#command-output' log");
-    script.place.run(0, "kill $(cat left)");
+    script.shell.until(GONE);
+    script.shell.until("grep 'WARN.*#command-output' log");
+    script.shell.run(0, "kill $(cat left)");
 }
 
 #[test]
 fn a_command_gets_its_grace_period_however_it_redirects_its_output() {
-    let place = Place::new();
+    let shell = ShellDir::new();
     let text = "trap 'sleep 0.3; touch clean.$JOB_ID; exit 1' TERM\n\
                 sh -c 'touch began.$JOB_ID; exec sleep 100' & wait";
-    std::fs::write(place.0.path().join("work"), text).unwrap();
-    let mut node = place.node(
+    std::fs::write(shell.0.path().join("work"), text).unwrap();
+    let mut node = shell.node(
         "--slots 6 --drain 100ms --cancel-grace 10m --run 'file=sh work >>out 2>&1; :' \
          --run 'all=exec >/dev/null 2>&1; sh work; :' --run 'behind=sh work >>out 2>&1 & wait'",
     );
     let start = |kind: &str| {
-        let id = place.run(0, &format!("meshwork enqueue {kind}")).trim().to_owned();
-        place.until(&format!("test -e began.{id}"));
+        let id = shell.run(0, &format!("meshwork enqueue {kind}")).trim().to_owned();
+        shell.until(&format!("test -e began.{id}"));
         id
     };
     let [cancelled, drained] = [(); 2].map(|()| ["file", "all", "behind"].map(start));
-    place.run(0, &format!("meshwork cancel {}", cancelled.join(" ")));
+    shell.run(0, &format!("meshwork cancel {}", cancelled.join(" ")));
     for id in cancelled {
-        place.until(&format!("test -e clean.{id}"));
+        shell.until(&format!("test -e clean.{id}"));
     }
     node.terminate();
     // The node does not wait for the rest of the grace period.
     assert!(node.wait().success());
     for id in drained {
-        place.run(0, &format!("test -e clean.{id}"));
+        shell.run(0, &format!("test -e clean.{id}"));
     }
 }
 
 #[test]
-fn a_worker_without_an_id_runs_what_is_due_and_what_a_crash_has_left() {
+fn worker_without_id_runs_due_and_interrupted_jobs() {
     let script = Script::new(HANGS, "--slots 1 --lease-term 3s");
     let ids = [(); 3].map(|()| script.enqueue(""));
-    script.place.until("test -s pid");
-    let Script { node, place } = script;
+    script.shell.until("test -s pid");
+    let Script { node, shell } = script;
     drop(node);
     let worker = "DATABASE_URL=s3cret meshwork node --lease-term 3s --run 'it=touch $JOB_ID'";
-    let said = place.run(0, &format!("{worker} --until-idle 1m"));
+    let said = shell.run(0, &format!("{worker} --until-idle 1m"));
     assert!(said.contains("DATABASE_URL is set") && !said.contains("s3cret"), "{said}");
-    place.run(0, &format!("ls {}", ids.join(" ")));
-    assert!(!place.run(0, "meshwork node --until-idle").contains("DATABASE_URL"));
+    shell.run(0, &format!("ls {}", ids.join(" ")));
+    assert!(!shell.run(0, "meshwork node --until-idle").contains("DATABASE_URL"));
 }

@@ -135,7 +135,7 @@ fn every_job_has_its_outcome_and_every_digest_is_right() {
 }
 
 #[test]
-fn without_a_word_the_demo_runs_over_this_folder() {
+fn demo_defaults_to_current_folder() {
     let (dir, temp) = (files(20), temp());
     let output = meshwork(temp.path()).current_dir(dir.path()).output().expect("the binary runs");
     let stdout = text(&output.stdout);
@@ -159,7 +159,7 @@ fn without_a_word_the_demo_runs_over_this_folder() {
 }
 
 #[test]
-fn a_small_tenants_waits_are_told_alone_and_beside_a_flood() {
+fn demo_reports_small_tenant_latency_with_and_without_flood() {
     let (dir, temp) = (files(10), temp());
     let output = meshwork(temp.path())
         .args(["demo", "--headless", "--json", "--tenants", "--jobs", "2040"])
@@ -253,7 +253,7 @@ fn a_database_is_kept_and_used_again() {
 }
 
 #[test]
-fn what_cannot_be_done_is_said_with_the_flag() {
+fn demo_errors_name_the_offending_flag() {
     let (dir, temp) = (files(1), temp());
     let letter = temp.path().join("letter.txt");
     fs::write(&letter, "Dear database, ".repeat(100)).expect("a file");
@@ -365,7 +365,7 @@ fn an_interrupt_leaves_no_process_and_no_folder() {
 }
 
 #[test]
-fn a_killed_parent_orphans_nobody() {
+fn killed_parent_leaves_no_orphans() {
     let (dir, temp) = (files(4), temp());
     let mut run = MidRun::start(temp.path(), dir.path());
     let connections = run.connections();
@@ -395,7 +395,7 @@ fn a_closed_stdout_ends_the_run_quietly() {
 }
 
 #[test]
-fn a_node_of_the_demo_can_be_looked_at() {
+fn demo_node_responds_to_status_command() {
     let (dir, temp) = (files(4), temp());
     let run = MidRun::start(temp.path(), dir.path());
     let socket = run.folder.join("us-east-1.sock");

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
 use meshwork_test_support::cli::import::{id, import_dependencies, job, to_lines};
-use meshwork_test_support::cli::jobs::{database, ids, meshwork, run, said, tell};
+use meshwork_test_support::cli::jobs::{database, decode_output, ids, meshwork, run, run_ok};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -228,7 +228,7 @@ fn rows_of_totals_and_units_get_a_warning_with_their_line() {
 }
 
 #[test]
-fn a_line_with_its_own_trace_does_not_inherit_the_state_of_another() {
+fn line_with_own_traceparent_does_not_inherit_tracestate() {
     let (importer, parent) = (Importer::new(), |n| format!("00-{n:032}-{n:016}-01"));
     let lines = format!("{{\"handler\": \"a\"}}\n{{\"traceparent\": \"{}\"}}\n", parent(2));
     let it = importer.import(
@@ -278,7 +278,7 @@ fn a_long_object_after_invalid_ones_is_stored() {
 }
 
 #[test]
-fn other_input_is_named_once_and_stores_nothing() {
+fn unsupported_input_is_reported_once_and_stores_nothing() {
     let importer = Importer::new();
     let (letter, rows) = ("Dear database,\n".repeat(300), "1,2\n".repeat(1_500));
     let (late, endless) =
@@ -321,7 +321,7 @@ fn other_input_is_named_once_and_stores_nothing() {
 }
 
 #[test]
-fn an_invalid_job_is_skipped_alone_wherever_it_is() {
+fn only_invalid_job_is_skipped_at_any_position() {
     let importer = Importer::new();
     let invalid: [&[u8]; 12] = [
         b"a,\"cut",
@@ -358,7 +358,7 @@ fn an_import_does_not_depend_on_the_order_of_its_lines() {
 }
 
 #[test]
-fn a_long_chain_in_reverse_is_stored_whole_or_not_at_all() {
+fn reversed_dependency_chain_is_stored_completely_or_not_at_all() {
     let importer = Importer::new();
     let mut chain: Vec<_> = (1..=2_100).rev().map(|n| job(n, &[n - 1])).collect();
     let it = importer.import("in", to_lines(&chain), &["a"]);
@@ -373,13 +373,13 @@ fn a_long_chain_in_reverse_is_stored_whole_or_not_at_all() {
 fn a_stored_job_is_a_duplicate_even_if_its_prerequisite_is_missing() {
     let importer = Importer::new();
     let temp = importer.0.path();
-    tell(temp, &["enqueue", "a", "--id", &id(2)]);
+    run_ok(temp, &["enqueue", "a", "--id", &id(2)]);
     fs::write(temp.join("in"), to_lines(&[job(2, &[9])])).unwrap();
-    assert_eq!(tell(temp, &["enqueue", "a", "--from", "in"]), "stored: 0, duplicates: 1\n");
+    assert_eq!(run_ok(temp, &["enqueue", "a", "--from", "in"]), "stored: 0, duplicates: 1\n");
 }
 
 #[test]
-fn an_interrupted_import_names_its_held_jobs_and_resumes_after_the_stored_ones() {
+fn interrupted_import_reports_deferred_jobs_and_resume_line() {
     let temp = database();
     let mut import = meshwork(temp.path(), &["enqueue", "a", "--from", "-"]);
     import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -390,14 +390,14 @@ fn an_interrupted_import_names_its_held_jobs_and_resumes_after_the_stored_ones()
     stdin.write_all(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     while ids(temp.path(), &[]).len() < 2 {}
     kill_process(Pid::from_child(&import), Signal::INT).unwrap();
-    let (stdout, stderr, status) = said(&import.wait_with_output().unwrap());
+    let (stdout, stderr, status) = decode_output(&import.wait_with_output().unwrap());
     assert_eq!((&*stdout, status), ("stored: 2, skipped: 1\n", Some(130)));
     let held = "line 2: after: the import stopped while this job was held back";
     assert_eq!(stderr, format!("{held}\nerror: interrupted; resume after line 4\n"));
 }
 
 #[test]
-fn an_import_that_stops_while_storing_a_held_job_names_it() {
+fn import_stopped_while_storing_deferred_job_reports_it() {
     let temp = database();
     let db = rusqlite::Connection::open(temp.path().join("meshwork.db")).unwrap();
     let full = "CREATE TRIGGER full BEFORE INSERT ON jobs WHEN new.arguments = '\"held\"'

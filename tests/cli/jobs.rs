@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 #[test]
-fn retention_rules_are_managed_and_bind_prune() {
+fn retention_rules_are_managed_and_respected_by_prune() {
     meshwork_test_support::cli::retention::manage_retention(&[]);
 }
 
@@ -28,18 +28,18 @@ fn jobs_are_stored_listed_cancelled_retried_and_removed_without_a_node() {
 }
 
 #[test]
-fn of_a_unique_key_one_job_is_there_and_no_retry_brings_a_second() {
+fn neither_enqueue_nor_retry_duplicates_unique_key() {
     let temp = database();
     let temp = temp.path();
     let enqueue = ["enqueue", "report", "--unique", "u", "--serial", "s", "--id"];
-    tell(temp, &[&enqueue[..], &[ID]].concat());
+    run_ok(temp, &[&enqueue[..], &[ID]].concat());
     let (stdout, stderr, status) = run(temp, &[&enqueue[..], &[OTHER]].concat());
     assert_eq!((stdout, status), (format!("{ID}\n"), Some(0)));
     assert_eq!(stderr, "a job with this unique key already exists; nothing was stored\n");
-    let shown = tell(temp, &["jobs", ID]);
+    let shown = run_ok(temp, &["jobs", ID]);
     assert!(shown.contains("\n  unique     u\n  serial     s\n"), "{shown}");
-    tell(temp, &["cancel", ID]);
-    assert_eq!(tell(temp, &[&enqueue[..], &[OTHER]].concat()), format!("{OTHER}\n"));
+    run_ok(temp, &["cancel", ID]);
+    assert_eq!(run_ok(temp, &[&enqueue[..], &[OTHER]].concat()), format!("{OTHER}\n"));
     let (stdout, stderr, status) = run(temp, &["retry", ID]);
     assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
     let why = "another unfinished job holds its unique key";
@@ -47,18 +47,18 @@ fn of_a_unique_key_one_job_is_there_and_no_retry_brings_a_second() {
     let line =
         "{\"handler\":\"report\",\"unique\":\"u\"}\n{\"handler\":\"report\",\"unique\":\"v\"}\n";
     fs::write(temp.join("jobs.ndjson"), line).expect("a file");
-    let stored = tell(temp, &["enqueue", "--from", "jobs.ndjson"]);
+    let stored = run_ok(temp, &["enqueue", "--from", "jobs.ndjson"]);
     assert_eq!(stored, "stored: 1, duplicates: 1\n");
 }
 
 #[test]
-fn the_database_is_that_of_the_nodes_of_the_same_shell() {
+fn commands_use_same_store_variable_as_nodes() {
     let temp = database();
     let elsewhere = temp.path().join("elsewhere");
     fs::create_dir(&elsewhere).expect("a folder");
     let run = |args: &[&str], store: &str| {
         let mut command = meshwork(&elsewhere, args);
-        said(&command.env("MESHWORK_STORE", store).output().expect("the binary runs"))
+        decode_output(&command.env("MESHWORK_STORE", store).output().expect("the binary runs"))
     };
     assert_eq!(run(&["jobs"], "../meshwork.db"), ("no jobs\n".into(), String::new(), Some(0)));
     let (_, stderr, status) = run(&["jobs", "--db", "other.db"], "../meshwork.db");
@@ -73,14 +73,14 @@ fn the_database_is_that_of_the_nodes_of_the_same_shell() {
 fn queues_are_paused_and_resumed_without_a_node() {
     let temp = database();
     let temp = temp.path();
-    assert_eq!(tell(temp, &["queues"]), "no queue is paused or has waiting jobs\n");
-    assert_eq!(tell(temp, &["queues", "--json"]), "");
-    assert_eq!(lines(&tell(temp, &["queues", "--json", "--all"]))[0]["queue"], "default");
-    tell(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
-    tell(temp, &["enqueue", "report", "--queue", "default"]);
-    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused\n");
-    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused (no change)\n");
-    let mut queues = lines(&tell(temp, &["queues", "--json"]));
+    assert_eq!(run_ok(temp, &["queues"]), "no queue is paused or has waiting jobs\n");
+    assert_eq!(run_ok(temp, &["queues", "--json"]), "");
+    assert_eq!(lines(&run_ok(temp, &["queues", "--json", "--all"]))[0]["queue"], "default");
+    run_ok(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
+    run_ok(temp, &["enqueue", "report", "--queue", "default"]);
+    assert_eq!(run_ok(temp, &["pause", "mail"]), "mail is paused\n");
+    assert_eq!(run_ok(temp, &["pause", "mail"]), "mail is paused (no change)\n");
+    let mut queues = lines(&run_ok(temp, &["queues", "--json"]));
     assert!(queues[1]["paused_ms"].take().is_u64());
     assert!(queues.iter_mut().all(|queue| queue["oldest_due_age_ms"].take().is_u64()));
     assert!(queues.iter_mut().all(|queue| queue["enqueued_per_s"].take().is_f64()));
@@ -92,15 +92,15 @@ fn queues_are_paused_and_resumed_without_a_node() {
         })
     };
     assert_eq!(queues, [status("default", 1), status("mail", 1)]);
-    let table = tell(temp, &["queues"]);
+    let table = run_ok(temp, &["queues"]);
     let rows: Vec<Vec<&str>> =
         table.lines().map(|line| line.split_whitespace().take(2).collect()).collect();
     assert_eq!(rows, [["queue", "waiting"], ["default", "1"], ["mail", "1"]]);
     let mail: Vec<_> = table.lines().last().unwrap().split_whitespace().collect();
     assert_eq!((&mail[2..7], mail[12]), (&["1", "0", "0", "0", "0"][..], "ago"));
-    assert!(tell(temp, &["jobs", ID]).contains("\n  queue      mail\n"));
+    assert!(run_ok(temp, &["jobs", ID]).contains("\n  queue      mail\n"));
     let resumed = json!({ "queue": "mail", "paused": false, "changed": true });
-    assert_eq!(lines(&tell(temp, &["resume", "mail", "--json"])), [resumed]);
+    assert_eq!(lines(&run_ok(temp, &["resume", "mail", "--json"])), [resumed]);
 }
 
 #[test]
@@ -110,19 +110,19 @@ fn pausing_a_queue_that_never_had_a_job_warns() {
     let warning = "warning: the database knows of no job in the queue `mial`; check the name with \
                    `meshwork queues`\n";
     assert_eq!(run(temp, &["pause", "mial"]), ("mial is paused\n".into(), warning.into(), Some(0)));
-    assert_eq!(tell(temp, &["resume", "mial"]), "mial is resumed\n");
+    assert_eq!(run_ok(temp, &["resume", "mial"]), "mial is resumed\n");
     assert_eq!(run(temp, &["resume", "mial"]).1, warning);
-    tell(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
-    tell(temp, &["cancel", ID]);
-    assert_eq!(tell(temp, &["pause", "mail"]), "mail is paused\n");
-    assert_eq!(tell(temp, &["pause", "default"]), "default is paused\n");
+    run_ok(temp, &["enqueue", "welcome", "--queue", "mail", "--id", ID]);
+    run_ok(temp, &["cancel", ID]);
+    assert_eq!(run_ok(temp, &["pause", "mail"]), "mail is paused\n");
+    assert_eq!(run_ok(temp, &["pause", "default"]), "default is paused\n");
 }
 
 #[test]
 fn jobs_are_filtered_by_date() {
     let temp = database();
     let temp = temp.path();
-    tell(temp, &["enqueue", "a", "--id", ID]);
+    run_ok(temp, &["enqueue", "a", "--id", ID]);
     let db = rusqlite::Connection::open(temp.join("meshwork.db")).expect("it is there");
     // 2024-03-01T06:00:00Z
     db.execute("UPDATE jobs SET enqueued_ms = 1709272800000", []).expect("no node uses it");
@@ -149,7 +149,7 @@ fn a_long_listing_is_printed_while_it_is_read() {
     let temp = database();
     let temp = temp.path();
     fs::write(temp.join("jobs"), "{}\n".repeat(3_500)).expect("a file");
-    tell(temp, &["enqueue", "early", "--from", "jobs"]);
+    run_ok(temp, &["enqueue", "early", "--from", "jobs"]);
     let mut list = meshwork(temp, &["jobs", "--limit", "0"]);
     let mut list = list.stdout(Stdio::piped()).spawn().expect("it runs");
     let mut rows = BufReader::new(list.stdout.take().expect("stdout is piped")).lines();
@@ -199,7 +199,7 @@ fn migrate_adds_a_store_to_an_applications_file_only_on_request() {
         }
         let mut migrate = meshwork(temp, &[&["migrate", "--db", "app.db"][..], flag].concat());
         let output = migrate.env("MESHWORK_SHARED_FILE", variable).output();
-        let (stdout, stderr, _) = said(&output.expect("the binary runs"));
+        let (stdout, stderr, _) = decode_output(&output.expect("the binary runs"));
         assert!(stdout.starts_with("created the tables in app.db"), "{stderr}");
         let job = json!({"handler": "report", "id": ID}).to_string();
         file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job]).expect("a row");
@@ -252,7 +252,7 @@ fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
 }
 
 #[test]
-fn a_line_that_is_too_long_is_left_out_and_those_after_it_are_stored() {
+fn overlong_line_is_skipped_and_later_lines_are_stored() {
     let temp = database();
     let temp = temp.path();
     let long = format!("{{\"arguments\":\"{}\"}}\n", "n".repeat(5 << 20));
@@ -266,7 +266,7 @@ fn a_line_that_is_too_long_is_left_out_and_those_after_it_are_stored() {
 }
 
 #[test]
-fn a_line_may_wait_for_those_before_it() {
+fn imported_job_can_depend_on_earlier_line() {
     let temp = database();
     let temp = temp.path();
     let text = format!(
@@ -274,33 +274,33 @@ fn a_line_may_wait_for_those_before_it() {
          {{\"handler\":\"b\",\"id\":\"{OTHER}\",\"after\":[\"{ID}\"]}}\n"
     );
     fs::write(temp.join("jobs.ndjson"), text).expect("a file");
-    assert_eq!(tell(temp, &["enqueue", "--from", "jobs.ndjson"]), "stored: 2\n");
-    let last = tell(temp, &["enqueue", "c", "--after", &format!("{ID},{OTHER}")]);
-    let shown = tell(temp, &["jobs", last.trim_end()]);
+    assert_eq!(run_ok(temp, &["enqueue", "--from", "jobs.ndjson"]), "stored: 2\n");
+    let last = run_ok(temp, &["enqueue", "c", "--after", &format!("{ID},{OTHER}")]);
+    let shown = run_ok(temp, &["jobs", last.trim_end()]);
     let after =
         format!("\nprerequisites (long lists are truncated)\n  {ID} queued\n  {OTHER} scheduled\n");
     assert!(shown.ends_with(&after), "{shown}");
-    assert_eq!(tell(temp, &["cancel", ID]), "cancelled: 1\n");
-    let other = lines(&tell(temp, &["jobs", OTHER, "--json"])).remove(0);
+    assert_eq!(run_ok(temp, &["cancel", ID]), "cancelled: 1\n");
+    let other = lines(&run_ok(temp, &["jobs", OTHER, "--json"])).remove(0);
     let after = json!([{ "id": ID, "state": "cancelled" }]);
     assert_eq!((&other["state"], &other["after"]), (&"cancelled".into(), &after));
     assert_eq!(other["outcome"], "dependency_failed", "nobody has cancelled it");
-    assert!(tell(temp, &["jobs", OTHER]).contains("\n  outcome    dependency failed\n"));
+    assert!(run_ok(temp, &["jobs", OTHER]).contains("\n  outcome    dependency failed\n"));
 }
 
 #[test]
-fn a_job_is_one_line_of_json_whatever_its_arguments_have() {
+fn job_with_multiline_arguments_prints_as_one_json_line() {
     let temp = database();
     let temp = temp.path();
     let arguments = "{\r\n  \"text\": \"a\\nb\",\n  \"n\": 1.0\n}";
-    tell(temp, &["enqueue", "resize", arguments, "--id", ID]);
-    let shown = lines(&tell(temp, &["jobs", ID, "--json"]));
+    run_ok(temp, &["enqueue", "resize", arguments, "--id", ID]);
+    let shown = lines(&run_ok(temp, &["jobs", ID, "--json"]));
     assert_eq!(shown.len(), 1);
     assert_eq!(shown[0]["arguments"], json!({ "text": "a\nb", "n": 1.0 }));
 }
 
 #[test]
-fn who_is_interrupted_is_told_what_is_stored() {
+fn interrupted_import_reports_stored_count() {
     let temp = database();
     let temp = temp.path();
     let mut enqueue = meshwork(temp, &["enqueue", "resize", "--from", "-"])
@@ -314,7 +314,7 @@ fn who_is_interrupted_is_told_what_is_stored() {
     stdin.write_all(b"{}\n{}\n{}\n{\"key\"").expect("it reads");
     while ids(temp, &[]).len() < 3 {}
     kill_process(Pid::from_child(&enqueue), Signal::INT).expect("it is there");
-    let (stdout, stderr, status) = said(&enqueue.wait_with_output().expect("it ends"));
+    let (stdout, stderr, status) = decode_output(&enqueue.wait_with_output().expect("it ends"));
     assert_eq!((&*stdout, status), ("stored: 3\n", Some(130)));
     assert_eq!(stderr, "error: interrupted; resume after line 3\n");
 }
@@ -356,7 +356,7 @@ fn an_import_outlives_an_outage_of_its_store() {
         rest,
         "error: interrupted; resume after line 0; lines 1 to 3 may already be stored\n"
     );
-    let (stdout, _, status) = said(&enqueue.wait_with_output().expect("it ends"));
+    let (stdout, _, status) = decode_output(&enqueue.wait_with_output().expect("it ends"));
     assert_eq!((&*stdout, status), ("stored: 0\n", Some(130)));
 
     let (enqueue, mut stderr, line) = import_without_a_store(temp);
@@ -364,18 +364,18 @@ fn an_import_outlives_an_outage_of_its_store() {
     other.execute_batch("DROP TRIGGER away").expect("it is no node's turn");
     rest.clear();
     stderr.read_to_string(&mut rest).expect("stderr is text");
-    let (stdout, _, status) = said(&enqueue.wait_with_output().expect("it ends"));
+    let (stdout, _, status) = decode_output(&enqueue.wait_with_output().expect("it ends"));
     assert_eq!((&*stdout, &*rest, status), ("stored: 3\n", "", Some(0)), "it is told once");
     assert_eq!(ids(temp, &[]).len(), 3);
 }
 
 #[test]
-fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
+fn running_node_executes_enqueued_and_manually_retried_jobs() {
     let temp = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").expect("a folder");
     let temp = temp.path();
     let _node = Node::start(temp);
     let ended = |id: &str| loop {
-        let job = lines(&tell(temp, &["jobs", id, "--json"])).remove(0);
+        let job = lines(&run_ok(temp, &["jobs", id, "--json"])).remove(0);
         if !job["finished_ms"].is_null() {
             break job;
         }
@@ -383,11 +383,11 @@ fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
     let enqueue = |path: &str| {
         let arguments = json!({ "path": path }).to_string();
         let args = ["enqueue", "digest", &arguments, "--max-attempts", "1"];
-        tell(temp, &args).trim_end().to_owned()
+        run_ok(temp, &args).trim_end().to_owned()
     };
     let [one, two] = ["file-1", "file-2"].map(enqueue);
     assert_eq!((&ended(&two)["state"], &ended(&one)["state"]), (&"dead".into(), &"dead".into()));
-    let causes = lines(&tell(temp, &["dead", "--json"]));
+    let causes = lines(&run_ok(temp, &["dead", "--json"]));
     assert_eq!(causes.len(), 1, "{causes:?}");
     assert_eq!((&causes[0]["handler"], &causes[0]["jobs"]), (&"digest".into(), &2.into()));
     let errors = &ended(&one)["errors"];
@@ -396,8 +396,8 @@ fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
 
     fs::write(temp.join("file-1"), "one\n").expect("a file");
     fs::write(temp.join("file-2"), "two\n").expect("a file");
-    assert_eq!(tell(temp, &["retry", "--dead", "--handler", "other"]), "queued: 0\n");
-    assert_eq!(tell(temp, &["retry", "--dead", "--handler", "digest"]), "queued: 2\n");
+    assert_eq!(run_ok(temp, &["retry", "--dead", "--handler", "other"]), "queued: 0\n");
+    assert_eq!(run_ok(temp, &["retry", "--dead", "--handler", "digest"]), "queued: 2\n");
     for id in [&one, &two] {
         let job = ended(id);
         assert_eq!((&job["state"], &job["result"]["bytes"]), (&"succeeded".into(), &4.into()));
@@ -405,9 +405,9 @@ fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
     }
 
     let unique = ["enqueue", "digest", "--max-attempts", "1", "--unique", "u"];
-    let dead = tell(temp, &unique);
+    let dead = run_ok(temp, &unique);
     assert_eq!(ended(dead.trim_end())["state"], "dead");
-    let holder = tell(temp, &[&unique[..], &["--delay", "1h"]].concat());
+    let holder = run_ok(temp, &[&unique[..], &["--delay", "1h"]].concat());
     let (stdout, stderr, status) = run(temp, &["retry", "--dead", "--json"]);
     assert_eq!((&*stdout, status), ("{\"left\":1,\"queued\":0}\n", Some(1)));
     let why = "another unfinished job holds its unique key";
@@ -415,7 +415,7 @@ fn a_running_node_finds_what_is_enqueued_and_the_dead_live_again() {
 }
 
 #[test]
-fn what_cannot_be_done_is_told_with_what_to_do() {
+fn command_errors_suggest_a_remedy() {
     let temp = database();
     let temp = temp.path();
     fs::write(temp.join("letter"), "Dear database, ".repeat(100)).expect("a file");
@@ -457,9 +457,9 @@ fn what_cannot_be_done_is_told_with_what_to_do() {
     for command in
         ["enqueue", "jobs", "dead", "retry", "cancel", "prune", "queues", "pause", "resume"]
     {
-        assert!(tell(temp, &[command, "--help"]).contains("Examples:"), "{command}");
+        assert!(run_ok(temp, &[command, "--help"]).contains("Examples:"), "{command}");
     }
-    assert!(tell(temp, &["retry", "--help"]).contains("The exit status is 1 when a job"));
+    assert!(run_ok(temp, &["retry", "--help"]).contains("The exit status is 1 when a job"));
 }
 
 #[test]
@@ -473,9 +473,9 @@ fn a_debounced_job_shows_its_key_and_its_replacement() {
     let temp = temp.path();
     let enqueue = ["enqueue", "reindex", "--debounce", "doc/1", "--debounce-for", "1h"];
     for id in [ID, OTHER] {
-        tell(temp, &[&enqueue[..], &["--debounce-max", "2h", "--id", id]].concat());
+        run_ok(temp, &[&enqueue[..], &["--debounce-max", "2h", "--id", id]].concat());
     }
-    let shown = tell(temp, &["jobs", ID]);
+    let shown = run_ok(temp, &["jobs", ID]);
     let options = "\n  debounce     doc/1\n  debounce_for 1h\n  debounce_max 2h\n";
     assert!(shown.contains(&format!("{options}  replaced     by {OTHER}\n")), "{shown}");
     assert!(shown.contains(&format!("job {OTHER} of its debounce key")), "{shown}");
@@ -493,11 +493,11 @@ fn retrying_all_dead_jobs_skips_debounced_ones_with_old_arguments() {
     let temp = database();
     let temp = temp.path();
     let enqueue = ["enqueue", "reindex", "--debounce", "doc/1", "--debounce-for", "1h"];
-    tell(temp, &enqueue);
+    run_ok(temp, &enqueue);
     let file = rusqlite::Connection::open(temp.join("meshwork.db")).expect("the database");
     let die = "UPDATE job_states SET state = 6, error = 'no', finished_ms = 1";
     assert_eq!(file.execute(die, []), Ok(1));
-    tell(temp, &enqueue);
+    run_ok(temp, &enqueue);
     let skipped = "debounced jobs that were skipped, because newer ones replaced them: 1\n";
     assert_eq!(run(temp, &["retry", "--dead"]), ("queued: 0\n".into(), skipped.into(), Some(0)));
 }

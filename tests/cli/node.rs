@@ -82,7 +82,7 @@ impl Node {
 
     /// Returns the node's next output line that starts with `start`. Kills the node if no such line
     /// arrives within a minute.
-    fn says(&mut self, start: &str) -> String {
+    fn expect_line(&mut self, start: &str) -> String {
         let (pid, (_said, waits)) = (Pid::from_child(&self.process), mpsc::channel::<()>());
         std::thread::spawn(move || {
             if waits.recv_timeout(Duration::from_secs(60)) == Err(mpsc::RecvTimeoutError::Timeout) {
@@ -119,7 +119,7 @@ impl Client {
         writeln!(self.writer, "{line}").expect("the node reads");
     }
 
-    fn hear(&mut self) -> Value {
+    fn receive(&mut self) -> Value {
         let mut line = String::new();
         self.reader.read_line(&mut line).expect("the node writes text");
         serde_json::from_str(&line).expect("the node writes JSON")
@@ -127,7 +127,7 @@ impl Client {
 }
 
 #[test]
-fn a_node_runs_jobs_is_looked_at_and_leaves_in_order() {
+fn node_runs_jobs_reports_status_and_shuts_down_gracefully() {
     let temp = temp();
     let node = Node::start(temp.path(), &["--id", "a", "--db", "jobs.db"]);
     assert_eq!(node.socket, temp.path().join("meshwork/a.sock"));
@@ -138,13 +138,13 @@ fn a_node_runs_jobs_is_looked_at_and_leaves_in_order() {
     fs::write(&file, "one\ntwo\n").expect("a file");
     let mut client = Client::connect(&node.socket);
     client.send(r#"{"id":1,"request":"watch"}"#);
-    assert_eq!(client.hear(), json!({"say": "watching", "re": 1}));
+    assert_eq!(client.receive(), json!({"say": "watching", "re": 1}));
     let job = json!({"handler": "digest", "arguments": {"path": file}});
     client.send(&json!({"id": 2, "request": "enqueue", "jobs": [job]}).to_string());
     let mut result = None;
     let mut accepted = false;
     while result.is_none() || !accepted {
-        let said = client.hear();
+        let said = client.receive();
         accepted |= said == json!({"say": "enqueued", "re": 2, "accepted": 1, "duplicates": 0});
         let events = said["events"].as_array().cloned().unwrap_or_default();
         result = result
@@ -161,7 +161,7 @@ fn a_node_runs_jobs_is_looked_at_and_leaves_in_order() {
     );
     let mut refused = Vec::new();
     while refused.len() < 3 {
-        let said = client.hear();
+        let said = client.receive();
         if said["say"] == "error" {
             refused.push((said["re"].clone(), said["message"].to_string()));
         }
@@ -212,7 +212,7 @@ fn nodes_join_by_a_seed_and_an_interrupt_announces_the_leave() {
     let states = |node: &Node| {
         let mut client = Client::connect(&node.socket);
         client.send(r#"{"request":"status"}"#);
-        let said = client.hear();
+        let said = client.receive();
         let members = said["status"]["members"].as_array().cloned().unwrap_or_default();
         let state = |m: Value| format!("{} {}", m["id"], m["state"]).replace('"', "");
         members.into_iter().map(state).collect::<Vec<_>>()
@@ -220,11 +220,11 @@ fn nodes_join_by_a_seed_and_an_interrupt_announces_the_leave() {
     assert_eq!(states(&b), ["a alive", "b alive"]);
     let mut watch = Client::connect(&a.socket);
     watch.send(r#"{"request":"watch"}"#);
-    assert_eq!(watch.hear()["say"], "watching");
-    while watch.hear()["present"] != 2 {}
+    assert_eq!(watch.receive()["say"], "watching");
+    while watch.receive()["present"] != 2 {}
     assert_eq!(b.stop(Signal::INT).0, Some(0));
     let left = loop {
-        let said = watch.hear();
+        let said = watch.receive();
         if said["say"] == "membership" && said["present"] == 1 {
             break said;
         }
@@ -273,7 +273,7 @@ fn only_an_explicit_socket_needs_a_writable_folder() {
 }
 
 #[test]
-fn a_name_or_a_port_in_use_is_told() {
+fn id_or_port_in_use_is_reported() {
     let temp = temp();
     let a = Node::start(temp.path(), &["--id", "a"]);
     let refused = |args: &[&str], says: &str| {
@@ -299,7 +299,7 @@ fn a_name_or_a_port_in_use_is_told() {
 }
 
 #[test]
-fn idle_connections_and_silent_sockets_keep_nobody_from_looking() {
+fn idle_connections_and_silent_sockets_do_not_block_status() {
     let temp = temp();
     // The name is too long for a socket path, and the node is its own seed.
     let name = "ü".repeat(30);
@@ -337,7 +337,7 @@ fn idle_connections_and_silent_sockets_keep_nobody_from_looking() {
 }
 
 #[test]
-fn what_no_node_can_be_started_from_is_told() {
+fn invalid_node_arguments_are_reported() {
     let temp = temp();
     fs::write(temp.path().join("letter"), "Dear database, ".repeat(100)).expect("a file");
     for (args, code, says) in [
@@ -360,7 +360,7 @@ fn what_no_node_can_be_started_from_is_told() {
 }
 
 #[test]
-fn help_and_version_are_for_people() {
+fn help_and_version_show_only_user_facing_text() {
     let temp = temp();
     for (args, says) in [
         (&["--version"][..], concat!("meshwork ", env!("CARGO_PKG_VERSION"))),
@@ -384,7 +384,7 @@ fn write_with_mode(path: &Path, text: &str, mode: u32) {
 }
 
 #[test]
-fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
+fn nodes_rotate_key_by_signal_or_command_without_printing_it() {
     let folder = temp();
     let (temp, file) = (folder.path(), folder.path().join("mesh.key"));
     let made = text(&run(temp, &["keygen", "--out", "mesh.key"]).stdout);
@@ -408,12 +408,12 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
     configure(&[&old], "");
     let mut a = start(&["--id", "a", "--key-file", "mesh.key"]);
     let b = start(&["--id", "b", "--config", "b.toml", "--seed", &a.gossip]);
-    a.says("b joined");
+    a.expect_line("b joined");
     let mut shown = String::new();
     for (keys, sends_old) in [(&[&old, &new][..], true), (&[&new, &old], false), (&[&new], false)] {
         configure(keys, "buffer = 7");
         kill_process(Pid::from_child(&a.process), Signal::HUP).unwrap();
-        let reloaded = a.says("reloaded: ");
+        let reloaded = a.expect_line("reloaded: ");
         assert_eq!(reloaded.contains(&format!("sends with key {old_id}")), sends_old, "{reloaded}");
         let of_b = text(&run(temp, &["reload", "b"]).stdout);
         assert_eq!(of_b, format!("{reloaded}\nbuffer has changed; restart the node to apply it\n"));
@@ -436,14 +436,14 @@ fn two_nodes_change_their_key_by_signal_and_by_command_and_never_show_it() {
         shown += &status.to_string();
     }
     b.stop(Signal::TERM);
-    assert_eq!(a.says("b "), "b left");
+    assert_eq!(a.expect_line("b "), "b left");
     a.stop(Signal::TERM);
     shown += &fs::read_to_string(temp.join("log")).unwrap();
     assert!(shown.contains(old_id) && !shown.contains(&old[..20]) && !shown.contains(&new[..20]));
 }
 
 #[test]
-fn a_key_that_is_given_wrongly_is_refused_with_what_to_do_and_is_not_shown() {
+fn misconfigured_key_is_rejected_with_remedy_and_not_printed() {
     let folder = temp();
     let (temp, key) = (folder.path(), "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2U=");
     let url = format!("postgres://me:{key}@db/jobs");

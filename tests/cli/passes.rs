@@ -59,7 +59,7 @@ fn echoes(client: &PassClient, count: usize) {
 }
 
 #[test]
-fn a_live_directory_is_shown_to_people_and_to_programs() {
+fn live_directory_is_shown_as_text_and_json() {
     let folder = tempfile::tempdir().unwrap();
     let directory = folder.path().display().to_string();
     let live = live(folder.path());
@@ -123,7 +123,7 @@ fn a_live_directory_is_shown_to_people_and_to_programs() {
 }
 
 #[test]
-fn a_watcher_sees_passes_go_by_and_the_directory_go() {
+fn watch_reports_rates_and_fails_when_directory_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let directory = folder.path().join("passes").display().to_string();
     let live = live(directory.as_ref());
@@ -166,7 +166,7 @@ fn a_watcher_sees_passes_go_by_and_the_directory_go() {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_the_watch() {
+fn watch_exits_when_stdout_is_closed() {
     let folder = tempfile::tempdir().unwrap();
     let _live = live(folder.path());
     let directory = folder.path().display().to_string();
@@ -183,11 +183,11 @@ fn a_reader_that_goes_away_ends_the_watch() {
 }
 
 #[test]
-fn what_cannot_be_shown_is_told_and_nothing_is_made() {
+fn invalid_directory_is_reported_and_no_file_is_created() {
     let folder = tempfile::tempdir().unwrap();
-    let place = |name: &str| folder.path().join(name).display().to_string();
+    let path_of = |name: &str| folder.path().join(name).display().to_string();
     let (gone, empty, letter, torn) =
-        (place("gone"), place("empty"), place("letter"), place("torn"));
+        (path_of("gone"), path_of("empty"), path_of("letter"), path_of("torn"));
     fs::create_dir(&empty).unwrap();
     fs::write(&letter, "Dear passes,").unwrap();
     fs::create_dir(&torn).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::cli::schedules::manage_schedules;
 
 #[test]
@@ -12,51 +12,55 @@ fn schedules_are_declared_reloaded_and_managed() {
 
 #[test]
 fn restart_across_a_tick_logs_the_skipped_tick() {
-    let place = Place::new();
+    let shell = ShellDir::new();
     let settings = "[schedule.yearly]\ncron = \"0 0 1 1 *\"\nhandler = \"digest\"";
-    fs::write(place.0.path().join("node.toml"), settings).unwrap();
-    drop(place.node("--config node.toml"));
+    fs::write(shell.0.path().join("node.toml"), settings).unwrap();
+    drop(shell.node("--config node.toml"));
     // Pretend that the node last ran in November 2023.
     let rewind = "UPDATE schedules SET record = json_set(record, '$.cursor_ms', 1700000000000)";
-    let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    let file = rusqlite::Connection::open(shell.0.path().join("meshwork.db")).unwrap();
     assert_eq!(file.execute(rewind, []), Ok(1));
-    place.says(0, "meshwork schedules", "yearly: overdue since 2024-01-01 00:00:00 UTC");
-    let _node = place.node("--config node.toml");
-    place.until("grep 'a schedule missed ticks.*2024-01-01T00:00:00Z' log");
-    place.says(0, "meshwork schedules", "yearly: last skipped the tick of ");
+    shell.assert_prints(0, "meshwork schedules", "yearly: overdue since 2024-01-01 00:00:00 UTC");
+    let _node = shell.node("--config node.toml");
+    shell.until("grep 'a schedule missed ticks.*2024-01-01T00:00:00Z' log");
+    shell.assert_prints(0, "meshwork schedules", "yearly: last skipped the tick of ");
 }
 
 #[test]
-fn commands_get_their_tick_in_a_zone_that_the_system_lacks() {
-    let place = Place::new();
-    place.run(0, "mkdir zones && printf TZif >zones/UTC && meshwork migrate");
+fn command_receives_tick_even_if_system_lacks_time_zone() {
+    let shell = ShellDir::new();
+    shell.run(0, "mkdir zones && printf TZif >zones/UTC && meshwork migrate");
     let add = "meshwork schedules add leap '0 0 29 2 *' note --zone Asia/Tokyo --catch-up all";
-    place.run(0, &format!("TZDIR=$PWD/zones {add} && meshwork enqueue note"));
+    shell.run(0, &format!("TZDIR=$PWD/zones {add} && meshwork enqueue note"));
     // Pretend that no node has run since 2019.
     let rewind = "UPDATE schedules SET record = json_set(record, '$.cursor_ms', 1560000000000)";
-    let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    let file = rusqlite::Connection::open(shell.0.path().join("meshwork.db")).unwrap();
     assert_eq!(file.execute(rewind, []), Ok(1));
     let run = r#"--run 'note=echo "${JOB_TICK-none}" >>ticks'"#;
-    let _node = place.node_with("TZDIR=$PWD/zones JOB_TICK=inherited", run);
+    let _node = shell.node_with("TZDIR=$PWD/zones JOB_TICK=inherited", run);
     for tick in ["2020-02-28T15:00:00Z", "2024-02-28T15:00:00Z", "none"] {
-        place.until(&format!("grep -x {tick} ticks"));
+        shell.until(&format!("grep -x {tick} ticks"));
     }
-    place.says(0, "TZDIR=$PWD/zones meshwork schedules", "-02-29 00:00:00 JST");
+    shell.assert_prints(0, "TZDIR=$PWD/zones meshwork schedules", "-02-29 00:00:00 JST");
 }
 
 #[test]
-fn declared_schedule_with_a_flawed_step_runs_with_a_warning() {
-    let place = Place::new();
+fn schedule_with_oversized_cron_step_runs_with_warning() {
+    let shell = ShellDir::new();
     let settings = "[schedule.odd]\ncron = \"*/90 * * * *\"\nhandler = \"h\"";
-    fs::write(place.0.path().join("node.toml"), settings).unwrap();
-    let _node = place.node("--config node.toml");
-    place.until("grep 'does not tick as its cron expression suggests.*only minute 0' log");
-    place.says(0, "meshwork schedules", "odd: warning: the step 90 in `*/90` exceeds its range");
+    fs::write(shell.0.path().join("node.toml"), settings).unwrap();
+    let _node = shell.node("--config node.toml");
+    shell.until("grep 'does not tick as its cron expression suggests.*only minute 0' log");
+    shell.assert_prints(
+        0,
+        "meshwork schedules",
+        "odd: warning: the step 90 in `*/90` exceeds its range",
+    );
 }
 
 #[test]
 fn invalid_schedule_is_reported_with_its_line() {
-    let place = Place::new();
+    let shell = ShellDir::new();
     let valid = "cron = \"@daily\"\nhandler = \"h\"\n";
     for (lines, says) in [
         ("handler = \"h\"".to_owned(), "1: schedule `s`: `cron` is missing"),
@@ -69,19 +73,23 @@ fn invalid_schedule_is_reported_with_its_line() {
         (format!("{valid}delay = \"1s\""), "4: schedule `s`: delay: the schedule gives each job"),
         (format!("{valid}\ntimezone = \"UTC\""), "5: schedule `s`: unknown key `timezone`"),
     ] {
-        fs::write(place.0.path().join("node.toml"), format!("[schedule.s]\n{lines}")).unwrap();
-        place.says(2, "meshwork node --id a --config node.toml", &format!("node.toml:{says}"));
+        fs::write(shell.0.path().join("node.toml"), format!("[schedule.s]\n{lines}")).unwrap();
+        shell.assert_prints(
+            2,
+            "meshwork node --id a --config node.toml",
+            &format!("node.toml:{says}"),
+        );
     }
 }
 
 #[test]
-fn printed_schedules_read_back() {
-    let place = Place::new();
+fn printed_schedules_round_trip() {
+    let shell = ShellDir::new();
     let settings = "[schedule.\"a.b\"]\ncron = \"@daily\"\nhandler = \"h\"\nbackoff = \"1s\"\n\
                     backoff_max = \"1m\"\n[schedule.\"a.b\".arguments]\nto = [\"x\", { n = 1.5 }]";
-    fs::write(place.0.path().join("node.toml"), settings).unwrap();
+    fs::write(shell.0.path().join("node.toml"), settings).unwrap();
     let printed =
-        place.run(0, "meshwork node --id a --config node.toml --print-config | tee again");
+        shell.run(0, "meshwork node --id a --config node.toml --print-config | tee again");
     assert!(printed.contains(r#"arguments = { "to" = ["x", { "n" = 1.5 }] }"#), "{printed}");
-    assert_eq!(place.run(0, "meshwork node --config again --print-config"), printed);
+    assert_eq!(shell.run(0, "meshwork node --config again --print-config"), printed);
 }

@@ -13,7 +13,7 @@ fn database_modes(folder: &Path) -> [String; 3] {
 }
 
 #[test]
-fn the_files_of_a_node_are_for_its_user_alone() {
+fn node_files_are_accessible_only_to_owner() {
     for db in ["jobs.db", "link.db"] {
         let temp = tempfile::tempdir().unwrap();
         symlink("jobs.db", temp.path().join("link.db")).unwrap();
@@ -25,7 +25,7 @@ fn the_files_of_a_node_are_for_its_user_alone() {
 }
 
 #[test]
-fn a_database_that_is_there_keeps_its_mode() {
+fn existing_database_keeps_its_permissions() {
     let temp = tempfile::tempdir().unwrap();
     let file = File::create(temp.path().join("jobs.db")).unwrap();
     file.set_permissions(Permissions::from_mode(0o660)).unwrap();
@@ -34,7 +34,7 @@ fn a_database_that_is_there_keeps_its_mode() {
 }
 
 #[test]
-fn a_password_that_is_not_escaped_or_out_of_place_is_refused_and_not_shown() {
+fn unescaped_or_misplaced_password_is_rejected_and_not_printed() {
     let temp = tempfile::tempdir().unwrap();
     for db in [
         "postgres://me:s3cret?s3cret@127.0.0.1:1/jobs",

@@ -108,7 +108,7 @@ fn print_config(temp: &Path, args: &[&str], variables: &[(&str, &str)]) -> Resul
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
-fn a_file_with_all_settings_starts_a_node_and_is_printed_as_it_was() {
+fn file_with_all_settings_starts_node_and_round_trips() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     fs::write(temp.path().join("node.toml"), ALL).expect("a file");
     assert_eq!(print_config(temp.path(), &["--config", "node.toml"], &[]).as_deref(), Ok(ALL));
@@ -132,7 +132,7 @@ fn a_file_with_all_settings_starts_a_node_and_is_printed_as_it_was() {
 }
 
 #[test]
-fn flags_count_more_than_the_environment_and_that_more_than_the_file() {
+fn flags_override_environment_which_overrides_file() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     let file = "id = \"file\"\nslots = 1\nbuffer = 11\nfront_every = 21\nseeds = [\"file:1\"]\n\n\
                 [swim]\nsync_interval = \"11s\"\n";
@@ -169,7 +169,7 @@ fn flags_count_more_than_the_environment_and_that_more_than_the_file() {
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_named_with_its_line() {
+fn settings_file_errors_include_line_number() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     for (file, says) in [
         ("db = 'jobs.db'", "1: `db` is not a setting; did you mean `store`?"),
@@ -229,7 +229,7 @@ fn what_is_wrong_in_a_file_is_named_with_its_line() {
 }
 
 #[test]
-fn a_wrong_variable_or_flag_is_named() {
+fn error_names_invalid_variable_or_flag() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     for (name, value, says) in [
         ("MESHWORK_SLOTS", "many", "slots: `many` is not a whole number"),
@@ -274,7 +274,7 @@ fn a_node_without_an_id_takes_a_free_port_and_prints_no_id() {
 }
 
 #[test]
-fn the_databases_password_is_in_no_output() {
+fn database_password_is_never_printed() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     let right = "postgres://me:secret@db/jobs";
     let said = print_config(temp.path(), &["--id", "a", "--db", right], &[]).expect("it is right");

@@ -21,7 +21,7 @@ fn json(args: &[&str]) -> Value {
 }
 
 #[test]
-fn a_small_mesh_has_its_figures_and_the_same_seed_the_same_ones() {
+fn sim_reports_statistics_and_is_reproducible_by_seed() {
     let args = ["--nodes", "20", "--runs", "2", "--loss", "0.05", "--partition", "0.5"];
     let mut figures = json(&args);
     let number = |name: &str| figures[name].as_f64().unwrap_or_else(|| panic!("{name}: {figures}"));
@@ -48,7 +48,7 @@ fn a_small_mesh_has_its_figures_and_the_same_seed_the_same_ones() {
 }
 
 #[test]
-fn a_person_gets_a_table_and_an_image() {
+fn sim_prints_table_and_writes_svg() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("mesh.svg");
     let (status, out, err) = sim(&["--nodes", "5", "--runs", "1", "--svg", path.to_str().unwrap()]);
@@ -68,7 +68,7 @@ fn a_person_gets_a_table_and_an_image() {
 }
 
 #[test]
-fn what_cannot_be_simulated_is_named() {
+fn invalid_sim_arguments_are_reported() {
     for (args, says) in [
         (&["--nodes", "1"][..], "2..=5000"),
         (&["--nodes", "5001"], "2..=5000"),

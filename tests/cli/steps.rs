@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork_test_support::cli::jobs::{lines, run, tell};
+use meshwork_test_support::cli::jobs::{lines, run, run_ok};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Running, ask};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ async fn a_jobs_record_lists_its_steps() {
     eventually("it sleeps", async || mesh.steps(job).await.is_ok_and(|it| it.len() == 3)).await;
     mesh.shutdown(Duration::from_secs(5)).await;
 
-    let text = tell(temp.path(), &["jobs", &job.to_string()]);
+    let text = run_ok(temp.path(), &["jobs", &job.to_string()]);
     let steps: Vec<_> = text.lines().filter_map(|line| line.split("─ ").nth(1)).collect();
     assert_eq!(
         steps,
@@ -41,7 +41,7 @@ async fn a_jobs_record_lists_its_steps() {
             "sleep wait: waiting, wakes in 3d"
         ]
     );
-    let record = lines(&tell(temp.path(), &["jobs", &job.to_string(), "--json"])).remove(0);
+    let record = lines(&run_ok(temp.path(), &["jobs", &job.to_string(), "--json"])).remove(0);
     let [charge, none] = [0, 1].map(|nth| &record["steps"][nth]);
     let (at_ms, result) = (charge["at_ms"].as_u64().expect("a time"), json!({"cents": 7}));
     assert_eq!(*charge, json!({"name": "charge", "attempt": 1, "at_ms": at_ms, "result": result}));
@@ -55,7 +55,7 @@ async fn a_jobs_record_lists_its_steps() {
 }
 
 #[actix::test]
-async fn follow_prints_the_output_and_exits_by_the_outcome() {
+async fn follow_prints_output_and_exit_status_reflects_outcome() {
     let temp = tempfile::tempdir().expect("a folder");
     let node = Mesh::builder("a").store(Store::sqlite(temp.path().join("meshwork.db")));
     let node = node.job(async |Order, cx: JobContext| {

@@ -1,6 +1,6 @@
 //! Tests terminal output: line width, error messages, shell completions and manual pages.
 
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::skip;
 
 /// Returns `true` and reports the test as skipped if `program` is not installed.
@@ -19,11 +19,11 @@ fn nothing_is_wider_than_a_terminal_of_80_columns() {
     if lacks("script") {
         return;
     }
-    let place = Place::new();
-    let _node = place.node("--tag zone=somewhere");
-    let id = place
+    let shell = ShellDir::new();
+    let _node = shell.node("--tag zone=somewhere");
+    let id = shell
         .run(0, r#"meshwork enqueue digest '{"path": "/no/such/file/anywhere/on/this/machine"}'"#);
-    place.until("meshwork dead | grep digest && meshwork status | grep default");
+    shell.until("meshwork dead | grep digest && meshwork status | grep default");
     for command in [
         "--help",
         "node --help",
@@ -39,7 +39,7 @@ fn nothing_is_wider_than_a_terminal_of_80_columns() {
         "node --id b --bind 192.0.2.1:1",
         "demo log --tenants --jobs 102 --headless",
     ] {
-        let said = place.run(command.starts_with("node --id").into(), &format!("script -eqc 'stty cols 80 rows 24; NO_COLOR=1 RUST_LOG=off meshwork {command}' /dev/null"));
+        let said = shell.run(command.starts_with("node --id").into(), &format!("script -eqc 'stty cols 80 rows 24; NO_COLOR=1 RUST_LOG=off meshwork {command}' /dev/null"));
         println!("{said}");
         assert!(
             !said.is_empty() && said.lines().all(|line| line.chars().count() <= 80),
@@ -50,7 +50,7 @@ fn nothing_is_wider_than_a_terminal_of_80_columns() {
 
 #[test]
 fn errors_name_the_flag() {
-    let place = Place::new();
+    let shell = ShellDir::new();
     for (status, flags, words) in [
         (2, "--slots -1", "--slots: slots is -1, must be 0 to 65536"),
         (2, "--run resize", "KIND=COMMAND"),
@@ -63,28 +63,32 @@ fn errors_name_the_flag() {
         (1, "--bind 192.0.2.1:1", "pass --insecure"),
         (1, "--bind localhost:0 --db no/jobs.db", "--db: "),
     ] {
-        place.says(status, &format!("meshwork node --id a {flags}"), words);
+        shell.assert_prints(status, &format!("meshwork node --id a {flags}"), words);
     }
 }
 
 #[test]
-fn completions_and_manuals_have_the_commands_for_people_and_no_others() {
+fn completions_and_man_pages_omit_hidden_commands() {
     if lacks("bash") {
         return;
     }
-    let place = Place::new();
-    place.run(
+    let shell = ShellDir::new();
+    shell.run(
         0,
         "meshwork completions bash >complete && bash -n complete && grep -e --run-timeout complete",
     );
-    place.says(0, "meshwork man man && cat man/meshwork-node.1", "KIND=COMMAND");
-    place.run(1, "meshwork demo-nod 2>suggested; grep -r 'demo.\\?-node' .");
-    place.says(0, "meshwork runbook 'docs/RUNBOOK.md#lease-lost'", "raise `lease_term`");
+    shell.assert_prints(0, "meshwork man man && cat man/meshwork-node.1", "KIND=COMMAND");
+    shell.run(1, "meshwork demo-nod 2>suggested; grep -r 'demo.\\?-node' .");
+    shell.assert_prints(0, "meshwork runbook 'docs/RUNBOOK.md#lease-lost'", "raise `lease_term`");
 }
 
 #[test]
-fn the_demo_does_not_stumble_over_its_own_output() {
-    let place = Place::new();
-    place.says(0, "echo >file; meshwork demo --jobs 200 >out 2>err && cat out", "over 1 file in");
-    place.says(0, "meshwork demo --jobs 400 | tee out", "\nverified");
+fn demo_ignores_its_own_output_files() {
+    let shell = ShellDir::new();
+    shell.assert_prints(
+        0,
+        "echo >file; meshwork demo --jobs 200 >out 2>err && cat out",
+        "over 1 file in",
+    );
+    shell.assert_prints(0, "meshwork demo --jobs 400 | tee out", "\nverified");
 }

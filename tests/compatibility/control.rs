@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use meshwork::control::protocol::Response;
+use meshwork::control::protocol::ControlResponse;
 use meshwork_test_support::released::{Facts, assert_nothing_removed, json_lines};
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ fn add_rare_lines(facts: &mut Facts) {
         samples.push(json!({ "say": "membership", "at_us": 1, "change": change, "present": 1 }));
     }
     for sample in samples {
-        if let Ok(response) = serde_json::from_value::<Response>(sample) {
+        if let Ok(response) = serde_json::from_value::<ControlResponse>(sample) {
             let line = serde_json::to_value(response).unwrap();
             add_line(facts, &line);
             add_value(facts, "socket, line \"membership\"", &line, "change");

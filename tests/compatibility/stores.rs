@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use meshwork_actors::store::sqlite::SqliteOptions;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::actors::Next;
-use meshwork_protocol::store::{Prune, Replay};
+use meshwork_protocol::store::actors::NextWork;
+use meshwork_protocol::store::{Prune, RetryJobs};
 use meshwork_test_support::released::{Sandbox, check_store, store_file};
 use meshwork_test_support::stores::hosted::{open, reading, version};
 use meshwork_test_support::stores::{START_MS, TestClock, ask, id, register, start_sqlite, state};
@@ -78,10 +78,10 @@ async fn actors_of_sqlite_8_keep_their_states_timers_and_message_ids() {
     let [a] = register(&store, ["a"]).await;
 
     let opened = open(&store, &a, reading("k")).await;
-    let Next::Timer { spec, late, .. } = &opened.next else { panic!("{opened:?}") };
+    let NextWork::Timer { spec, late, .. } = &opened.next else { panic!("{opened:?}") };
     assert_eq!((spec.id, late.as_millis()), (id(4), 7));
     assert_eq!((opened.state, opened.timers), (version(7), [6, 4, 3].map(id).into()));
-    ask(&store, Replay { jobs: vec![id(5)] }).await.unwrap();
+    ask(&store, RetryJobs { jobs: vec![id(5)] }).await.unwrap();
     assert_eq!(open(&store, &a, reading("k")).await.timers, [6, 5, 4, 3].map(id));
     let prune = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };
     assert_eq!((ask(&store, prune).await, state(&store, 2).await), (Ok(1), JobState::Succeeded));

@@ -80,7 +80,7 @@ async fn a_job_keeps_the_connections_that_a_request_has_opened() {
 }
 
 #[actix::test]
-async fn entered_requests_leave_their_connections_to_an_awaited_job() {
+async fn awaited_job_keeps_connections_opened_in_app_runtime() {
     stop_during_a_job(true).await;
 }
 

@@ -37,7 +37,7 @@ use meshwork_actors::passes::memory::seat::WorkerSeat;
 use meshwork_actors::passes::worker::registry::PassRegistry;
 use meshwork_actors::passes::worker::thread::Worker;
 use meshwork_actors::runtime::clock::Clock;
-use meshwork_protocol::passes::frame::{Reply, Status};
+use meshwork_protocol::passes::frame::{ReplyDescriptor, ReplyStatus};
 use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::recovery::Input;
 use meshwork_protocol::passes::{ClosureId, WorkerIndex};
@@ -56,13 +56,13 @@ const GEOMETRY: Geometry =
     Geometry { clients: 2, slots_per_client: 64, workers: 64, payload_bytes: 4_096 };
 
 /// The number of passes that must still run after a kill: three laps of a ring.
-const FURTHER: u64 = 3 * 256;
+const PASSES_AFTER_KILL: u64 = 3 * 256;
 
 /// An upper bound on the number of instructions in any operation.
 const STEPS_MAX: usize = 200_000;
 
 /// The first tag of the passes that the victim submits or collects.
-const VICTIMS: u64 = 1_000;
+const FIRST_VICTIM_TAG: u64 = 1_000;
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("a_kill_at_any_instruction_of_submit_harms_nobody", || run(&SUBMIT)),
@@ -137,7 +137,7 @@ fn pin_to(cpu: usize) {
 struct Operation {
     name: &'static str,
     /// Sets up the pass memory before the victim starts.
-    prepare: fn(&mut Scene),
+    prepare: fn(&mut Fixture),
     /// Runs in the victim: joins the host, and returns the operation to single-step.
     victim: fn(&Arc<PassHost>) -> Box<dyn FnOnce()>,
     /// The tags of the victim's passes that must be delivered, and of those that may be.
@@ -159,64 +159,64 @@ fn named(name: &str) -> ClientOptions {
 
 const SUBMIT: Operation = Operation {
     name: "submit",
-    prepare: |scene| scene.submit(4),
+    prepare: |fixture| fixture.submit(4),
     victim: |host| {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
-        let pass = ManuallyDrop::new(pass(VICTIMS));
+        let pass = ManuallyDrop::new(pass(FIRST_VICTIM_TAG));
         Box::new(move || std::mem::forget(client.submit(&pass)))
     },
     must: &[],
-    may: &[VICTIMS],
+    may: &[FIRST_VICTIM_TAG],
 };
 
 const SUBMIT_LONG: Operation = Operation {
     name: "submit, to a sleeper",
-    prepare: |scene| {
-        scene.submit(4);
-        scene.seat.ring().fall_asleep(scene.seat.index());
+    prepare: |fixture| {
+        fixture.submit(4);
+        fixture.seat.ring().fall_asleep(fixture.seat.index());
     },
     victim: |host| {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
-        let mut args = VICTIMS.to_le_bytes().to_vec();
+        let mut args = FIRST_VICTIM_TAG.to_le_bytes().to_vec();
         args.resize(1_000, 7);
-        let pass = ManuallyDrop::new(Pass::new(echo(), args).tag(VICTIMS).low_priority());
+        let pass = ManuallyDrop::new(Pass::new(echo(), args).tag(FIRST_VICTIM_TAG).low_priority());
         Box::new(move || std::mem::forget(client.submit(&pass)))
     },
     must: &[],
-    may: &[VICTIMS],
+    may: &[FIRST_VICTIM_TAG],
 };
 
 /// Any subset may have been submitted, because the call has not returned.
 const SUBMIT_TOGETHER: Operation = Operation {
     name: "submit three together",
-    prepare: |scene| scene.submit(4),
+    prepare: |fixture| fixture.submit(4),
     victim: |host| {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
-        let passes = ManuallyDrop::new([0, 1, 2].map(|tag| pass(VICTIMS + tag)));
+        let passes = ManuallyDrop::new([0, 1, 2].map(|tag| pass(FIRST_VICTIM_TAG + tag)));
         Box::new(move || client.prepare_all(&*passes).unwrap().submit())
     },
     must: &[],
-    may: &[VICTIMS, VICTIMS + 1, VICTIMS + 2],
+    may: &[FIRST_VICTIM_TAG, FIRST_VICTIM_TAG + 1, FIRST_VICTIM_TAG + 2],
 };
 
 const CANCEL: Operation = Operation {
     name: "cancel",
-    prepare: |scene| scene.submit(4),
+    prepare: |fixture| fixture.submit(4),
     victim: |host| {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
-        let id = client.submit(&pass(VICTIMS)).unwrap();
+        let id = client.submit(&pass(FIRST_VICTIM_TAG)).unwrap();
         Box::new(move || assert!(client.cancel(id)))
     },
     must: &[],
-    may: &[VICTIMS],
+    may: &[FIRST_VICTIM_TAG],
 };
 
 const COMPLETE: Operation = Operation {
     name: "claim, run, complete",
-    prepare: |scene| {
-        scene.submit(4);
+    prepare: |fixture| {
+        fixture.submit(4);
         // Mark the client as sleeping, so that the victim has to wake it.
-        scene.host.ring().client(scene.client.index()).sleeping().store(1, SeqCst);
+        fixture.host.ring().client(fixture.client.index()).sleeping().store(1, SeqCst);
     },
     victim: |host| {
         let mut seat = ManuallyDrop::new(host.join_worker("victim").unwrap());
@@ -247,9 +247,9 @@ const SLEEP: Operation = Operation {
 
 const COLLECT: Operation = Operation {
     name: "collect",
-    prepare: |scene| {
-        scene.leave("victim", 3, 0);
-        scene.submit(4);
+    prepare: |fixture| {
+        fixture.leave("victim", 3, 0);
+        fixture.submit(4);
     },
     victim: |host| {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
@@ -261,19 +261,19 @@ const COLLECT: Operation = Operation {
         })
     },
     must: &[],
-    may: &[VICTIMS, VICTIMS + 1, VICTIMS + 2],
+    may: &[FIRST_VICTIM_TAG, FIRST_VICTIM_TAG + 1, FIRST_VICTIM_TAG + 2],
 };
 
 const COLLECT_ALONE: Operation = Operation {
     name: "collect a lone pass",
-    prepare: |scene| scene.leave("victim", 1, 0),
-    may: &[VICTIMS],
+    prepare: |fixture| fixture.leave("victim", 1, 0),
+    may: &[FIRST_VICTIM_TAG],
     ..COLLECT
 };
 
 const REPORT: Operation = Operation {
     name: "run a closure that reports progress",
-    prepare: |scene| scene.submit(4),
+    prepare: |fixture| fixture.submit(4),
     victim: |host| {
         let registry = PassRegistry::new();
         let echo = registry.register_writing("echo", |call, reply| {
@@ -292,7 +292,7 @@ const REPORT: Operation = Operation {
 
 const RECOVER: Operation = Operation {
     name: "recover a worker",
-    prepare: die_at_work,
+    prepare: simulate_worker_crash,
     victim: |host| {
         let reclaimer = ManuallyDrop::new(Reclaimer::new(host, ReclaimerOptions::default()));
         let mut report = ManuallyDrop::new(ReclaimReport::default());
@@ -305,9 +305,9 @@ const RECOVER: Operation = Operation {
 
 const FULL_SCAN: Operation = Operation {
     name: "scan fully",
-    prepare: |scene| {
-        scene.leave("victim", 1, 1);
-        die_at_work(scene);
+    prepare: |fixture| {
+        fixture.leave("victim", 1, 1);
+        simulate_worker_crash(fixture);
     },
     victim: |host| {
         let mut reclaimer = ManuallyDrop::new(Reclaimer::new(host, ReclaimerOptions::default()));
@@ -315,13 +315,13 @@ const FULL_SCAN: Operation = Operation {
         let now = Clock.now();
         Box::new(move || reclaimer.handle(now, Input::FullScan, &mut report).unwrap())
     },
-    must: &[VICTIMS, VICTIMS + 1],
+    must: &[FIRST_VICTIM_TAG, FIRST_VICTIM_TAG + 1],
     may: &[],
 };
 
 const JOIN_WORKER: Operation = Operation {
     name: "join as worker, in a dead one's row",
-    prepare: die_at_work,
+    prepare: simulate_worker_crash,
     victim: |host| {
         let host = Arc::clone(host);
         Box::new(move || std::mem::forget(host.join_worker("victim")))
@@ -332,7 +332,7 @@ const JOIN_WORKER: Operation = Operation {
 
 const LEAVE_WORKER: Operation = Operation {
     name: "leave as worker",
-    prepare: |scene| scene.submit(4),
+    prepare: |fixture| fixture.submit(4),
     victim: |host| {
         let (host, seat) = (Arc::clone(host), host.join_worker("victim").unwrap());
         Box::new(move || host.leave_worker(seat))
@@ -343,27 +343,27 @@ const LEAVE_WORKER: Operation = Operation {
 
 const JOIN_CLIENT: Operation = Operation {
     name: "join as client, after one of the name",
-    prepare: |scene| {
-        scene.leave("victim", 1, 1);
-        scene.submit(4);
+    prepare: |fixture| {
+        fixture.leave("victim", 1, 1);
+        fixture.submit(4);
     },
     victim: |host| {
         let host = Arc::clone(host);
         Box::new(move || std::mem::forget(PassClient::join(&host, named("victim"))))
     },
-    must: &[VICTIMS, VICTIMS + 1],
+    must: &[FIRST_VICTIM_TAG, FIRST_VICTIM_TAG + 1],
     may: &[],
 };
 
 /// Every row is in use, so the victim evicts a dead client with a different name.
 const EVICT: Operation = Operation {
     name: "join as client, in the row of one of another name",
-    prepare: |scene| {
+    prepare: |fixture| {
         // Leave no waiting pass: searching for its hint hashes with a random key, so the
         // instructions would differ in each run. The client is unnamed, because otherwise every
         // round would log its dropped results.
-        scene.leave("", 3, 0);
-        scene.submit(4);
+        fixture.leave("", 3, 0);
+        fixture.submit(4);
     },
     victim: JOIN_CLIENT.victim,
     must: &[],
@@ -372,26 +372,26 @@ const EVICT: Operation = Operation {
 
 const LEAVE_CLIENT: Operation = Operation {
     name: "leave as client, with passes in flight",
-    prepare: |scene| {
-        scene.leave("victim", 1, 1);
-        scene.submit(4);
+    prepare: |fixture| {
+        fixture.leave("victim", 1, 1);
+        fixture.submit(4);
     },
     victim: |host| {
         let leaving = PassClient::join(host, named("victim")).unwrap();
         Box::new(move || drop(leaving))
     },
-    must: &[VICTIMS, VICTIMS + 1],
+    must: &[FIRST_VICTIM_TAG, FIRST_VICTIM_TAG + 1],
     may: &[],
 };
 
 /// Simulates a worker that dies with passes that have attempts left, one that has none, and one
 /// that is done.
-fn die_at_work(scene: &mut Scene) {
-    scene.submit(4);
-    let last_try = pass(scene.take_tag()).attempts(1);
-    scene.client.submit(&last_try).unwrap();
-    scene.poisoned_at_most = 1;
-    let mut seat = scene.host.join_worker("dead").unwrap();
+fn simulate_worker_crash(fixture: &mut Fixture) {
+    fixture.submit(4);
+    let last_try = pass(fixture.take_tag()).attempts(1);
+    fixture.client.submit(&last_try).unwrap();
+    fixture.poisoned_at_most = 1;
+    let mut seat = fixture.host.join_worker("dead").unwrap();
     assert_eq!(seat.index(), WorkerIndex(1));
     complete(seat.claim(|_| true).unwrap());
     while seat.claim(|_| true).is_some() {}
@@ -401,7 +401,7 @@ fn complete(mut call: ClaimedCall<'_>) {
     let (args, mut reply) = call.parts();
     reply.write(args);
     let bytes = args.len() as u32;
-    call.complete(Reply { status: Status::Returned, bytes, cut: false });
+    call.complete(ReplyDescriptor { status: ReplyStatus::Returned, bytes, cut: false });
 }
 
 fn victim(words: &[&str]) {
@@ -435,7 +435,7 @@ const OPERATIONS: [&Operation; 16] = [
 ];
 
 /// The surviving worker and client, and the expected results.
-struct Scene {
+struct Fixture {
     directory: tempfile::TempDir,
     host: Arc<PassHost>,
     seat: WorkerSeat,
@@ -451,7 +451,7 @@ struct Scene {
     astray: usize,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let host = PassHost::open(directory.path(), Some(GEOMETRY)).unwrap();
@@ -476,7 +476,7 @@ impl Scene {
 
     fn take_tag(&mut self) -> u64 {
         let tag = self.next_tag;
-        self.next_tag = (self.next_tag + 1) % VICTIMS;
+        self.next_tag = (self.next_tag + 1) % FIRST_VICTIM_TAG;
         self.submitted.push(tag);
         tag
     }
@@ -493,11 +493,11 @@ impl Scene {
     fn leave(&mut self, name: &str, done: u64, waiting: u64) {
         let client = PassClient::join(&self.host, named(name)).unwrap();
         for tag in 0..done {
-            client.submit(&pass(VICTIMS + tag)).unwrap();
+            client.submit(&pass(FIRST_VICTIM_TAG + tag)).unwrap();
         }
         self.run_all();
         for tag in done..done + waiting {
-            client.submit(&pass(VICTIMS + tag)).unwrap();
+            client.submit(&pass(FIRST_VICTIM_TAG + tag)).unwrap();
         }
     }
 
@@ -638,7 +638,7 @@ impl Scene {
     }
 
     fn check_ring(&mut self, k: usize) {
-        for round in 0..FURTHER {
+        for round in 0..PASSES_AFTER_KILL {
             let pass = pass(round);
             let pass = if round.is_multiple_of(3) { pass.low_priority() } else { pass };
             if self.client.submit(&pass).is_err() {
@@ -715,17 +715,17 @@ impl Trace {
     fn go_to(&self, pid: Pid, k: usize) -> bool {
         let (anchor, hits) = self.anchors[k];
         for hit in 0..hits {
-            let place = self.at[anchor] as *mut c_void;
-            let instruction = ptrace::read(pid, place).unwrap();
+            let address = self.at[anchor] as *mut c_void;
+            let instruction = ptrace::read(pid, address).unwrap();
             if hit > 0 && !step(pid) {
                 return false;
             }
-            ptrace::write(pid, place, instruction & !0xff | BREAKPOINT).unwrap();
+            ptrace::write(pid, address, instruction & !0xff | BREAKPOINT).unwrap();
             ptrace::cont(pid, None).unwrap();
             if waitpid(pid, None).unwrap() != WaitStatus::Stopped(pid, Signal::SIGTRAP) {
                 return false;
             }
-            ptrace::write(pid, place, instruction).unwrap();
+            ptrace::write(pid, address, instruction).unwrap();
             let mut registers = ptrace::getregs(pid).unwrap();
             registers.rip = self.at[anchor];
             ptrace::setregs(pid, registers).unwrap();
@@ -765,14 +765,14 @@ fn run(operation: &'static Operation) {
         .zip(cpus)
         .map(|(share, cpu)| std::thread::spawn(move || step_through(operation, share, shares, cpu)))
         .collect();
-    let scenes: Vec<_> = threads.into_iter().map(|one| one.join().unwrap()).collect();
-    let boundaries: usize = scenes.iter().map(|scene| scene.boundaries).sum();
-    let astray: usize = scenes.iter().map(|scene| scene.astray).sum();
+    let fixtures: Vec<_> = threads.into_iter().map(|one| one.join().unwrap()).collect();
+    let boundaries: usize = fixtures.iter().map(|fixture| fixture.boundaries).sum();
+    let astray: usize = fixtures.iter().map(|fixture| fixture.astray).sum();
     let mut left: BTreeMap<&str, u64> = BTreeMap::new();
-    for (states, times) in scenes.iter().flat_map(|scene| &scene.left) {
+    for (states, times) in fixtures.iter().flat_map(|fixture| &fixture.left) {
         *left.entry(states).or_default() += times;
     }
-    let faults: Vec<_> = scenes.iter().flat_map(|scene| &scene.faults).collect();
+    let faults: Vec<_> = fixtures.iter().flat_map(|fixture| &fixture.faults).collect();
     let count = |word: &str| faults.iter().filter(|fault| fault.contains(word)).count();
     println!(
         "{}: {boundaries} boundaries ({astray} stepped to from the start), lost {}, wedged {}, \
@@ -793,24 +793,25 @@ fn kills_max() -> usize {
 
 /// Kills victims at this thread's share of the instructions: every `shares`-th one, starting at
 /// `share`.
-fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Scene {
+fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Fixture {
     pin_to(cpu);
     // Victims inherit this, so that their instructions are all at the same addresses.
     personality::set(personality::get().unwrap() | Persona::ADDR_NO_RANDOMIZE).unwrap();
-    let mut scene = Scene::new();
-    let trace = scene.try_victim(operation, 0, Trace::record);
+    let mut fixture = Fixture::new();
+    let trace = fixture.try_victim(operation, 0, Trace::record);
     let most = kills_max();
     let mut steps =
         fastrand::choose_multiple((share..trace.at.len()).step_by(shares), most.div_ceil(shares));
     steps.sort_unstable();
     for k in steps {
-        scene.boundaries += 1;
-        let arrived = (0..TRIES).any(|_| scene.try_victim(operation, k, |pid| trace.go_to(pid, k)));
+        fixture.boundaries += 1;
+        let arrived =
+            (0..TRIES).any(|_| fixture.try_victim(operation, k, |pid| trace.go_to(pid, k)));
         if !arrived {
             // Fall back to single-stepping `k` instructions, on whichever path the victim takes.
-            scene.astray += 1;
-            scene.try_victim(operation, k, |pid| (0..k).all(|_| step(pid)));
+            fixture.astray += 1;
+            fixture.try_victim(operation, k, |pid| (0..k).all(|_| step(pid)));
         }
     }
-    scene
+    fixture
 }

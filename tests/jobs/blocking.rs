@@ -46,7 +46,7 @@ async fn all<J: Job>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<J::Output> {
 }
 
 #[actix::test]
-async fn a_handler_that_blocks_its_thread_holds_up_its_own_kind_alone() {
+async fn handler_that_blocks_its_thread_delays_only_its_own_job_type() {
     let (release, held) = channel::<()>();
     let placement = Placement::default().tenant_arbiters(3);
     let mesh = Mesh::builder("worker-1").placement(placement).slots(4).data(Mutex::new(held));
@@ -83,7 +83,7 @@ fn unlucky(_: Unlucky) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn an_ordinary_function_runs_in_a_thread_as_long_as_it_takes() {
+async fn blocking_handlers_run_on_own_threads_and_report_panics() {
     let mesh = Mesh::builder("worker-1").slots(2).blocking_threads(2);
     let mesh = mesh.data(Barrier::new(2)).job_blocking(meets).job_blocking(unlucky);
     let mesh = mesh.start().await.unwrap();
@@ -97,7 +97,7 @@ async fn an_ordinary_function_runs_in_a_thread_as_long_as_it_takes() {
 }
 
 #[actix::test]
-async fn a_function_that_waits_for_a_thread_has_its_time_still() {
+async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
     let mesh = Mesh::builder("worker-1").slots(16).blocking_threads(1);
     let short = JobOptions::new().timeout(Duration::from_secs(2)).max_attempts(1);
     let nap = |_: Nap| {
@@ -112,13 +112,13 @@ async fn a_function_that_waits_for_a_thread_has_its_time_still() {
 }
 
 #[actix::test]
-async fn a_function_whose_data_was_not_given_is_named_at_the_start() {
+async fn missing_data_of_blocking_handler_fails_startup() {
     let error = Mesh::builder("worker-1").job_blocking(meets).start().await.unwrap_err();
     assert!(error.to_string().contains("Barrier"), "{error}");
 }
 
 #[actix::test]
-async fn a_tenant_for_each_job_leaves_a_short_table() {
+async fn tenant_metrics_stay_bounded_with_many_tenants() {
     const JOBS: usize = 1_000;
     let mesh = Mesh::builder("worker-1").job(brief).start().await.unwrap();
     let jobs = (0..JOBS).map(|n| Enqueue::new(&Brief).tenant(format!("t{n}")));

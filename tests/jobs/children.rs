@@ -62,7 +62,7 @@ async fn a_retry_duplicates_no_child() {
 }
 
 #[actix::test]
-async fn a_test_context_fans_out_and_ids_never_change() {
+async fn test_context_enqueues_children_with_stable_ids() {
     let test = TestMesh::start(node()).await.unwrap();
     let id: JobId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();
     let cx = test.context().id(id).tenant("acme").build();

@@ -69,7 +69,7 @@ async fn run(mesh: &Mesh, jobs: &[Enqueue<Word>]) -> String {
 }
 
 #[actix::test]
-async fn one_bad_job_fails_alone() {
+async fn failing_job_does_not_fail_rest_of_chunk() {
     let (mesh, log) =
         start(JobOptions::new().chunk(3, HOUR / 60).timeout(Duration::from_millis(200))).await;
     for fault in ["own", "all", "panic", "hang", "skip"] {
@@ -127,7 +127,7 @@ async fn await_unstarted(mesh: &Mesh, job: &Ticket<Word>, state: JobState) {
 }
 
 #[actix::test]
-async fn a_chunk_is_one_slot_of_its_queue() {
+async fn chunk_uses_one_slot_of_its_queue() {
     let node = Mesh::builder("a").queue_slots("default", 1);
     let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
     mesh.enqueue(word("a")).await.unwrap();

@@ -58,7 +58,7 @@ fn job(how: &str) -> Enqueue<Act> {
 }
 
 #[actix::test]
-async fn a_handler_that_leaves_off_at_a_shutdown_goes_on_elsewhere_and_has_lost_no_attempt() {
+async fn job_snoozed_at_shutdown_resumes_elsewhere_without_using_attempt() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));
     let (first, begun) = node("first");
@@ -110,7 +110,7 @@ async fn follow_up(
 }
 
 #[actix::test]
-async fn what_a_handler_enqueues_while_its_node_shuts_down_runs_elsewhere() {
+async fn job_enqueued_by_handler_during_shutdown_runs_elsewhere() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));
     let (first, begun) = node("first");
@@ -135,7 +135,7 @@ async fn what_a_handler_enqueues_while_its_node_shuts_down_runs_elsewhere() {
 }
 
 #[actix::test]
-async fn a_kind_of_job_has_a_backoff_of_its_own_also_after_a_time_out() {
+async fn custom_backoff_applies_to_failures_and_timeouts() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let ask = asked.clone();
     // The retry policy's backoff is so long that the test would time out if it were used.
@@ -158,9 +158,9 @@ async fn a_kind_of_job_has_a_backoff_of_its_own_also_after_a_time_out() {
 }
 
 /// A hook that records each call and then panics.
-struct Noted(Arc<Mutex<Vec<String>>>);
+struct RecordingHook(Arc<Mutex<Vec<String>>>);
 
-impl AttemptHook for Noted {
+impl AttemptHook for RecordingHook {
     fn before(&self, cx: &JobContext) {
         self.0.lock().unwrap().push(format!("{} {} begins", cx.handler(), cx.attempt()));
         panic!("after a begin");
@@ -174,11 +174,12 @@ impl AttemptHook for Noted {
 }
 
 #[actix::test]
-async fn hooks_hear_of_each_attempt_and_of_its_end_whatever_they_and_the_handlers_do() {
+async fn hooks_run_before_and_after_every_attempt_despite_panics() {
     let noted = Arc::new(Mutex::new(Vec::new()));
     let (mesh, begun) = node("worker-1");
     let options = JobOptions::new().max_attempts(1);
-    let mesh = mesh.hook(Noted(noted.clone())).job_with(act, options).start().await.unwrap();
+    let mesh =
+        mesh.hook(RecordingHook(noted.clone())).job_with(act, options).start().await.unwrap();
     let told = || std::mem::take(&mut *noted.lock().unwrap());
     let ends = [
         (job("succeeds"), "succeeded"),
@@ -217,7 +218,7 @@ async fn relay(Relay(left): Relay, seen: Data<Traces>, cx: JobContext) -> Result
 }
 
 #[actix::test]
-async fn a_trace_goes_on_through_a_job_and_what_it_enqueues() {
+async fn trace_context_propagates_to_enqueued_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let (traces, mut seen) = mpsc::unbounded_channel::<Option<TraceContext>>();
     let mesh = Mesh::builder("worker-1").store(Store::sqlite(folder.path().join("jobs.db")));
@@ -243,7 +244,7 @@ async fn count(_: Relay, cx: JobContext) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn the_last_that_a_handler_says_of_how_far_it_is_can_be_looked_up_while_it_runs() {
+async fn lookup_returns_latest_progress_of_running_job() {
     let mesh = Mesh::builder("worker-1").job(count).start().await.unwrap();
     let mut events = mesh.job_events(64);
     let ticket = mesh.enqueue(Enqueue::new(&Relay(0))).await.unwrap();

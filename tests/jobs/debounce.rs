@@ -41,7 +41,7 @@ fn edit(version: u32, quiet: Duration) -> Enqueue<Reindex> {
 }
 
 #[actix::test]
-async fn edits_during_a_run_cause_one_more_and_tickets_resolve_on_any_node() {
+async fn edits_during_run_cause_one_rerun_and_tickets_resolve_on_any_node() {
     let (folder, (gate, mut begun)) = (tempfile::tempdir().unwrap(), gate(0));
     let node = |name| {
         let store = Store::sqlite(folder.path().join("jobs.db"));

@@ -100,7 +100,7 @@ async fn after(test: &TestMesh, messages: &[&str], time: Duration) -> Option<Str
 }
 
 #[actix::test]
-async fn a_message_that_fails_changes_and_sends_nothing_and_the_key_goes_on() {
+async fn failed_message_has_no_effects_and_does_not_block_actor() {
     let mesh = Arc::<OnceLock<Mesh>>::default();
     let test = TestMesh::start(node::<0>("a").data(mesh.clone())).await.unwrap();
     let mesh = mesh.get_or_init(|| test.mesh().clone());
@@ -175,7 +175,7 @@ async fn only_timers_that_will_fire_are_listed_and_stored() {
 }
 
 #[actix::test]
-async fn a_repeating_timer_survives_its_dead_messages_and_keeps_its_rhythm() {
+async fn repeating_timer_keeps_its_schedule_after_dead_message() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     after(&test, &["a every"], Duration::ZERO).await;
     test.advance(HOUR);
@@ -225,7 +225,7 @@ async fn an_actor_signals_a_flow_of_its_tenant_and_reads_the_clock_of_the_test()
 }
 
 #[actix::test]
-async fn a_state_that_json_would_change_fails_only_its_message() {
+async fn state_that_does_not_round_trip_fails_only_its_message() {
     #[derive(Default, Serialize, Deserialize)]
     struct Gauge(Vec<Option<f64>>);
     impl DurableActor for Gauge {
@@ -273,7 +273,7 @@ async fn concurrent_callers_of_three_nodes_each_see_their_own_change() {
 }
 
 #[actix::test]
-async fn a_stale_cache_decides_neither_a_reply_nor_an_error() {
+async fn stale_cached_state_affects_no_reply_or_error() {
     let store = shared_store();
     let start =
         async |name| node::<0>(name).store(store.clone()).queues([name]).start().await.unwrap();
@@ -287,7 +287,7 @@ async fn a_stale_cache_decides_neither_a_reply_nor_an_error() {
 }
 
 #[actix::test]
-async fn a_state_is_upgraded_and_an_unreadable_one_holds_its_messages() {
+async fn old_state_is_upgraded_and_unreadable_state_blocks_messages() {
     let store = shared_store();
     let start = async |node: MeshBuilder| node.store(store.clone()).start().await.unwrap();
     for (node, reply) in [(node::<0>("a"), "a"), (node::<1>("a"), "Aa")] {

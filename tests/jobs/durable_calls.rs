@@ -173,7 +173,7 @@ async fn state_of(mesh: &Mesh, job: JobId) -> Option<(JobState, u32)> {
 }
 
 #[actix::test]
-async fn a_call_from_any_node_is_a_finished_job_and_its_repeat_gets_the_same_reply() {
+async fn call_is_stored_as_finished_job_and_duplicate_gets_same_reply() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
     let b = shop.start::<Till>("b", Some(&a)).await;
@@ -271,7 +271,7 @@ async fn a_slow_call_runs_once_and_can_be_seen_cancelled_and_drained() {
 }
 
 #[actix::test]
-async fn a_pause_holds_a_call() {
+async fn call_waits_while_queue_is_paused() {
     let shop = Shop::new();
     let (a, id) = (shop.start::<Till>("a", None).await, JobId::new());
     a.call(to("k", &Pay::Now)).await.unwrap();
@@ -421,7 +421,7 @@ async fn jobs_and_singletons_call_and_enqueue_while_their_node_drains() {
 }
 
 #[actix::test]
-async fn a_call_fails_only_if_callers_hold_all_places_that_it_needs() {
+async fn call_reports_deadlock_only_if_callers_hold_all_permits() {
     async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
         shop.log.add("export");
         drop(shop.gate.acquire().await);
@@ -488,7 +488,7 @@ impl Handles<Audit> for Till {
 }
 
 #[actix::test]
-async fn sent_jobs_children_and_compensations_get_the_attempts_of_another_nodes_handler() {
+async fn sent_jobs_children_and_compensations_use_max_attempts_of_remote_handler() {
     async fn flow(_: Export, cx: JobContext) -> Result<(), JobError> {
         cx.compensate("undo", to("undo", &Pay::Now)).await?;
         let _children = cx.start_children("child", [to("child", &Pay::Now)]).await?;
@@ -540,7 +540,7 @@ async fn a_draining_node_refuses_a_handlers_call_of_a_plain_job() {
 }
 
 #[actix::test]
-async fn a_deadlock_withdraws_only_a_message_that_no_other_producer_can_name() {
+async fn deadlock_withdraws_only_messages_without_explicit_id_or_unique_key() {
     async fn caller(
         _: Export,
         message: Data<Enqueue<Pay>>,
@@ -565,7 +565,7 @@ async fn a_deadlock_withdraws_only_a_message_that_no_other_producer_can_name() {
 }
 
 #[actix::test]
-async fn wait_max_refuses_enqueued_messages_while_those_of_the_tenant_wait() {
+async fn wait_max_rejects_enqueued_messages_while_tenant_has_backlog() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
     let node = shop.builder("a").tenant("default", impatient).job(export);

@@ -5,7 +5,7 @@ use std::process::Command;
 use meshwork_test_support::program::example;
 
 #[test]
-fn a_fair_actor_ends_its_turns() {
+fn fair_actor_yields_within_its_budget() {
     let output = Command::new(example("fair_actor")).output().unwrap();
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{said}");

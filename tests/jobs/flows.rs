@@ -14,7 +14,7 @@ use meshwork::{
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle};
-use meshwork_protocol::store::kin::{Kin, ReadKin};
+use meshwork_protocol::store::kin::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
@@ -116,7 +116,7 @@ async fn a_mistake_halts_a_flow_until_it_is_retried_or_cancelled() {
 }
 
 #[actix::test]
-async fn a_signal_that_only_the_code_could_not_read_is_not_lost() {
+async fn undecodable_signal_is_received_after_code_is_fixed() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         if log(&cx).count("fixed") == 0 {
             cx.receive::<PaidInWords>("paid", HOUR).await?;
@@ -137,7 +137,7 @@ async fn a_signal_that_only_the_code_could_not_read_is_not_lost() {
 }
 
 #[actix::test]
-async fn a_handler_that_rejects_a_malformed_signal_in_its_own_words_is_compensated() {
+async fn custom_error_for_malformed_signal_runs_compensations() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.compensate("refund", note("refund")).await?;
         let paid = cx.receive::<PaidInWords>("paid", HOUR).await;
@@ -175,7 +175,7 @@ async fn an_outage_in_many_branches_uses_one_attempt() {
 }
 
 #[actix::test]
-async fn the_loser_of_a_failed_join_does_not_run_on_replay() {
+async fn dropped_branch_of_failed_join_does_not_run_on_replay() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let late = async {
             cx.sleep("later", 2 * HOUR).await?;
@@ -197,7 +197,7 @@ async fn the_loser_of_a_failed_join_does_not_run_on_replay() {
 }
 
 #[actix::test]
-async fn an_interrupted_step_with_an_undo_leaves_a_trace() {
+async fn interrupted_step_with_undo_is_recorded_as_failed() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let (begins, begun) = tokio::sync::oneshot::channel();
         let charge = async {
@@ -219,7 +219,7 @@ async fn an_interrupted_step_with_an_undo_leaves_a_trace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_branch_outside_steps_gets_a_grace_and_is_then_reported() {
+async fn branch_waiting_outside_steps_is_reported_after_grace_period() {
     async fn joined(Note(how): Note, cx: JobContext) -> Result<String, JobError> {
         let other = async {
             match &*how {
@@ -293,7 +293,7 @@ async fn month(Month(month): Month, cx: JobContext) -> Result<u32, JobError> {
 }
 
 #[actix::test]
-async fn a_flow_continues_with_its_parent_and_its_unread_signals() {
+async fn continued_flow_keeps_parent_and_unread_signals() {
     for (payments, end) in [(3, "Ok(3)"), (2, "not paid")] {
         let log = Log::default();
         let parent = node("a", &log, move |cx: JobContext| async move {
@@ -317,7 +317,7 @@ async fn a_flow_continues_with_its_parent_and_its_unread_signals() {
 }
 
 #[actix::test]
-async fn a_rewind_repeats_a_handled_failure_and_all_that_followed() {
+async fn rewind_reruns_handled_failure_and_later_steps() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.enqueue_detached("outside", note("outside")).await?;
         let before = cx.start_child("before", note("before")).await?;
@@ -378,7 +378,7 @@ async fn a_flow_keeps_its_version_and_an_older_node_leaves_it_alone() {
 }
 
 #[actix::test]
-async fn a_deadline_cuts_sleeps_waits_and_backoffs_short() {
+async fn deadline_interrupts_sleep_wait_and_backoff() {
     for how in ["sleep", "wait", "backoff", "snooze"] {
         let log = Log::default();
         let node = node("a", &log, move |cx: JobContext| async move {
@@ -462,7 +462,7 @@ async fn a_race_stores_no_winner_after_a_mistake_in_a_branch() {
 }
 
 #[actix::test]
-async fn a_failure_is_retried_after_further_steps_only_if_the_handler_passes_it_on() {
+async fn earlier_failed_step_is_retried_only_if_its_error_is_propagated() {
     for (how, cards) in [("returned", 2), ("quoted", 2), ("unwrapped", 2), ("same text", 1)] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
             let card = async { Err(JobError::retry((log(&cx).add("card"), "timeout").1)) };
@@ -560,7 +560,7 @@ impl Job for Divide {
 }
 
 #[actix::test]
-async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
+async fn result_that_does_not_round_trip_fails_only_child_jobs() {
     let kinds: [fn(MeshBuilder) -> MeshBuilder; 3] = [
         |node| node.job(async |Divide(by)| Ok(Some(0.0 / by))),
         |node| node.job_blocking(|Divide(by)| Ok(Some(0.0 / by))),
@@ -590,16 +590,16 @@ async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
 }
 
 /// A store proxy that fails the first reads of a job's ancestry, and forwards later ones.
-struct FlakyKin(StoreHandle, Vec<StoreError>);
+struct FlakyAncestry(StoreHandle, Vec<StoreError>);
 
-impl actix::Actor for FlakyKin {
+impl actix::Actor for FlakyAncestry {
     type Context = actix::Context<Self>;
 }
 
-impl actix::Handler<Call<ReadKin>> for FlakyKin {
-    type Result = actix::ResponseFuture<StoreResult<Kin>>;
+impl actix::Handler<Call<ReadAncestry>> for FlakyAncestry {
+    type Result = actix::ResponseFuture<StoreResult<Ancestry>>;
 
-    fn handle(&mut self, Call(read): Call<ReadKin>, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, Call(read): Call<ReadAncestry>, _: &mut Self::Context) -> Self::Result {
         if let Some(error) = self.1.pop() {
             return Box::pin(std::future::ready(Err(error)));
         }
@@ -612,7 +612,7 @@ impl actix::Handler<Call<ReadKin>> for FlakyKin {
 /// trip.
 async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
-    store.kin = actix::Actor::start(FlakyKin(store.clone(), errors)).recipient();
+    store.kin = actix::Actor::start(FlakyAncestry(store.clone(), errors)).recipient();
     let calls = Log::default();
     let parent = node("a", &calls, move |cx: JobContext| async move {
         let child = Enqueue::new(&Divide(0.0)).max_attempts(attempts);
@@ -627,7 +627,7 @@ async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, L
 }
 
 #[actix::test]
-async fn a_job_keeps_its_success_if_the_store_fails_for_a_while_to_check_its_result() {
+async fn job_succeeds_despite_transient_store_errors_in_result_check() {
     let (mesh, calls) = with_failing_checks(vec![StoreError::Busy("locked".into()); 4], 1).await;
     assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
     assert_eq!(calls.take(), ["divide"]);
@@ -648,7 +648,7 @@ async fn a_parent_never_reads_a_changed_result_however_the_store_fails() {
 }
 
 #[actix::test]
-async fn the_error_for_unreadable_next_arguments_has_a_phrase_that_every_version_redacts() {
+async fn continue_with_error_uses_phrase_that_all_versions_redact() {
     let node = Mesh::builder("a")
         .job(async |Divide(by), cx: JobContext| cx.continue_with(&Divide(0.0 / by)).await);
     let mesh = node.bind("127.0.0.1:0").start().await.unwrap();
@@ -701,7 +701,7 @@ async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadl
 /// The root flow has the serial key `s`. Its child registers a compensation with the key `other`,
 /// after a descendant has registered one with `s`.
 #[actix::test]
-async fn a_second_key_is_refused_above_a_compensation_with_an_ancestors_key() {
+async fn second_serial_key_is_rejected_if_descendant_compensation_uses_ancestor_key() {
     for (case, depth, is_refused) in [
         ("fails", 2, true),
         ("fails", 3, true),
@@ -786,12 +786,12 @@ async fn correct_after(malformed: usize) -> ([Mesh; 2], Ticket<Flow>) {
 }
 
 #[actix::test]
-async fn only_a_signal_that_decodes_is_a_correction_however_full_the_mailbox_is() {
+async fn only_decodable_signal_counts_as_correction_in_crowded_mailbox() {
     let _ended = correct_after(120).await;
 }
 
 #[actix::test]
-async fn a_correct_signal_soon_follows_a_malformed_one_on_several_nodes() {
+async fn valid_signal_corrects_malformed_one_across_nodes() {
     let ([mesh, _other], ticket) = correct_after(1).await;
     assert_eq!(mesh.retry(&ticket).await, Ok(true));
     assert_eq!(mesh.outcome(&ticket).await.unwrap().into_result().unwrap(), "Some(Paid(7))");
@@ -809,7 +809,7 @@ async fn a_signal_starts_no_job_of_an_unknown_handler() {
 }
 
 #[actix::test]
-async fn a_rewind_to_an_interrupted_step_keeps_the_failure_that_led_to_it() {
+async fn rewind_to_interrupted_step_keeps_preceding_failure() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let card = async { Err::<(), _>(JobError::permanent(log(&cx).add("card"))) };
         cx.step("card", card).await.unwrap_err();

@@ -41,7 +41,7 @@ async fn simulate(seeds: Range<u64>, mix: Mix, history: History) -> World {
             test.drain().await;
         }
         if mix == Mix::Unruly {
-            meddle(&world, test.mesh(), seeds.clone()).await;
+            operate_randomly(&world, test.mesh(), seeds.clone()).await;
         }
         world.prune().await.unwrap();
         if is_over(&world, test.mesh()).await {
@@ -115,7 +115,7 @@ fn undone_as_a_whole(program: &Program, effects: &[Effect]) -> Option<String> {
 }
 
 /// Cancels, wakes, deletes and retries jobs at random.
-async fn meddle(world: &World, mesh: &Mesh, seeds: Range<u64>) {
+async fn operate_randomly(world: &World, mesh: &Mesh, seeds: Range<u64>) {
     let hour = world.lock().now;
     for seed in seeds.filter(|_| hour < 20) {
         let mut rng = fastrand::Rng::with_seed(seed << 8 | hour);

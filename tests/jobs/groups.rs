@@ -64,7 +64,7 @@ async fn sum(_: Sum, cx: JobContext) -> Result<(u64, Vec<JobId>), JobError> {
 }
 
 #[actix::test]
-async fn the_callback_of_a_batch_has_all_outcomes_though_a_node_stops_in_the_middle() {
+async fn batch_callback_gets_all_outcomes_despite_node_shutdown() {
     const PARTS: u64 = 300;
     let folder = tempfile::tempdir().unwrap();
     let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
@@ -106,7 +106,7 @@ async fn step(Step(n): Step, notes: Data<Notes>) -> Result<u32, JobError> {
 }
 
 #[actix::test]
-async fn what_depends_on_a_job_begins_as_soon_as_that_has_succeeded_and_never_if_it_has_not() {
+async fn dependant_starts_promptly_and_only_if_prerequisite_succeeds() {
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), sqlite(folder.path())] {
         let notes = Notes::default();
@@ -135,7 +135,7 @@ async fn what_depends_on_a_job_begins_as_soon_as_that_has_succeeded_and_never_if
 }
 
 #[actix::test]
-async fn a_callback_that_is_cancelled_cancels_none_of_its_batch() {
+async fn cancelling_callback_does_not_cancel_its_batch() {
     let folder = tempfile::tempdir().unwrap();
     let notes = Notes::default();
     let mesh = node("a", sqlite(folder.path())).data(notes.clone()).job(step);

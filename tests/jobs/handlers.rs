@@ -22,7 +22,7 @@ impl Job for Step {
 }
 
 #[test]
-fn the_question_mark_takes_errors_of_all_kinds_with_their_causes() {
+fn question_mark_converts_any_error_and_keeps_causes() {
     let fail = |Step(kind)| {
         let parsed = "x".parse::<u32>();
         Ok(match kind {
@@ -43,7 +43,7 @@ fn the_question_mark_takes_errors_of_all_kinds_with_their_causes() {
 
 #[cfg(feature = "sqlite")]
 #[actix::test]
-async fn equals_begin_first_in_first_out_also_beyond_the_deque() {
+async fn equal_priority_jobs_start_in_fifo_order_beyond_deque_capacity() {
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), Store::sqlite(folder.path().join("jobs.db"))] {
         let count = async |_: Step, begun: Data<Mutex<u32>>| {
@@ -59,17 +59,17 @@ async fn equals_begin_first_in_first_out_also_beyond_the_deque() {
         for n in 200..400 {
             tickets.push(mesh.enqueue(Enqueue::new(&Step(n))).await.unwrap());
         }
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         for ticket in &tickets {
-            places.push(mesh.outcome(ticket).await.unwrap().into_result().unwrap());
+            positions.push(mesh.outcome(ticket).await.unwrap().into_result().unwrap());
         }
-        assert!(places.is_sorted(), "{places:?}");
+        assert!(positions.is_sorted(), "{positions:?}");
         mesh.shutdown(HOUR).await;
     }
 }
 
 #[actix::test]
-async fn a_handler_has_its_node_and_waits_for_state_that_comes_after_the_start() {
+async fn handler_can_access_node_and_waits_for_data_provided_later() {
     struct State(Mesh);
     let step = async |_: Step, state: Data<State>, cx: JobContext| {
         assert_eq!(cx.mesh()?.id(), state.0.id());
@@ -99,7 +99,7 @@ async fn step(Step(n): Step, cx: JobContext) -> Result<u32, JobError> {
 }
 
 #[tokio::test]
-async fn a_test_runs_jobs_by_the_rules_of_a_node_and_by_its_own_clock() {
+async fn test_mesh_applies_node_rules_on_simulated_clock() {
     let test = TestMesh::start(Mesh::builder("a").seed("no-such-host:1").job(step)).await.unwrap();
     let enqueue = async |job| test.mesh().enqueue(job).await.unwrap();
     let retried = enqueue(Enqueue::new(&Step(1)).key("k").priority(2)).await;
@@ -136,7 +136,7 @@ async fn a_test_runs_jobs_by_the_rules_of_a_node_and_by_its_own_clock() {
 #[should_panic(
     expected = "expected exactly one unfinished `step` job with arguments 7, found: [0]"
 )]
-async fn an_assertion_that_fails_says_what_was_enqueued_instead() {
+async fn failed_assert_enqueued_lists_actual_jobs() {
     let test = TestMesh::start(Mesh::builder("a").job(step)).await.unwrap();
     testing::run(step, &Step(3), &test.context().build()).await.unwrap();
     test.assert_enqueued(&Step(7)).await;
@@ -144,7 +144,7 @@ async fn an_assertion_that_fails_says_what_was_enqueued_instead() {
 
 #[cfg(all(target_os = "linux", feature = "postgres"))]
 #[actix::test]
-async fn a_test_takes_the_builder_of_production_and_touches_nothing_of_that() {
+async fn test_mesh_accepts_production_builder_without_using_its_resources() {
     let folder = tempfile::tempdir().unwrap();
     let node = || Mesh::builder("a").passes(meshwork::Passes::builder(folder.path()));
     let transacted = async |_: Step, _: meshwork::PgTransaction| Ok(0);

@@ -110,7 +110,7 @@ async fn a_flow_that_wakes_late_gets_its_events_in_their_order() {
 }
 
 #[actix::test]
-async fn a_deadline_is_compared_with_the_event_and_not_with_the_wake() {
+async fn deadline_is_compared_with_event_time_not_wake_time() {
     for event in [Event::Sleep, Event::Timeout, Event::Signal, Event::Child] {
         for (hours, end) in [(1, "done"), (3, "the deadline of the flow has passed")] {
             let (test, ticket, _) = start(move |cx: JobContext| async move {
@@ -139,7 +139,7 @@ async fn a_deadline_is_compared_with_the_event_and_not_with_the_wake() {
 }
 
 #[actix::test]
-async fn a_join_that_a_late_flow_has_yet_to_reach_keeps_the_order_too() {
+async fn late_flow_keeps_event_order_in_later_join() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.sleep("nap", HOUR).await?;
         let ship = async {
@@ -162,7 +162,7 @@ async fn a_join_that_a_late_flow_has_yet_to_reach_keeps_the_order_too() {
 }
 
 #[actix::test]
-async fn an_event_before_the_deadline_counts_beside_an_open_wait() {
+async fn event_before_deadline_is_delivered_despite_another_pending_wait() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         cx.deadline(2 * HOUR).await?;
         let month = async {
@@ -181,7 +181,7 @@ async fn an_event_before_the_deadline_counts_beside_an_open_wait() {
 }
 
 #[actix::test]
-async fn a_missed_event_in_a_stream_that_is_not_polled_holds_up_no_other_step() {
+async fn missed_event_in_unpolled_stream_blocks_no_other_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let nap = async |name| cx.sleep(name, HOUR).await.map(|()| name);
         let mut naps: FuturesUnordered<_> = [nap("a"), nap("b"), nap("c")].into_iter().collect();
@@ -230,7 +230,7 @@ async fn a_failure_stays_handled_once_its_fallback_has_begun() {
 }
 
 #[actix::test]
-async fn an_accepted_signal_that_stops_decoding_halts_a_handler_that_catches_the_error() {
+async fn received_signal_that_no_longer_decodes_halts_flow_even_if_caught() {
     for reaction in ["waits again", "fails", "returns"] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
             cx.compensate("refund", note("refund")).await?;

@@ -83,7 +83,7 @@ async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() 
 
 #[cfg(feature = "sqlite")]
 #[actix::test]
-async fn a_default_replaces_a_default_but_not_a_limit_set_at_run_time() {
+async fn builder_limit_replaces_old_default_but_not_runtime_limit() {
     let folder = tempfile::tempdir().unwrap();
     let start = async |jobs| {
         let limit = Limit::new().concurrency(jobs);

@@ -14,13 +14,13 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
-use meshwork_protocol::flow::polls::Polls;
+use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::store::limits::{
     CACHED_MS_PER_STEP, FIRST_POLL_DELAY, FLOW_CACHE_BYTES_MAX,
 };
-use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::mailbox::MailSource;
 use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::{Cancel, Lookup, SaveStep, Saved, StepRecord, StoreResult};
 use meshwork_protocol::time::Instant;
@@ -244,7 +244,7 @@ async fn reads_and_writes_grow_linearly_with_the_children_that_race_one_signal()
 }
 
 #[actix::test]
-async fn a_node_with_room_claims_children_with_their_step() {
+async fn node_with_deque_space_claims_children_when_saving_step() {
     let rig = Rig::start(|cx| async move {
         let child = cx.start_child("child", note("soon")).await?;
         cx.outcome("outcome", &child).await?.into_result().map_err(JobError::permanent)
@@ -289,15 +289,15 @@ fn the_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
 }
 
 #[test]
-fn a_wait_is_polled_at_once_unless_its_sources_are_known_not_to_be_ready() {
+fn wait_is_polled_immediately_if_a_source_may_be_ready() {
     let (now, mut known) = (Instant::ZERO, KnownFlow::default());
-    let source = |text: &str| Source(text.into());
+    let source = |text: &str| MailSource(text.into());
     for name in ["a", "b", "c", "d"] {
         let wait = StepRecord::new(name.into(), 1, 0, None, Some(3_600_000));
         known.flow.steps.push(wait.awaiting(Some(name)));
         known.quiet.insert(name.into());
     }
-    let mut polls = Polls::new(&known, true);
+    let mut polls = WaitPolls::new(&known, true);
     polls.starting(now, &source("new"));
     polls.starting(now, &source("b"));
     polls.hint(source("b").digest());

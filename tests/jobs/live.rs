@@ -133,7 +133,7 @@ async fn subscription_survives_a_restart_of_the_publisher_and_ends_with_its_own_
 }
 
 #[actix::test]
-async fn flood_costs_no_lease_membership_or_call_and_each_message_is_counted() {
+async fn topic_flood_is_fully_counted_and_disrupts_no_lease_membership_or_call() {
     let (store, topic) = (shared_store(), Topic::<String>::new("flood"));
     let a = start("a", &store, None).await;
     let b = start("b", &store, Some(&a)).await;
@@ -202,7 +202,7 @@ impl actix::Handler<Delivery<u32, ()>> for Socket {
 }
 
 #[actix::test]
-async fn recipient_gets_a_burst_and_a_gap_for_a_wrong_type_until_it_stops() {
+async fn recipient_gets_messages_until_stopped_and_wrong_type_becomes_gap() {
     let (test, topic) = (test_mesh().await, Topic::<u32>::new("news"));
     let (client, (sender, mut received)) = (test.client().await, mpsc::unbounded_channel());
     client.subscribe_to(&topic).await.unwrap().deliver_to(Socket(sender).start().recipient());
@@ -217,7 +217,7 @@ async fn recipient_gets_a_burst_and_a_gap_for_a_wrong_type_until_it_stops() {
 }
 
 #[actix::test]
-async fn limits_are_errors() {
+async fn exceeding_live_limits_returns_errors() {
     let test = test_mesh().await;
     let mesh = test.mesh();
     for name in [String::new(), "x".repeat(257), "a\0".to_owned()] {

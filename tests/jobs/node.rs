@@ -70,7 +70,7 @@ fn failed(error: &str, attempts: u32) -> Outcome<String> {
 }
 
 #[actix::test]
-async fn a_job_comes_to_its_outcome_by_either_way_in() {
+async fn job_enqueued_by_method_or_message_returns_outcome() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::sqlite(folder.path().join("jobs.db"));
     let mesh = worker().store(store).start().await.unwrap();
@@ -94,7 +94,7 @@ async fn a_job_comes_to_its_outcome_by_either_way_in() {
 }
 
 #[actix::test]
-async fn failures_are_final_or_repeated_as_the_handler_says() {
+async fn handler_error_determines_whether_job_is_retried() {
     let mesh = worker().start().await.unwrap();
     assert_eq!(outcome_of(&mesh, "panic").await, failed("handler panicked: as asked", 1));
     assert_eq!(outcome_of(&mesh, "permanent").await, failed("no use", 1));
@@ -125,17 +125,17 @@ impl Job for AddText {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Unheard;
+struct Unregistered;
 
-impl Job for Unheard {
+impl Job for Unregistered {
     const NAME: &'static str = "unheard";
     type Output = ();
 }
 
 #[actix::test]
-async fn what_cannot_run_is_refused_or_fails_without_a_retry() {
+async fn unknown_handler_is_rejected_and_invalid_arguments_are_not_retried() {
     let mesh = worker().start().await.unwrap();
-    let error = mesh.enqueue(Enqueue::new(&Unheard)).await.unwrap_err();
+    let error = mesh.enqueue(Enqueue::new(&Unregistered)).await.unwrap_err();
     assert!(error.to_string().contains("no handler `unheard`"), "{error}");
     assert!(!error.is_retryable());
     let ticket = mesh.enqueue(Enqueue::new(&AddText("one".into()))).await.unwrap();
@@ -174,7 +174,7 @@ async fn a_scheduled_job_runs_when_it_is_due_and_not_before() {
 }
 
 #[actix::test]
-async fn old_jobs_are_removed_while_a_node_lives() {
+async fn running_node_prunes_old_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let days = Arc::new(AtomicU64::new(0));
     let clock = {
@@ -205,7 +205,7 @@ async fn old_jobs_are_removed_while_a_node_lives() {
 }
 
 #[actix::test]
-async fn a_flood_is_done_to_the_last_job() {
+async fn large_backlog_runs_to_completion() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = worker().store(Store::sqlite(folder.path().join("jobs.db"))).start().await.unwrap();
     let tickets = mesh.enqueue_all((0..2_000).map(|n| Enqueue::new(&Add(n, 0)))).await.unwrap();
@@ -219,7 +219,7 @@ async fn a_flood_is_done_to_the_last_job() {
 }
 
 #[actix::test]
-async fn a_handler_without_its_data_is_found_when_the_node_starts() {
+async fn missing_handler_data_fails_startup() {
     let error = Mesh::builder("worker-1").job(add).start().await.unwrap_err();
     assert!(error.to_string().contains("takes Data<jobs::node::Offset>"), "{error}");
     let error = worker().job(add).start().await.unwrap_err();
@@ -227,7 +227,7 @@ async fn a_handler_without_its_data_is_found_when_the_node_starts() {
 }
 
 #[test]
-fn starting_without_a_system_says_what_to_do() {
+fn start_without_actix_system_suggests_remedy() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let error = runtime.block_on(worker().start()).unwrap_err();
     assert!(matches!(error, StartError::NoSystem), "{error}");
@@ -242,7 +242,7 @@ fn starting_without_a_system_says_what_to_do() {
 }
 
 #[actix::test]
-async fn starting_on_a_worker_thread_of_the_system_says_what_to_do() {
+async fn start_on_worker_thread_suggests_remedy() {
     let arbiter = actix::Arbiter::new();
     let (sender, receiver) = tokio::sync::oneshot::channel();
     arbiter.spawn_fn(move || {
@@ -256,7 +256,7 @@ async fn starting_on_a_worker_thread_of_the_system_says_what_to_do() {
 }
 
 #[actix::test]
-async fn a_port_in_use_is_named() {
+async fn start_error_names_port_in_use() {
     let mesh = worker().start().await.unwrap();
     let taken = mesh.gossip_addr();
     let error =
@@ -279,7 +279,7 @@ async fn a_batch_takes_jobs_of_any_kinds_and_gives_each_its_ticket() {
     let again = mesh.deque().send(batch).await.unwrap().unwrap();
     assert!(again.accepted().iter().all(|job| job.duplicate), "by a message, and stored once");
 
-    let unknown = Batch::new().with(Enqueue::new(&Add(1, 1))).with(Enqueue::new(&Unheard));
+    let unknown = Batch::new().with(Enqueue::new(&Add(1, 1))).with(Enqueue::new(&Unregistered));
     let error = mesh.enqueue_batch(unknown).await.unwrap_err();
     assert!(matches!(error, EnqueueError::UnknownHandler(_)), "{error}");
     assert_eq!(mesh.counts().await.unwrap().total(), 2, "all are stored, or none");
@@ -300,44 +300,44 @@ async fn a_job_that_no_node_has_claimed_can_be_cancelled() {
 }
 
 /// Never returns.
-async fn endless(_: Unheard) -> Result<(), JobError> {
+async fn endless(_: Unregistered) -> Result<(), JobError> {
     std::future::pending().await
 }
 
 #[actix::test]
-async fn a_timeout_and_a_backoff_of_the_job_stand_in_place_of_its_handlers() {
+async fn job_timeout_and_backoff_override_handler_options() {
     let hour = Duration::from_secs(3_600);
     let options = JobOptions::new().max_attempts(2).timeout(hour).backoff(hour, hour);
     let mesh = Mesh::builder("worker").job_with(endless, options).start().await.unwrap();
     let ms = Duration::from_millis;
-    let hurried = Enqueue::new(&Unheard).timeout(ms(30)).backoff(ms(10), ms(10));
+    let hurried = Enqueue::new(&Unregistered).timeout(ms(30)).backoff(ms(10), ms(10));
     let ticket = mesh.enqueue(hurried).await.unwrap();
     let Outcome::Failed { error, attempts } = mesh.outcome(&ticket).await.unwrap() else {
         panic!("it never ends by itself")
     };
     assert_eq!(attempts, 2, "{error}");
     assert!(error.contains("30ms"), "{error}");
-    let none = mesh.enqueue(Enqueue::new(&Unheard).timeout(Duration::from_micros(999))).await;
+    let none = mesh.enqueue(Enqueue::new(&Unregistered).timeout(Duration::from_micros(999))).await;
     assert_eq!(none.err(), Some(EnqueueError::NoTime));
     mesh.shutdown(Duration::ZERO).await;
 }
 
-async fn again(_: Unheard, cx: JobContext) -> Result<(), JobError> {
+async fn again(_: Unregistered, cx: JobContext) -> Result<(), JobError> {
     Err(JobError::retry(format!("{} of {}", cx.attempt(), cx.max_attempts())))
 }
 
 #[actix::test]
-async fn attempts_are_those_of_the_job_or_else_of_its_options_and_at_least_one() {
+async fn max_attempts_defaults_to_handler_option_and_must_be_positive() {
     let options = JobOptions::new().max_attempts(2).backoff(Duration::ZERO, Duration::ZERO);
     let mesh = Mesh::builder("worker-1").job_with(again, options).start().await.unwrap();
-    let by_options = mesh.enqueue(Enqueue::new(&Unheard)).await.unwrap();
-    let by_job = mesh.enqueue(Enqueue::new(&Unheard).max_attempts(3)).await.unwrap();
+    let by_options = mesh.enqueue(Enqueue::new(&Unregistered)).await.unwrap();
+    let by_job = mesh.enqueue(Enqueue::new(&Unregistered).max_attempts(3)).await.unwrap();
     for (ticket, attempts) in [(by_options, 2), (by_job, 3)] {
         let outcome = mesh.outcome(&ticket).await.unwrap();
         let error = format!("{attempts} of {attempts} (attempt {attempts} of {attempts})");
         assert_eq!(outcome, Outcome::Failed { error, attempts });
     }
-    let none = mesh.enqueue(Enqueue::new(&Unheard).max_attempts(0)).await.unwrap_err();
+    let none = mesh.enqueue(Enqueue::new(&Unregistered).max_attempts(0)).await.unwrap_err();
     assert_eq!(none, EnqueueError::NoAttempts);
     mesh.shutdown(Duration::from_secs(5)).await;
 
@@ -368,7 +368,7 @@ async fn extracted(_: Misbehave, greeting: Greeting) -> Result<String, JobError>
 }
 
 #[actix::test]
-async fn an_extractor_of_the_user_takes_what_a_context_has() {
+async fn custom_extractor_reads_job_context() {
     let node = |offset| Mesh::builder("worker-1").data(Offset(offset)).job(extracted);
     let mesh = node(7).start().await.unwrap();
     assert_eq!(outcome_of(&mesh, "").await, Outcome::Succeeded("7 on worker-1".into()));
@@ -382,7 +382,7 @@ async fn an_extractor_of_the_user_takes_what_a_context_has() {
 
 #[cfg(feature = "settings")]
 #[actix::test]
-async fn zero_is_refused_by_name_or_works_for_every_setting() {
+async fn every_setting_supports_zero_or_rejects_it_by_name() {
     let mut accepted = Vec::new();
     for setting in meshwork::Setting::all() {
         let (key, default) = (setting.key(), setting.default());

@@ -166,7 +166,7 @@ async fn every_kind_of_outcome_follows_the_last_item() {
 }
 
 #[actix::test]
-async fn announcements_need_no_poll_and_polls_need_no_announcement() {
+async fn announcements_and_polls_each_deliver_output_alone() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
         for n in 0..3_u64 {
@@ -205,7 +205,7 @@ async fn announcements_need_no_poll_and_polls_need_no_announcement() {
 }
 
 #[actix::test]
-async fn a_reader_that_pauses_until_its_job_is_idle_gets_an_unannounced_item() {
+async fn paused_reader_gets_unannounced_item_of_idle_job() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
         for n in 0..3_u64 {
@@ -285,7 +285,7 @@ async fn late_readers_share_one_page_at_a_time() {
 }
 
 #[actix::test]
-async fn a_flow_without_output_makes_no_request_about_it() {
+async fn flow_without_output_makes_no_output_requests() {
     let (store, log) = metered();
     let node = node("a", &log, async |cx: JobContext| {
         cx.step("only", async { Ok(()) }).await?;
@@ -298,7 +298,7 @@ async fn a_flow_without_output_makes_no_request_about_it() {
 }
 
 #[actix::test]
-async fn a_full_output_is_an_error_until_the_next_run_displaces_it() {
+async fn emit_fails_on_full_output_until_next_run_evicts_old_items() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let item = "x".repeat(ITEM_BYTES_MAX - 2);
         if log(&cx).add("ran") > 1 {

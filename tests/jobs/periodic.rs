@@ -60,7 +60,7 @@ async fn each_tick_has_one_job_over_the_whole_mesh() {
 }
 
 #[actix::test]
-async fn a_tick_whose_job_cannot_be_made_is_left_out_and_the_next_is_not() {
+async fn panic_in_job_factory_skips_only_that_tick() {
     let (sender, mut ticks) = mpsc::unbounded_channel::<u64>();
     let has_panicked = AtomicBool::new(false);
     let make = move |time| {
@@ -74,7 +74,7 @@ async fn a_tick_whose_job_cannot_be_made_is_left_out_and_the_next_is_not() {
 }
 
 #[actix::test]
-async fn each_periodic_job_of_a_node_has_a_name_of_its_own() {
+async fn duplicate_periodic_job_name_is_rejected() {
     let node = Mesh::builder("a").job_elsewhere::<Tick>().periodic("tick", every_second(), at);
     let started = node.periodic("tick", every_second(), at).start().await;
     let error = started.err().map(|error| error.to_string());

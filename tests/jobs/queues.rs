@@ -64,7 +64,7 @@ async fn values<J: Job<Output = String>>(mesh: &Mesh, tickets: &[Ticket<J>]) -> 
 }
 
 #[actix::test]
-async fn a_paused_queue_stands_still_on_every_node_and_across_restarts() {
+async fn queue_pause_applies_to_all_nodes_and_survives_restart() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });
     let a = node("a", folder.path(), &gate).start().await.unwrap();
@@ -105,7 +105,7 @@ async fn a_paused_queue_stands_still_on_every_node_and_across_restarts() {
 }
 
 #[actix::test]
-async fn a_job_names_its_queue_and_a_bad_name_is_told() {
+async fn job_can_override_queue_and_invalid_name_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(2) });
     let mesh = node("a", folder.path(), &gate).start().await.unwrap();

@@ -23,7 +23,7 @@ impl Signal for Mistyped {
 }
 
 #[actix::test]
-async fn a_rewind_restores_a_signal_that_only_the_code_could_not_decode() {
+async fn rewind_restores_signal_that_buggy_code_failed_to_decode() {
     async fn order(cx: JobContext) -> Result<String, JobError> {
         cx.compensate("refund", note("refund")).await?;
         cx.step("quote", async { Ok(()) }).await?;
@@ -129,7 +129,7 @@ impl Job for Discount {
 }
 
 #[actix::test]
-async fn children_and_compensations_refuse_arguments_that_json_changes() {
+async fn children_and_compensations_reject_arguments_that_do_not_round_trip() {
     async fn order(cx: JobContext) -> Result<String, JobError> {
         for (rate, is_refused) in [(None, false), (Some(0.5), false), (Some(f64::NAN), true)] {
             let job = || Enqueue::new(&Discount(rate)).run_after(HOUR);

@@ -150,7 +150,7 @@ async fn a_handler_runs_on_the_runtime_of_the_application() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn moved_work_pauses_and_ends_with_its_caller() {
+async fn app_runtime_future_pauses_and_is_dropped_with_its_caller() {
     let (done, mut is_done) = oneshot::channel();
     let mut caller = Box::pin(AppRuntime::current().run(async move {
         tokio::time::sleep(2 * HOUR).await;
@@ -198,7 +198,7 @@ async fn serve_accepts_jobs_but_starts_none_until_the_server_has_stopped() {
 }
 
 #[actix::test]
-async fn the_threads_of_handlers_end_with_the_last_handle_of_a_stopped_node() {
+async fn handler_threads_exit_when_stopped_node_is_dropped() {
     let (spawned, tasks) = std::sync::mpsc::channel::<JoinHandle<()>>();
     let node = Mesh::on(Store::memory()).actor::<Counter, Count>().job(move |_: Plain| {
         spawned.send(tokio::spawn(pending())).unwrap();
@@ -229,7 +229,7 @@ fn every_kind_of_error_keeps_its_causes() {
 }
 
 #[tokio::test]
-async fn a_job_error_keeps_its_effect_through_anyhow() {
+async fn job_error_keeps_its_kind_through_anyhow() {
     async fn fail(_: Plain, error: Data<JobError>) -> anyhow::Result<u32> {
         Err(JobError::clone(&error).into_std()).context("import")
     }
@@ -243,7 +243,7 @@ async fn a_job_error_keeps_its_effect_through_anyhow() {
 }
 
 #[tokio::test]
-async fn retries_last_for_their_period() {
+async fn retry_for_retries_until_period_has_elapsed() {
     for (period, attempts) in [(Duration::ZERO, 1), (HOUR / 60, 8), (72 * HOUR, 108)] {
         let fail = async |_: Plain| Err(JobError::retry("down"));
         let node = Mesh::builder("a").job_with(fail, JobOptions::new().retry_for(period));

@@ -22,7 +22,7 @@ async fn remind(Remind(name): Remind, cx: JobContext) -> Result<String, JobError
 }
 
 #[actix::test]
-async fn a_sleeping_job_is_found_and_woken_and_a_deleted_one_ends_its_callers_wait() {
+async fn sleeping_jobs_can_be_searched_woken_and_deleted() {
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), Store::sqlite(folder.path().join("jobs.db"))] {
         let mesh = Mesh::builder("a").store(store).job(remind).start().await.unwrap();

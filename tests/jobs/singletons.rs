@@ -22,10 +22,10 @@ impl Feed {
         self.0.data::<Log>().unwrap().count(line) > 0
     }
 
-    fn pass(&self, stage: &str) {
-        self.0.data::<Log>().unwrap().add(stage);
-        assert!(!self.has(&format!("panic in {stage}")));
-        if self.has(&format!("abort in {stage}")) {
+    fn enter_phase(&self, phase: &str) {
+        self.0.data::<Log>().unwrap().add(phase);
+        assert!(!self.has(&format!("panic in {phase}")));
+        if self.has(&format!("abort in {phase}")) {
             std::process::exit(9);
         }
     }
@@ -41,7 +41,7 @@ impl Actor for Feed {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.pass("started");
+        self.enter_phase("started");
         if self.has("busy") {
             ctx.spawn(actix::fut::wrap_future::<_, Self>(use_up_every_budget()));
         }
@@ -51,7 +51,7 @@ impl Actor for Feed {
     }
 
     fn stopping(&mut self, ctx: &mut Self::Context) -> Running {
-        self.pass("stopping");
+        self.enter_phase("stopping");
         if !self.has("flush") || self.has("flushed") {
             return Running::Stop;
         }
@@ -64,13 +64,13 @@ impl Actor for Feed {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        self.pass("stopped");
+        self.enter_phase("stopped");
     }
 }
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        self.pass("drop");
+        self.enter_phase("drop");
     }
 }
 
@@ -98,7 +98,7 @@ impl Handler<Echo<String>> for Feed {
     type Result = String;
 
     fn handle(&mut self, Echo(text): Echo<String>, _: &mut Self::Context) -> String {
-        self.pass("handle");
+        self.enter_phase("handle");
         format!("{}{text}", self.0.mesh().id())
     }
 }
@@ -127,7 +127,7 @@ async fn pair(log: &Log, b: MeshBuilder) -> [Mesh; 2] {
 }
 
 #[actix::test]
-async fn any_node_gets_the_reply_or_the_reason() {
+async fn singleton_call_from_any_node_returns_reply_or_error() {
     let log = Log::default();
     let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
     for mesh in [&b, &a] {
@@ -157,7 +157,7 @@ async fn any_node_gets_the_reply_or_the_reason() {
 }
 
 #[actix::test]
-async fn busy_singleton_gets_its_calls_and_the_drain() {
+async fn busy_singleton_still_handles_calls_and_drains() {
     let log = Log::default();
     log.add("busy");
     let mesh = node("a", &log).start().await.unwrap();
@@ -167,7 +167,7 @@ async fn busy_singleton_gets_its_calls_and_the_drain() {
 }
 
 #[actix::test]
-async fn calls_that_time_out_still_fill_a_stuck_singleton() {
+async fn timed_out_calls_count_towards_overload_of_stuck_singleton() {
     let log = Log::default();
     log.add("stuck");
     let mesh = node("a", &log).start().await.unwrap();
@@ -206,13 +206,13 @@ async fn invalid_and_duplicate_names_fail_the_start() {
 }
 
 #[actix::test]
-async fn node_survives_panics_in_every_stage_at_once() {
+async fn node_survives_panics_in_several_lifecycle_phases() {
     let cases = [&["drop"][..], &["stopped"], &["stopping", "drop"], &["stopped", "drop"]];
-    let cases = cases.map(async |stages| {
+    let cases = cases.map(async |phases| {
         let log = Log::default();
         let arm = || {
-            for stage in stages.iter().chain(&["handle"]) {
-                log.add(&format!("panic in {stage}"));
+            for phase in phases.iter().chain(&["handle"]) {
+                log.add(&format!("panic in {phase}"));
             }
         };
         let mesh = node("a", &log).start().await.unwrap();
@@ -229,7 +229,7 @@ async fn node_survives_panics_in_every_stage_at_once() {
 }
 
 #[actix::test]
-async fn drain_awaits_the_flush_until_its_deadline_and_calls_follow_the_move() {
+async fn drain_awaits_flush_until_deadline_and_calls_reach_successor() {
     for is_flushed in [true, false] {
         let log = Log::default();
         let [a, b] = pair(&log, node("b", &log)).await;
@@ -355,7 +355,7 @@ mod processes {
     }
 
     #[actix::test]
-    async fn paused_node_withdraws_the_crash_that_was_charged() {
+    async fn crash_charge_is_withdrawn_when_paused_node_resumes() {
         role::play("node", child);
         let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
         let file = &folder.path().join("jobs.db").display().to_string();
@@ -403,7 +403,7 @@ impl Drop for Reader {
 }
 
 #[actix::test]
-async fn a_singleton_restarts_and_moves_without_overlap_under_rising_tokens() {
+async fn singleton_instances_never_overlap_and_get_increasing_tokens() {
     let (store, log) = (shared_store(), Log::default());
     let start = async |name| {
         let log = log.clone();

@@ -107,7 +107,7 @@ async fn an_at_most_once_job_cannot_sleep() {
 }
 
 #[actix::test]
-async fn a_test_context_keeps_steps_between_runs_and_can_begin_in_the_middle() {
+async fn test_context_keeps_steps_between_runs_and_accepts_preset_steps() {
     let log = Log::default();
     let cx = testing::context().data(log.clone()).build();
     let snooze = testing::run(order, &Order(HOUR), &cx).await.unwrap_err();
@@ -141,7 +141,7 @@ async fn misuse_is_a_permanent_error_that_names_the_step() {
 }
 
 #[actix::test]
-async fn the_first_attempt_gets_the_value_that_later_attempts_get() {
+async fn step_returns_json_round_tripped_value_on_first_attempt() {
     #[derive(Serialize, Deserialize)]
     struct Cached {
         #[serde(skip)]
@@ -224,7 +224,7 @@ async fn a_timeout_while_a_sleep_waits_for_a_step_uses_no_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sleep_passes_in_memory_while_another_step_runs() {
+async fn sleep_elapses_in_memory_while_another_step_runs() {
     for length in [HOUR, Duration::from_secs(10)] {
         let began = tokio::time::Instant::now();
         let returned = testing::run(stuck, &Order(length), &testing::context().build()).await;
@@ -233,7 +233,7 @@ async fn a_sleep_passes_in_memory_while_another_step_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_attempt_gets_the_winner_of_a_race() {
+async fn race_has_same_winner_on_replay() {
     async fn racing(Order(length): Order, cx: JobContext) -> Result<(usize, usize), JobError> {
         let timeout = async { cx.sleep("timeout", HOUR).await.map(|()| (0, 0)) };
         let work = cx.step("work", async {

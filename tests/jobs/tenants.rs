@@ -91,7 +91,7 @@ fn node(seen: &Arc<Seen>, gate: &Arc<Semaphore>) -> meshwork::MeshBuilder {
 }
 
 #[actix::test]
-async fn a_tenant_at_its_limit_runs_one_at_a_time_and_holds_nobody_up() {
+async fn tenant_concurrency_limit_applies_without_delaying_others() {
     let folder = tempfile::tempdir().unwrap();
     let (seen, gate) = (Arc::<Seen>::default(), Arc::new(Semaphore::new(0)));
     let mesh = node(&seen, &gate)
@@ -114,7 +114,7 @@ async fn a_tenant_at_its_limit_runs_one_at_a_time_and_holds_nobody_up() {
 }
 
 #[actix::test]
-async fn a_handler_begins_no_more_than_its_rate_and_others_go_on() {
+async fn handler_rate_limit_applies_without_delaying_others() {
     let (seen, gate) = (Arc::<Seen>::default(), Arc::new(Semaphore::new(40)));
     let rare = JobOptions::new().rate(2, Duration::from_secs(3_600));
     let mesh = node(&seen, &gate).job(held).job_with(brief, rare).start().await.unwrap();

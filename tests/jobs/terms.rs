@@ -54,7 +54,7 @@ async fn shut_down(nodes: &[Mesh]) {
 }
 
 #[actix::test]
-async fn of_many_that_race_for_a_unique_key_one_is_stored_and_all_get_its_ticket() {
+async fn racing_enqueues_of_unique_key_store_one_job_and_share_ticket() {
     let folder = tempfile::tempdir().unwrap();
     let nodes = two(folder.path()).await;
     let racers = (0..40).map(|n| nodes[n % 2].enqueue(Enqueue::new(&Wait).unique("report")));
@@ -75,9 +75,9 @@ async fn of_many_that_race_for_a_unique_key_one_is_stored_and_all_get_its_ticket
 
 /// A job that waits to be cancelled, and then fails, finishes or hangs, depending on its text.
 #[derive(Serialize, Deserialize)]
-struct Obey(String);
+struct AwaitCancel(String);
 
-impl Job for Obey {
+impl Job for AwaitCancel {
     const NAME: &'static str = "obey";
     type Output = String;
 }
@@ -85,16 +85,20 @@ impl Job for Obey {
 /// The number of handlers that have started, and the number that have returned or were dropped.
 type Seen = Arc<watch::Sender<(u32, u32)>>;
 
-struct Ends(Seen);
+struct ExitGuard(Seen);
 
-impl Drop for Ends {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0.send_modify(|(_, ended)| *ended += 1);
     }
 }
 
-async fn obey(Obey(how): Obey, seen: Data<Seen>, cx: JobContext) -> Result<String, JobError> {
-    let _ends = Ends(Seen::clone(&seen));
+async fn await_cancel(
+    AwaitCancel(how): AwaitCancel,
+    seen: Data<Seen>,
+    cx: JobContext,
+) -> Result<String, JobError> {
+    let _ends = ExitGuard(Seen::clone(&seen));
     seen.send_modify(|(begun, _)| *begun += 1);
     assert!(!cx.is_cancelled());
     cx.cancelled().await;
@@ -107,15 +111,15 @@ async fn obey(Obey(how): Obey, seen: Data<Seen>, cx: JobContext) -> Result<Strin
 }
 
 #[actix::test]
-async fn a_handler_whose_job_is_cancelled_on_another_node_is_told_and_dropped_if_it_stays() {
+async fn job_cancelled_on_another_node_is_notified_then_aborted() {
     let folder = tempfile::tempdir().unwrap();
     let seen = Seen::new(watch::Sender::new((0, 0)));
-    let worker = node("worker", folder.path()).slots(4).data(Seen::clone(&seen)).job(obey);
+    let worker = node("worker", folder.path()).slots(4).data(Seen::clone(&seen)).job(await_cancel);
     let worker = worker.cancel_grace(Duration::from_millis(50)).start().await.unwrap();
-    let front = node("front", folder.path()).slots(0).job_elsewhere::<Obey>();
+    let front = node("front", folder.path()).slots(0).job_elsewhere::<AwaitCancel>();
     let front =
         front.seeds(unless_unlinked([worker.gossip_addr().to_string()])).start().await.unwrap();
-    let jobs = ["fails", "finishes", "stays"].map(|how| Enqueue::new(&Obey(how.into())));
+    let jobs = ["fails", "finishes", "stays"].map(|how| Enqueue::new(&AwaitCancel(how.into())));
     let tickets = front.enqueue_all(jobs).await.unwrap();
     seen.subscribe().wait_for(|(begun, _)| *begun == 3).await.unwrap();
     let ids: Vec<_> = tickets.iter().map(Ticket::id).collect();
@@ -146,7 +150,7 @@ async fn print(_: Print, paper: Data<Arc<AtomicBool>>) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn the_dead_are_listed_with_their_errors_and_given_another_life() {
+async fn dead_jobs_are_listed_with_errors_and_can_be_retried() {
     let folder = tempfile::tempdir().unwrap();
     let paper = Arc::new(AtomicBool::new(false));
     let mesh = node("a", folder.path()).data(Arc::clone(&paper)).job(print);
@@ -176,7 +180,7 @@ async fn the_dead_are_listed_with_their_errors_and_given_another_life() {
 }
 
 #[actix::test]
-async fn a_job_that_nobody_has_begun_in_time_has_expired() {
+async fn job_expires_if_not_started_in_time() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("a", folder.path()).job_elsewhere::<Wait>().start().await.unwrap();
     let in_time = Duration::from_millis(20);
@@ -235,7 +239,7 @@ async fn jobs_of_a_serial_key_run_one_after_another_on_any_node() {
 }
 
 #[actix::test]
-async fn an_outcome_is_waited_for_as_long_as_asked_and_tokens_grow_with_attempts() {
+async fn outcome_wait_times_out_and_fencing_token_grows_per_attempt() {
     #[derive(Serialize, Deserialize)]
     struct Tokens;
     impl Job for Tokens {

@@ -155,7 +155,7 @@ async fn a_timeout_is_stored_and_a_late_signal_goes_to_the_next_wait() {
 }
 
 #[actix::test]
-async fn children_inherit_and_the_loser_of_a_race_can_still_be_awaited() {
+async fn children_inherit_context_and_race_loser_can_be_awaited() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let slow = cx.start_child("slow", note("slow").run_after(HOUR)).await?;
         let quick =
@@ -196,7 +196,7 @@ async fn a_job_that_is_cancelled_while_it_waits_is_undone_and_cannot_be_retried(
 }
 
 #[actix::test]
-async fn a_wait_lets_the_step_finish_that_its_signal_depends_on() {
+async fn wait_does_not_interrupt_step_that_sends_its_signal() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let send = cx.step("slow", async {
             actix_rt::time::sleep(Duration::from_millis(20)).await;
@@ -256,7 +256,7 @@ async fn waits_and_children_that_could_hang_or_exceed_a_limit_are_refused() {
 }
 
 #[actix::test]
-async fn attempts_per_step_outlast_failures_of_many_steps_but_not_of_one() {
+async fn attempts_per_step_limits_each_step_separately() {
     async fn flow(_: Flow, cx: JobContext, log: Data<Log>) -> Result<String, JobError> {
         for (name, failures) in [("a", 2), ("b", 2), ("c", 2), ("d", 3)] {
             let error = JobError::retry_after(Duration::ZERO, name);

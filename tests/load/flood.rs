@@ -22,11 +22,11 @@ use meshwork_test_support::{folder_in_memory, role, sized};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, mpsc};
 
-use crate::saturation::{Saturation, processors};
+use crate::saturation::{Saturation, lock_cpus};
 
 const NODES: usize = 8;
 /// The number of jobs that each quiet tenant runs before the flood, as a baseline.
-const ALONE: usize = 100;
+const BASELINE_JOBS: usize = 100;
 /// The interval between two jobs of a quiet tenant.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The flood's concurrency, both when it enqueues jobs and when it awaits their outcomes.
@@ -137,11 +137,11 @@ impl Node {
 
     fn ask(&mut self, request: &Request) -> Response {
         writeln!(self.stdin, "{}", serde_json::to_string(request).unwrap()).unwrap();
-        self.hear()
+        self.receive()
     }
 
     /// Returns the node's next response, skipping the output of the test harness.
-    fn hear(&mut self) -> Response {
+    fn receive(&mut self) -> Response {
         let mut line = String::new();
         loop {
             line.clear();
@@ -161,21 +161,21 @@ impl Node {
 }
 
 #[test]
-fn a_flood_of_one_tenant_delays_no_probe_no_lease_and_no_other_tenant() {
+fn tenant_flood_does_not_delay_probes_leases_or_other_tenants() {
     role::play("node", run_node);
-    let _processors = processors();
+    let _processors = lock_cpus();
     let folder = folder_in_memory();
     let jobs = flood_jobs();
     let mut nodes = Vec::<Node>::new();
     let mut seeds = Vec::new();
     for number in 0..NODES {
         let mut node = Node::start(number, folder.path(), seeds.clone());
-        let Response::Started { gossip } = node.hear() else { panic!("it starts first") };
+        let Response::Started { gossip } = node.receive() else { panic!("it starts first") };
         seeds = vec![gossip];
         nodes.push(node);
     }
     for node in &mut nodes {
-        assert!(matches!(node.hear(), Response::Measured));
+        assert!(matches!(node.receive(), Response::Measured));
     }
     let saturation = Saturation::start();
     let Response::Flooded(flood) = nodes[0].ask(&Request::Flood { jobs }) else {
@@ -333,7 +333,7 @@ async fn run_quiet_tenant(mesh: Mesh, tenant: String, over: Rc<Cell<bool>>) -> V
         let ticket = mesh.enqueue(Enqueue::new(&Small).tenant(&tenant)).await.unwrap();
         let started_us = mesh.outcome(&ticket).await.unwrap().into_result().unwrap();
         waits_us.push((enqueued_us, started_us - enqueued_us));
-        if waits_us.len() == ALONE {
+        if waits_us.len() == BASELINE_JOBS {
             say(&Response::Measured);
         }
         actix::clock::sleep(PAUSE).await;

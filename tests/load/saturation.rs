@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Acquires the lock that prevents this binary's CPU-heavy tests from running concurrently.
-pub(crate) fn processors() -> MutexGuard<'static, ()> {
-    static PROCESSORS: Mutex<()> = Mutex::new(());
-    PROCESSORS.lock().unwrap_or_else(PoisonError::into_inner)
+pub(crate) fn lock_cpus() -> MutexGuard<'static, ()> {
+    static CPUS: Mutex<()> = Mutex::new(());
+    CPUS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A guard that keeps all available CPUs busy until it is dropped.

@@ -16,17 +16,17 @@ use meshwork::{Change, Connector, Links, MetricsSnapshot, SubscribeMembership, T
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::sim::scenario::{Act, Scenario, Seen, View, all};
+use meshwork_protocol::sim::scenario::{MeshView, Scenario, ScenarioAction, ViewCondition, all};
 use meshwork_test_support::sized;
 use meshwork_test_support::wait::within_ticks;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::saturation::{Saturation, processors};
+use crate::saturation::{Saturation, lock_cpus};
 
 /// The factor by which time limits are extended, because other tests may load the machine. Each
 /// wait prints its actual duration.
-const SLOWER: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 /// Emulates a node's links on its control thread.
 ///
@@ -133,20 +133,22 @@ impl Cluster {
         }
     }
 
-    async fn act(&mut self, act: &Act) {
+    async fn act(&mut self, act: &ScenarioAction) {
         let period = self.scenario.period;
         let nodes = |who: &Range<usize>| who.clone();
         match act {
             // Never shorten a stall, because the other nodes need that time to declare the stalled
             // node dead.
-            Act::Pass(periods) if self.nodes.iter().any(|node| node.stopped.is_some()) => {
+            ScenarioAction::Pass(periods)
+                if self.nodes.iter().any(|node| node.stopped.is_some()) =>
+            {
                 sleep(*periods * period).await;
             }
-            Act::Pass(periods) => sleep(shortened(*periods) * period).await,
-            Act::Deafen(of) => self.link(|_, to| to != *of),
-            Act::Mute(of) => self.link(|from, _| from != *of),
-            Act::Heal => self.link(|_, _| true),
-            Act::Stop(who) => {
+            ScenarioAction::Pass(periods) => sleep(shortened(*periods) * period).await,
+            ScenarioAction::Deafen(of) => self.link(|_, to| to != *of),
+            ScenarioAction::Mute(of) => self.link(|from, _| from != *of),
+            ScenarioAction::Heal => self.link(|_, _| true),
+            ScenarioAction::Stop(who) => {
                 for node in &mut self.nodes[nodes(who)] {
                     let (go_on, waits) = channel();
                     node.stopped = Some(go_on);
@@ -155,19 +157,19 @@ impl Cluster {
                     });
                 }
             }
-            Act::Continue(who) => {
+            ScenarioAction::Continue(who) => {
                 self.nodes[nodes(who)].iter_mut().for_each(|node| drop(node.stopped.take()));
             }
-            Act::Kill(who) => {
+            ScenarioAction::Kill(who) => {
                 for node in &mut self.nodes[nodes(who)] {
                     node.control.stop();
                     node.is_killed = true;
                 }
             }
-            Act::Await(seen, periods) => self.wait(seen, *periods).await,
+            ScenarioAction::Await(seen, periods) => self.wait(seen, *periods).await,
             // Only print the number of suspicions, because a shared machine can be slow at any
             // time. The simulator asserts that there are none.
-            Act::Calm(periods) => {
+            ScenarioAction::Calm(periods) => {
                 let suspected = |node: &Node| {
                     let events = node.events.borrow();
                     events.iter().filter(|event| event.change == Change::Suspected).count()
@@ -181,9 +183,9 @@ impl Cluster {
         }
     }
 
-    async fn wait(&self, seen: &Seen, periods: u32) {
+    async fn wait(&self, seen: &ViewCondition, periods: u32) {
         let (begun, period, name) = (Instant::now(), self.scenario.period, self.scenario.name);
-        let limit = SLOWER * periods;
+        let limit = TIMEOUT_FACTOR * periods;
         let is_so = async {
             while !self.sees(seen) {
                 self.changed.notified().await;
@@ -195,13 +197,13 @@ impl Cluster {
         assert!(is_so.is_some(), "{name}: {seen:?} not within {limit} periods");
     }
 
-    fn sees(&self, seen: &Seen) -> bool {
+    fn sees(&self, seen: &ViewCondition) -> bool {
         let living: Vec<_> = (0..self.nodes.len()).filter(|n| !self.nodes[*n].is_killed).collect();
-        seen.is_so(&living, |number| {
+        seen.is_met(&living, |number| {
             let mesh = &self.nodes[number].mesh;
             let members = mesh.members();
             let present = members.present().map(|member| (member.id.to_string(), member.state));
-            View { present: present.collect(), is_isolated: mesh.health().is_isolated }
+            MeshView { present: present.collect(), is_isolated: mesh.health().is_isolated }
         })
     }
 }
@@ -272,7 +274,7 @@ async fn nap(_: Nap) -> Result<(), JobError> {
 /// trips, connecting takes two, and a lost segment arrives 200 ms late.
 async fn steal_over(name: &str) {
     let cluster = Cluster::start(scenario(name)).await;
-    cluster.wait(&Seen::Everybody, 200).await;
+    cluster.wait(&ViewCondition::Everybody, 200).await;
     let [busy, others @ ..] = &cluster.nodes[..] else { panic!("there are several") };
     let jobs = busy.mesh.enqueue_all((0..60).map(|_| Enqueue::new(&Nap))).await.unwrap();
     for job in &jobs {
@@ -306,8 +308,8 @@ fn run_concurrently(names: &[&'static str], run: fn(&'static str)) -> Vec<&'stat
 ///
 /// A quick run has one small mesh for each kind of fault, and leaves the others to the simulator.
 #[test]
-fn what_befalls_some_costs_nobody_else_its_life() {
-    let _processors = processors();
+fn faults_on_some_nodes_cause_no_false_deaths() {
+    let _processors = lock_cpus();
     let (latency, loss) = ("one-way latency is 300 ms", "30 % of datagrams");
     let quick: &[&[&str]] =
         &[&["1 of 6 nodes can send", "1 of 8 nodes can receive", "4 of 8 nodes stall"]];
@@ -330,13 +332,13 @@ fn what_befalls_some_costs_nobody_else_its_life() {
 /// A quick run kills only 2 of 8 nodes, because detection takes longer in a larger mesh. It runs
 /// concurrently with the other tests.
 #[test]
-fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
-    let _processors = sized(false, true).then(processors);
+fn survivors_agree_on_killed_nodes_under_cpu_saturation() {
+    let _processors = sized(false, true).then(lock_cpus);
     let mut scenario = scenario("16 of 64 nodes are killed");
     scenario.members = sized(8, scenario.members);
     let killed = scenario.members * 3 / 4..scenario.members;
     for act in &mut scenario.acts {
-        if let Act::Kill(who) = act {
+        if let ScenarioAction::Kill(who) = act {
             *who = killed.clone();
         }
     }

@@ -11,7 +11,7 @@ use meshwork::{
     Change, JobEvent, JobScope, JobState, MeshBuilder, MetricsSnapshot, SubscribeMembership, Tags,
     Tenant,
 };
-use meshwork_actors::runtime::start::{Deaths, Unstarted};
+use meshwork_actors::runtime::start::{DeathReporter, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Leases, Reap, Register};
@@ -67,7 +67,7 @@ fn shared_store() -> Store {
 }
 
 fn memory_store() -> StoreHandle {
-    let (deaths, _) = Deaths::new();
+    let (deaths, _) = DeathReporter::new();
     let slot = Unstarted::<MemoryStore>::new("MemoryStore", 1_024);
     let handle = StoreHandle::of(&slot.addr());
     // Leak the store, so that it runs until the test's `System` stops.
@@ -310,7 +310,7 @@ async fn keyed_jobs_go_to_the_owner_of_their_key() {
 }
 
 #[actix::test]
-async fn a_node_id_of_a_live_node_is_refused_by_store_and_by_mesh() {
+async fn id_of_live_node_is_rejected() {
     let store = shared_store();
     let first = node("twin", &store).start().await.unwrap();
     let error = node("twin", &store).start().await.unwrap_err();
@@ -345,7 +345,7 @@ async fn tags_are_seen_by_all_and_may_change() {
 }
 
 #[actix::test]
-async fn seeds_may_be_names_of_several_addresses_and_ipv6() {
+async fn seed_may_be_multi_address_hostname_or_ipv6() {
     let store = shared_store();
     // `localhost` also resolves to ::1, where no node listens.
     let first = node("first", &store).start().await.unwrap();
@@ -365,7 +365,7 @@ async fn seeds_may_be_names_of_several_addresses_and_ipv6() {
 }
 
 #[actix::test]
-async fn a_node_tells_how_far_others_are_and_how_well_it_does() {
+async fn node_reports_round_trip_times_and_health() {
     let store = shared_store();
     let nodes = start_all(&["a", "b"], &store).await;
     let b = nodes[1].id();
@@ -398,7 +398,7 @@ async fn a_seed_that_is_down_is_reported_and_tried_again() {
 }
 
 #[actix::test]
-async fn events_are_a_snapshot_and_then_in_order() {
+async fn membership_stream_has_snapshot_then_ordered_events() {
     let store = shared_store();
     let first = node("first", &store).start().await.unwrap();
     let mut events = first.events();
@@ -428,7 +428,7 @@ async fn next_event(
 }
 
 #[actix::test]
-async fn what_has_not_started_is_given_back_at_a_drain() {
+async fn drain_releases_unstarted_jobs() {
     let store = shared_store();
     let nodes = start_all(&["leaver"], &store).await;
     let tickets = nodes[0].enqueue_all(naps(20, 30)).await.unwrap();
@@ -443,7 +443,7 @@ async fn what_has_not_started_is_given_back_at_a_drain() {
 }
 
 #[actix::test]
-async fn a_node_whose_lease_was_taken_registers_again_and_every_job_is_done() {
+async fn reaped_node_reregisters_and_all_jobs_finish() {
     let handle = memory_store();
     let gate = watch::Sender::new(false);
     let mesh =
@@ -502,7 +502,7 @@ impl actix::Handler<MembershipDelivery> for Slow {
 }
 
 #[actix::test]
-async fn a_subscriber_that_cannot_keep_up_is_told_what_it_missed_and_slows_nobody() {
+async fn slow_subscriber_gets_missed_count_and_delays_no_others() {
     use actix::Actor;
     let store = shared_store();
     let first = node("first", &store).start().await.unwrap();
@@ -585,7 +585,7 @@ async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
 }
 
 #[actix::test]
-async fn a_node_outlives_its_handle_and_a_shutdown_its_caller() {
+async fn node_survives_dropped_handle_and_shutdown_survives_dropped_future() {
     let store = shared_store();
     let gate = watch::Sender::new(false);
     let first = holding(node("first", &store), &gate).start().await.unwrap();
@@ -613,7 +613,7 @@ async fn a_node_outlives_its_handle_and_a_shutdown_its_caller() {
 }
 
 #[actix::test]
-async fn a_sooner_deadline_hurries_a_shutdown() {
+async fn concurrent_shutdowns_use_earliest_deadline() {
     let only = node("only", &shared_store()).start().await.unwrap();
     let mut events = only.job_events(64);
     let tickets = only.enqueue_all(naps(1, 600_000)).await.unwrap();
@@ -627,7 +627,7 @@ async fn a_sooner_deadline_hurries_a_shutdown() {
 }
 
 #[actix::test]
-async fn of_two_nodes_started_at_once_with_one_id_one_lives() {
+async fn only_one_of_two_racing_nodes_with_same_id_starts() {
     let store = shared_store();
     let both = [node("twin", &store).start(), node("twin", &store).start()];
     let (lives, refused): (Vec<_>, Vec<_>) =
@@ -639,7 +639,7 @@ async fn of_two_nodes_started_at_once_with_one_id_one_lives() {
 }
 
 #[actix::test]
-async fn a_node_whose_name_a_newer_generation_has_taken_stops_and_takes_it_not_back() {
+async fn superseded_node_stops_without_reregistering() {
     let handle = memory_store();
     // The node learns of its replacement at its next renewal.
     let mesh = node("frozen", &Store::shared(handle.clone())).lease_term(Duration::from_secs(2));

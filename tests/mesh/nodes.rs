@@ -195,7 +195,7 @@ async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_i
 }
 
 #[actix::test]
-async fn nodes_without_seeds_share_the_ring_and_the_long_jobs_of_one() {
+async fn nodes_without_seeds_share_ring_and_long_jobs() {
     let (folder, gate) = (meshwork_test_support::folder_in_memory(), Gate::default());
     let mut nodes = Vec::new();
     for id in ["a", "b", "c"] {

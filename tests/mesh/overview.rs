@@ -12,7 +12,7 @@ use meshwork::metrics::prometheus_client::registry::Registry;
 use meshwork::{AttentionKind, Enqueue, Mesh, Overviews, Store};
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
 use meshwork_protocol::overview::census::{CLAIM_MS, FORCED_BURST};
-use meshwork_protocol::schedule::{CatchUp, Definition, Record, ScheduleSource};
+use meshwork_protocol::schedule::{CatchUp, ScheduleDefinition, ScheduleRecord, ScheduleSource};
 use meshwork_protocol::store::census::{ClaimCensus, ReadCensus};
 use meshwork_protocol::store::{Request, SetPaused, StoreResult, SwapSchedule};
 use meshwork_test_support::stores::{START_MS, Subject, insert, owner, spec, unclaimed};
@@ -53,7 +53,7 @@ async fn add_job(t: &Subject, n: u64) {
 // clock.
 
 #[actix::test]
-async fn many_viewers_on_many_nodes_cause_one_count() {
+async fn many_viewers_on_many_nodes_share_one_census() {
     let mut t = Subject::sqlite();
     let counts = spy(&mut t.store.basis);
     let nodes: Vec<_> = (0..5).map(|_| overviews(&t.store)).collect();
@@ -70,7 +70,7 @@ async fn many_viewers_on_many_nodes_cause_one_count() {
 }
 
 #[actix::test]
-async fn a_dead_counter_is_replaced_when_its_claim_expires() {
+async fn census_is_taken_over_when_its_claim_expires() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
     let claim = ClaimCensus { version: 0, claimed_until_ms: 0, until_ms: START_MS + CLAIM_MS };
@@ -151,7 +151,7 @@ async fn changes_show_before_the_census_expires() {
 }
 
 #[actix::test]
-async fn a_long_series_of_changes_stops_forcing_counts() {
+async fn forced_censuses_are_rate_limited() {
     let mut t = Subject::memory();
     let counts = spy(&mut t.store.basis);
     let node = overviews(&t.store);
@@ -200,7 +200,7 @@ async fn a_failed_count_is_an_outage_only_once_the_census_is_outdated() {
 #[actix::test]
 async fn an_overdue_schedule_needs_attention() {
     let t = Subject::memory();
-    let definition = Definition {
+    let definition = ScheduleDefinition {
         name: "hourly".into(),
         handler: "report".parse().unwrap(),
         cron: "0 * * * *".into(),
@@ -209,7 +209,7 @@ async fn an_overdue_schedule_needs_attention() {
         source: ScheduleSource::Code,
         job: None,
     };
-    let record = serde_json::to_string(&Record::define(None, &definition, START_MS)).ok();
+    let record = serde_json::to_string(&ScheduleRecord::define(None, &definition, START_MS)).ok();
     let key = definition.key();
     let swap =
         SwapSchedule { key, expected: None, version: 1, record, is_edit: true, insert: None };

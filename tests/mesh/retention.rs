@@ -6,12 +6,12 @@ use meshwork::{Mesh, Retention, Store};
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::SWEEP_MAX;
 use meshwork_protocol::store::retention_policy::Policy;
-use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
+use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
 #[actix::test]
-async fn rules_delete_sooner_and_keep_longer_than_the_default() {
+async fn rules_can_shorten_or_extend_default_retention() {
     prune_under_rules(None, false).await;
 }
 
@@ -57,9 +57,9 @@ async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
     let mut mesh =
         node.handler_retention("ping", Retention::new().until_delivered()).start().await.unwrap();
     if loses_rules {
-        let old = store.call(ReadTurn::state(Policy::key())).await.unwrap().0;
+        let old = store.call(ReadSerialChunk::state(Policy::key())).await.unwrap().0;
         let change = Some((Policy::key(), old.version, old.with(None, 1)));
-        store.call(CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+        store.call(CommitSerialChunk { change, ..CommitSerialChunk::default() }).await.unwrap();
     }
     if let Some(name) = successor {
         mesh.shutdown(Duration::ZERO).await;
@@ -74,7 +74,7 @@ async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
 }
 
 #[actix::test]
-async fn setting_one_period_leaves_the_other_stored_ones() {
+async fn setting_one_retention_period_keeps_other_stored_periods() {
     let (t, week) = (Subject::sqlite(), Retention::new().succeeded);
     for (retention, kept_forever) in [
         (Retention::indefinite(), 9),

@@ -28,7 +28,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-use meshwork_test_support::harness::{Named, Process, Role, tell, told};
+use meshwork_test_support::harness::{Named, Process, Role, receive_line, send_line};
 use meshwork_test_support::passes::{collect, join, open, open_for};
 use meshwork_test_support::skip;
 use meshwork_test_support::wait::until;
@@ -65,9 +65,9 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("two_clients_results_never_mix", two_clients),
     ("what_was_submitted_is_finished_after_all_processes_died", all_died),
     ("old_answers_never_come_under_new_tokens", old_answers),
-    ("a_client_is_not_told_what_a_dead_one_of_another_name_had_asked", strangers_leftovers),
-    ("nor_is_the_client_after_it", strangers_leftovers_later),
-    ("a_successor_waits_for_who_reclaims_its_predecessors_row", tended_row),
+    ("a_client_is_not_told_what_a_dead_one_of_another_name_had_asked", leftovers_of_another_name),
+    ("nor_is_the_client_after_it", late_leftovers_of_another_name),
+    ("a_successor_waits_for_who_reclaims_its_predecessors_row", row_locked_by_watchdog),
     ("twenty_thousand_results_wait_until_they_are_collected", uncollected),
     ("a_pass_that_kills_its_workers_is_poisoned_and_alone", poison),
 ];
@@ -85,8 +85,8 @@ fn register(registry: &PassRegistry, name: &'static str) {
     let echo = |call: &PassCall<'_>| Ok::<_, String>(call.args.to_vec());
     let done = match name {
         "hold" => registry.register(name, move |call| {
-            tell("holding");
-            told();
+            send_line("holding");
+            receive_line();
             echo(call)
         }),
         "hang" => registry.register(name, move |call| {
@@ -115,8 +115,8 @@ fn register(registry: &PassRegistry, name: &'static str) {
         "start" => registry.register(name, move |call| {
             if call.attempt == 0 {
                 let child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
-                tell(&child.id().to_string());
-                told();
+                send_line(&child.id().to_string());
+                receive_line();
             }
             echo(call)
         }),
@@ -125,7 +125,7 @@ fn register(registry: &PassRegistry, name: &'static str) {
             if call.attempt == 0 {
                 // Fork. The parent exits immediately, and the child continues here.
                 nix::unistd::daemon(true, true).unwrap();
-                tell(&std::process::id().to_string());
+                send_line(&std::process::id().to_string());
                 if stays {
                     park();
                 }
@@ -153,7 +153,7 @@ fn worker(words: &[&str]) {
     host.make_disposable();
     let registry = PassRegistry::new();
     let worker = WorkerThread::spawn(&host, registry.clone(), &WorkerOptions::default()).unwrap();
-    tell(&format!("worker {}", worker.index().0));
+    send_line(&format!("worker {}", worker.index().0));
     // Register the closures last, so that none prints before the line above.
     for name in &words[1..] {
         register(&registry, name.to_string().leak());
@@ -189,7 +189,7 @@ fn reclaim_until(
 }
 
 /// Waits for the next completion while running recovery scans.
-fn collect_tended(
+fn collect_with_recovery(
     host: &Arc<PassHost>,
     client: &PassClient,
 ) -> (Completion<'static>, ReclaimReport) {
@@ -219,7 +219,7 @@ fn killed_worker() {
     first.kill();
     let mut second = start_worker(directory.path(), &["hold"]);
     second.expect("holding");
-    second.tell("on");
+    second.send_line("on");
     let end = collect(&client, 1).remove(0);
     assert_eq!((end.pass, end.tag, end.attempt, end.outcome), (pass, 7, 1, returned(b"x")));
     assert_eq!(host.ring().header().requeued.load(SeqCst), 1);
@@ -234,7 +234,7 @@ fn child_of_a_closure() {
     let child = Orphan::told_by(&first);
     first.kill();
     let _second = start_worker(directory.path(), &["start"]);
-    let (end, _) = collect_tended(&host, &client);
+    let (end, _) = collect_with_recovery(&host, &client);
     assert_eq!((end.attempt, end.outcome), (1, returned(b"x")));
     assert!(child.is_alive());
 }
@@ -266,7 +266,7 @@ fn forked_and_returns() {
     until("the child has returned and ended", || !child.is_alive());
     assert_eq!(client.poll(|end| panic!("{end:?}")), 0);
     let _second = start_worker(directory.path(), &["fork"]);
-    let (end, _) = collect_tended(&host, &client);
+    let (end, _) = collect_with_recovery(&host, &client);
     assert_eq!((end.attempt, end.outcome), (1, returned(b"returns")));
 }
 
@@ -288,7 +288,7 @@ fn forker(words: &[&str]) {
     let client = join(&again, "after");
     client.submit(&Pass::named("echo", b"x".to_vec())).unwrap();
     assert_eq!(collect(&client, 1)[0].outcome, returned(b"x"));
-    tell("it works");
+    send_line("it works");
 }
 
 fn forked_and_reopens() {
@@ -325,14 +325,14 @@ impl Drop for Orphan {
 
 /// Opens the directory on command, and prints the pass file's instance id.
 fn starter(words: &[&str]) {
-    tell("ready");
-    told();
+    send_line("ready");
+    receive_line();
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
     let instance = host.ring().file().unwrap().header().instance_id;
     // Read every worker row, to check that its memory is allocated.
     let rows = host.ring().workers().iter().filter(|row| row.holder.epoch.load(SeqCst) == 0);
     assert_eq!(rows.count(), 64);
-    tell(&format!("{instance:x?}"));
+    send_line(&format!("{instance:x?}"));
 }
 
 fn simultaneous_starts() {
@@ -341,7 +341,7 @@ fn simultaneous_starts() {
     let words = [directory.to_str().unwrap()];
     let mut starters: Vec<_> = (0..300).map(|_| Process::start("starter", &words)).collect();
     starters.iter().for_each(|starter| starter.expect("ready"));
-    starters.iter_mut().for_each(|starter| starter.tell("go"));
+    starters.iter_mut().for_each(|starter| starter.send_line("go"));
     let instances: BTreeSet<_> = starters.iter().map(Process::next_line).collect();
     for starter in &mut starters {
         let pid = starter.pid();
@@ -616,7 +616,7 @@ fn limited(words: &[&str]) {
     use rustix::process::{Resource, Rlimit, setrlimit};
     let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
     setrlimit(Resource::Fsize, limit).unwrap();
-    tell(&PassHost::open(Path::new(words[0]), None).unwrap_err().to_string());
+    send_line(&PassHost::open(Path::new(words[0]), None).unwrap_err().to_string());
 }
 
 fn limited_file_size() {
@@ -698,12 +698,12 @@ fn impossible_numbers() {
 }
 
 /// Runs heartbeat checks every 100 ms for ten minutes of simulated time.
-fn look_for_ten_minutes(host: &Arc<PassHost>) -> ReclaimReport {
+fn monitor_for_ten_minutes(host: &Arc<PassHost>) -> ReclaimReport {
     let mut reclaimer = Reclaimer::new(host, ReclaimerOptions::default());
     let mut report = ReclaimReport::default();
     for tenth in 0..6_000 {
         let now = Instant::from_micros(tenth * 100_000);
-        reclaimer.handle(now, Input::Look, &mut report).unwrap();
+        reclaimer.handle(now, Input::CheckHeartbeats, &mut report).unwrap();
     }
     reclaimer.handle(Clock.now(), Input::FullScan, &mut report).unwrap();
     report
@@ -719,13 +719,13 @@ fn stopped_worker() {
     worker.signal(Signal::SIGSTOP);
     let stopped = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;
     waitid(Id::Pid(worker.pid()), stopped).unwrap();
-    let report = look_for_ten_minutes(&host);
+    let report = monitor_for_ten_minutes(&host);
     // The worker's and the client's heartbeats were stalled for 2,000 grace periods.
     assert!(report.probed >= 2_000, "{report:?}");
     assert_eq!((report.lost.len(), report.clients_lost), (0, 0));
     assert_eq!(host.ring().header().requeued.load(SeqCst), 0);
     worker.signal(Signal::SIGCONT);
-    worker.tell("on");
+    worker.send_line("on");
     let end = collect(&client, 1).remove(0);
     assert_eq!((end.attempt, end.outcome), (0, returned(b"x")));
 }
@@ -738,11 +738,11 @@ fn long_pass() {
     let mut other = start_worker(directory.path(), &["hold"]);
     client.submit(&Pass::named("hold", b"x".to_vec())).unwrap();
     until("one holds", || [&worker, &other].iter().any(|one| one.lines().next().is_some()));
-    let report = look_for_ten_minutes(&host);
+    let report = monitor_for_ten_minutes(&host);
     assert_eq!(report.lost, []);
     assert_eq!(host.ring().header().requeued.load(SeqCst), 0);
-    worker.tell("on");
-    other.tell("on");
+    worker.send_line("on");
+    other.send_line("on");
     let end = collect(&client, 1).remove(0);
     assert_eq!((end.attempt, end.outcome), (0, returned(b"x")));
 }
@@ -872,8 +872,8 @@ fn asker(words: &[&str]) {
         for tag in 0..10 {
             client.submit(&pass(tag)).unwrap();
         }
-        tell("submitted");
-        told();
+        send_line("submitted");
+        receive_line();
     }
     let (mut next, mut right) = (0, 0);
     while right < 5_000 {
@@ -886,7 +886,7 @@ fn asker(words: &[&str]) {
         });
     }
     assert_eq!(client.poll(|end| panic!("{end:?}")), 0);
-    tell("5000 right");
+    send_line("5000 right");
 }
 
 fn two_clients() {
@@ -955,7 +955,7 @@ fn old_answers() {
     assert!(new_ends.iter().all(|end| end.tag == 99 && end.outcome == returned(b"new")));
 }
 
-fn strangers_leftovers() {
+fn leftovers_of_another_name() {
     let directory = tempfile::tempdir().unwrap();
     let host = open_for(directory.path(), 1);
     let _worker = leave_answers(&host, directory.path(), "one");
@@ -969,7 +969,7 @@ fn strangers_leftovers() {
     assert_eq!(client.room(), 64);
 }
 
-fn strangers_leftovers_later() {
+fn late_leftovers_of_another_name() {
     let directory = tempfile::tempdir().unwrap();
     let host = open_for(directory.path(), 1);
     ask_and_die(directory.path(), "one");
@@ -985,7 +985,7 @@ fn strangers_leftovers_later() {
     });
 }
 
-fn tended_row() {
+fn row_locked_by_watchdog() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _worker = leave_answers(&host, directory.path(), "one");

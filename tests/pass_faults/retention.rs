@@ -8,7 +8,7 @@ use meshwork::passes::{
 use meshwork_actors::passes::directory::recovery::Reclaimer;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_protocol::passes::recovery::Input;
-use meshwork_test_support::harness::{Named, Process, Role, tell, told};
+use meshwork_test_support::harness::{Named, Process, Role, receive_line, send_line};
 use meshwork_test_support::passes::{collect, join};
 use meshwork_test_support::wait::until;
 
@@ -35,8 +35,8 @@ fn submitter(words: &[&str]) {
         for _ in 0..100 {
             passes.client().submit(&Pass::named("echo", vec![])).unwrap();
         }
-        tell("submitted");
-        told();
+        send_line("submitted");
+        receive_line();
     });
 }
 

@@ -179,7 +179,7 @@ fn worker(words: &[&str]) {
             std::thread::sleep(Duration::from_millis(5));
         }
     });
-    harness::told();
+    harness::receive_line();
     worker.join();
 }
 
@@ -195,7 +195,7 @@ fn reclaimer(words: &[&str]) {
         if is_told.load(Relaxed) {
             return;
         }
-        reclaimer.handle(Clock.now(), Input::Look, &mut report).unwrap();
+        reclaimer.handle(Clock.now(), Input::CheckHeartbeats, &mut report).unwrap();
         if round.is_multiple_of(8) {
             reclaimer.handle(Clock.now(), Input::FullScan, &mut report).unwrap();
         }
@@ -207,7 +207,7 @@ fn told_to_stop() -> Arc<AtomicBool> {
     let is_told = Arc::new(AtomicBool::new(false));
     let teller = Arc::clone(&is_told);
     std::thread::spawn(move || {
-        harness::told();
+        harness::receive_line();
         teller.store(true, Relaxed);
     });
     is_told
@@ -244,9 +244,9 @@ const RECORDS: [Record; 8] = [
 ];
 
 /// The pipe to the ledger.
-struct Pen(File);
+struct LedgerPipe(File);
 
-impl Pen {
+impl LedgerPipe {
     /// Writes one record. It is smaller than `PIPE_BUF`, so the write is atomic.
     fn write(&mut self, record: Record, token: u64) {
         let mut bytes = [record as u8; 9];
@@ -263,7 +263,7 @@ fn client(words: &[&str]) {
     let options =
         ClientOptions { name: (*name).into(), no_worker_after: NEVER, ..ClientOptions::default() };
     let client = PassClient::join(&host, options).unwrap();
-    let mut pen = Pen(File::from(std::io::stdout().as_fd().try_clone_to_owned().unwrap()));
+    let mut pipe = LedgerPipe(File::from(std::io::stdout().as_fd().try_clone_to_owned().unwrap()));
     let mut rng = Rng::with_seed(seed.parse().unwrap());
     let is_told = told_to_stop();
     let mut token: u64 = first.parse().unwrap();
@@ -271,7 +271,7 @@ fn client(words: &[&str]) {
     loop {
         if is_told.load(Relaxed) {
             if !is_quiet {
-                pen.write(Record::Quiet, 0);
+                pipe.write(Record::Quiet, 0);
                 is_quiet = true;
             }
         } else {
@@ -281,22 +281,22 @@ fn client(words: &[&str]) {
                 let mut pass = Pass::named(closure, args).tag(token).attempts(63);
                 pass.deadline = deadline;
                 let pass = if is_low { pass.low_priority() } else { pass };
-                pen.write(Record::About, token);
+                pipe.write(Record::About, token);
                 match client.submit(&pass) {
                     Ok(id) => {
-                        pen.write(Record::Accepted, token);
+                        pipe.write(Record::Accepted, token);
                         if is_cancelled {
-                            pen.write(Record::Cancelling, token);
+                            pipe.write(Record::Cancelling, token);
                             client.cancel(id);
                         }
                     }
-                    Err(SubmitError::Busy(_)) => pen.write(Record::Refused, token),
+                    Err(SubmitError::Busy(_)) => pipe.write(Record::Refused, token),
                     Err(error) => panic!("{error}"),
                 }
                 token += 1;
             }
         }
-        if client.poll(|end| pen.write(record(&end), end.tag)) == 0 {
+        if client.poll(|end| pipe.write(record(&end), end.tag)) == 0 {
             std::thread::yield_now();
         }
     }
@@ -319,7 +319,7 @@ struct Entry {
     is_in_doubt: bool,
     returned: u32,
     /// How many times the token's return was the last record of a killed client.
-    last_words: u32,
+    returns_before_kill: u32,
     /// Whether the client was killed after it started to cancel the token, and before it received
     /// the completion.
     may_be_cancelled: bool,
@@ -366,7 +366,7 @@ impl Ledger {
         }
         if let Some((Record::Returned | Record::Wrong | Record::Poisoned, token)) = self.last.take()
         {
-            self.tokens.entry(token).or_default().last_words += 1;
+            self.tokens.entry(token).or_default().returns_before_kill += 1;
         }
     }
 
@@ -385,7 +385,7 @@ impl Ledger {
             let most = u32::from(entry.is_accepted || entry.is_in_doubt);
             let is_right = token >> 48 == client as u64 + 1
                 && entry.returned >= least
-                && entry.returned <= most + entry.last_words;
+                && entry.returned <= most + entry.returns_before_kill;
             if !is_right {
                 faults.push((token, entry));
             }
@@ -396,14 +396,14 @@ impl Ledger {
 }
 
 /// A process that is restarted whenever it exits.
-struct Place {
+struct SupervisedProcess {
     /// The process's id and stdin, while it can be signalled.
     running: Mutex<Option<(Pid, ChildStdin)>>,
     ledger: Mutex<Ledger>,
 }
 
 /// The state shared by the supervisors of all processes.
-struct Stage {
+struct TortureRun {
     directory: PathBuf,
     seed: u64,
     is_over: AtomicBool,
@@ -412,16 +412,16 @@ struct Stage {
     unexpected: Mutex<Vec<String>>,
 }
 
-impl Stage {
+impl TortureRun {
     /// Restarts a process whenever it exits, until the test is over.
-    fn keep(&self, place: &Place, role: &str, index: usize) {
+    fn supervise(&self, supervised: &SupervisedProcess, role: &str, index: usize) {
         let directory = self.directory.to_str().unwrap();
-        for life in 0_u64.. {
+        for restart in 0_u64.. {
             if self.is_over.load(SeqCst) {
                 return;
             }
-            let seed = (self.seed ^ life << 8 ^ index as u64).to_string();
-            let first = place.ledger.lock().unwrap().next_token(index).to_string();
+            let seed = (self.seed ^ restart << 8 ^ index as u64).to_string();
+            let first = supervised.ledger.lock().unwrap().next_token(index).to_string();
             let name = format!("client-{index}");
             let spin = if index.is_multiple_of(2) { "sleep" } else { "spin" };
             let mut command = match role {
@@ -433,11 +433,11 @@ impl Stage {
             let mut started = started.unwrap();
             let pid = Pid::from_raw(started.id() as i32);
             let (stdin, stdout) = (started.stdin.take().unwrap(), started.stdout.take().unwrap());
-            *place.running.lock().unwrap() = Some((pid, stdin));
+            *supervised.running.lock().unwrap() = Some((pid, stdin));
             // The order to stop may have been given while this process was starting.
             let stops = if role == "client" { &self.is_quiet } else { &self.is_over };
             if stops.load(SeqCst) {
-                place.tell();
+                supervised.tell();
             }
             let mut records = BufReader::with_capacity(1 << 16, stdout);
             let mut bytes = [0; 9];
@@ -448,14 +448,14 @@ impl Stage {
                     Err(error) => panic!("{error}"),
                 }
                 let token = u64::from_le_bytes(bytes[1..].try_into().unwrap());
-                place.ledger.lock().unwrap().note(RECORDS[usize::from(bytes[0])], token);
+                supervised.ledger.lock().unwrap().note(RECORDS[usize::from(bytes[0])], token);
             }
             // Clear the PID before reaping the process, so that a reused PID is never signalled.
-            let mut running = place.running.lock().unwrap();
+            let mut running = supervised.running.lock().unwrap();
             *running = None;
             let status = waitpid(pid, None).unwrap();
             drop(running);
-            place.ledger.lock().unwrap().close();
+            supervised.ledger.lock().unwrap().close();
             let is_told = self.is_over.load(SeqCst) && status == WaitStatus::Exited(pid, 0);
             if status != WaitStatus::Signaled(pid, Signal::SIGKILL, false) && !is_told {
                 self.unexpected.lock().unwrap().push(format!("{role} {index}: {status:?}"));
@@ -464,7 +464,7 @@ impl Stage {
     }
 }
 
-impl Place {
+impl SupervisedProcess {
     fn signal(&self, signal: Signal) -> bool {
         let running = self.running.lock().unwrap();
         running.as_ref().is_some_and(|(pid, _)| kill(*pid, signal).is_ok())
@@ -486,7 +486,7 @@ fn torture() {
     println!("MESHWORK_SEED={seed} MESHWORK_TORTURE_S={seconds}");
     let scratch = tempfile::tempdir().unwrap();
     let host = open(scratch.path().to_str().unwrap());
-    let stage = Arc::new(Stage {
+    let run = Arc::new(TortureRun {
         directory: scratch.path().to_owned(),
         seed,
         is_over: AtomicBool::new(false),
@@ -494,37 +494,40 @@ fn torture() {
         unexpected: Mutex::default(),
     });
     let roles = [("client", CLIENTS), ("worker", WORKERS), ("reclaimer", RECLAIMERS)];
-    let mut places = Vec::new();
+    let mut processes = Vec::new();
     let mut keepers: Vec<JoinHandle<()>> = Vec::new();
     for (role, index) in roles.iter().flat_map(|(role, many)| (0..*many).map(move |i| (*role, i))) {
-        let place = Arc::new(Place { running: Mutex::new(None), ledger: Mutex::default() });
-        places.push(Arc::clone(&place));
-        let stage = Arc::clone(&stage);
-        keepers.push(std::thread::spawn(move || stage.keep(&place, role, index)));
+        let supervised =
+            Arc::new(SupervisedProcess { running: Mutex::new(None), ledger: Mutex::default() });
+        processes.push(Arc::clone(&supervised));
+        let run = Arc::clone(&run);
+        keepers.push(std::thread::spawn(move || run.supervise(&supervised, role, index)));
     }
-    let (kills, stops) = strike(&places, Duration::from_secs(seconds), seed);
-    stage.is_quiet.store(true, SeqCst);
-    let clients = &places[..CLIENTS];
-    clients.iter().for_each(|place| place.tell());
+    let (kills, stops) = inject_faults(&processes, Duration::from_secs(seconds), seed);
+    run.is_quiet.store(true, SeqCst);
+    let clients = &processes[..CLIENTS];
+    clients.iter().for_each(|supervised| supervised.tell());
     let begun = Instant::now();
-    while !(clients.iter().all(|place| place.ledger.lock().unwrap().is_quiet) && is_empty(&host)) {
+    while !(clients.iter().all(|supervised| supervised.ledger.lock().unwrap().is_quiet)
+        && is_empty(&host))
+    {
         if begun.elapsed() > GRACE {
             println!("not empty after {GRACE:?}: {:#?}", slots(&host));
             break;
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-    stage.is_over.store(true, SeqCst);
-    places[CLIENTS..].iter().for_each(|place| place.tell());
+    run.is_over.store(true, SeqCst);
+    processes[CLIENTS..].iter().for_each(|supervised| supervised.tell());
     for client in clients {
         client.signal(Signal::SIGKILL);
     }
     keepers.into_iter().for_each(|keeper| keeper.join().unwrap());
-    report(&stage, clients, &host, kills, stops);
+    report(&run, clients, &host, kills, stops);
 }
 
 /// Kills and stops random processes for `time`. Returns the numbers of kills and stops.
-fn strike(places: &[Arc<Place>], time: Duration, seed: u64) -> (u64, u64) {
+fn inject_faults(processes: &[Arc<SupervisedProcess>], time: Duration, seed: u64) -> (u64, u64) {
     let mut rng = Rng::with_seed(seed);
     let begun = Instant::now();
     let (mut kills, mut stops) = (0, 0);
@@ -536,22 +539,22 @@ fn strike(places: &[Arc<Place>], time: Duration, seed: u64) -> (u64, u64) {
             if *until > now {
                 return true;
             }
-            places[*index].signal(Signal::SIGCONT);
+            processes[*index].signal(Signal::SIGCONT);
             false
         });
-        let index = rng.usize(..places.len());
+        let index = rng.usize(..processes.len());
         if rng.u8(..4) == 0 {
             let until = now + Duration::from_micros(rng.u64(1_000..60_000));
-            if places[index].signal(Signal::SIGSTOP) {
+            if processes[index].signal(Signal::SIGSTOP) {
                 stopped.push((until, index));
                 stops += 1;
             }
-        } else if places[index].signal(Signal::SIGKILL) {
+        } else if processes[index].signal(Signal::SIGKILL) {
             kills += 1;
         }
     }
-    for place in places {
-        place.signal(Signal::SIGCONT);
+    for supervised in processes {
+        supervised.signal(Signal::SIGCONT);
     }
     (kills, stops)
 }
@@ -568,12 +571,18 @@ fn is_empty(host: &PassHost) -> bool {
     slots(host).is_empty()
 }
 
-fn report(stage: &Stage, clients: &[Arc<Place>], host: &PassHost, kills: u64, stops: u64) {
+fn report(
+    run: &TortureRun,
+    clients: &[Arc<SupervisedProcess>],
+    host: &PassHost,
+    kills: u64,
+    stops: u64,
+) {
     let (mut submitted, mut returned, mut in_doubt, mut refused) = (0, 0, 0, 0);
     let mut cancelled = 0;
     let (mut wrong, mut poisoned, mut repeats, mut faults) = (0, 0, 0, Vec::new());
-    for (index, place) in clients.iter().enumerate() {
-        let ledger = place.ledger.lock().unwrap();
+    for (index, supervised) in clients.iter().enumerate() {
+        let ledger = supervised.ledger.lock().unwrap();
         let (faulty, repeated) = ledger.audit(index);
         faults.extend(faulty.into_iter().map(|fault| (index, fault)));
         repeats += repeated;
@@ -599,7 +608,7 @@ fn report(stage: &Stage, clients: &[Arc<Place>], host: &PassHost, kills: u64, st
         header.adopted.load(SeqCst),
         faults.len(),
     );
-    let unexpected = stage.unexpected.lock().unwrap();
+    let unexpected = run.unexpected.lock().unwrap();
     assert!(unexpected.is_empty(), "{unexpected:#?}");
     faults.truncate(20);
     assert!(faults.is_empty(), "{faults:#x?}");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ledger::{Action, Entry, Event, Fate, Order};
+use crate::ledger::{Action, Entry, Event, Order, OrderScenario};
 use crate::shop::{Account, CART_TIMER, TICK_S};
 
 /// An order, and what the external services did for it.
@@ -20,8 +20,10 @@ impl History<'_> {
 
     fn is_correct(&self) -> bool {
         let actions: Vec<_> = self.effects.iter().map(|effect| effect.1).collect();
-        let is_refund_due =
-            matches!(self.order.fate, Fate::Unconfirmed | Fate::Refused | Fate::OutOfStock);
+        let is_refund_due = matches!(
+            self.order.fate,
+            OrderScenario::Unconfirmed | OrderScenario::Refused | OrderScenario::OutOfStock
+        );
         match actions.strip_prefix(&[Action::Screen]).unwrap_or(&actions) {
             [Action::Pay, Action::Ship, Action::Mail { .. }] => !is_refund_due,
             [Action::Pay, Action::Refund] => is_refund_due,

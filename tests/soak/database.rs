@@ -27,7 +27,7 @@ pub(crate) fn store(address: &str) -> Store {
 }
 
 /// Retries a request until it succeeds, to ride out an outage.
-pub(crate) async fn persist<T, E: Display>(request: impl AsyncFn() -> Result<T, E>) -> T {
+pub(crate) async fn retry_until_ok<T, E: Display>(request: impl AsyncFn() -> Result<T, E>) -> T {
     let began = Instant::now();
     loop {
         match tokio::time::timeout(LIMIT, request()).await.expect("a request is answered") {

@@ -138,7 +138,7 @@ impl<'a> Fleet<'a> {
             for (position, fault) in (1..).zip(faults) {
                 self.watch_until(began + quarter * number + gap * position);
                 println!("{:5} s  {fault:?}", began.elapsed().as_secs());
-                self.inflict(fault);
+                self.inject(fault);
             }
         }
         self.watch_until(began + quarter * 4);
@@ -171,7 +171,7 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    fn inflict(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         let name = match fault {
             Fault::Deploy(place, release) => {
                 self.nodes[place].stop();

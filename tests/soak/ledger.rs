@@ -12,7 +12,7 @@ const PATH: &str = "ledger";
 
 /// How the external services treat an order, which decides its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Fate {
+pub(crate) enum OrderScenario {
     Smooth,
     /// The payment provider's first reply is lost.
     LostReply,
@@ -31,7 +31,7 @@ pub(crate) struct Order {
     pub(crate) number: u64,
     pub(crate) customer: u64,
     pub(crate) cents: u64,
-    pub(crate) fate: Fate,
+    pub(crate) fate: OrderScenario,
 }
 
 /// A call to an external service.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::audit::histories;
-use crate::ledger::{Action, Entry, Event, Fate};
+use crate::ledger::{Action, Entry, Event, OrderScenario};
 
 const GROWTH_MAX: f64 = 1.2;
 /// Actors' messages are kept for 10 minutes, and pruning and autovacuum each take up to a minute more.
@@ -79,7 +79,7 @@ fn series(entries: &[Entry], began_ms: u64, quarter: Duration) -> BTreeMap<&str,
             add(name.as_str(), *ms, *value);
         }
     }
-    for history in histories(entries).iter().filter(|it| it.order.fate == Fate::Smooth) {
+    for history in histories(entries).iter().filter(|it| it.order.fate == OrderScenario::Smooth) {
         if let Some((shipped_ms, ..)) = history.effects.iter().find(|it| it.1 == Action::Ship) {
             add(
                 "latency order",

@@ -66,7 +66,7 @@ async fn visit(mesh: &Mesh, customer: u64) {
 }
 
 async fn call<J: Job>(mesh: &Mesh, job: Enqueue<J>) -> J::Output {
-    database::persist(async || mesh.call(job.clone()).await).await
+    database::retry_until_ok(async || mesh.call(job.clone()).await).await
 }
 
 async fn timed<T>(name: &str, request: impl Future<Output = T>) -> T {

@@ -13,7 +13,7 @@ use meshwork::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Action, Event, Fate, Order, unix_ms};
+use crate::ledger::{Action, Event, Order, OrderScenario, unix_ms};
 
 pub(crate) const CUSTOMERS: u64 = 50;
 pub(crate) const CART_TIMER: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ async fn call(action: Action, order: Order, cx: &JobContext) -> Result<(), JobEr
     let key = cx.idempotency_key(&format!("{action:?}"));
     Event::Called { order, action, job: cx.id(), key }.record();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    if action == Action::Pay && order.fate == Fate::LostReply && is_first_failure(order) {
+    if action == Action::Pay && order.fate == OrderScenario::LostReply && is_first_failure(order) {
         return Err(JobError::retry("the payment provider did not reply"));
     }
     Ok(())
@@ -193,8 +193,8 @@ async fn old_checkout(OldCheckout { order }: OldCheckout, cx: JobContext) -> Res
     cx.step("pay", call(Action::Pay, order, &cx)).await?;
     // A webhook that will come gets a long timeout, so that an outage cannot change the outcome
     // that the audit expects.
-    let patience = if order.fate == Fate::Unconfirmed { MINUTE / 12 } else { 60 * MINUTE };
-    let webhook = cx.receive::<Confirmed>("webhook", patience).await?;
+    let timeout = if order.fate == OrderScenario::Unconfirmed { MINUTE / 12 } else { 60 * MINUTE };
+    let webhook = cx.receive::<Confirmed>("webhook", timeout).await?;
     webhook.ok_or_else(|| JobError::permanent("planned: the payment was not confirmed"))?;
     cx.sleep("packing", Duration::from_secs(1)).await?;
     let parcel = cx.start_child("book", Enqueue::new(&Parcel(order)).limit("carrier")).await?;
@@ -212,8 +212,10 @@ async fn parcel(Parcel(order): Parcel, cx: JobContext) -> Result<(), JobError> {
     tokio::time::sleep(Duration::from_millis(50)).await;
     Event::CarrierLeft(cx.id()).record();
     match order.fate {
-        Fate::Refused => Err(JobError::permanent("planned: the carrier refuses the parcel")),
-        Fate::OutOfStock => Err(JobError::snooze(Duration::from_secs(2), "out of stock")),
+        OrderScenario::Refused => {
+            Err(JobError::permanent("planned: the carrier refuses the parcel"))
+        }
+        OrderScenario::OutOfStock => Err(JobError::snooze(Duration::from_secs(2), "out of stock")),
         _ => Ok(()),
     }
 }
@@ -300,7 +302,7 @@ struct Receipt {
 async fn receipts(chunk: Chunk<Receipt>) -> ChunkResult<Receipt> {
     Event::Chunk { jobs: chunk.len() }.record();
     let mails = chunk.into_iter().map(async |(Receipt { order, points }, cx)| {
-        if order.fate == Fate::Bounced && is_first_failure(order) {
+        if order.fate == OrderScenario::Bounced && is_first_failure(order) {
             return Err(JobError::permanent("planned: the receipt bounced"));
         }
         call(Action::Mail { points }, order, &cx).await

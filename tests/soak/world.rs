@@ -10,8 +10,8 @@ use meshwork::{
 use meshwork_test_support::program;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::database::persist;
-use crate::ledger::{self, Action, Event, Fate, Order};
+use crate::database::retry_until_ok;
+use crate::ledger::{self, Action, Event, Order, OrderScenario};
 use crate::shop::{CUSTOMERS, Cart, CartEvent, Confirmed};
 
 /// Places `rate` orders per second, whether or not the shop keeps up.
@@ -22,13 +22,13 @@ pub(crate) async fn customers(client: &Client, length: Duration, rate: f64, mut 
         // Every stretch of the run gets the same mix.
         if fates.is_empty() {
             fates = vec![
-                Fate::LostReply,
-                Fate::Bounced,
-                Fate::Unconfirmed,
-                Fate::Refused,
-                Fate::OutOfStock,
+                OrderScenario::LostReply,
+                OrderScenario::Bounced,
+                OrderScenario::Unconfirmed,
+                OrderScenario::Refused,
+                OrderScenario::OutOfStock,
             ];
-            fates.resize(16, Fate::Smooth);
+            fates.resize(16, OrderScenario::Smooth);
             rng.shuffle(&mut fates);
         }
         let fate = fates.pop().expect("a fate is left");
@@ -36,7 +36,7 @@ pub(crate) async fn customers(client: &Client, length: Duration, rate: f64, mut 
             Order { number, customer: rng.u64(..CUSTOMERS), cents: rng.u64(100..10_000), fate };
         Event::Placed(order).record();
         let message = Cart::message(number.to_string(), &CartEvent::Add(order));
-        persist(async || client.enqueue(message.clone()).await).await;
+        retry_until_ok(async || client.enqueue(message.clone()).await).await;
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn provider(client: Client) {
     loop {
         match entries.next() {
             Some((_, Event::Called { order, action: Action::Pay, job, .. }))
-                if order.fate != Fate::Unconfirmed =>
+                if order.fate != OrderScenario::Unconfirmed =>
             {
                 actix::spawn(after_payment(client.clone(), order, job));
             }
@@ -60,7 +60,7 @@ async fn after_payment(client: Client, order: Order, flow: JobId) {
     // A webhook arrives before or after the flow begins to wait, and then once more.
     for _ in 0..2 {
         sleep(Duration::from_millis(order.cents % 500)).await;
-        persist(async || {
+        retry_until_ok(async || {
             match client.signal(SendSignal::new(flow, &Confirmed).id("event")).await {
                 Ok(_) | Err(SignalError::Finished(_)) => Ok(()),
                 Err(error) => Err(error),
@@ -68,9 +68,9 @@ async fn after_payment(client: Client, order: Order, flow: JobId) {
         })
         .await;
     }
-    if order.fate == Fate::OutOfStock {
+    if order.fate == OrderScenario::OutOfStock {
         sleep(Duration::from_millis(order.cents % 3_000)).await;
-        let cancelled = persist(async || client.cancel_all(vec![flow]).await).await;
+        let cancelled = retry_until_ok(async || client.cancel_all(vec![flow]).await).await;
         Event::Met("cancelled orders".to_owned(), cancelled.len()).record();
     }
 }
@@ -78,7 +78,7 @@ async fn after_payment(client: Client, order: Order, flow: JobId) {
 pub(crate) async fn search(client: &Client, query: &JobQuery) -> Vec<FoundJob> {
     let (mut jobs, mut cursor) = (Vec::new(), None);
     loop {
-        let page = persist(async || client.search(query, cursor.clone(), 200).await).await;
+        let page = retry_until_ok(async || client.search(query, cursor.clone(), 200).await).await;
         jobs.extend(page.jobs);
         cursor = page.next;
         if cursor.is_none() {
@@ -102,7 +102,7 @@ pub(crate) async fn retry(client: Client) {
                 Event::Problem(format!("a job failed unexpectedly: {job:?}")).record();
             }
             if job.halted || error.contains("bounced") {
-                let retried = persist(async || client.retry_all(vec![job.id]).await).await;
+                let retried = retry_until_ok(async || client.retry_all(vec![job.id]).await).await;
                 let name = if job.halted { "resumed flows" } else { "retried receipts" };
                 Event::Met(name.to_owned(), retried.len()).record();
             }
@@ -115,7 +115,7 @@ pub(crate) async fn prune(database: &str, quarter: Duration) {
     let began = Instant::now();
     for number in 0..4 {
         sleep_until(began + quarter * number + quarter * 9 / 10).await;
-        let output = persist(async || {
+        let output = retry_until_ok(async || {
             let mut command = program::meshwork();
             command.args(["prune", "--json", "--older-than", "1m", "--db", database]);
             let output =

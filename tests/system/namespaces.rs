@@ -68,7 +68,7 @@ impl Node {
 }
 
 #[test]
-fn machines_that_share_only_a_network_do_all_jobs_through_a_cut_link() {
+fn separate_machines_finish_all_jobs_despite_a_partition() {
     let Some(network) = Network::new(&["db", "a", "b"]) else {
         skip("making network namespaces needs root");
         return;
@@ -105,7 +105,7 @@ fn machines_that_share_only_a_network_do_all_jobs_through_a_cut_link() {
 }
 
 #[test]
-fn a_node_that_other_machines_reach_is_open_only_if_it_was_started_so_and_then_warns() {
+fn reachable_node_is_insecure_only_if_set_at_startup_and_logs_a_warning() {
     let Some(network) = Network::new(&["open", "closed"]) else {
         skip("making network namespaces needs root");
         return;

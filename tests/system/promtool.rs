@@ -71,7 +71,7 @@ async fn proxy(Proxy(connections): Proxy) -> Result<(), JobError> {
 
 /// A sub-executor hides a tenant's many small tasks from the fair scheduler, and stalls its thread for 300 ms.
 #[actix::test]
-async fn a_flood_of_small_messages_raises_the_alert_that_names_its_tenant() {
+async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
     let mesh = Mesh::builder("a").job(proxy).start().await.unwrap();
     let jobs = [("popular", 1_500), ("bystander", 1)];
     mesh.enqueue_all(jobs.map(|(tenant, n)| Enqueue::new(&Proxy(n)).tenant(tenant))).await.unwrap();

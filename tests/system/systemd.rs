@@ -14,7 +14,7 @@ fn first_node_is_ready_although_its_seed_does_not_answer() {
     let service = Service::start(&["--seed", &seed.local_addr().unwrap().to_string()]);
     assert_eq!(service.receive(), READY);
     // systemd may run `ExecReload` from now on.
-    service.place.run(0, "meshwork reload a");
+    service.dir.run(0, "meshwork reload a");
     service.assert_is_fed();
 }
 
@@ -30,9 +30,9 @@ fn watchdog_is_fed_during_a_drain_and_commands_cannot_notify() {
     let command = "wait=env >env.new; mv env.new env; until [ -e go ]; do sleep 0.02; done";
     let mut service = Service::start(&["--run", command, "--drain-limit", "10m"]);
     assert_eq!(service.receive(), READY);
-    service.place.run(0, "meshwork enqueue wait '{}'");
-    service.place.until("test -e env");
-    let variables = service.place.run(0, "cat env");
+    service.dir.run(0, "meshwork enqueue wait '{}'");
+    service.dir.until("test -e env");
+    let variables = service.dir.run(0, "cat env");
     assert!(variables.contains("JOB_ID="), "{variables}");
     assert!(!variables.contains("NOTIFY_") && !variables.contains("WATCHDOG_"), "{variables}");
 
@@ -40,7 +40,7 @@ fn watchdog_is_fed_during_a_drain_and_commands_cannot_notify() {
     let stopping = std::iter::repeat_with(|| service.receive()).take(4_000).find(|it| it != FED);
     assert_eq!(stopping.as_deref(), Some("STOPPING=1\nSTATUS=draining for up to 600 s\n"));
     service.assert_is_fed();
-    service.place.run(0, "touch go");
+    service.dir.run(0, "touch go");
     assert_eq!(service.wait(), Some(0));
 }
 

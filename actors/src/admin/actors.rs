@@ -2,13 +2,15 @@
 
 use meshwork_protocol::durable::roster::limits::MESSAGES_COUNTED_MAX;
 use meshwork_protocol::durable::roster::{
-    ActorCursor, ActorDetails, ActorError, ActorMailbox, ActorPage, ActorQuery, ActorTypes,
-    ActorVersion, Listing, TypeSearch, checked_key, replacement,
+    ActorCursor, ActorDetails, ActorError, ActorListing, ActorMailbox, ActorPage, ActorQuery,
+    ActorTypes, ActorVersion, TypeSearch, checked_key, replacement,
 };
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::fired_origin;
 use meshwork_protocol::store::roster::{ActorRow, ReadActors};
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use meshwork_protocol::store::turns::{
+    CommitSerialChunk, Committed, ReadSerialChunk, State, StateKey,
+};
 use meshwork_protocol::store::{BulkAction, Describe, FoundJob, StoreResult};
 use serde_json::value::RawValue;
 
@@ -27,7 +29,7 @@ impl Admin<'_> {
         cursor: Option<ActorCursor>,
         max: usize,
     ) -> StoreResult<ActorPage> {
-        let mut listing = Listing::new(query, cursor, max);
+        let mut listing = ActorListing::new(query, cursor, max);
         while let Some(request) = listing.next_keys() {
             listing.listed(self.store.call(request).await?);
         }
@@ -124,7 +126,7 @@ impl Admin<'_> {
     }
 
     pub(super) async fn state(self, key: StateKey) -> StoreResult<State> {
-        Ok(self.store.call(ReadTurn::state(key)).await?.0)
+        Ok(self.store.call(ReadSerialChunk::state(key)).await?.0)
     }
 
     /// Replaces `old` with `new` by compare-and-set. Returns the new version, or `Err` with the
@@ -136,8 +138,10 @@ impl Admin<'_> {
         new: State,
     ) -> StoreResult<Result<ActorVersion, ActorVersion>> {
         let version = ActorVersion::of(&new);
-        let commit =
-            CommitTurn { change: Some((key.clone(), old.version, new)), ..CommitTurn::default() };
+        let commit = CommitSerialChunk {
+            change: Some((key.clone(), old.version, new)),
+            ..CommitSerialChunk::default()
+        };
         if let Committed::Done { .. } = self.store.call(commit).await? {
             return Ok(Ok(version));
         }

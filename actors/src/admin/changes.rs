@@ -12,12 +12,12 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::bulk::pause_after;
 use meshwork_protocol::store::limits::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX};
 use meshwork_protocol::store::relay::SendHints;
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::search::{Scanned, Walk};
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::{
-    BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckReplay, Delete, FoundJob,
-    JobQuery, JobStatus, ReadBursts, ReadWaits, Replay, RunNow, SearchCursor, StoreError,
+    BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, Delete, FoundJob,
+    JobQuery, JobStatus, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError,
     StoreResult,
 };
 
@@ -35,7 +35,7 @@ pub struct Skipped {
     /// Whether the job is a halted flow.
     pub is_halted: bool,
     /// The rule that prevents a retry, if there is one.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<RetryRefusal>,
     /// The reason, as a clause about the job.
     pub reason: String,
 }
@@ -77,14 +77,14 @@ impl Admin<'_> {
     /// Requeues dead and cancelled jobs, and resumes halted flows.
     async fn requeue(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let mut changed =
-            BTreeSet::from_iter(self.store.call(Replay { jobs: jobs.clone() }).await?);
+            BTreeSet::from_iter(self.store.call(RetryJobs { jobs: jobs.clone() }).await?);
         let left: Vec<JobId> = jobs.iter().filter(|job| !changed.contains(job)).copied().collect();
         let mut halted = Vec::new();
         for (id, job) in self.resolve(&left).await? {
             if job.halted {
                 halted.push(id);
             } else if job.id != id
-                && !self.store.call(Replay { jobs: vec![job.id] }).await?.is_empty()
+                && !self.store.call(RetryJobs { jobs: vec![job.id] }).await?.is_empty()
             {
                 changed.insert(id);
             }
@@ -108,11 +108,11 @@ impl Admin<'_> {
     /// Applies `action` to `jobs` in batches with pauses between them, and returns the jobs that
     /// changed.
     pub async fn apply_all(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
-        Self::in_steps(action, jobs, |jobs| self.apply(action, jobs)).await
+        Self::in_batches(action, jobs, |jobs| self.apply(action, jobs)).await
     }
 
     /// Like [`apply_all`](Self::apply_all), but calls `change` to apply each batch.
-    pub async fn in_steps<F: Future<Output = StoreResult<Vec<JobId>>>>(
+    pub async fn in_batches<F: Future<Output = StoreResult<Vec<JobId>>>>(
         action: BulkAction,
         jobs: Vec<JobId>,
         change: impl Fn(Vec<JobId>) -> F,
@@ -188,7 +188,7 @@ impl Admin<'_> {
         let (found, mut refusals) = (self.resolve(jobs).await?, HashMap::new());
         if action == BulkAction::Retry {
             let jobs = found.iter().map(|(_, job)| job.id).collect();
-            refusals.extend(self.store.call(CheckReplay { jobs }).await?);
+            refusals.extend(self.store.call(CheckRetry { jobs }).await?);
         }
         let mut skipped = HashMap::new();
         for (id, job) in found {
@@ -224,7 +224,7 @@ impl Admin<'_> {
         }
         let waits = self.store.call(ReadWaits { jobs: vec![job.id] }).await?;
         let mut waits = waits.into_iter().flat_map(|(_, waits)| waits);
-        Ok(match (action, job.status, waits.find(|it| !matches!(it, Wait::Snooze { .. }))) {
+        Ok(match (action, job.status, waits.find(|it| !matches!(it, WaitReason::Snooze { .. }))) {
             (BulkAction::Delete, JobStatus::Running, _) => "it is running; cancel it first".into(),
             (BulkAction::Delete, status, _) if status.is_final() => {
                 "an unfinished job still needs its outcome; delete or cancel that job first".into()

@@ -9,7 +9,7 @@ use meshwork_protocol::store::{
 };
 
 use super::Admin;
-use crate::store::rollups::Writer;
+use crate::store::rollups::RollupWriter;
 
 /// An error returned when a queue is paused or resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,7 +89,7 @@ impl Admin<'_> {
 
     async fn add_mark(self, has_changed: bool, kind: MarkKind, text: String) {
         if has_changed && let Ok(at_ms) = self.store.call(ReadClock).await {
-            let (mut writer, mut addition) = (Writer::default(), Rollup::default());
+            let (mut writer, mut addition) = (RollupWriter::default(), Rollup::default());
             addition.at_ms = at_ms;
             addition.mark(Mark { at_ms, kind, text });
             writer.add(addition);

@@ -6,7 +6,7 @@ use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::store::mailbox::PostSignal;
 use meshwork_protocol::store::runs::{ReadFlow, StoredFlow};
-use meshwork_protocol::store::waits::{Wait, awaits_event};
+use meshwork_protocol::store::waits::{WaitReason, awaits_event};
 use meshwork_protocol::store::{NewJob, ReadWaits, StepRecord, StoreResult};
 
 use super::Admin;
@@ -65,11 +65,11 @@ impl Admin<'_> {
     }
 
     /// Returns the subset of `jobs` that can resume only on a signal, a child's outcome or a
-    /// timeout, each with its [`Wait`].
+    /// timeout, each with its [`WaitReason`].
     pub(super) async fn awaiting_events(
         self,
         jobs: Vec<JobId>,
-    ) -> StoreResult<BTreeMap<JobId, Wait>> {
+    ) -> StoreResult<BTreeMap<JobId, WaitReason>> {
         let mut awaiting = BTreeMap::new();
         for (job, waits) in self.store.call(ReadWaits { jobs }).await? {
             if let Some(wait) = waits.iter().find(|wait| wait.event().is_some())

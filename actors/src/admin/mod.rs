@@ -21,12 +21,12 @@ use actix::Recipient;
 
 pub use self::changes::Skipped;
 pub use self::controls::{LimitError, QueueError};
-pub use self::prune::{Pruned, Pruning};
+pub use self::prune::{PruneOptions, Pruned};
 pub use self::reads::{Inspection, Listed};
-pub use self::retries::{Retried, Retry};
+pub use self::retries::{Retried, RetrySelection};
 pub use self::rewinds::RewindError;
 pub use self::search::Pages;
-pub use self::traces::Standing;
+pub use self::traces::TracedJob;
 use crate::jobs::messages::CancelJobs;
 use crate::store::messages::StoreHandle;
 

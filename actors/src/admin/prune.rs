@@ -17,7 +17,7 @@ const PRUNE_PAUSE: Duration = Duration::from_millis(5);
 
 /// The jobs that an operator wants to delete.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pruning<'a> {
+pub struct PruneOptions<'a> {
     /// The final states to select.
     pub states: &'a [JobState],
     /// The minimum time since a job finished.
@@ -45,7 +45,7 @@ impl Admin<'_> {
     /// completes, pruning ends after the current batch and returns `stop`'s output.
     pub async fn prune<T>(
         self,
-        pruning: Pruning<'_>,
+        pruning: PruneOptions<'_>,
         counts: &mut Pruned,
         stop: impl Future<Output = T>,
     ) -> StoreResult<Option<T>> {
@@ -55,7 +55,7 @@ impl Admin<'_> {
             let (mut next_ms, mut is_shrinking) = (Some(0), false);
             while is_shrinking || next_ms.is_some() {
                 if let (false, Some(from_ms)) = (is_shrinking, next_ms) {
-                    next_ms = self.prune_step(pruning, state, from_ms, counts).await?;
+                    next_ms = self.prune_batch(pruning, state, from_ms, counts).await?;
                 }
                 is_shrinking = !pruning.is_dry_run && self.store.call(Shrink).await?;
                 if let Ok(reason) = timeout(PRUNE_PAUSE, &mut stop).await {
@@ -68,9 +68,9 @@ impl Admin<'_> {
 
     /// Prunes one batch. Returns the completion time at which the next batch starts, or `None` if
     /// this batch was the last.
-    async fn prune_step(
+    async fn prune_batch(
         self,
-        pruning: Pruning<'_>,
+        pruning: PruneOptions<'_>,
         state: JobState,
         from_ms: u64,
         counts: &mut Pruned,

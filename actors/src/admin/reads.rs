@@ -16,7 +16,7 @@ use meshwork_protocol::store::limits::{
 use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::LimitStatus;
 use meshwork_protocol::store::search::{Hit, Scan, flow_version};
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::{
     CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,
     JobSummary, ListJobs, ListLimits, ListNodes, ListPlace, ListQueues, Lookup, NodeStatus,
@@ -37,7 +37,7 @@ pub struct Inspection {
     pub halted: bool,
     /// The reasons why the job cannot start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub waits_for: Vec<Wait>,
+    pub waits_for: Vec<WaitReason>,
     /// The steps that the job has stored, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepRecord>,
@@ -77,7 +77,7 @@ pub struct Listed {
     pub options: EnqueueOptions,
     /// The reasons why the job cannot start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub waits_for: Vec<Wait>,
+    pub waits_for: Vec<WaitReason>,
 }
 
 classify! { Listed:
@@ -188,7 +188,7 @@ impl Admin<'_> {
     async fn waits(
         self,
         jobs: &[(&JobSummary, Option<&QueueName>)],
-    ) -> StoreResult<HashMap<JobId, Vec<Wait>>> {
+    ) -> StoreResult<HashMap<JobId, Vec<WaitReason>>> {
         use JobState::{Claimed, Failed, Queued, Scheduled};
         let ids_in = |states: &[JobState]| -> Vec<JobId> {
             let jobs = jobs.iter().filter(|(job, _)| states.contains(&job.state));
@@ -201,7 +201,7 @@ impl Admin<'_> {
         if !ids_in(&[Queued, Claimed]).is_empty() {
             let nodes = self.nodes().await?;
             for (job, queue) in jobs {
-                waits.entry(job.id).or_default().extend(Wait::of_nodes(job, *queue, &nodes));
+                waits.entry(job.id).or_default().extend(WaitReason::of_nodes(job, *queue, &nodes));
             }
         }
         Ok(waits)

@@ -12,7 +12,7 @@ use super::changes::Skipped;
 
 /// The jobs to retry.
 #[derive(Debug)]
-pub enum Retry {
+pub enum RetrySelection {
     /// Jobs by their ids.
     Jobs {
         /// The ids.
@@ -51,7 +51,7 @@ impl Admin<'_> {
     /// batch, so it is valid even if a later batch fails.
     pub async fn retry(
         self,
-        jobs: Retry,
+        jobs: RetrySelection,
         done: &mut Retried,
         change: impl AsyncFn(Vec<JobId>) -> StoreResult<Vec<JobId>>,
     ) -> StoreResult<()> {
@@ -88,21 +88,25 @@ impl Admin<'_> {
 
     /// Returns the jobs to requeue, in batches. A prerequisite is never in a later batch than its
     /// dependants.
-    pub async fn batches(self, jobs: Retry) -> StoreResult<Vec<Vec<JobId>>> {
+    pub async fn batches(self, jobs: RetrySelection) -> StoreResult<Vec<Vec<JobId>>> {
         let with_roots = |batches: Vec<Vec<JobId>>, with_dependants| {
             (if with_dependants { batches.concat() } else { Vec::new() }, batches)
         };
         let (roots, mut batches) = match jobs {
-            Retry::Jobs { jobs, with_dependants } => with_roots(vec![jobs], with_dependants),
-            Retry::Dead { query, with_dependants } => {
+            RetrySelection::Jobs { jobs, with_dependants } => {
+                with_roots(vec![jobs], with_dependants)
+            }
+            RetrySelection::Dead { query, with_dependants } => {
                 with_roots(self.failed(query, JobState::Dead).await?, with_dependants)
             }
-            Retry::Halted(mut query) => {
+            RetrySelection::Halted(mut query) => {
                 query.halted = true;
                 return self.failed(query, JobState::Failed).await;
             }
-            Retry::Dependants(query) => return self.failed(query, JobState::Cancelled).await,
-            Retry::DependantsOf(job) => (vec![job], Vec::new()),
+            RetrySelection::Dependants(query) => {
+                return self.failed(query, JobState::Cancelled).await;
+            }
+            RetrySelection::DependantsOf(job) => (vec![job], Vec::new()),
         };
         let mut dependants = self.cancelled_because_of(&roots, usize::MAX).await?;
         // A selected job may itself depend on one of the dependants, and must then be requeued

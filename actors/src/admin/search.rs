@@ -4,7 +4,9 @@
 
 use actix_rt::time::Instant;
 use meshwork_protocol::store::limits::{LIST_MAX, LISTED_PREREQUISITES_MAX, SEARCH_TIME_MAX};
-use meshwork_protocol::store::search::{During, Grouper, Hit, Place, Scan, Scanned, Source, Walk};
+use meshwork_protocol::store::search::{
+    During, Grouper, Hit, IndexPosition, Scan, Scanned, SearchIndex, Walk,
+};
 use meshwork_protocol::store::{
     ErrorGroups, FoundJob, JobCount, JobQuery, JobStatus, JobSummary, ReadHorizon, ReadOptions,
     SearchCursor, SearchPage, StoreResult,
@@ -32,7 +34,7 @@ impl<'a> Admin<'a> {
             hits.extend(scanned.hits);
             if hits.len() > max {
                 hits.truncate(max);
-                walk.advance(hits.last().map(|(place, _)| place.clone()));
+                walk.advance(hits.last().map(|(position, _)| position.clone()));
                 break;
             }
             walk.advance(scanned.next);
@@ -91,7 +93,7 @@ impl<'a> Admin<'a> {
     /// Runs one scan of `walk`, then applies the filters that stores do not implement.
     pub(super) async fn scan(self, walk: &Walk, mut scan: Scan) -> StoreResult<Scanned> {
         if let Some(during) = &scan.query.during
-            && scan.from == Place::start(Source::Accepted)
+            && scan.from == IndexPosition::start(SearchIndex::Accepted)
         {
             scan.from.seq = self.seq_after(during, &scan).await?;
         }
@@ -110,11 +112,12 @@ impl<'a> Admin<'a> {
         let (mut low, mut high) = (0, self.store.call(ReadHorizon).await?.seq.saturating_add(1));
         while low < high {
             let middle = low + (high - low) / 2;
-            let from = Place { seq: middle + 1, ..Place::start(Source::Accepted) };
+            let from =
+                IndexPosition { seq: middle + 1, ..IndexPosition::start(SearchIndex::Accepted) };
             let probe = Scan { query: JobQuery::default().into(), from, max: 1, ..model.clone() };
             match self.store.call(probe).await?.hits.pop() {
-                Some((place, hit)) if during.is_over_at(hit.summary.accepted_ms) => {
-                    high = place.seq;
+                Some((position, hit)) if during.is_over_at(hit.summary.accepted_ms) => {
+                    high = position.seq;
                 }
                 _ => low = middle + 1,
             }

@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use meshwork_protocol::classify;
-use meshwork_protocol::flow::culprit::Culprit;
-use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, Family, Recording, Trace};
+use meshwork_protocol::flow::culprit::FailedStep;
+use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, FamilyBars, Recording, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::kin::ReadKin;
-use meshwork_protocol::store::trace::{FindBusySteps, FindCompensated, ReadStepTimes, ReadTies};
-use meshwork_protocol::store::{CheckReplay, Describe, StoreResult};
+use meshwork_protocol::store::kin::ReadAncestry;
+use meshwork_protocol::store::trace::{
+    FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
+};
+use meshwork_protocol::store::{CheckRetry, Describe, StoreResult};
 
 use super::Admin;
 use super::reads::Inspection;
 
 /// A job's trace, its parent, and the obstacles to changing it.
 #[derive(Debug)]
-pub struct Standing {
+pub struct TracedJob {
     /// The job's steps, signals, children and compensations.
     pub trace: Trace,
     /// The flow that has started the job, as a child or a compensation.
@@ -27,32 +29,34 @@ pub struct Standing {
     pub retry_refusal: Option<String>,
 }
 
-classify! { Standing: public(parent, is_cancelled, retry_refusal), trace => nested() }
+classify! { TracedJob: public(parent, is_cancelled, retry_refusal), trace => nested() }
 
 impl Admin<'_> {
     /// Reads the trace, parent and retry status of a job that has been [inspected](Self::inspect).
-    pub async fn standing(self, found: &Inspection) -> StoreResult<Standing> {
+    pub async fn traced_job(self, found: &Inspection) -> StoreResult<TracedJob> {
         let (summary, job) = (&found.job.summary, found.job.summary.id);
-        let kin = self.store.call(ReadKin { job }).await?;
-        let mut parent = kin.parent;
+        let ancestry = self.store.call(ReadAncestry { job }).await?;
+        let mut parent = ancestry.parent;
         if parent.is_none() {
             parent = self.store.call(FindCompensated { job }).await?;
         }
         let mut retry_refusal = None;
         if matches!(summary.state, JobState::Dead | JobState::Cancelled) {
-            let refusal = self.store.call(CheckReplay { jobs: vec![job] }).await?.pop();
+            let refusal = self.store.call(CheckRetry { jobs: vec![job] }).await?.pop();
             retry_refusal = refusal.map(|(_, refusal)| refusal.to_string());
         }
         let mut trace = Trace::default();
-        let culprit = Culprit::of(summary, &found.started_attempts);
-        if culprit.is_some() || !found.steps.is_empty() || !found.mailbox.is_empty() {
+        let failed_step = FailedStep::of(summary, &found.started_attempts);
+        if failed_step.is_some() || !found.steps.is_empty() || !found.mailbox.is_empty() {
             // Read the steps first, so that the later reads include the times and child entries of
             // every step.
             let steps = self.flow(job).await?.steps;
             let times = self.store.call(ReadStepTimes { job }).await?;
-            let ties = self.store.call(ReadTies { job }).await?;
+            let child_entries = self.store.call(ReadChildEntries { job }).await?;
             let mut busy = BTreeSet::new();
-            if summary.state != JobState::Succeeded && ties.iter().any(|it| it.state.is_some()) {
+            if summary.state != JobState::Succeeded
+                && child_entries.iter().any(|it| it.state.is_some())
+            {
                 busy = self.store.call(FindBusySteps { job }).await?;
             }
             let recording = Recording {
@@ -60,20 +64,20 @@ impl Admin<'_> {
                 run: found.job.run,
                 steps: &steps,
                 times: &times,
-                ties: &ties,
+                mailbox: &child_entries,
                 errors: &found.job.errors,
                 attempts: &found.started_attempts,
-                culprit,
+                failed_step,
                 busy: &busy,
                 is_retry_refused: retry_refusal.is_some() || found.job.replaced_by.is_some(),
             };
             trace = recording.trace();
             self.complete_bars(&mut trace.bars).await?;
         }
-        Ok(Standing { trace, parent, is_cancelled: kin.is_cancelled, retry_refusal })
+        Ok(TracedJob { trace, parent, is_cancelled: ancestry.is_cancelled, retry_refusal })
     }
 
-    /// Reads a [page](Family::page) of a flow's children. Returns `None` for an unknown job.
+    /// Reads a [page](FamilyBars::page) of a flow's children. Returns `None` for an unknown job.
     pub async fn children(
         self,
         job: JobId,
@@ -85,8 +89,9 @@ impl Admin<'_> {
             return Ok(None);
         };
         let steps = self.flow(job).await?.steps;
-        let ties = self.store.call(ReadTies { job }).await?;
-        let mut page = Family::new(&parent.handler, &ties, &steps).page(step, only, offset);
+        let child_entries = self.store.call(ReadChildEntries { job }).await?;
+        let mut page =
+            FamilyBars::new(&parent.handler, &child_entries, &steps).page(step, only, offset);
         self.complete_bars(&mut page.bars).await?;
         Ok(Some(page))
     }
@@ -95,7 +100,7 @@ impl Admin<'_> {
         let ids: Vec<JobId> = bars.iter().filter_map(|bar| bar.job).collect();
         if !ids.is_empty() {
             let jobs = self.describe(Describe::Jobs(ids)).await?;
-            Family::complete(bars, &jobs);
+            FamilyBars::complete(bars, &jobs);
         }
         Ok(())
     }

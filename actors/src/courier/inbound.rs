@@ -9,14 +9,14 @@ use actix_rt::time::sleep;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::limits::PARCEL_RECEIPT_EVERY;
-use meshwork_protocol::transport::parcels::Inbox;
+use meshwork_protocol::transport::parcels::ParcelInbox;
 use meshwork_protocol::wire::datagram::Sender;
-use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt};
+use meshwork_protocol::wire::parcel::{ParcelFrame, ParcelReceipt};
 use tokio::sync::mpsc;
 
 use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
-use crate::transport::channel::{Channel, Reader};
+use crate::transport::channel::{Channel, ChannelReader};
 use crate::transport::links::LinkError;
 use crate::transport::messages::Parcels;
 
@@ -61,21 +61,23 @@ impl Inbound {
             if !is_member(&self.table, &self.peer.node, self.peer.generation) {
                 return Err(LinkError::NoMember);
             }
-            writer.send(&Receipt { frames: frames.get(), has_lost }).await?;
+            writer.send(&ParcelReceipt { frames: frames.get(), has_lost }).await?;
         }
         self.losses.close();
-        writer.send(&Receipt { frames: frames.get(), has_lost: !self.losses.is_empty() }).await
+        writer
+            .send(&ParcelReceipt { frames: frames.get(), has_lost: !self.losses.is_empty() })
+            .await
     }
 }
 
 /// Reads each frame only after the services have handled the previous one.
 async fn deliver(
-    mut reader: Reader,
+    mut reader: ChannelReader,
     services: &Services,
     from: &NodeId,
     frames: &Cell<u64>,
 ) -> Result<(), LinkError> {
-    let mut inbox = Inbox::default();
+    let mut inbox = ParcelInbox::default();
     loop {
         let frame = reader.receive().await?;
         frames.set(frames.get() + 1);

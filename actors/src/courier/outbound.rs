@@ -12,27 +12,27 @@ use arc_swap::ArcSwap;
 use meshwork_protocol::limits::PARCEL_RECEIPT_EVERY;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::time::Instant;
-use meshwork_protocol::transport::parcels::{Outbox, Progress};
-use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt, Service};
+use meshwork_protocol::transport::parcels::{ParcelOutbox, Progress};
+use meshwork_protocol::wire::parcel::{ParcelFrame, ParcelReceipt, ParcelService};
 use meshwork_protocol::wire::stream::StealFrame;
 use tokio::sync::Notify;
 
 use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
-use crate::transport::channel::{Endpoint, Reader, Writer};
+use crate::transport::channel::{ChannelReader, ChannelWriter, Endpoint};
 use crate::transport::links::{Connector, LinkError};
 
 /// The payloads for one peer.
 #[derive(Default)]
-pub(super) struct Queue {
-    outbox: RefCell<Outbox>,
+pub(super) struct PeerQueue {
+    outbox: RefCell<ParcelOutbox>,
     wake_writer: Notify,
     has_sent: Cell<bool>,
 }
 
-impl Queue {
+impl PeerQueue {
     /// Queues the payloads, and returns those that do not fit.
-    pub(super) fn push(&self, service: Service, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    pub(super) fn push(&self, service: ParcelService, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         self.wake_writer.notify_one();
         self.outbox.borrow_mut().push(service, payloads)
     }
@@ -42,7 +42,7 @@ impl Queue {
         self.has_sent.get()
     }
 
-    pub(super) fn take_outbox(&self) -> Outbox {
+    pub(super) fn take_outbox(&self) -> ParcelOutbox {
         self.outbox.take()
     }
 
@@ -57,17 +57,17 @@ pub(super) struct Outbound {
     pub(super) connector: Arc<dyn Connector>,
     pub(super) services: Arc<Services>,
     pub(super) peer: Member,
-    pub(super) queue: Rc<Queue>,
+    pub(super) queue: Rc<PeerQueue>,
 }
 
 /// The state of one connection.
-struct Session {
+struct OutboundSession {
     progress: RefCell<Progress>,
     is_closing: Cell<bool>,
     opened_at: actix_rt::time::Instant,
 }
 
-impl Session {
+impl OutboundSession {
     /// Returns the time since the connection opened. Uses the runtime's clock, as the stream's
     /// other timeouts do.
     fn now(&self) -> Instant {
@@ -88,7 +88,7 @@ impl Outbound {
             let (reader, writer) = channel.split();
             let progress = RefCell::new(Progress::new(Instant::ZERO));
             let opened_at = actix_rt::time::Instant::now();
-            let session = Session { progress, is_closing: Cell::new(false), opened_at };
+            let session = OutboundSession { progress, is_closing: Cell::new(false), opened_at };
             tokio::select! {
                 biased;
                 Err(error) = self.write(writer, &session) => return Err(error),
@@ -99,8 +99,12 @@ impl Outbound {
         Ok(())
     }
 
-    async fn write(&self, mut writer: Writer, session: &Session) -> Result<Infallible, LinkError> {
-        let Queue { outbox, wake_writer, has_sent } = &*self.queue;
+    async fn write(
+        &self,
+        mut writer: ChannelWriter,
+        session: &OutboundSession,
+    ) -> Result<Infallible, LinkError> {
+        let PeerQueue { outbox, wake_writer, has_sent } = &*self.queue;
         loop {
             let (now, is_empty) = (session.now(), self.queue.is_empty());
             let is_idle = is_empty && session.progress.borrow().is_idle(now);
@@ -126,9 +130,13 @@ impl Outbound {
     }
 
     /// Returns when the peer has confirmed the end of the stream.
-    async fn read_receipts(&self, mut reader: Reader, session: &Session) -> Result<(), LinkError> {
+    async fn read_receipts(
+        &self,
+        mut reader: ChannelReader,
+        session: &OutboundSession,
+    ) -> Result<(), LinkError> {
         loop {
-            let Receipt { frames, has_lost } = reader.receive().await?;
+            let ParcelReceipt { frames, has_lost } = reader.receive().await?;
             if has_lost {
                 self.services.report_loss(&self.peer.id);
             }
@@ -139,7 +147,7 @@ impl Outbound {
         }
     }
 
-    async fn monitor(&self, session: &Session) -> LinkError {
+    async fn monitor(&self, session: &OutboundSession) -> LinkError {
         loop {
             sleep(PARCEL_RECEIPT_EVERY).await;
             if !is_member(&self.table, &self.peer.id, self.peer.generation) {

@@ -11,7 +11,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::relay::{Effect, Input, StoreRoute};
 use meshwork_protocol::store::relay::{SendHints, SwapParcels};
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::mpsc;
 
 use crate::courier::services::Services;
@@ -56,7 +56,13 @@ impl Relay {
         Self { driver: Driver::new(route), identity, notices, recipients }
     }
 
-    fn return_unsent(&self, to: &NodeId, service: Service, bytes: Vec<u8>, cause: UnsentCause) {
+    fn return_unsent(
+        &self,
+        to: &NodeId,
+        service: ParcelService,
+        bytes: Vec<u8>,
+        cause: UnsentCause,
+    ) {
         let services = &self.recipients.services;
         if !services.return_unsent(service, Unsent { to: to.clone(), cause, payloads: vec![bytes] })
         {

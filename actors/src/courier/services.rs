@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use actix::Recipient;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 
 use crate::transport::messages::{LinkLost, Parcels, Unsent};
 
@@ -13,7 +13,7 @@ use crate::transport::messages::{LinkLost, Parcels, Unsent};
 pub type ServiceRecipients = (Recipient<Parcels>, Recipient<LinkLost>, Option<Recipient<Unsent>>);
 
 /// The recipients of each service of this node.
-pub struct Services(pub BTreeMap<Service, ServiceRecipients>);
+pub struct Services(pub BTreeMap<ParcelService, ServiceRecipients>);
 
 impl Services {
     pub(super) fn report_loss(&self, peer: &NodeId) {
@@ -30,7 +30,7 @@ impl Services {
     }
 
     /// Passes payloads back to their service. Returns `false` if it does not accept [`Unsent`].
-    pub(super) fn return_unsent(&self, service: Service, unsent: Unsent) -> bool {
+    pub(super) fn return_unsent(&self, service: ParcelService, unsent: Unsent) -> bool {
         let Some((_, _, Some(recipient))) = self.0.get(&service) else { return false };
         recipient.do_send(unsent);
         true

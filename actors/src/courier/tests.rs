@@ -7,7 +7,7 @@ use meshwork_protocol::jobs::steal::RateLimit;
 use meshwork_protocol::limits::{PARCEL_BYTES_MAX, PARCEL_FRAME_BYTES};
 use meshwork_protocol::member::MemberState;
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 use meshwork_protocol::wire::stream::StealFrame;
 use meshwork_protocol::wire::version::WireVersion;
 
@@ -95,7 +95,8 @@ impl Node {
         let (sink, events) = mpsc::unbounded_channel();
         let (sink, deque) = (Sink(sink).start(), Deque.start_fair().into_addr());
         let unsent = accepts_unsent.then(|| sink.clone().recipient::<Unsent>());
-        let services = [(Service::Actors, (sink.clone().recipient(), sink.recipient(), unsent))];
+        let services =
+            [(ParcelService::Actors, (sink.clone().recipient(), sink.recipient(), unsent))];
         let setup = Setup {
             endpoint: endpoint.clone(),
             table: table.clone(),
@@ -117,7 +118,7 @@ impl Node {
 
     fn send(&self, to: &str, payload: &[u8]) {
         let payloads = vec![payload.to_vec()];
-        self.courier.do_send(Dispatch { to: node(to), service: Service::Actors, payloads });
+        self.courier.do_send(Dispatch { to: node(to), service: ParcelService::Actors, payloads });
     }
 
     async fn next(&mut self) -> Option<Vec<u8>> {
@@ -210,7 +211,7 @@ async fn every_kind_of_loss_is_reported() {
 }
 
 #[actix::test]
-async fn unsent_payloads_come_back_with_the_reason_and_without_a_loss() {
+async fn unsent_payloads_are_returned_with_cause_and_no_loss_is_reported() {
     let (mut a, mut b) = (Node::start_with("a", true), Node::start("b"));
     // The handshake fails, because another node answers at that address.
     a.knows(Member { steal: b.me.steal, ..present("c", 1) });
@@ -221,13 +222,13 @@ async fn unsent_payloads_come_back_with_the_reason_and_without_a_loss() {
     a.knows(b.me.clone());
     b.knows(a.me.clone());
     let payloads = vec![vec![0; PARCEL_BYTES_MAX + 1], vec![2]];
-    a.courier.do_send(Dispatch { to: node("b"), service: Service::Actors, payloads });
+    a.courier.do_send(Dispatch { to: node("b"), service: ParcelService::Actors, payloads });
     assert_eq!(a.next().await, Some(b"1 Full".to_vec()));
     assert_eq!((b.next().await, a.events.len()), (Some(vec![2]), 0));
 }
 
 #[actix::test]
-async fn payloads_of_a_stranger_are_not_delivered() {
+async fn payloads_from_unknown_peer_are_not_delivered() {
     let [mut a, b] = ["a", "b"].map(Node::start);
     a.knows(b.me.clone());
     a.send("b", &[1]);

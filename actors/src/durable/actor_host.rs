@@ -30,18 +30,18 @@ use std::sync::Arc;
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
 use meshwork_protocol::durable::host::{Effect, Input, Response};
-use meshwork_protocol::durable::{Frame, Host, Reply, Task, shard_of};
+use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::turns::StateKey;
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::{oneshot, watch};
 
-use self::reports::Reports;
+use self::reports::EventReporter;
 pub use self::requests::StoreRecipients;
 use super::messages::{CallActor, InspectRecord, NewTurn, RunTurns, TurnsRan};
-use crate::jobs::attempt::{Alive, Polling};
+use crate::jobs::attempt::{DropTracker, Polling};
 use crate::jobs::messages::{
     AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, News, NudgeNodes,
     RequestFailed, ShedMessages,
@@ -65,7 +65,7 @@ struct Responded(Response);
 struct Flush;
 
 /// One `ActorShard`.
-pub struct Shard {
+pub struct ActorShardHandle {
     /// Receives the turns to run.
     pub run: Recipient<RunTurns>,
     /// Receives peers' requests to check whether a record is readable.
@@ -79,7 +79,7 @@ pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
     /// The shards, at least one.
-    pub shards: Vec<Shard>,
+    pub shards: Vec<ActorShardHandle>,
     /// `Courier`.
     pub courier: Recipient<Dispatch>,
     /// `DequeOwner`.
@@ -110,14 +110,14 @@ pub struct ActorHost {
     last_caller: u64,
     /// The handles that abort and cancel each running task.
     tasks: HashMap<u64, (AbortHandle, watch::Sender<bool>)>,
-    alive: Alive,
+    alive: DropTracker,
     idle_waiters: Vec<oneshot::Sender<()>>,
     is_flush_sent: bool,
     // The outgoing messages, batched until the current dispatch ends.
     turns: BTreeMap<usize, Vec<NewTurn>>,
     payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
     nudges: Vec<(NodeId, Nudge)>,
-    reports: Reports,
+    reports: EventReporter,
     recipients: Recipients,
 }
 
@@ -130,20 +130,20 @@ impl ActorHost {
             callers: HashMap::new(),
             last_caller: 0,
             tasks: HashMap::new(),
-            alive: Alive::default(),
+            alive: DropTracker::default(),
             idle_waiters: Vec::new(),
             is_flush_sent: false,
             turns: BTreeMap::new(),
             payloads: BTreeMap::new(),
             nudges: Vec::new(),
-            reports: Reports::default(),
+            reports: EventReporter::default(),
             recipients,
         }
     }
 
     /// Feeds inputs to the state machine, and defers their effects until the already queued actix
     /// messages have been handled.
-    fn gather(&mut self, inputs: impl IntoIterator<Item = Input>, ctx: &FairContext<Self>) {
+    fn input_batched(&mut self, inputs: impl IntoIterator<Item = Input>, ctx: &FairContext<Self>) {
         self.refresh();
         let now = self.driver.now();
         inputs.into_iter().for_each(|input| self.driver.machine_mut().handle(now, input));
@@ -158,7 +158,7 @@ impl ActorHost {
         self.driver.machine().actor_of(task.0)
     }
 
-    fn run(&mut self, task: Task) {
+    fn run(&mut self, task: TurnTask) {
         let ((abort, registration), (cancel, cancelled)) =
             (AbortHandle::new_pair(), watch::channel(false));
         self.tasks.insert(task.number, (abort, cancel));
@@ -184,7 +184,7 @@ impl Carrier for ActorHost {
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         match effect {
             Effect::Store(request) => {
-                let (response, me) = (self.recipients.store.ask(request), ctx.address());
+                let (response, me) = (self.recipients.store.send(request), ctx.address());
                 actix_rt::spawn(async move { me.do_send(Responded(response.await)) });
             }
             Effect::Run(task) => self.run(task),
@@ -201,9 +201,10 @@ impl Carrier for ActorHost {
                     .send(InspectRecord { actor, record });
                 let courier = self.recipients.courier.clone();
                 actix_rt::spawn(async move {
-                    let payloads =
-                        vec![Frame::Inspected(question, can_read.await.unwrap_or(false)).encode()];
-                    courier.do_send(Dispatch { to, service: Service::Actors, payloads });
+                    let payloads = vec![
+                        HostFrame::Inspected(question, can_read.await.unwrap_or(false)).encode(),
+                    ];
+                    courier.do_send(Dispatch { to, service: ParcelService::Actors, payloads });
                 });
             }
             Effect::Send(node, frame) => {
@@ -231,7 +232,7 @@ impl Carrier for ActorHost {
     fn publish(&mut self, _: &mut FairContext<Self>) {
         let Recipients { shards, courier, nudges, events, .. } = &self.recipients;
         while let Some((to, payloads)) = self.payloads.pop_first() {
-            courier.do_send(Dispatch { to, service: Service::Actors, payloads });
+            courier.do_send(Dispatch { to, service: ParcelService::Actors, payloads });
         }
         while let Some((shard, turns)) = self.turns.pop_first() {
             shards[shard].run.do_send(RunTurns(turns));
@@ -279,7 +280,7 @@ impl Handler<CallActor> for ActorHost {
         self.last_caller += 1;
         let (caller, is_of_handler) = (self.last_caller, handler.is_some());
         self.callers.insert(caller, (sender, handler));
-        self.gather([Input::Call { caller, job, is_of_handler }], ctx);
+        self.input_batched([Input::Call { caller, job, is_of_handler }], ctx);
     }
 }
 
@@ -287,8 +288,8 @@ impl Handler<Parcels> for ActorHost {
     type Result = ();
 
     fn handle(&mut self, Parcels { from, payloads }: Parcels, ctx: &mut Self::Context) {
-        let frames = payloads.iter().filter_map(|payload| Frame::decode(payload));
-        self.gather(frames.map(|frame| Input::Frame(from.clone(), frame)), ctx);
+        let frames = payloads.iter().filter_map(|payload| HostFrame::decode(payload));
+        self.input_batched(frames.map(|frame| Input::Frame(from.clone(), frame)), ctx);
     }
 }
 
@@ -304,7 +305,7 @@ impl Handler<News> for ActorHost {
     type Result = ();
 
     fn handle(&mut self, News(news): News, ctx: &mut Self::Context) {
-        self.gather(news.into_iter().map(Input::Tidings), ctx);
+        self.input_batched(news.into_iter().map(Input::HostEvent), ctx);
     }
 }
 
@@ -313,7 +314,7 @@ impl Handler<TurnsRan> for ActorHost {
 
     fn handle(&mut self, TurnsRan(turns): TurnsRan, ctx: &mut Self::Context) {
         turns.iter().for_each(|(task, _)| drop(self.tasks.remove(task)));
-        self.gather(turns.into_iter().map(|(task, ran)| Input::Ran(task, ran)), ctx);
+        self.input_batched(turns.into_iter().map(|(task, ran)| Input::Ran(task, ran)), ctx);
     }
 }
 
@@ -324,7 +325,7 @@ impl Handler<Responded> for ActorHost {
         if response.error().is_some_and(|error| self.reports.store_failed(error)) {
             self.recipients.failed.do_send(RequestFailed);
         }
-        self.gather([Input::Response(response)], ctx);
+        self.input_batched([Input::Response(response)], ctx);
     }
 }
 

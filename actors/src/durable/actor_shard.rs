@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::Abortable;
-use meshwork_protocol::durable::{Cache, Decoded, Ran};
-use meshwork_protocol::fair::Tenants;
+use meshwork_protocol::durable::{Cache, Decoded, TurnOutcome};
+use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::jobs::executor::Serial;
 use meshwork_protocol::store::limits::CACHED_IDLE;
 
 use super::messages::{InspectRecord, NewTurn, RunTurns, TurnsRan};
-use super::stage::Stage;
+use super::stage::TurnRunner;
 use crate::jobs::attempt::{Leased, Polling, executor_for, warn_of_long_poll};
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::{FairContext, FairExecutor};
@@ -36,9 +36,9 @@ pub struct Setup {
     /// Lets other threads detect that a handler blocks this thread.
     pub polling: Arc<Polling>,
     /// The weights of tenants.
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantOptionsMap>,
     /// Runs the handlers.
-    pub stage: Stage,
+    pub runner: TurnRunner,
 }
 
 /// The actor that runs turns on one thread.
@@ -52,7 +52,7 @@ struct Shared {
     setup: Setup,
     actors: RefCell<Cache<Decoded>>,
     host: Recipient<TurnsRan>,
-    unreported: RefCell<Vec<(u64, Ran)>>,
+    unreported: RefCell<Vec<(u64, TurnOutcome)>>,
     long_polls: Throttle,
 }
 
@@ -75,12 +75,12 @@ impl Shared {
             generation: task.owner.generation,
             serial: Serial(number),
             polling: self.setup.polling.clone(),
-            was_long: |took| warn_of_long_poll(&self.long_polls, &first, took),
-            inner: Box::pin(async move { shared.setup.stage.run(task, cached, cancelled).await }),
+            on_long_poll: |took| warn_of_long_poll(&self.long_polls, &first, took),
+            inner: Box::pin(async move { shared.setup.runner.run(task, cached, cancelled).await }),
         };
         let Ok(end) = Abortable::new(leased, registration).await else { return };
         drop(alive);
-        let (ran, actor) = end.unwrap_or((Ran::CutOff, None));
+        let (ran, actor) = end.unwrap_or((TurnOutcome::LeaseExpired, None));
         if let Some((bytes, actor)) = actor.map(|actor| (actor.bytes(), actor)) {
             self.actors.borrow_mut().put(Clock.now(), key, actor, bytes);
         }
@@ -120,7 +120,7 @@ impl Handler<InspectRecord> for ActorShard {
         InspectRecord { actor, record }: InspectRecord,
         _: &mut Self::Context,
     ) -> bool {
-        let codec = &*self.shared.setup.stage.codecs[&actor];
+        let codec = &*self.shared.setup.runner.codecs[&actor];
         Decoded::load(codec, Some(record)).is_ok_and(|it| it.unknown_fields().is_none())
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::AbortRegistration;
-use meshwork_protocol::durable::{Ran, Reply, Task};
+use meshwork_protocol::durable::{Reply, TurnOutcome, TurnTask};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::request::enqueue::UntypedEnqueue;
@@ -29,7 +29,7 @@ pub struct RunTurns(pub Vec<NewTurn>);
 
 /// A turn, with the handles that let `ActorHost` stop it.
 pub struct NewTurn {
-    pub(super) task: Task,
+    pub(super) task: TurnTask,
     pub(super) cancelled: watch::Receiver<bool>,
     pub(super) registration: AbortRegistration,
     /// Dropped after the turn's handler.
@@ -39,7 +39,7 @@ pub struct NewTurn {
 /// The turns that an `ActorShard` has finished, each with the number of its task.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct TurnsRan(pub Vec<(u64, Ran)>);
+pub struct TurnsRan(pub Vec<(u64, TurnOutcome)>);
 
 /// Asks an `ActorShard` whether a type can read a record without ignoring any field.
 #[derive(Message)]

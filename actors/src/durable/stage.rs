@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
-use meshwork_protocol::durable::{Action, Codec, Decoded, Desk, Failure, Ran, Task, Turn, type_of};
+use meshwork_protocol::durable::{
+    Action, Codec, Decoded, MessageFailure, Turn, TurnData, TurnOutcome, TurnTask, type_of,
+};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
-use meshwork_protocol::jobs::executor::Seat;
-use meshwork_protocol::store::actors::Answer;
+use meshwork_protocol::jobs::executor::ChunkPosition;
+use meshwork_protocol::store::actors::MessageOutcome;
 use meshwork_protocol::store::limits::FOLLOWER_TIME_MAX;
 use tokio::sync::watch;
 use tracing::Instrument;
 
-use crate::jobs::attempt::{attempted, span_of};
+use crate::jobs::attempt::{run_attempt, span_of};
 use crate::jobs::attempt_log::{self, AttemptLog};
 use crate::jobs::hooks::{AttemptResult, Hooks, hooked};
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -25,7 +27,7 @@ use crate::runtime::traces;
 tokio::task_local! {
     /// The actor whose message the current task handles. It is task-local so that it reaches the
     /// handler without passing through the middleware.
-    pub static DESK: RefCell<Desk>;
+    pub static TURN_DATA: RefCell<TurnData>;
 }
 
 /// The types of a node's durable actors, by name.
@@ -33,7 +35,7 @@ pub type Codecs = BTreeMap<Arc<str>, Arc<dyn Codec>>;
 
 /// The codecs, handlers and settings needed to run turns.
 #[derive(Clone)]
-pub struct Stage {
+pub struct TurnRunner {
     /// The node id that handlers see.
     pub node: NodeId,
     /// The types of the actors.
@@ -48,25 +50,25 @@ pub struct Stage {
     pub cancel_grace: Duration,
 }
 
-impl Stage {
+impl TurnRunner {
     /// Runs a turn, and returns its outcome and the actor to cache. `cancelled` applies only to the
     /// first message.
     pub async fn run(
         &self,
-        task: Task,
+        task: TurnTask,
         cached: Option<Decoded>,
         cancelled: watch::Receiver<bool>,
-    ) -> (Ran, Option<Decoded>) {
+    ) -> (TurnOutcome, Option<Decoded>) {
         let codec = self.codecs[type_of(&task.key.key)].clone();
         let mut action = Turn::begin((Clock.now(), self.extensions.now_ms()), task, codec, cached);
         loop {
-            let (turn, desk) = match action {
-                Action::Handle(turn, desk) => (turn, desk),
+            let (turn, data) = match action {
+                Action::Handle(turn, data) => (turn, data),
                 Action::End(ran, actor) => return (ran, actor),
             };
             let (job, is_first) = turn.message();
-            let (end, desk) = DESK
-                .scope(desk.into(), async {
+            let (end, data) = TURN_DATA
+                .scope(data.into(), async {
                     let end = if is_first {
                         self.attempt(job, cancelled.clone()).await
                     } else {
@@ -74,11 +76,11 @@ impl Stage {
                             timeout(FOLLOWER_TIME_MAX, self.attempt(job, watch::channel(false).1));
                         attempt.await.unwrap_or_else(|_| Err(AttemptEnd::Cancelled.into()))
                     };
-                    (end, DESK.with(RefCell::take))
+                    (end, TURN_DATA.with(RefCell::take))
                 })
                 .await;
             tokio::task::consume_budget().await;
-            action = turn.handled(Clock.now(), end, desk);
+            action = turn.handled(Clock.now(), end, data);
         }
     }
 
@@ -86,7 +88,7 @@ impl Stage {
         &self,
         job: &Arc<ClaimedJob>,
         cancelled: watch::Receiver<bool>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<MessageOutcome, MessageFailure> {
         let attempt = Attempt {
             job: job.clone(),
             node: self.node.clone(),
@@ -96,10 +98,10 @@ impl Stage {
             extensions: self.extensions.clone(),
             cancelled,
             steps: Arc::default(),
-            seat: Some(Seat { chunk: job.claim(), nth: 0, len: 1 }),
+            chunk_position: Some(ChunkPosition { chunk: job.claim(), nth: 0, len: 1 }),
         };
         let (span, log, since) = (span_of(&attempt), AttemptLog::if_enabled(), Clock.now());
-        let run = Box::pin(attempted(self.handlers.clone(), attempt.clone(), self.cancel_grace));
+        let run = Box::pin(run_attempt(self.handlers.clone(), attempt.clone(), self.cancel_grace));
         let run = hooked(&self.hooks, attempt, attempt_log::CURRENT.scope(log.clone(), run));
         let end = run.instrument(span.clone()).await;
         let (result, ran) = (AttemptResult::of(Some(&end)), Clock.now().saturating_since(since));
@@ -109,8 +111,8 @@ impl Stage {
             log?.to_json()
         });
         match end {
-            AttemptEnd::Succeeded(result) => Ok(Answer { result, ran }),
-            end => Err(Failure { end, ran, log }),
+            AttemptEnd::Succeeded(result) => Ok(MessageOutcome { result, ran }),
+            end => Err(MessageFailure { end, ran, log }),
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, LocalBoxFuture, Shared};
-use meshwork_protocol::fair::Tenants;
+use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::jobs::executor::Serial;
@@ -23,7 +23,7 @@ use meshwork_protocol::time::Instant;
 use meshwork_protocol::trace::TraceContext;
 use tokio::sync::{mpsc, watch};
 
-use crate::jobs::runner::{Attempt, Handlers, Runner};
+use crate::jobs::runner::{Attempt, HandlerRunner, Handlers};
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::{ExecutorOptions, FairExecutor};
 use crate::runtime::guard::{Guarded, guarded};
@@ -72,7 +72,7 @@ pub(crate) struct Leased<F, T> {
     pub(crate) serial: Serial,
     pub(crate) polling: Arc<Polling>,
     /// Called with the duration of each poll that lasted at least `LONG_POLL`.
-    pub(crate) was_long: F,
+    pub(crate) on_long_poll: F,
     pub(crate) inner: Pin<Box<dyn Future<Output = T>>>,
 }
 
@@ -89,7 +89,7 @@ impl<F: FnMut(Duration) + Unpin, T> Future for Leased<F, T> {
         self.polling.end();
         let took = Clock.now().saturating_since(now);
         if took >= LONG_POLL {
-            (self.was_long)(took);
+            (self.on_long_poll)(took);
         }
         Poll::Ready(Some(ready!(end)))
     }
@@ -110,7 +110,7 @@ pub(crate) fn warn_of_long_poll(warnings: &Throttle, spec: &JobSpec, took: Durat
 }
 
 /// Starts the executor that shares the current thread among the handlers of tenants.
-pub(crate) fn executor_for(tenants: Arc<Tenants>, metrics: &Metrics) -> FairExecutor {
+pub(crate) fn executor_for(tenants: Arc<TenantOptionsMap>, metrics: &Metrics) -> FairExecutor {
     let options = ExecutorOptions {
         weight: Rc::new(move |tenant| tenants.of(tenant).share()),
         // The node's job slots and turn slots already limit the number of futures.
@@ -139,19 +139,19 @@ pub(crate) fn span_of(attempt: &Attempt) -> tracing::Span {
 
 /// Tracks when aborted handlers have been dropped. A handler that blocks its thread is dropped
 /// late.
-pub(crate) struct Alive {
+pub(crate) struct DropTracker {
     /// Nothing is ever sent. The channel closes when the last sender is dropped.
     channel: (mpsc::Sender<()>, mpsc::Receiver<()>),
     aborted: Shared<LocalBoxFuture<'static, ()>>,
 }
 
-impl Default for Alive {
+impl Default for DropTracker {
     fn default() -> Self {
         Self { channel: mpsc::channel(1), aborted: async {}.boxed_local().shared() }
     }
 }
 
-impl Alive {
+impl DropTracker {
     /// Returns the value that a handler's task drops after the handler.
     pub(crate) fn token(&self) -> mpsc::Sender<()> {
         self.channel.0.clone()
@@ -178,7 +178,7 @@ impl Alive {
 /// only the attempt, because all handler code runs inside a guarded future.
 ///
 /// Once its job is cancelled, the handler has `grace` to return.
-pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duration) -> AttemptEnd {
+pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Duration) -> AttemptEnd {
     let Some(runner) = handlers.get(&attempt.job.spec.handler) else {
         let error = format!("node {} has no handler with this name", attempt.node);
         return AttemptEnd::Retry { error, after: None };
@@ -213,11 +213,11 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
         && after.is_none()
         && job.spec.overrides.retry.is_none()
     {
-        *after = own_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
+        *after = custom_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
     }
     if let Some(mut flow) = steps.get() {
         if matches!(end, AttemptEnd::TimedOut { .. }) {
-            flow.journal.suspects.blame_interrupted();
+            flow.journal.failed_steps.blame_interrupted();
         }
         flow.journal.meet_deadline(&mut end, &job, runner.retry_policy(), extensions.now_ms());
     }
@@ -235,7 +235,7 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
 }
 
 /// Returns the backoff after attempt number `attempt`, if the handler has a backoff function.
-fn own_backoff(runner: &dyn Runner, attempt: u32) -> Option<Duration> {
+fn custom_backoff(runner: &dyn HandlerRunner, attempt: u32) -> Option<Duration> {
     guarded(|| runner.backoff(attempt)).unwrap_or_else(|panic| {
         tracing::error!(
             panic,

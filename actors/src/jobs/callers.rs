@@ -11,7 +11,7 @@ use crate::jobs::messages::CheckJob;
 use crate::runtime::driver::Carrier;
 use crate::runtime::fair::FairContext;
 
-type Answer<T> = LocalBoxFuture<'static, Result<T, EnqueueError>>;
+type EnqueueFuture<T> = LocalBoxFuture<'static, Result<T, EnqueueError>>;
 
 impl DequeOwner {
     fn enqueue_batch(
@@ -19,7 +19,7 @@ impl DequeOwner {
         batch: Batch,
         of_handler: bool,
         ctx: &mut FairContext<Self>,
-    ) -> Answer<Tickets> {
+    ) -> EnqueueFuture<Tickets> {
         let accepted = match batch.into_jobs() {
             Ok(requests) => self.enqueue(requests, of_handler, ctx),
             Err(error) => return Box::pin(async { Err(error) }),
@@ -32,7 +32,7 @@ impl DequeOwner {
         job: Enqueue<J>,
         of_handler: bool,
         ctx: &mut FairContext<Self>,
-    ) -> Answer<Ticket<J>> {
+    ) -> EnqueueFuture<Ticket<J>> {
         let accepted = match job.into_untyped() {
             Ok(request) => self.enqueue(vec![request], of_handler, ctx),
             Err(error) => return Box::pin(async { Err(error) }),
@@ -45,7 +45,7 @@ impl DequeOwner {
 }
 
 impl<J: Job> Handler<Enqueue<J>> for DequeOwner {
-    type Result = Answer<Ticket<J>>;
+    type Result = EnqueueFuture<Ticket<J>>;
 
     fn handle(&mut self, job: Enqueue<J>, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_one(job, false, ctx)
@@ -53,7 +53,7 @@ impl<J: Job> Handler<Enqueue<J>> for DequeOwner {
 }
 
 impl<J: Job> Handler<OfHandler<J>> for DequeOwner {
-    type Result = Answer<Ticket<J>>;
+    type Result = EnqueueFuture<Ticket<J>>;
 
     fn handle(&mut self, OfHandler(job): OfHandler<J>, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_one(job, true, ctx)
@@ -61,7 +61,7 @@ impl<J: Job> Handler<OfHandler<J>> for DequeOwner {
 }
 
 impl Handler<Batch> for DequeOwner {
-    type Result = Answer<Tickets>;
+    type Result = EnqueueFuture<Tickets>;
 
     fn handle(&mut self, batch: Batch, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_batch(batch, false, ctx)
@@ -69,7 +69,7 @@ impl Handler<Batch> for DequeOwner {
 }
 
 impl Handler<BatchOfHandler> for DequeOwner {
-    type Result = Answer<Tickets>;
+    type Result = EnqueueFuture<Tickets>;
 
     fn handle(&mut self, batch: BatchOfHandler, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_batch(batch.0, true, ctx)

@@ -42,9 +42,9 @@ use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::jobs::placement::Refusal;
-use meshwork_protocol::jobs::roles::Colleague;
-use meshwork_protocol::jobs::tidings::Tidings;
+use meshwork_protocol::jobs::placement::EnqueueRefusal;
+use meshwork_protocol::jobs::roles::PeerProfile;
+use meshwork_protocol::jobs::tidings::HostEvent;
 use meshwork_protocol::limits::FAILED_INSERT_REPORTS_EVERY;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
@@ -77,7 +77,7 @@ use crate::store::messages::{AskStore, Call};
 use crate::store::notices::Notices;
 
 /// Replies to one enqueue request.
-type Caller = oneshot::Sender<Result<Vec<Accepted>, EnqueueError>>;
+type EnqueueReplySender = oneshot::Sender<Result<Vec<Accepted>, EnqueueError>>;
 
 /// Sends the accepted jobs to the store at the end of a time slice.
 #[derive(Message)]
@@ -87,7 +87,7 @@ struct FlushInserts;
 #[derive(Message)]
 #[rtype(result = "()")]
 struct InsertAnswered {
-    batch: InsertBatch<Caller>,
+    batch: InsertBatch<EnqueueReplySender>,
     answer: StoreResult<Vec<Inserted>>,
 }
 
@@ -111,7 +111,7 @@ pub struct Recipients {
     /// `LeaseKeeper`.
     pub failed: Recipient<RequestFailed>,
     /// `ActorHost`.
-    pub news: Recipient<News>,
+    pub host_events: Recipient<News>,
     /// Other nodes.
     pub hints: Hints,
 }
@@ -147,11 +147,11 @@ pub struct DequeOwner {
     /// The counters that the metrics already include.
     counted: DequeCounters,
     /// The jobs accepted in the current time slice.
-    inserts: PendingInserts<Caller>,
+    inserts: PendingInserts<EnqueueReplySender>,
     /// Keeps a flood of failed inserts away from the lease keeper's arbiter.
     failures: Throttle,
     /// The events that the current dispatch has produced for `ActorHost`.
-    news: Vec<Tidings>,
+    host_events: Vec<HostEvent>,
     recipients: Recipients,
 }
 
@@ -168,7 +168,7 @@ impl DequeOwner {
             counted: DequeCounters::default(),
             inserts: PendingInserts::default(),
             failures: Throttle::new(FAILED_INSERT_REPORTS_EVERY),
-            news: Vec::new(),
+            host_events: Vec::new(),
             recipients,
         }
     }
@@ -195,7 +195,7 @@ impl DequeOwner {
         let plans = match plans {
             Ok(plans) => plans,
             Err(refusal) => {
-                if let Refusal::Overloaded { tenant, .. } = &refusal {
+                if let EnqueueRefusal::Overloaded { tenant, .. } = &refusal {
                     records::shed(&self.setup.metrics, tenant, jobs);
                 }
                 let error = EnqueueError::refused(refusal, dispatcher.insert_time(now));
@@ -218,7 +218,7 @@ impl DequeOwner {
 
     fn members(&self) -> Input {
         let identity = &self.setup.identity;
-        Input::Members(Colleague::all(&identity.node, self.table.present(), &identity.links()))
+        Input::Members(PeerProfile::all(&identity.node, self.table.present(), &identity.links()))
     }
 
     /// Sends the jobs accepted so far to the store. Call this before any request that must see
@@ -228,7 +228,7 @@ impl DequeOwner {
         self.insert(batches, me);
     }
 
-    fn insert(&self, batches: Vec<InsertBatch<Caller>>, me: &Addr<Self>) {
+    fn insert(&self, batches: Vec<InsertBatch<EnqueueReplySender>>, me: &Addr<Self>) {
         for mut batch in batches {
             let request = batch.request(self.setup.identity.owner());
             let (insert, me) = (self.recipients.store.insert.call(request), me.clone());
@@ -278,7 +278,7 @@ impl Carrier for DequeOwner {
                 let Recipients { finished, failed, .. } = &self.recipients;
                 answer(ctx, store.claim(request, after, finished, failed, metrics));
             }
-            Effect::Look(request) => answer(ctx, store.look(request)),
+            Effect::CheckDue(request) => answer(ctx, store.check_due(request)),
             Effect::Route(request) => answer(ctx, store.route(request)),
             Effect::Retake { offer, request } => answer(ctx, store.retake(offer, request)),
             Effect::ReadHandlers(digest) => answer(ctx, store.handlers_of(digest)),
@@ -287,11 +287,11 @@ impl Carrier for DequeOwner {
                 answer(ctx, async { Input::Unserved(read.await.ok()) });
             }
             Effect::Release(request) => store.release.tell(request),
-            Effect::FindWork { permits } => match find_work {
-                Some(find_work) => find_work.do_send(FindWork { permits }),
-                None => ctx.notify(Answered(Input::Release(permits))),
+            Effect::FindWork { space } => match find_work {
+                Some(find_work) => find_work.do_send(FindWork { space }),
+                None => ctx.notify(Answered(Input::Release(space))),
             },
-            Effect::Host(tidings) => self.news.push(tidings),
+            Effect::Host(event) => self.host_events.push(event),
             Effect::Send(node, body) => hints.send(&node, body),
             Effect::Quarantine(change) => events.do_send(records::quarantine(metrics, change)),
             Effect::Service(change) => events.do_send(records::service(metrics, change)),
@@ -303,8 +303,8 @@ impl Carrier for DequeOwner {
         let before = std::mem::replace(&mut self.counted, dispatcher.counters());
         records::dispatched(&self.setup.metrics, before, self.counted);
         self.setup.load.set_deque(dispatcher.queued(), dispatcher.stealable());
-        if !self.news.is_empty() {
-            self.recipients.news.do_send(News(std::mem::take(&mut self.news)));
+        if !self.host_events.is_empty() {
+            self.recipients.host_events.do_send(News(std::mem::take(&mut self.host_events)));
         }
     }
 }
@@ -400,8 +400,8 @@ impl Handler<PushSorted> for DequeOwner {
 impl Handler<ReleasePermits> for DequeOwner {
     type Result = ();
 
-    fn handle(&mut self, ReleasePermits(permits): ReleasePermits, ctx: &mut Self::Context) {
-        self.input(Input::Release(permits), ctx);
+    fn handle(&mut self, ReleasePermits(space): ReleasePermits, ctx: &mut Self::Context) {
+        self.input(Input::Release(space), ctx);
     }
 }
 
@@ -410,9 +410,9 @@ impl Handler<AcquirePermits> for DequeOwner {
 
     fn handle(&mut self, _: AcquirePermits, ctx: &mut Self::Context) -> usize {
         let now = self.driver.now();
-        let permits = self.driver.machine_mut().acquire_to_steal(now);
+        let space = self.driver.machine_mut().acquire_to_steal(now);
         self.dispatch(ctx);
-        permits
+        space
     }
 }
 

@@ -101,7 +101,7 @@ pub type Hooks = Arc<[Box<dyn Hook>]>;
 
 /// A guard for an attempt whose `before` hooks have run. It calls the `after` hooks even if it is
 /// dropped.
-pub(super) struct Hooked {
+pub(super) struct HookGuard {
     hooks: Hooks,
     attempt: Attempt,
     since: Instant,
@@ -114,13 +114,13 @@ pub async fn hooked(
     attempt: Attempt,
     run: impl Future<Output = AttemptEnd>,
 ) -> AttemptEnd {
-    let hooked = Hooked::begin(hooks.clone(), attempt);
+    let hooked = HookGuard::begin(hooks.clone(), attempt);
     let end = run.await;
     hooked.end(AttemptResult::of(Some(&end)));
     end
 }
 
-impl Hooked {
+impl HookGuard {
     pub(super) fn begin(hooks: Hooks, attempt: Attempt) -> Self {
         for hook in hooks.iter() {
             call(&attempt, || hook.before(&attempt));
@@ -129,11 +129,11 @@ impl Hooked {
     }
 
     pub(super) fn end(mut self, result: AttemptResult<'_>) {
-        self.tell(result);
+        self.call_after_hooks(result);
     }
 
     /// Calls the `after` hooks in reverse order, so that the hooks nest.
-    fn tell(&mut self, result: AttemptResult<'_>) {
+    fn call_after_hooks(&mut self, result: AttemptResult<'_>) {
         self.has_ended = true;
         let ran = Clock.now().saturating_since(self.since);
         for hook in self.hooks.iter().rev() {
@@ -142,10 +142,10 @@ impl Hooked {
     }
 }
 
-impl Drop for Hooked {
+impl Drop for HookGuard {
     fn drop(&mut self) {
         if !self.has_ended {
-            self.tell(AttemptResult::CutOff);
+            self.call_after_hooks(AttemptResult::CutOff);
         }
     }
 }

@@ -31,14 +31,15 @@ use actix::prelude::*;
 use futures_util::future::join_all;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::jobs::audit::Audit;
-use meshwork_protocol::jobs::deque::Source;
+use meshwork_protocol::jobs::deque::JobSource;
 use meshwork_protocol::jobs::lease::{Effect, Input, LeaseHolder};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::{
-    ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Reaped, Register, Release, Renew, StoreError,
+    ClaimsOf, Finish, FinishedAttempt, Leases, Readopt, Reap, Reaped, Register, Release, Renew,
+    StoreError,
 };
 use meshwork_protocol::time::Instant;
-use meshwork_protocol::wire::datagram::Body;
+use meshwork_protocol::wire::datagram::DatagramBody;
 
 use crate::jobs::messages::{
     AuditClaims, CancelAll, CancelClaims, ClearDeque, DisownClaims, ForgetSteals, JobEvent,
@@ -60,7 +61,7 @@ use crate::store::messages::{AskStore, Call};
 /// The reply to one of the lease keeper's requests.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Answered(Input);
+struct LeaseInput(Input);
 
 /// The recipients of the lease keeper's messages.
 pub struct Recipients {
@@ -156,14 +157,17 @@ impl LeaseKeeper {
     }
 
     /// Awaits `answer`, converts it with `input`, and passes the result to the state machine.
-    fn when<F>(ctx: &FairContext<Self>, answer: F, input: impl FnOnce(F::Output) -> Input + 'static)
-    where
+    fn forward_reply<F>(
+        ctx: &FairContext<Self>,
+        answer: F,
+        input: impl FnOnce(F::Output) -> Input + 'static,
+    ) where
         F: Future + 'static,
     {
         let me = ctx.address();
         actix_rt::spawn(async move {
             let input = input(answer.await);
-            me.do_send(Answered(input));
+            me.do_send(LeaseInput(input));
         });
     }
 
@@ -180,7 +184,7 @@ impl LeaseKeeper {
                 let Ok(rest) = holder.send(AuditClaims(audit)).await else { return };
                 audit = rest;
             }
-            me.do_send(Answered(Input::Audited(audit)));
+            me.do_send(LeaseInput(Input::Audited(audit)));
         });
     }
 
@@ -200,7 +204,7 @@ impl LeaseKeeper {
             }
             jobs
         };
-        Self::when(ctx, released, Input::Released);
+        Self::forward_reply(ctx, released, Input::Released);
     }
 
     /// Logs what an answer reveals about the store, and stops the node if the store is gone.
@@ -222,7 +226,7 @@ impl LeaseKeeper {
         }
     }
 
-    fn tell_reaped(&self, from: Owner, reaped: Reaped) {
+    fn report_reaped(&self, from: Owner, reaped: Reaped) {
         let Reaped { buffered, interrupted, dead } = reaped;
         self.setup.metrics.leases_reaped.increment();
         self.setup.metrics.jobs_requeued.add(buffered.len() + interrupted.len());
@@ -267,7 +271,7 @@ impl Carrier for LeaseKeeper {
                 self.setup.metrics.unanswered().get_or_insert_with(std::time::Instant::now);
                 let renew = store.renew.call(Renew { owner: self.owner(generation) });
                 let notices = self.recipients.notices.clone();
-                Self::when(ctx, renew, move |answer| {
+                Self::forward_reply(ctx, renew, move |answer| {
                     if answer.as_ref().is_ok_and(|renewal| renewal.is_drain_requested) {
                         notices.do_send(NodeNotice::DrainRequested);
                     }
@@ -294,7 +298,7 @@ impl Carrier for LeaseKeeper {
             Effect::ForgetSteals => forget.do_send(ForgetSteals),
             Effect::CancelHandlers => {
                 let cancelled = join_all(cancel.iter().map(|it| it.send(CancelAll)));
-                Self::when(ctx, cancelled, |_| Input::HandlersCancelled);
+                Self::forward_reply(ctx, cancelled, |_| Input::HandlersCancelled);
             }
             Effect::Register { at_least, over } => {
                 let (node, gossip) = (identity.node.clone(), Some(identity.gossip()));
@@ -313,7 +317,7 @@ impl Carrier for LeaseKeeper {
                     handlers,
                     term: Some(self.driver.machine().term()),
                 };
-                Self::when(ctx, store.register.call(register), Input::Registered);
+                Self::forward_reply(ctx, store.register.call(register), Input::Registered);
             }
             Effect::GenerationChanged(generation) => {
                 tracing::info!(%generation, "registered this node in the store and acquired a new lease");
@@ -337,18 +341,20 @@ impl Carrier for LeaseKeeper {
                     dead,
                 });
             }
-            Effect::ListLeases => Self::when(ctx, store.leases.call(Leases), Input::Leases),
+            Effect::ListLeases => {
+                Self::forward_reply(ctx, store.leases.call(Leases), Input::Leases)
+            }
             Effect::Reap { owner, renewals } => {
                 // Report a crash only if the process is known to have exited. It may just be
                 // suspended.
                 let process = self.processes.get(&owner);
                 let ended = process.and_then(|name| has_ended(name)).unwrap_or(false);
                 let reap = store.reap.call(Reap { owner: owner.clone(), renewals, ended });
-                Self::when(ctx, reap, move |answer| Input::Reaped { owner, answer });
+                Self::forward_reply(ctx, reap, move |answer| Input::Reaped { owner, answer });
             }
             Effect::CheckProcess(owner) => {
                 if self.processes.get(&owner).is_some_and(|name| have_handlers_ended(name)) {
-                    ctx.notify(Answered(Input::Exited(owner)));
+                    ctx.notify(LeaseInput(Input::Exited(owner)));
                 }
             }
             Effect::ReleaseUnstarted(owner) => self.release_unstarted(owner, ctx),
@@ -365,14 +371,14 @@ impl Carrier for LeaseKeeper {
                 self.recipients.links.iter().for_each(|it| it.do_send(LinksChanged(links.clone())));
             }
             Effect::ReportLink(node, report) => {
-                self.recipients.hints.send(&node, Body::Unlinked(report));
+                self.recipients.hints.send(&node, DatagramBody::Unlinked(report));
             }
-            Effect::Reaped { from, reaped } => self.tell_reaped(from, reaped),
+            Effect::Reaped { from, reaped } => self.report_reaped(from, reaped),
             Effect::ListClaims { generation, sent_at } => self.audit(generation, sent_at, ctx),
             Effect::Interrupt(ended) => {
-                let end = |(claim, disposition)| Ended { claim, disposition };
+                let end = |(claim, disposition)| FinishedAttempt { claim, disposition };
                 let finish = Finish::new(ended.into_iter().map(end).collect());
-                Self::when(ctx, store.finish.call(finish), Input::Interrupted);
+                Self::forward_reply(ctx, store.finish.call(finish), Input::Interrupted);
             }
             Effect::Interrupted(jobs) => tracing::warn!(
                 jobs,
@@ -392,7 +398,10 @@ impl Carrier for LeaseKeeper {
             Effect::Readopt { generation, claims } => {
                 let owner = self.owner(generation);
                 let readopt = store.readopt.call(Readopt { owner, claims });
-                Self::when(ctx, readopt, move |answer| Input::Readopted { generation, answer });
+                Self::forward_reply(ctx, readopt, move |answer| Input::Readopted {
+                    generation,
+                    answer,
+                });
             }
             Effect::Adopt { jobs } => {
                 tracing::warn!(
@@ -400,7 +409,7 @@ impl Carrier for LeaseKeeper {
                     runbook = "docs/RUNBOOK.md#claims-recovered",
                     "recovered jobs that this node had claimed but was not tracking",
                 );
-                push.do_send(PushSorted { jobs, source: Source::Readopted });
+                push.do_send(PushSorted { jobs, source: JobSource::Readopted });
             }
         }
     }
@@ -454,10 +463,10 @@ impl Handler<MembershipChanged> for LeaseKeeper {
     }
 }
 
-impl Handler<Answered> for LeaseKeeper {
+impl Handler<LeaseInput> for LeaseKeeper {
     type Result = ();
 
-    fn handle(&mut self, Answered(input): Answered, ctx: &mut Self::Context) {
+    fn handle(&mut self, LeaseInput(input): LeaseInput, ctx: &mut Self::Context) {
         self.check_store(&input);
         if let Input::Leases(Ok(leases)) = &input {
             let addresses = leases.iter().filter_map(|row| Some((row.owner.clone(), row.gossip?)));

@@ -16,10 +16,10 @@ use futures_util::future::AbortRegistration;
 use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::audit::Audit;
-use meshwork_protocol::jobs::deque::Source;
-use meshwork_protocol::jobs::executor::{Input, Receipt, Report, Serial};
+use meshwork_protocol::jobs::deque::JobSource;
+use meshwork_protocol::jobs::executor::{ExecutorReport, FinishReceipt, Input, Serial};
 use meshwork_protocol::jobs::nudge::Nudge;
-use meshwork_protocol::jobs::tidings::Tidings;
+use meshwork_protocol::jobs::tidings::HostEvent;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::obstacle::Exclusion;
@@ -40,7 +40,7 @@ pub struct PushSorted {
     /// The jobs, claimed by this node.
     pub jobs: Vec<ClaimedJob>,
     /// How this node obtained the jobs.
-    pub source: Source,
+    pub source: JobSource,
 }
 
 /// Returns this many unused units of deque space to `DequeOwner`.
@@ -62,7 +62,7 @@ pub struct LowWater(pub usize);
 /// The executor's reports from one time slice, for `DequeOwner`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Reports(pub Vec<Report>);
+pub struct Reports(pub Vec<ExecutorReport>);
 
 /// Asks `DequeOwner` whether it would accept a job, which a signal may start.
 #[derive(Message)]
@@ -132,7 +132,7 @@ pub struct CloseDeque;
 #[rtype(result = "()")]
 pub struct FindWork {
     /// The units of deque space reserved for the stealer. At least 1.
-    pub permits: usize,
+    pub space: usize,
 }
 
 /// Makes `Stealer` stop sending requests. Steals in flight still complete.
@@ -160,7 +160,7 @@ pub struct Run(pub Vec<Input>);
 #[rtype(result = "()")]
 pub struct Finished {
     /// Identifies the completed jobs.
-    pub receipt: Receipt,
+    pub receipt: FinishReceipt,
     /// Whether each completion was recorded.
     pub answer: StoreResult<Vec<bool>>,
 }
@@ -198,9 +198,9 @@ pub struct ChangeSlot {
 }
 
 /// A handle to the slots of `TenantExecutor`. Handlers get it from their extensions.
-pub struct Slots(pub(super) WeakRecipient<ChangeSlot>);
+pub struct SlotsHandle(pub(super) WeakRecipient<ChangeSlot>);
 
-impl Slots {
+impl SlotsHandle {
     /// Frees the slot of a running flow. Returns `false` if the flow may not stay in memory without it.
     pub async fn release(&self, claim: Claim) -> bool {
         self.change(ChangeSlot { claim, is_wanted: false }).await
@@ -456,4 +456,4 @@ pub struct ReadDepths;
 /// The events from one dispatch of `DequeOwner`, for `ActorHost`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct News(pub Vec<Tidings>);
+pub struct News(pub Vec<HostEvent>);

@@ -6,7 +6,7 @@ use meshwork_protocol::durable::HANDED_OVER;
 use meshwork_protocol::fair::Usage;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
-use meshwork_protocol::jobs::deque::{DequeCounters, Plan, ServiceChange};
+use meshwork_protocol::jobs::deque::{DequeCounters, InsertPlan, ServiceChange};
 use meshwork_protocol::jobs::quarantine::QuarantineChange;
 use meshwork_protocol::queue::queue_name;
 use meshwork_protocol::store::Inserted;
@@ -33,7 +33,7 @@ pub(crate) fn enqueuing(node: &NodeId, requests: &mut [UntypedEnqueue]) -> Vec<O
     requests.iter_mut().map_while(begin).collect()
 }
 
-pub(super) fn inserted(metrics: &Metrics, plans: &[Plan], outcomes: &[Inserted]) {
+pub(super) fn inserted(metrics: &Metrics, plans: &[InsertPlan], outcomes: &[Inserted]) {
     let mut activity = metrics.jobs();
     for (plan, outcome) in plans.iter().zip(outcomes) {
         let is_new = !matches!(outcome, Inserted::Duplicate | Inserted::Another(_));
@@ -57,7 +57,7 @@ pub(super) fn dispatched(metrics: &Metrics, before: DequeCounters, now: DequeCou
 
 pub(super) fn shed(metrics: &Metrics, tenant: &Tenant, jobs: usize) {
     metrics.jobs_shed.add(jobs);
-    metrics.used(tenant, &Usage { shed: jobs as u64, ..Usage::default() });
+    metrics.record_usage(tenant, &Usage { shed: jobs as u64, ..Usage::default() });
     metrics.jobs().tenants.row(tenant.as_str()).shed += jobs as u64;
 }
 
@@ -142,13 +142,13 @@ pub(crate) fn ended(
 
 /// Logs failed attempts. Permanent and retried failures are each limited to one line per second.
 #[derive(Default)]
-pub(crate) struct Failures {
+pub(crate) struct FailureLog {
     dead: Throttle,
     retried: Throttle,
 }
 
-impl Failures {
-    pub(crate) fn tell(&self, job: &ClaimedJob, error: Option<&str>, again_in: Option<Duration>) {
+impl FailureLog {
+    pub(crate) fn log(&self, job: &ClaimedJob, error: Option<&str>, again_in: Option<Duration>) {
         let (id, handler, attempt) = (job.spec.id, &job.spec.handler, job.attempt);
         let throttle = if again_in.is_some() { &self.retried } else { &self.dead };
         let Some(untold) = throttle.admit(Clock.now()) else { return };

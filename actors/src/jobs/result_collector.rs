@@ -31,10 +31,10 @@ use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::jobs::outcomes::{Answer, Effect, Input, Outcomes, WaiterId};
+use meshwork_protocol::jobs::outcomes::{AwaitReply, Effect, Input, Outcomes, WaiterId};
 use meshwork_protocol::limits::EARLY_LOOKUP_TICK;
 use meshwork_protocol::store::{Cancel, Cancelled, JobRow, Lookup, StoreError, StoreResult};
-use meshwork_protocol::wire::datagram::Body;
+use meshwork_protocol::wire::datagram::DatagramBody;
 use tokio::sync::oneshot;
 
 use crate::jobs::messages::{
@@ -43,7 +43,7 @@ use crate::jobs::messages::{
 use crate::live::handle::Live;
 use crate::membership::hints::Hints;
 use crate::membership::messages::{EndedElsewhere, JobCancelled, RelayHint, Watched};
-use crate::output::news::News;
+use crate::output::news::JobAnnouncement;
 #[cfg(target_os = "linux")]
 use crate::passes::{
     awaits::PassAwaits,
@@ -82,7 +82,7 @@ pub struct Recipients {
 }
 
 /// Answers one caller of [`Await`].
-type Waiter = oneshot::Sender<Result<Recorded, OutcomeError>>;
+type AwaitSender = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
 /// The actor that delivers outcomes and job events.
 pub struct ResultCollector {
@@ -90,7 +90,7 @@ pub struct ResultCollector {
     me: Option<NodeId>,
     #[cfg(target_os = "linux")]
     passes: PassAwaits,
-    waiters: HashMap<WaiterId, Waiter>,
+    waiters: HashMap<WaiterId, AwaitSender>,
     last_waiter: u64,
     live: Option<Live>,
     metrics: Arc<Metrics>,
@@ -117,7 +117,7 @@ impl ResultCollector {
         if let (JobEvent::Started { job, .. } | JobEvent::Ended { job, .. }, Some(live)) =
             (event, &self.live)
         {
-            News::Changed.announce(live, *job);
+            JobAnnouncement::Changed.announce(live, *job);
         }
     }
 
@@ -178,9 +178,9 @@ impl Carrier for ResultCollector {
                 if let Some(waiter) = self.waiters.remove(&waiter) {
                     // The caller may have given up.
                     let _ = waiter.send(match answer {
-                        Answer::Outcome(recorded) => Ok(recorded),
-                        Answer::NoSuchJob(job) => Err(OutcomeError::NoSuchJob(job)),
-                        Answer::Busy => Err(OutcomeError::Busy),
+                        AwaitReply::Outcome(recorded) => Ok(recorded),
+                        AwaitReply::NoSuchJob(job) => Err(OutcomeError::NoSuchJob(job)),
+                        AwaitReply::Busy => Err(OutcomeError::Busy),
                     });
                 }
             }
@@ -196,17 +196,17 @@ impl Carrier for ResultCollector {
                     }
                 });
             }
-            Effect::Tell { node, jobs } => {
+            Effect::NotifyFinished { node, jobs } => {
                 if let Some(Recipients { hints, .. }) = &self.recipients {
-                    hints.send(&node, Body::Finished { jobs });
+                    hints.send(&node, DatagramBody::Finished { jobs });
                 }
             }
-            Effect::TellCancelled { node } => {
+            Effect::NotifyCancelled { node } => {
                 let Some(Recipients { cancelled, hints, .. }) = &self.recipients else { return };
                 if self.me.as_ref() == Some(&node) {
                     cancelled.do_send(JobCancelled);
                 } else {
-                    hints.send(&node, Body::Cancelled);
+                    hints.send(&node, DatagramBody::Cancelled);
                 }
             }
             Effect::Relay(to, hint) => {
@@ -296,7 +296,7 @@ impl Handler<StoreCancelled> for ResultCollector {
 
     fn handle(&mut self, StoreCancelled(cancelled): StoreCancelled, ctx: &mut Self::Context) {
         if let Some(live) = &self.live {
-            cancelled.ended.iter().for_each(|job| News::Changed.announce(live, *job));
+            cancelled.ended.iter().for_each(|job| JobAnnouncement::Changed.announce(live, *job));
         }
         self.input(Input::Cancelled(cancelled), ctx);
     }
@@ -418,7 +418,7 @@ impl Handler<Completed> for ResultCollector {
 
     fn handle(&mut self, Completed(ends): Completed, _: &mut Self::Context) {
         for end in ends {
-            self.passes.ended(end);
+            self.passes.deliver(end);
         }
     }
 }
@@ -455,12 +455,12 @@ mod tests {
     /// Removes abandoned waiters, and returns the number that remain.
     #[derive(Message)]
     #[rtype(result = "usize")]
-    struct Waiting;
+    struct CountWaiters;
 
-    impl Handler<Waiting> for ResultCollector {
+    impl Handler<CountWaiters> for ResultCollector {
         type Result = usize;
 
-        fn handle(&mut self, _: Waiting, ctx: &mut Self::Context) -> usize {
+        fn handle(&mut self, _: CountWaiters, ctx: &mut Self::Context) -> usize {
             self.carry(Effect::FindAbandoned, ctx);
             self.waiters.len()
         }
@@ -486,12 +486,12 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_caller_who_waits_no_longer_is_forgotten() {
+    async fn abandoned_waiter_is_removed() {
         let collector = collector();
         let waits = collector.send(Await(JobId::new()));
         let waits_within = collector.send(AwaitWithin(JobId::new(), Duration::from_secs(3_600)));
-        assert_eq!(collector.send(Waiting).await.unwrap(), 2);
+        assert_eq!(collector.send(CountWaiters).await.unwrap(), 2);
         drop((waits, waits_within));
-        while collector.send(Waiting).await.unwrap() > 0 {}
+        while collector.send(CountWaiters).await.unwrap() > 0 {}
     }
 }

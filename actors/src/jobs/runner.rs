@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
-use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
+use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;
@@ -73,11 +73,11 @@ pub struct Attempt {
     pub steps: Arc<Steps>,
     /// The job's position in a chunk or a turn, if it runs in one. Such an attempt cannot be
     /// suspended, and has no steps.
-    pub seat: Option<Seat>,
+    pub chunk_position: Option<ChunkPosition>,
 }
 
 /// A registered handler.
-pub trait Runner: Send + Sync {
+pub trait HandlerRunner: Send + Sync {
     /// Runs one attempt. Dropping the future cancels it.
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd>;
     /// Returns the time after which an attempt of `job` is dropped. Returns `None` if there is no
@@ -100,4 +100,4 @@ pub trait Runner: Send + Sync {
 }
 
 /// The handlers of a node, by name.
-pub type Handlers = BTreeMap<HandlerName, Arc<dyn Runner>>;
+pub type Handlers = BTreeMap<HandlerName, Arc<dyn HandlerRunner>>;

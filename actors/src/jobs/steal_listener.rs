@@ -94,7 +94,7 @@ struct Victim {
 
 impl Victim {
     async fn serve(&self, admitted: Admitted) -> Result<(), LinkError> {
-        let Admitted { mut channel, peer: thief, source, place } = admitted;
+        let Admitted { mut channel, peer: thief, source, entry: place } = admitted;
         while let Ok(frame) = timeout(SESSION_IDLE, channel.receive()).await {
             match frame? {
                 None => break,
@@ -112,7 +112,7 @@ impl Victim {
                         };
                         offer
                     } else {
-                        nothing(seq)
+                        empty_offer(seq)
                     };
                     channel.send(&StealFrame::Offer(offer)).await?;
                 }
@@ -143,7 +143,7 @@ impl Victim {
     }
 }
 
-fn nothing(seq: u32) -> Offer {
+fn empty_offer(seq: u32) -> Offer {
     Offer { seq, offer: 0, expires_ms: 0, jobs: Vec::new(), load: None }
 }
 
@@ -175,7 +175,7 @@ pub(crate) mod tests {
         type Result = MessageResult<Surrender>;
 
         fn handle(&mut self, surrender: Surrender, _: &mut Self::Context) -> Self::Result {
-            MessageResult(Offer { offer: surrender.max as u64, ..nothing(surrender.seq) })
+            MessageResult(Offer { offer: surrender.max as u64, ..empty_offer(surrender.seq) })
         }
     }
 
@@ -252,22 +252,22 @@ pub(crate) mod tests {
     }
 
     #[actix::test]
-    async fn a_member_is_served_and_once_too_often_politely_refused() {
+    async fn member_is_served_until_it_exceeds_the_rate_limit() {
         let offers = ask_twice(listen(true), "thief", 7).await;
-        assert_eq!(offers, [Offer { offer: 4, ..nothing(5) }, nothing(6)]);
+        assert_eq!(offers, [Offer { offer: 4, ..empty_offer(5) }, empty_offer(6)]);
     }
 
     #[actix::test]
-    async fn the_deque_never_hears_of_strangers_or_other_generations() {
+    async fn unknown_peers_and_wrong_generations_never_reach_the_deque() {
         let addr = listen(true);
         for (thief, generation) in [("stranger", 7), ("thief", 6), ("thief", 8)] {
-            assert_eq!(ask_twice(addr, thief, generation).await, [nothing(5), nothing(6)]);
+            assert_eq!(ask_twice(addr, thief, generation).await, [empty_offer(5), empty_offer(6)]);
         }
         assert_eq!(ask_twice(addr, "thief", 7).await[0].offer, 4, "nor does the rate limit");
     }
 
     #[actix::test]
-    async fn a_node_that_is_not_stolen_from_offers_nothing() {
-        assert_eq!(ask_twice(listen(false), "thief", 7).await, [nothing(5), nothing(6)]);
+    async fn node_with_stealing_disabled_offers_nothing() {
+        assert_eq!(ask_twice(listen(false), "thief", 7).await, [empty_offer(5), empty_offer(6)]);
     }
 }

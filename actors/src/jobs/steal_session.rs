@@ -30,7 +30,7 @@ pub(super) struct OfferArrived {
 }
 
 /// A frame for a session to send.
-pub(super) enum Command {
+pub(super) enum SessionCommand {
     /// Requests jobs. The reply is an [`OfferArrived`].
     Ask { seq: u32, max: u32 },
     /// Reports which jobs of an offer this node took. There is no reply.
@@ -38,7 +38,7 @@ pub(super) enum Command {
 }
 
 /// One connection to a victim: requests are answered in order, settlements are not answered.
-pub(super) struct Session {
+pub(super) struct StealSession {
     pub(super) endpoint: Endpoint,
     pub(super) load: Arc<LoadCell>,
     pub(super) connector: Arc<dyn Connector>,
@@ -46,13 +46,13 @@ pub(super) struct Session {
     pub(super) stealer: Recipient<OfferArrived>,
 }
 
-impl Session {
+impl StealSession {
     /// Sends the commands from `queue` until it is closed or has been idle for [`CONNECTION_IDLE`].
-    pub(super) async fn run(self, mut queue: mpsc::Receiver<Command>) {
+    pub(super) async fn run(self, mut queue: mpsc::Receiver<SessionCommand>) {
         let mut channel: Option<Channel> = None;
         while let Ok(Some(command)) = actix_rt::time::timeout(CONNECTION_IDLE, queue.recv()).await {
             match command {
-                Command::Ask { seq, max } => {
+                SessionCommand::Ask { seq, max } => {
                     let asked = self.ask(&mut channel, seq, max).await;
                     if let Err(error) = &asked {
                         tracing::debug!(victim = %self.victim.id, %error, "a steal request failed");
@@ -67,7 +67,7 @@ impl Session {
                     let victim = self.victim.id.clone();
                     self.stealer.do_send(OfferArrived { victim, seq, answer });
                 }
-                Command::Settle { offer, taken } => {
+                SessionCommand::Settle { offer, taken } => {
                     if self.settle(&mut channel, offer, taken).await.is_err() {
                         channel = None;
                     }

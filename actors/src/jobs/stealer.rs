@@ -22,11 +22,11 @@ use crate::runtime::fair::FairContext;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::jobs::deque::Source;
+use meshwork_protocol::jobs::deque::JobSource;
 use meshwork_protocol::jobs::steal::{
     AskError, Effect, Input, StealCounters, Thief, TransferError,
 };
-use meshwork_protocol::links::Observation;
+use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::store::{
@@ -41,7 +41,7 @@ use crate::jobs::messages::{
     PushSorted, ReleasePermits, RequestFailed,
 };
 use crate::jobs::records;
-use crate::jobs::steal_session::{Command, OfferArrived, Session};
+use crate::jobs::steal_session::{OfferArrived, SessionCommand, StealSession};
 use crate::membership::messages::{LinkObserved, LoadChanged, MembershipChanged, SurplusHinted};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::load_cell::LoadCell;
@@ -55,10 +55,10 @@ const CONNECTION_QUEUE: usize = 64;
 /// A reply from the store or the deque owner.
 #[derive(Message)]
 #[rtype(result = "()")]
-enum Answered {
+enum StealerReply {
     Transferred { victim: Owner, offer: u64, answer: StoreResult<Vec<Transferred>> },
     ReadBack { victim: Owner, offer: u64, answer: StoreResult<Holdings> },
-    Acquired { permits: usize },
+    Acquired { space: usize },
 }
 
 /// The recipients of the stealer's messages.
@@ -103,7 +103,7 @@ pub struct Setup {
 pub struct Stealer {
     driver: Driver<Thief>,
     setup: Setup,
-    connections: HashMap<NodeId, Connection>,
+    connections: HashMap<NodeId, VictimConnection>,
     /// The start time and span of the steal in progress with each victim, from request to
     /// settlement.
     spans: HashMap<NodeId, (Instant, Span)>,
@@ -111,12 +111,12 @@ pub struct Stealer {
     recipients: Recipients,
 }
 
-struct Connection {
+struct VictimConnection {
     /// This node's generation at the time of the handshake. A victim serves only the current
     /// generation.
     generation: Generation,
     member: Member,
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<SessionCommand>,
 }
 
 impl Stealer {
@@ -129,7 +129,11 @@ impl Stealer {
 
     /// Returns the connection to `victim`. Opens a new one if there is none, or if either node's
     /// generation has changed.
-    fn connection(&mut self, victim: &Member, ctx: &FairContext<Self>) -> &mpsc::Sender<Command> {
+    fn connection(
+        &mut self,
+        victim: &Member,
+        ctx: &FairContext<Self>,
+    ) -> &mpsc::Sender<SessionCommand> {
         let generation = self.setup.endpoint.identity.generation();
         let stale = self.connections.get(&victim.id).is_none_or(|connection| {
             connection.commands.is_closed()
@@ -139,7 +143,7 @@ impl Stealer {
         });
         if stale {
             let (commands, queue) = mpsc::channel(CONNECTION_QUEUE);
-            let session = Session {
+            let session = StealSession {
                 endpoint: self.setup.endpoint.clone(),
                 load: self.setup.load.clone(),
                 connector: self.setup.connector.clone(),
@@ -147,7 +151,7 @@ impl Stealer {
                 stealer: ctx.address().recipient(),
             };
             actix_rt::spawn(session.run(queue));
-            let connection = Connection { generation, member: victim.clone(), commands };
+            let connection = VictimConnection { generation, member: victim.clone(), commands };
             self.connections.insert(victim.id.clone(), connection);
         }
         &self.connections[&victim.id].commands
@@ -171,7 +175,8 @@ impl Carrier for Stealer {
                 if let Some(age) = self.driver.machine().load_age(&victim.id) {
                     self.setup.endpoint.metrics.jobs().load_ages.observe(age);
                 }
-                let asked = self.connection(&victim, ctx).try_send(Command::Ask { seq, max });
+                let asked =
+                    self.connection(&victim, ctx).try_send(SessionCommand::Ask { seq, max });
                 if asked.is_err() {
                     let answer = Err(AskError::Broken);
                     ctx.notify(OfferArrived { victim: victim.id, seq, answer });
@@ -183,7 +188,7 @@ impl Carrier for Stealer {
                 let transfer = store.transfer.call(transfer);
                 actix_rt::spawn(async move {
                     let answer = transfer.await;
-                    me.do_send(Answered::Transferred { victim, offer, answer });
+                    me.do_send(StealerReply::Transferred { victim, offer, answer });
                 });
             }
             Effect::ReadBack { victim, offer, claims: _ } => {
@@ -191,7 +196,7 @@ impl Carrier for Stealer {
                 let held = store.claims_of.call(ClaimsOf { owner });
                 actix_rt::spawn(async move {
                     let answer = held.await;
-                    me.do_send(Answered::ReadBack { victim, offer, answer });
+                    me.do_send(StealerReply::ReadBack { victim, offer, answer });
                 });
             }
             Effect::Settle { victim, offer, taken } => {
@@ -200,7 +205,7 @@ impl Carrier for Stealer {
                 }
                 // If the settlement is lost, the victim recovers its jobs with a `Retake`.
                 if let Some(connection) = self.connections.get(&victim) {
-                    let _ = connection.commands.try_send(Command::Settle { offer, taken });
+                    let _ = connection.commands.try_send(SessionCommand::Settle { offer, taken });
                 }
             }
             Effect::Push { jobs, from } => {
@@ -214,14 +219,14 @@ impl Carrier for Stealer {
                     now.saturating_since(asked),
                 );
                 let stolen = JobEvent::StolenIn { from, jobs: jobs.len() };
-                push.do_send(PushSorted { jobs, source: Source::Stolen });
+                push.do_send(PushSorted { jobs, source: JobSource::Stolen });
                 events.do_send(stolen);
             }
-            Effect::Release { permits } => release.do_send(ReleasePermits(permits)),
+            Effect::Release { space } => release.do_send(ReleasePermits(space)),
             Effect::Acquire => {
-                let permits = acquire.send(AcquirePermits);
+                let space = acquire.send(AcquirePermits);
                 actix_rt::spawn(async move {
-                    me.do_send(Answered::Acquired { permits: permits.await.unwrap_or(0) });
+                    me.do_send(StealerReply::Acquired { space: space.await.unwrap_or(0) });
                 });
             }
             Effect::LowWater { jobs } => low_water.do_send(LowWater(jobs)),
@@ -243,7 +248,7 @@ impl Carrier for Stealer {
 fn transfer_error(error: &StoreError) -> TransferError {
     match error {
         StoreError::Stopped => TransferError::Unknown,
-        _ => TransferError::Undone,
+        _ => TransferError::NotCommitted,
     }
 }
 
@@ -254,9 +259,9 @@ impl Actor for Stealer {
 impl Handler<FindWork> for Stealer {
     type Result = ();
 
-    fn handle(&mut self, FindWork { permits }: FindWork, ctx: &mut Self::Context) {
+    fn handle(&mut self, FindWork { space }: FindWork, ctx: &mut Self::Context) {
         let own = self.setup.load.load();
-        self.input(Input::Idle { permits, own }, ctx);
+        self.input(Input::Idle { space, own }, ctx);
     }
 }
 
@@ -294,7 +299,9 @@ impl Handler<OfferArrived> for Stealer {
     fn handle(&mut self, arrived: OfferArrived, ctx: &mut Self::Context) {
         let OfferArrived { victim, seq, answer } = arrived;
         if matches!(answer, Err(AskError::Unreachable)) {
-            self.recipients.links.do_send(LinkObserved(Observation::ConnectFailed(victim.clone())));
+            self.recipients
+                .links
+                .do_send(LinkObserved(LinkObservation::ConnectFailed(victim.clone())));
         }
         if answer.as_ref().is_ok_and(|offer| offer.jobs.is_empty())
             && let Some((_, span)) = self.spans.remove(&victim)
@@ -307,12 +314,12 @@ impl Handler<OfferArrived> for Stealer {
     }
 }
 
-impl Handler<Answered> for Stealer {
+impl Handler<StealerReply> for Stealer {
     type Result = ();
 
-    fn handle(&mut self, answered: Answered, ctx: &mut Self::Context) {
+    fn handle(&mut self, answered: StealerReply, ctx: &mut Self::Context) {
         let input = match answered {
-            Answered::Transferred { victim, offer, answer } => {
+            StealerReply::Transferred { victim, offer, answer } => {
                 let moved = answer.map_err(|error| {
                     if !log_if_gone(&error) {
                         tracing::warn!(
@@ -328,12 +335,12 @@ impl Handler<Answered> for Stealer {
                 });
                 Input::Transferred { victim, offer, moved }
             }
-            Answered::ReadBack { victim, offer, answer } => {
+            StealerReply::ReadBack { victim, offer, answer } => {
                 let held =
                     answer.map(|held| held.unstarted).map_err(|error| transfer_error(&error));
                 Input::ReadBack { victim, offer, held }
             }
-            Answered::Acquired { permits } => Input::Idle { permits, own: self.setup.load.load() },
+            StealerReply::Acquired { space } => Input::Idle { space, own: self.setup.load.load() },
         };
         self.input(input, ctx);
     }
@@ -418,9 +425,9 @@ mod tests {
     impl Handler<ReleasePermits> for Deque {
         type Result = ();
 
-        fn handle(&mut self, ReleasePermits(permits): ReleasePermits, _: &mut Self::Context) {
+        fn handle(&mut self, ReleasePermits(space): ReleasePermits, _: &mut Self::Context) {
             // The test may be over.
-            let _ = self.0.send(permits);
+            let _ = self.0.send(space);
         }
     }
 
@@ -512,11 +519,11 @@ mod tests {
     }
 
     #[actix::test]
-    async fn another_node_at_the_address_of_the_victim_is_asked_nothing() {
+    async fn wrong_node_at_victim_address_gets_no_request() {
         for other in [endpoint("other", 1), endpoint("victim", 2)] {
             let (connector, mut streams) = mpsc::unbounded_channel();
             let (_, stealer) = thief(Streams(connector), Deque(mpsc::unbounded_channel().0));
-            stealer.do_send(FindWork { permits: 1 });
+            stealer.do_send(FindWork { space: 1 });
             let stream = Box::new(streams.recv().await.unwrap());
             let (mut channel, _) = other.respond(Port::Steal, stream, |_| true).await.unwrap();
             assert_eq!(channel.receive::<StealFrame>().await.unwrap(), None);
@@ -524,11 +531,11 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_thief_that_has_a_new_lease_greets_a_victim_again() {
+    async fn thief_reconnects_after_getting_a_new_lease() {
         let (connector, mut streams) = mpsc::unbounded_channel();
         let (deque, mut released) = mpsc::unbounded_channel();
         let (identity, stealer) = thief(Streams(connector), Deque(deque));
-        stealer.do_send(FindWork { permits: 1 });
+        stealer.do_send(FindWork { space: 1 });
         assert_eq!(refuse(streams.recv().await.unwrap()).await.0, Generation(1));
         assert_eq!(released.recv().await, Some(1));
         // The thief sends another request before it has a new lease.

@@ -6,19 +6,19 @@ use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Shared};
-use meshwork_protocol::flow::polls::Polls;
+use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Journal, Origin};
 use meshwork_protocol::job::AttemptEnd;
-use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::mailbox::MailSource;
 use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 use serde_json::value::RawValue;
 
 use crate::output::appender::AttemptOutput;
-use crate::store::notices::Arrivals;
+use crate::store::notices::MailSubscription;
 
 /// A write of a step. It can be awaited after the handler has dropped the step.
-pub type Write = Shared<BoxFuture<'static, StoreResult<Saved>>>;
+pub type StepWrite = Shared<BoxFuture<'static, StoreResult<Saved>>>;
 
 /// Checks that the values that would complete a wait can be decoded.
 pub type DecodeCheck = fn(&[&RawValue]) -> Result<(), String>;
@@ -47,15 +47,15 @@ pub struct FlowState {
     /// Wakes the task that polls the handler.
     pub supervisor: Option<Waker>,
     /// The writes that may be in flight.
-    pub writes: Vec<Write>,
+    pub writes: Vec<StepWrite>,
     /// The write of the latest batch of notes.
-    pub notes: Option<Write>,
+    pub notes: Option<StepWrite>,
     /// The subscription to the store's hints for this job. Set at the flow's first wait or child.
-    pub hints: Option<Arrivals>,
+    pub hints: Option<MailSubscription>,
     /// Tracks which waits need no poll of the store.
-    pub polls: Polls,
+    pub polls: WaitPolls,
     /// The source and the check of each wait whose signal did not decode.
-    pub rejected: Vec<(Source, DecodeCheck)>,
+    pub rejected: Vec<(MailSource, DecodeCheck)>,
     /// The origin of the error that the handler has returned.
     pub origin: Origin,
     /// The result of an attempt that was suspended or stopped. It overrides the handler's return
@@ -100,7 +100,7 @@ impl Steps {
                 writes: Vec::new(),
                 notes: None,
                 hints: None,
-                polls: Polls::default(),
+                polls: WaitPolls::default(),
                 rejected: Vec::new(),
                 origin: Origin::Unknown,
                 verdict: None,

@@ -31,14 +31,14 @@ use futures_util::future::AbortHandle;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
-use meshwork_protocol::limits::{LOOK_FOR_LONG_POLLS, RECALLED_MAX};
+use meshwork_protocol::limits::{LONG_POLL_CHECK_EVERY, RECALLED_MAX};
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
 
-use crate::jobs::attempt::{Alive, Polling};
+use crate::jobs::attempt::{DropTracker, Polling};
 use crate::jobs::messages::{
     Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, ChangeSlot, DisownClaims,
-    Finished, JobEvent, JobEvents, NewHandler, PauseStarts, Reports, Run, Slots,
+    Finished, JobEvent, JobEvents, NewHandler, PauseStarts, Reports, Run, SlotsHandle,
 };
 use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -90,7 +90,7 @@ pub struct Setup {
 }
 
 /// Controls a handler on a shard: recalls it before it starts, or aborts it afterwards.
-struct Handle {
+struct HandlerControl {
     job: Arc<ClaimedJob>,
     is_taken: Arc<AtomicBool>,
     abort: AbortHandle,
@@ -104,16 +104,16 @@ struct Handle {
 pub struct TenantExecutor {
     driver: Driver<Executor>,
     setup: Setup,
-    running: HashMap<Serial, Handle>,
+    running: HashMap<Serial, HandlerControl>,
     /// The attempts that were recalled after their start was counted. They may return through the store.
     recalled: BTreeSet<(JobId, u32)>,
-    alive: Alive,
+    alive: DropTracker,
     /// The task that awaits the newest `Start`. Each such task waits for the one before it, because
     /// replies from one commit could otherwise be delivered, and their jobs run, out of order.
     last_start: Option<actix_rt::task::JoinHandle<()>>,
-    is_looking: bool,
+    is_check_scheduled: bool,
     long_polls: Throttle,
-    failures: records::Failures,
+    failures: records::FailureLog,
     /// The handlers and events of the current dispatch. The handlers are listed by shard.
     begins: Vec<Vec<NewHandler>>,
     events: Vec<JobEvent>,
@@ -134,11 +134,11 @@ impl TenantExecutor {
             setup,
             running: HashMap::new(),
             recalled: BTreeSet::new(),
-            alive: Alive::default(),
+            alive: DropTracker::default(),
             last_start: None,
-            is_looking: false,
+            is_check_scheduled: false,
             long_polls: Throttle::default(),
-            failures: records::Failures::default(),
+            failures: records::FailureLog::default(),
             begins: begins.collect(),
             events: Vec::new(),
             idle_waiters: Vec::new(),
@@ -170,21 +170,21 @@ impl TenantExecutor {
         let (abort, registration) = AbortHandle::new_pair();
         let (is_taken, alive) = (Arc::new(AtomicBool::new(false)), self.alive.token());
         let job = attempt.job.clone();
-        let handle = Handle { job, is_taken: is_taken.clone(), abort, cancel, slot: None };
+        let handle = HandlerControl { job, is_taken: is_taken.clone(), abort, cancel, slot: None };
         self.running.insert(serial, handle);
         let begin = NewHandler { serial, attempt, generation, is_taken, registration, alive };
         self.begins[shard].push(begin);
-        self.look_later(ctx);
+        self.schedule_blocking_check(ctx);
     }
 
     /// Schedules the next check for handlers that block their shards.
-    fn look_later(&mut self, ctx: &mut FairContext<Self>) {
-        if self.is_looking || self.running.is_empty() {
+    fn schedule_blocking_check(&mut self, ctx: &mut FairContext<Self>) {
+        if self.is_check_scheduled || self.running.is_empty() {
             return;
         }
-        self.is_looking = true;
-        ctx.run_later(LOOK_FOR_LONG_POLLS, |it, ctx| {
-            it.is_looking = false;
+        self.is_check_scheduled = true;
+        ctx.run_later(LONG_POLL_CHECK_EVERY, |it, ctx| {
+            it.is_check_scheduled = false;
             let now = it.driver.now();
             let shards = it.recipients.shards.iter().enumerate();
             let blocked = shards.filter_map(|(shard, (_, polling))| {
@@ -192,17 +192,17 @@ impl TenantExecutor {
                 Some(Input::Blocked { shard, serial })
             });
             for blocked in blocked.collect::<Vec<_>>() {
-                it.tell_of(&blocked);
+                it.log_blocked(&blocked);
                 it.input(blocked, ctx);
             }
-            it.look_later(ctx);
+            it.schedule_blocking_check(ctx);
         });
     }
 
     /// Logs a blocking handler. Its shard cannot do so if the poll never returns.
-    fn tell_of(&self, blocked: &Input) {
+    fn log_blocked(&self, blocked: &Input) {
         let Input::Blocked { shard, serial } = blocked else { return };
-        let Some(Handle { job, .. }) = self.running.get(serial) else { return };
+        let Some(HandlerControl { job, .. }) = self.running.get(serial) else { return };
         if let Some(untold) = self.long_polls.admit(self.driver.now()) {
             tracing::warn!(
                 job = %job.spec.id,
@@ -270,7 +270,7 @@ impl Actor for TenantExecutor {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let slots = Slots(ctx.address().recipient().downgrade());
+        let slots = SlotsHandle(ctx.address().recipient().downgrade());
         self.setup.extensions = self.setup.extensions.with(slots);
         self.dispatch(ctx);
     }
@@ -305,7 +305,15 @@ impl Carrier for TenantExecutor {
                     me.do_send(Answered(Input::of_starts(&serials, &answer)));
                 }));
             }
-            Effect::Begin { serial, job, generation, waited: in_deque, stolen, shard, seat } => {
+            Effect::Begin {
+                serial,
+                job,
+                generation,
+                waited: in_deque,
+                stolen,
+                shard,
+                chunk_position: seat,
+            } => {
                 let node = self.setup.identity.node.clone();
                 let extensions = self.setup.extensions.clone();
                 let (cancel, cancelled) = watch::channel(false);
@@ -319,14 +327,15 @@ impl Carrier for TenantExecutor {
                     extensions,
                     cancelled,
                     steps: Arc::default(),
-                    seat,
+                    chunk_position: seat,
                 };
                 self.begin(shard, serial, (attempt, cancel), generation, ctx);
             }
             Effect::Recall { serial } => {
-                let is_mine = |handle: &Handle| !handle.is_taken.swap(true, Ordering::AcqRel);
+                let is_mine =
+                    |handle: &HandlerControl| !handle.is_taken.swap(true, Ordering::AcqRel);
                 if self.running.get(&serial).is_some_and(is_mine)
-                    && let Some(Handle { job, .. }) = self.running.remove(&serial)
+                    && let Some(HandlerControl { job, .. }) = self.running.remove(&serial)
                 {
                     if self.recalled.len() >= RECALLED_MAX {
                         self.recalled.pop_first();
@@ -391,7 +400,7 @@ impl Carrier for TenantExecutor {
                     ran,
                 );
                 if failed {
-                    self.failures.tell(&job, error.as_deref(), again_in);
+                    self.failures.log(&job, error.as_deref(), again_in);
                 }
                 self.events.push(JobEvent::Ended {
                     job: job.spec.id,
@@ -464,7 +473,7 @@ impl Handler<Answered> for TenantExecutor {
                     self.events.push(JobEvent::Started { job, attempt: 1, stolen: false, waited });
                 }
             }
-            if let Input::Returned { serial, .. } | Input::LeaseRanOut { serial } = input {
+            if let Input::Returned { serial, .. } | Input::LeaseExpired { serial } = input {
                 self.running.remove(serial);
             }
         }

@@ -17,13 +17,15 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures_util::FutureExt as _;
 use futures_util::future::Abortable;
-use meshwork_protocol::fair::Tenants;
+use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::jobs::executor::Input;
 use tracing::Instrument;
 
-use crate::jobs::attempt::{Leased, Polling, attempted, executor_for, span_of, warn_of_long_poll};
+use crate::jobs::attempt::{
+    Leased, Polling, executor_for, run_attempt, span_of, warn_of_long_poll,
+};
 use crate::jobs::attempt_log::{self, AttemptLog};
-use crate::jobs::hooks::{AttemptResult, Hooked, Hooks};
+use crate::jobs::hooks::{AttemptResult, HookGuard, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::runner::Handlers;
 use crate::runtime::clock::unix_ms;
@@ -48,7 +50,7 @@ pub struct Setup {
     /// The hooks that are called around each attempt.
     pub hooks: Hooks,
     /// The weights of tenants.
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantOptionsMap>,
     /// Time that a handler has to return once its job is cancelled.
     pub cancel_grace: Duration,
 }
@@ -57,7 +59,7 @@ pub struct Setup {
 pub struct TenantShard {
     setup: Setup,
     executor: FairExecutor,
-    answers: Answers,
+    answers: InputBatcher,
     warnings: Rc<Throttle>,
 }
 
@@ -66,7 +68,7 @@ impl TenantShard {
     /// `answered`.
     pub fn new(setup: Setup, answered: Recipient<Answered>) -> Self {
         let executor = executor_for(setup.tenants.clone(), &setup.metrics);
-        let answers = Answers { to: Rc::new(answered), untold: Rc::default() };
+        let answers = InputBatcher { to: Rc::new(answered), pending: Rc::default() };
         Self { setup, executor, answers, warnings: Rc::default() }
     }
 }
@@ -84,7 +86,7 @@ impl Handler<Begin> for TenantShard {
         };
         // Skip recalled handlers, which start elsewhere.
         let begin = handlers.iter().filter(|handler| !handler.is_taken.load(Ordering::Acquire));
-        self.setup.metrics.queued(begin.map(queued).collect());
+        self.setup.metrics.record_queue_times(begin.map(queued).collect());
         handlers.into_iter().for_each(|handler| self.begin(handler));
     }
 }
@@ -97,7 +99,7 @@ impl TenantShard {
         let tenant = spec.tenant.clone();
         let (shard, warnings) = (self.setup.shard, self.warnings.clone());
         let answers = self.answers.clone();
-        let was_long = move |took: Duration| {
+        let on_long_poll = move |took: Duration| {
             answers.send(Input::Unblocked { shard });
             warn_of_long_poll(&warnings, &spec, took);
         };
@@ -110,8 +112,8 @@ impl TenantShard {
             generation,
             serial,
             polling: self.setup.polling.clone(),
-            was_long,
-            inner: Box::pin(attempted(
+            on_long_poll,
+            inner: Box::pin(run_attempt(
                 self.setup.handlers.clone(),
                 attempt,
                 self.setup.cancel_grace,
@@ -125,18 +127,18 @@ impl TenantShard {
                 // The handler was recalled, and runs elsewhere.
                 return;
             }
-            let hooked = hooks.map(|(hooks, attempt)| Box::new(Hooked::begin(hooks, *attempt)));
+            let hooked = hooks.map(|(hooks, attempt)| Box::new(HookGuard::begin(hooks, *attempt)));
             let mut log = AttemptLog::if_enabled();
             let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
-            let culprit = steps.get().and_then(|flow| flow.journal.suspects.culprit());
+            let failed_step = steps.get().and_then(|flow| flow.journal.failed_steps.failed_step());
             // The flow's subscription to hints ends before its next attempt can begin.
             drop(steps);
             let result = AttemptResult::of(end.as_ref());
             of_attempt.record("outcome", result.name());
             if let Some(error) = result.error() {
                 traces::fail(&of_attempt, error);
-                if let Some(culprit) = culprit {
-                    log.get_or_insert_default().push(culprit.event(unix_ms()));
+                if let Some(failed_step) = failed_step {
+                    log.get_or_insert_default().push(failed_step.event(unix_ms()));
                 }
                 if let Some(log) = log.and_then(|it| it.to_json()) {
                     answers.send(Input::Logged { serial, log });
@@ -147,7 +149,7 @@ impl TenantShard {
             }
             answers.send(match end {
                 Some(end) => Input::Returned { serial, end },
-                None => Input::LeaseRanOut { serial },
+                None => Input::LeaseExpired { serial },
             });
         };
         let run = Abortable::new(run.instrument(span), registration);
@@ -160,18 +162,18 @@ impl TenantShard {
 /// Batches the inputs for `TenantExecutor` from one time slice, because each message may wake the
 /// executor's thread.
 #[derive(Clone)]
-struct Answers {
+struct InputBatcher {
     to: Rc<Recipient<Answered>>,
-    untold: Rc<RefCell<Vec<Input>>>,
+    pending: Rc<RefCell<Vec<Input>>>,
 }
 
-impl Answers {
+impl InputBatcher {
     fn send(&self, input: Input) {
-        self.untold.borrow_mut().push(input);
-        if self.untold.borrow().len() == 1 {
+        self.pending.borrow_mut().push(input);
+        if self.pending.borrow().len() == 1 {
             let it = self.clone();
             // This task runs after the handlers' time slice.
-            actix_rt::spawn(async move { it.to.do_send(Answered(it.untold.take())) });
+            actix_rt::spawn(async move { it.to.do_send(Answered(it.pending.take())) });
         }
     }
 }

@@ -5,26 +5,26 @@ use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 
-use meshwork_protocol::live::backlog::{Backlog, Cursor};
-use meshwork_protocol::live::effect::Update;
+use meshwork_protocol::live::backlog::{BacklogCursor, SubjectBacklog};
+use meshwork_protocol::live::effect::SubjectUpdate;
 use meshwork_protocol::live::error::LiveError;
-use meshwork_protocol::live::frame::Payload;
+use meshwork_protocol::live::frame::LivePayload;
 use meshwork_protocol::live::limits::SUBSCRIBERS_MAX;
 use meshwork_protocol::live::subject::Subject;
 
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct CachedPayload {
     bytes: Vec<u8>,
     decoded: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
-impl From<Payload> for Slot {
-    fn from(Payload(bytes): Payload) -> Self {
+impl From<LivePayload> for CachedPayload {
+    fn from(LivePayload(bytes): LivePayload) -> Self {
         Self { bytes, decoded: OnceLock::new() }
     }
 }
 
-impl Slot {
+impl CachedPayload {
     #[inline(never)]
     fn decode<T: Clone + Send + Sync + 'static>(
         &self,
@@ -37,12 +37,12 @@ impl Slot {
 
 /// An event or a snapshot, which all subscribers in this process share.
 #[derive(Clone, Debug)]
-pub struct Item {
-    pub(super) batch: Arc<[Slot]>,
+pub struct FeedItem {
+    pub(super) batch: Arc<[CachedPayload]>,
     pub(super) at: usize,
 }
 
-impl Item {
+impl FeedItem {
     /// Moves to the next item of the batch, if there is one.
     #[inline]
     pub(super) fn advance(&mut self) -> bool {
@@ -70,27 +70,27 @@ impl Item {
     }
 }
 
-/// A subscriber's position in a [`Feed`].
-pub(super) struct Place {
-    cursor: Cursor<Slot>,
+/// A subscriber's position in a [`SubjectFeed`].
+pub(super) struct FeedCursor {
+    cursor: BacklogCursor<CachedPayload>,
     /// The index of the subscriber's waker.
     index: usize,
 }
 
-struct State {
-    backlog: Backlog<Slot>,
+struct FeedState {
+    backlog: SubjectBacklog<CachedPayload>,
     wakers: Vec<Option<Waker>>,
     free_indexes: Vec<usize>,
     has_wakers: bool,
     is_closed: bool,
 }
 
-pub(super) struct Feed(Mutex<State>);
+pub(super) struct SubjectFeed(Mutex<FeedState>);
 
-impl Feed {
+impl SubjectFeed {
     pub(super) fn new(subject: &Subject) -> Self {
-        let backlog = Backlog::new(subject);
-        Self(Mutex::new(State {
+        let backlog = SubjectBacklog::new(subject);
+        Self(Mutex::new(FeedState {
             backlog,
             wakers: Vec::new(),
             free_indexes: Vec::new(),
@@ -99,11 +99,11 @@ impl Feed {
         }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, FeedState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn join(&self) -> Result<Place, LiveError> {
+    pub(super) fn join(&self) -> Result<FeedCursor, LiveError> {
         let mut state = self.lock();
         if state.backlog.subscribers() >= SUBSCRIBERS_MAX {
             return Err(LiveError::TooManySubscribers);
@@ -112,14 +112,14 @@ impl Feed {
         if index == state.wakers.len() {
             state.wakers.push(None);
         }
-        Ok(Place { cursor: state.backlog.join(), index })
+        Ok(FeedCursor { cursor: state.backlog.join(), index })
     }
 
-    pub(super) fn leave(&self, place: &Place) {
+    pub(super) fn leave(&self, position: &FeedCursor) {
         let mut state = self.lock();
-        state.backlog.leave(&place.cursor);
-        state.free_indexes.push(place.index);
-        let _waker = state.wakers[place.index].take();
+        state.backlog.leave(&position.cursor);
+        state.free_indexes.push(position.index);
+        let _waker = state.wakers[position.index].take();
         // A waker may own a task with another subscriber, so it is dropped without the lock.
         drop(state);
     }
@@ -130,21 +130,21 @@ impl Feed {
 
     pub(super) fn poll(
         &self,
-        place: &mut Place,
+        position: &mut FeedCursor,
         waker: &Waker,
-    ) -> Poll<Option<Update<Arc<[Slot]>>>> {
+    ) -> Poll<Option<SubjectUpdate<Arc<[CachedPayload]>>>> {
         let mut state = self.lock();
-        let update = state.backlog.read(&mut place.cursor);
+        let update = state.backlog.read(&mut position.cursor);
         if update.is_some() || state.is_closed {
             return Poll::Ready(update);
         }
         state.has_wakers = true;
-        let _previous = state.wakers[place.index].replace(waker.clone());
+        let _previous = state.wakers[position.index].replace(waker.clone());
         drop(state);
         Poll::Pending
     }
 
-    pub(super) fn push(&self, update: Update) {
+    pub(super) fn push(&self, update: SubjectUpdate) {
         let mut state = self.lock();
         state.backlog.push(update);
         wake(state);
@@ -158,7 +158,7 @@ impl Feed {
     }
 }
 
-fn wake(mut state: MutexGuard<'_, State>) {
+fn wake(mut state: MutexGuard<'_, FeedState>) {
     if std::mem::take(&mut state.has_wakers) {
         let wakers: Vec<Waker> = state.wakers.iter_mut().filter_map(Option::take).collect();
         drop(state);

@@ -7,21 +7,21 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
-use meshwork_protocol::live::effect::Update;
+use meshwork_protocol::live::effect::SubjectUpdate;
 use meshwork_protocol::live::error::LiveError;
-use meshwork_protocol::live::frame::{Change, Payload};
+use meshwork_protocol::live::frame::{ActorStateChange, LivePayload};
 use meshwork_protocol::live::limits::{
     ANNOUNCE_QUEUE_BYTES, ANNOUNCEMENT_BYTES_MAX, CLOSE_WAIT, FRAME_ITEMS_MAX, MESSAGE_BYTES_MAX,
     PUBLISH_QUEUE_BYTES, SUBJECTS_MAX,
 };
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::store::actors::{CloseTurn, Closed};
+use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn};
 use meshwork_protocol::wire::codec;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::coop;
 
-use super::feed::{Feed, Item, Place};
-use super::quota::{Quota, Room};
+use super::feed::{FeedCursor, FeedItem, SubjectFeed};
+use super::quota::{Quota, QuotaGuard};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::Delivery;
 
@@ -29,18 +29,18 @@ use crate::runtime::subscribers::Delivery;
 const EVENTS_PER_UNIT: usize = 8;
 
 /// A request to the hub. Each command holds or releases a share of a quota, which bounds the queue.
-pub(super) enum Command {
-    Subscribe(Subject, Arc<Feed>, Room),
+pub(super) enum HubCommand {
+    Subscribe(Subject, Arc<SubjectFeed>, QuotaGuard),
     Unsubscribe(Subject),
-    Publish(Subject, Payload, Room),
-    Forward(Subject, Payload, Room, oneshot::Sender<bool>),
+    Publish(Subject, LivePayload, QuotaGuard),
+    Forward(Subject, LivePayload, QuotaGuard, oneshot::Sender<bool>),
     Close(oneshot::Sender<()>),
 }
 
 /// The subjects that have subscribers.
 #[derive(Default)]
-struct Wanted {
-    here: HashMap<Subject, Arc<Feed>>,
+struct WantedSubjects {
+    here: HashMap<Subject, Arc<SubjectFeed>>,
     elsewhere: HashSet<Subject>,
     /// The hashes of the topics whose use the hub has recorded.
     used: HashSet<u16>,
@@ -48,8 +48,8 @@ struct Wanted {
 }
 
 struct Shared {
-    wanted: RwLock<Wanted>,
-    commands: mpsc::UnboundedSender<Command>,
+    wanted: RwLock<WantedSubjects>,
+    commands: mpsc::UnboundedSender<HubCommand>,
     subjects: Quota,
     published_bytes: Quota,
     announced_bytes: Quota,
@@ -62,7 +62,7 @@ pub struct Live(Arc<Shared>);
 
 impl Live {
     /// Returns a handle, and the queue for its hub.
-    pub fn channel(metrics: Arc<Metrics>) -> (Self, Commands) {
+    pub fn channel(metrics: Arc<Metrics>) -> (Self, HubCommands) {
         let (commands, receiver) = mpsc::unbounded_channel();
         let live = Self(Arc::new(Shared {
             wanted: RwLock::default(),
@@ -72,18 +72,18 @@ impl Live {
             announced_bytes: Quota::new(ANNOUNCE_QUEUE_BYTES),
             metrics,
         }));
-        (live.clone(), Commands { live, receiver })
+        (live.clone(), HubCommands { live, receiver })
     }
 
-    fn wanted(&self) -> RwLockReadGuard<'_, Wanted> {
+    fn wanted(&self) -> RwLockReadGuard<'_, WantedSubjects> {
         self.0.wanted.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wanted_mut(&self) -> RwLockWriteGuard<'_, Wanted> {
+    fn wanted_mut(&self) -> RwLockWriteGuard<'_, WantedSubjects> {
         self.0.wanted.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn send(&self, command: Command) -> Result<(), LiveError> {
+    fn send(&self, command: HubCommand) -> Result<(), LiveError> {
         self.0.commands.send(command).map_err(|_| LiveError::Stopped)
     }
 
@@ -112,7 +112,7 @@ impl Live {
     pub async fn close(&self) {
         self.wanted_mut().is_closing = true;
         let (caller, closed) = oneshot::channel();
-        if self.send(Command::Close(caller)).is_ok() {
+        if self.send(HubCommand::Close(caller)).is_ok() {
             _ = actix_rt::time::timeout(CLOSE_WAIT, closed).await;
         }
     }
@@ -134,7 +134,7 @@ impl Live {
     }
 
     /// Validates a topic's message, and returns the queue space that it needs, in bytes.
-    fn weigh(&self, topic: &Subject, message: &Payload) -> Result<u32, LiveError> {
+    fn weigh(&self, topic: &Subject, message: &LivePayload) -> Result<u32, LiveError> {
         self.check(topic)?;
         if message.0.len() > MESSAGE_BYTES_MAX {
             return Err(LiveError::TooLarge(message.0.len()));
@@ -142,7 +142,7 @@ impl Live {
         Ok(message.weight() as u32)
     }
 
-    async fn room(&self, topic: &Subject, bytes: u32) -> Result<Room, LiveError> {
+    async fn room(&self, topic: &Subject, bytes: u32) -> Result<QuotaGuard, LiveError> {
         self.0.published_bytes.take(topic, bytes).await.ok_or(LiveError::Stopped)
     }
 
@@ -152,17 +152,22 @@ impl Live {
         !is_wanted && topic.topic_hash().is_some_and(|hash| wanted.used.contains(&hash))
     }
 
-    fn queue(&self, topic: &Subject, message: Payload, room: Room) -> Result<(), LiveError> {
-        // The lock keeps every accepted message ahead of `Command::Close`.
+    fn queue(
+        &self,
+        topic: &Subject,
+        message: LivePayload,
+        room: QuotaGuard,
+    ) -> Result<(), LiveError> {
+        // The lock keeps every accepted message ahead of `HubCommand::Close`.
         let wanted = self.wanted();
         if wanted.is_closing {
             return Err(LiveError::Stopped);
         }
-        self.send(Command::Publish(topic.clone(), message, room))
+        self.send(HubCommand::Publish(topic.clone(), message, room))
     }
 
     /// Publishes a node's message, once the hub's queue has room.
-    pub async fn publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+    pub async fn publish(&self, topic: &Subject, message: LivePayload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
         if self.may_discard(topic) {
             // Yield occasionally, so that a caller that publishes in a loop does not block its
@@ -175,7 +180,7 @@ impl Live {
     }
 
     /// Publishes a node's message, unless the hub's queue is full.
-    pub fn try_publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+    pub fn try_publish(&self, topic: &Subject, message: LivePayload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
         if self.may_discard(topic) {
             return Ok(());
@@ -185,11 +190,11 @@ impl Live {
     }
 
     /// Hands a client's message to a node, and waits until that node has published it.
-    pub async fn forward(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+    pub async fn forward(&self, topic: &Subject, message: LivePayload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
         let room = self.room(topic, bytes).await?;
         let (caller, confirmed) = oneshot::channel();
-        self.send(Command::Forward(topic.clone(), message, room, caller))?;
+        self.send(HubCommand::Forward(topic.clone(), message, room, caller))?;
         confirmed.await.map_err(|_| LiveError::Stopped)?.then_some(()).ok_or(LiveError::Unconfirmed)
     }
 
@@ -200,31 +205,32 @@ impl Live {
         if !self.is_wanted(subject) {
             return;
         }
-        let message = Payload(encode());
+        let message = LivePayload(encode());
         if message.0.len() <= ANNOUNCEMENT_BYTES_MAX
             && let Some(room) = self.0.announced_bytes.try_take(subject, message.weight() as u32)
         {
-            _ = self.send(Command::Publish(subject.clone(), message, room));
+            _ = self.send(HubCommand::Publish(subject.clone(), message, room));
         } else {
             self.metrics().live_messages_dropped.increment();
         }
     }
 
     /// Announces the states of those turns that the store has committed.
-    pub fn announce_turns(&self, turns: &[Arc<CloseTurn>], responses: &[Closed]) {
+    pub fn announce_turns(&self, turns: &[Arc<CloseTurn>], responses: &[CloseOutcome]) {
         if self.is_idle() {
             return;
         }
         for (turn, response) in turns.iter().zip(responses) {
-            if let (Some(state), Closed::Done { .. }) = (&turn.state, response) {
-                let change = || codec::encode(&Change { from: turn.known, to: state.clone() });
+            if let (Some(state), CloseOutcome::Done { .. }) = (&turn.state, response) {
+                let change =
+                    || codec::encode(&ActorStateChange { from: turn.known, to: state.clone() });
                 self.announce(&Subject::actor(&turn.key), change);
             }
         }
     }
 
     /// Subscribes until the reader is dropped.
-    pub fn subscribe(&self, subject: Subject) -> Result<Reader, LiveError> {
+    pub fn subscribe(&self, subject: Subject) -> Result<FeedReader, LiveError> {
         self.check(&subject)?;
         // The lock keeps the commands about one subject in order.
         let mut wanted = self.wanted_mut();
@@ -233,17 +239,17 @@ impl Live {
         } else {
             let room = self.0.subjects.try_take(&subject, 1);
             let room = room.ok_or_else(|| self.refuse(LiveError::TooManySubjects))?;
-            let feed = Arc::new(Feed::new(&subject));
-            self.send(Command::Subscribe(subject.clone(), feed.clone(), room))?;
+            let feed = Arc::new(SubjectFeed::new(&subject));
+            self.send(HubCommand::Subscribe(subject.clone(), feed.clone(), room))?;
             wanted.here.insert(subject.clone(), feed.clone());
             feed
         };
-        let place = feed.join().map_err(|error| self.refuse(error))?;
-        Ok(Reader {
+        let position = feed.join().map_err(|error| self.refuse(error))?;
+        Ok(FeedReader {
             live: self.clone(),
             subject,
             feed,
-            place,
+            position,
             has_begun: false,
             snapshot: None,
             event: None,
@@ -252,12 +258,12 @@ impl Live {
 }
 
 /// The hub's end of a [`Live`]. Dropping it ends all subscriptions.
-pub struct Commands {
+pub struct HubCommands {
     pub(super) live: Live,
-    receiver: mpsc::UnboundedReceiver<Command>,
+    receiver: mpsc::UnboundedReceiver<HubCommand>,
 }
 
-impl Commands {
+impl HubCommands {
     pub(super) fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<CommandBatch>> {
         let mut batch = Vec::new();
         let count = ready!(self.receiver.poll_recv_many(task, &mut batch, FRAME_ITEMS_MAX));
@@ -266,9 +272,9 @@ impl Commands {
 }
 
 /// Commands that were dequeued together. Their messages share frames.
-pub(super) struct CommandBatch(pub(super) Vec<Command>);
+pub(super) struct CommandBatch(pub(super) Vec<HubCommand>);
 
-impl Drop for Commands {
+impl Drop for HubCommands {
     fn drop(&mut self) {
         self.receiver.close();
         let wanted = std::mem::take(&mut *self.live.wanted_mut());
@@ -277,23 +283,23 @@ impl Drop for Commands {
 }
 
 /// One subscriber's stream. It begins with a snapshot, and ends when the hub stops.
-pub struct Reader {
+pub struct FeedReader {
     live: Live,
     subject: Subject,
-    feed: Arc<Feed>,
-    place: Place,
+    feed: Arc<SubjectFeed>,
+    position: FeedCursor,
     has_begun: bool,
     /// The snapshot that follows a reported gap.
-    snapshot: Option<Item>,
+    snapshot: Option<FeedItem>,
     /// The event that was delivered last.
-    event: Option<Item>,
+    event: Option<FeedItem>,
 }
 
-impl Reader {
+impl FeedReader {
     /// Borrows the next event of the current batch, if any. This avoids taking the lock and
     /// changing the reference count.
     #[inline]
-    pub fn poll_lend(&mut self, task: &mut Context<'_>) -> Poll<Option<&Item>> {
+    pub fn poll_lend(&mut self, task: &mut Context<'_>) -> Poll<Option<&FeedItem>> {
         let Some(event) = &mut self.event else { return Poll::Ready(None) };
         if (event.at + 1).is_multiple_of(EVENTS_PER_UNIT) {
             ready!(spend_budget(task));
@@ -306,8 +312,8 @@ fn spend_budget(task: &mut Context<'_>) -> Poll<()> {
     coop::poll_proceed(task).map(|budget| budget.made_progress())
 }
 
-impl Stream for Reader {
-    type Item = Delivery<Item, Item>;
+impl Stream for FeedReader {
+    type Item = Delivery<FeedItem, FeedItem>;
 
     fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
@@ -323,12 +329,14 @@ impl Stream for Reader {
                 break Some(Delivery::Event(event.clone()));
             }
             this.event = None;
-            match ready!(this.feed.poll(&mut this.place, task.waker())) {
-                Some(Update::Events(batch)) => {
-                    break Some(Delivery::Event(this.event.insert(Item { batch, at: 0 }).clone()));
+            match ready!(this.feed.poll(&mut this.position, task.waker())) {
+                Some(SubjectUpdate::Events(batch)) => {
+                    break Some(Delivery::Event(
+                        this.event.insert(FeedItem { batch, at: 0 }).clone(),
+                    ));
                 }
-                Some(Update::Reset(missed, batch)) => {
-                    this.snapshot = Some(Item { at: batch.len() - 1, batch });
+                Some(SubjectUpdate::Reset(missed, batch)) => {
+                    this.snapshot = Some(FeedItem { at: batch.len() - 1, batch });
                     if std::mem::replace(&mut this.has_begun, true) {
                         this.live.metrics().live_gaps.increment();
                         this.live.metrics().live_messages_missed.add(missed as usize);
@@ -343,13 +351,13 @@ impl Stream for Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for FeedReader {
     fn drop(&mut self) {
-        self.feed.leave(&self.place);
+        self.feed.leave(&self.position);
         let mut wanted = self.live.wanted_mut();
         if wanted.here.get(&self.subject).is_some_and(|feed| feed.is_unused()) {
             wanted.here.remove(&self.subject);
-            _ = self.live.send(Command::Unsubscribe(self.subject.clone()));
+            _ = self.live.send(HubCommand::Unsubscribe(self.subject.clone()));
         }
     }
 }

@@ -11,18 +11,18 @@ use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::effect::Effect;
-use meshwork_protocol::live::frame::{Frame, Payload};
+use meshwork_protocol::live::frame::{HubFrame, LivePayload};
 use meshwork_protocol::live::hub::{Hub, Input};
 use meshwork_protocol::live::limits::BACKLOG_BYTES;
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::store::roster::ReadActors;
 use meshwork_protocol::wire::codec;
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::oneshot;
 
-use super::feed::Feed;
-use super::handle::{Command, CommandBatch, Commands, Live};
-use super::quota::Room;
+use super::feed::SubjectFeed;
+use super::handle::{CommandBatch, HubCommand, HubCommands, Live};
+use super::quota::QuotaGuard;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::store::messages::{AskStore, Call};
@@ -43,9 +43,9 @@ pub struct Recipients {
 pub struct LiveHub {
     driver: Driver<Hub>,
     live: Live,
-    commands: Option<Commands>,
-    feeds: HashMap<Subject, (Arc<Feed>, Room)>,
-    forwards: HashMap<u64, (oneshot::Sender<bool>, Room)>,
+    commands: Option<HubCommands>,
+    feeds: HashMap<Subject, (Arc<SubjectFeed>, QuotaGuard)>,
+    forwards: HashMap<u64, (oneshot::Sender<bool>, QuotaGuard)>,
     last_forward: u64,
     /// The caller of [`Live::close`].
     closer: Option<oneshot::Sender<()>>,
@@ -57,7 +57,7 @@ pub struct LiveHub {
 
 impl LiveHub {
     /// Creates the hub that serves `commands`.
-    pub fn new(commands: Commands, find_peers: FindPeers, recipients: Recipients) -> Self {
+    pub fn new(commands: HubCommands, find_peers: FindPeers, recipients: Recipients) -> Self {
         Self {
             driver: Driver::new(Hub::new(fastrand::u64(..))),
             live: commands.live.clone(),
@@ -125,7 +125,11 @@ impl Carrier for LiveHub {
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.live.metrics().live_messages_dropped.add(self.driver.machine_mut().take_dropped());
         while let Some((to, payloads)) = self.payloads.pop_first() {
-            self.recipients.dispatch.do_send(Dispatch { to, service: Service::Live, payloads });
+            self.recipients.dispatch.do_send(Dispatch {
+                to,
+                service: ParcelService::Live,
+                payloads,
+            });
         }
     }
 }
@@ -142,27 +146,27 @@ impl Actor for LiveHub {
 
 impl StreamHandler<CommandBatch> for LiveHub {
     fn handle(&mut self, CommandBatch(commands): CommandBatch, ctx: &mut Self::Context) {
-        let mut messages = BTreeMap::<Subject, Vec<Payload>>::new();
+        let mut messages = BTreeMap::<Subject, Vec<LivePayload>>::new();
         let mut close = None;
         for command in commands {
             match command {
-                Command::Publish(subject, message, room) => {
+                HubCommand::Publish(subject, message, room) => {
                     messages.entry(subject).or_default().push(message);
                     drop(room);
                 }
-                Command::Subscribe(subject, feed, room) => {
+                HubCommand::Subscribe(subject, feed, room) => {
                     self.feeds.insert(subject.clone(), (feed, room));
                     self.input(Input::Subscribe(subject), ctx);
                 }
-                Command::Close(caller) => {
+                HubCommand::Close(caller) => {
                     self.closer = Some(caller);
                     close = Some(Input::Close);
                 }
-                Command::Unsubscribe(subject) => {
+                HubCommand::Unsubscribe(subject) => {
                     self.feeds.remove(&subject);
                     self.input(Input::Unsubscribe(subject), ctx);
                 }
-                Command::Forward(subject, message, room, caller) => {
+                HubCommand::Forward(subject, message, room, caller) => {
                     self.last_forward += 1;
                     self.forwards.insert(self.last_forward, (caller, room));
                     self.input(Input::Forward(self.last_forward, subject, message), ctx);
@@ -178,7 +182,7 @@ impl Handler<Parcels> for LiveHub {
     type Result = ();
 
     fn handle(&mut self, Parcels { from, payloads }: Parcels, ctx: &mut Self::Context) {
-        let frames = payloads.iter().filter_map(|payload| Frame::decode(payload));
+        let frames = payloads.iter().filter_map(|payload| HubFrame::decode(payload));
         self.inputs(frames.map(|frame| Input::Frame(from.clone(), frame)), ctx);
     }
 }

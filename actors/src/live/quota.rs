@@ -9,7 +9,7 @@ use meshwork_protocol::live::subject::Subject;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A reserved part of a [`Quota`], released on drop.
-pub(super) type Room = [OwnedSemaphorePermit; 2];
+pub(super) type QuotaGuard = [OwnedSemaphorePermit; 2];
 
 pub(super) struct Quota {
     per_tenant: usize,
@@ -38,13 +38,13 @@ impl Quota {
         share
     }
 
-    pub(super) fn try_take(&self, subject: &Subject, amount: u32) -> Option<Room> {
+    pub(super) fn try_take(&self, subject: &Subject, amount: u32) -> Option<QuotaGuard> {
         let own = self.share(subject).try_acquire_many_owned(amount).ok()?;
         Some([own, self.all.clone().try_acquire_many_owned(amount).ok()?])
     }
 
     /// Waits until `amount` is available, and reserves it. Callers are served in FIFO order.
-    pub(super) async fn take(&self, subject: &Subject, amount: u32) -> Option<Room> {
+    pub(super) async fn take(&self, subject: &Subject, amount: u32) -> Option<QuotaGuard> {
         let own = self.share(subject).acquire_many_owned(amount).await.ok()?;
         Some([own, self.all.clone().acquire_many_owned(amount).await.ok()?])
     }

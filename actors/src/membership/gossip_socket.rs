@@ -25,13 +25,13 @@ use futures_util::{FutureExt as _, stream};
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX, RECEIVE_BUFFER_BYTES};
-use meshwork_protocol::links::Observation;
+use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_protocol::wire::datagram::{Body, Datagram, DatagramError, Sender};
+use meshwork_protocol::wire::datagram::{Datagram, DatagramBody, DatagramError, Sender};
 use meshwork_protocol::wire::stream::{
-    Request, RequestReader, Response, ResponseReader, request_frames, response_frames,
+    GossipResponse, Request, RequestReader, ResponseReader, request_frames, response_frames,
 };
 use tokio::net::{TcpListener, UdpSocket};
 
@@ -53,7 +53,7 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
 const EXCHANGE_TIMEOUT: Duration = SERVE_TIMEOUT;
 
 /// The backoff after a failed receive, so that a persistent error cannot monopolize the arbiter.
-const RECEIVE_PAUSE: Duration = Duration::from_millis(10);
+const RECEIVE_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The actors that the socket sends to.
 pub struct Recipients {
@@ -155,28 +155,28 @@ impl GossipSocket {
 
     fn route(&self, from: SocketAddr, datagram: Datagram) {
         let sent = match datagram.body {
-            Body::Nudge { priority, due_in_ms } => {
+            DatagramBody::Nudge { priority, due_in_ms } => {
                 let nudge = Nudge::of_peer(priority, due_in_ms);
                 self.recipients.nudged.try_send(Nudged(nudge)).is_ok()
             }
-            Body::SurplusHint { stealable } => {
+            DatagramBody::SurplusHint { stealable } => {
                 let hint = SurplusHinted { from: datagram.from.node, stealable };
                 self.recipients.hinted.try_send(hint).is_ok()
             }
-            Body::Finished { mut jobs } => {
+            DatagramBody::Finished { mut jobs } => {
                 jobs.truncate(FINISHED_IDS_MAX);
                 self.recipients.ended.try_send(EndedElsewhere { jobs }).is_ok()
             }
-            Body::Survey(survey) => self
+            DatagramBody::Survey(survey) => self
                 .recipients
                 .surveyed
                 .try_send(Surveyed { from: datagram.from.node, survey })
                 .is_ok(),
-            Body::Unlinked(report) => {
-                let report = Observation::Report(datagram.from.node, report);
+            DatagramBody::Unlinked(report) => {
+                let report = LinkObservation::Report(datagram.from.node, report);
                 self.recipients.links.try_send(LinkObserved(report)).is_ok()
             }
-            Body::Cancelled => self.recipients.cancelled.try_send(JobCancelled).is_ok(),
+            DatagramBody::Cancelled => self.recipients.cancelled.try_send(JobCancelled).is_ok(),
             _ => self.recipients.prober.try_send(Received { from, datagram }).is_ok(),
         };
         if !sent {
@@ -207,17 +207,17 @@ impl Actor for GossipSocket {
     }
 }
 
-struct Arrived {
+struct RawDatagram {
     from: SocketAddr,
     bytes: Vec<u8>,
 }
 
-async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> Arrived {
+async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> RawDatagram {
     loop {
         match udp.recv_from(buffer).await {
-            Ok((len, from)) => return Arrived { from, bytes: buffer[..len].to_vec() },
+            Ok((len, from)) => return RawDatagram { from, bytes: buffer[..len].to_vec() },
             Err(error) => {
-                if is_of_a_send(&error) {
+                if is_from_earlier_send(&error) {
                     tracing::debug!(%error, "a peer refused a datagram that was sent earlier");
                 } else {
                     tracing::warn!(
@@ -225,7 +225,7 @@ async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> Arrived {
                         runbook = "docs/RUNBOOK.md#system-limits",
                         "failed to receive on the gossip socket; retrying",
                     );
-                    sleep(RECEIVE_PAUSE).await;
+                    sleep(RECEIVE_BACKOFF).await;
                 }
             }
         }
@@ -234,12 +234,12 @@ async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> Arrived {
 
 /// Returns whether `error` belongs to an earlier send. Some systems report a refused send on the
 /// next receive. The socket remains usable.
-fn is_of_a_send(error: &io::Error) -> bool {
+fn is_from_earlier_send(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
 }
 
-impl StreamHandler<Arrived> for GossipSocket {
-    fn handle(&mut self, Arrived { from, mut bytes }: Arrived, _: &mut Self::Context) {
+impl StreamHandler<RawDatagram> for GossipSocket {
+    fn handle(&mut self, RawDatagram { from, mut bytes }: RawDatagram, _: &mut Self::Context) {
         let (keyring, metrics) = (self.endpoint.keyring.load(), &self.endpoint.metrics);
         match self.datagrams.incoming(Clock.now(), &keyring, from, &mut bytes) {
             Ok((datagram, key)) => {
@@ -309,7 +309,7 @@ impl Handler<SetKeyring> for GossipSocket {
 }
 
 impl Handler<Dial> for GossipSocket {
-    type Result = LocalBoxFuture<'static, Result<(Sender, Response), DialError>>;
+    type Result = LocalBoxFuture<'static, Result<(Sender, GossipResponse), DialError>>;
 
     fn handle(&mut self, Dial { to, request }: Dial, _: &mut Self::Context) -> Self::Result {
         let (endpoint, connector) = (self.endpoint.clone(), self.connector.clone());
@@ -384,12 +384,12 @@ async fn exchange(
     endpoint: &Endpoint,
     stream: Box<dyn Stream>,
     request: &Request,
-) -> Result<(Sender, Response), LinkError> {
+) -> Result<(Sender, GossipResponse), LinkError> {
     let (mut channel, peer) = endpoint.initiate(Port::Gossip, stream).await?;
     for frame in request_frames(request) {
         channel.send(&frame).await?;
     }
-    if let Some(response) = request.answer_of_handshake() {
+    if let Some(response) = request.implied_response() {
         return Ok((peer, response));
     }
     let mut reader = ResponseReader::default();
@@ -407,7 +407,7 @@ async fn serve(
     let mut reader = RequestReader::default();
     let request = loop {
         match reader.frame(channel.expect().await?)? {
-            Some(request) if request.answer_of_handshake().is_some() => return Ok(()),
+            Some(request) if request.implied_response().is_some() => return Ok(()),
             Some(request) => break request,
             None => {}
         }
@@ -426,7 +426,7 @@ mod tests {
     use crate::transport::links::TcpConnector;
 
     #[actix::test]
-    async fn of_several_addresses_the_first_that_takes_a_stream_is_used() {
+    async fn connect_any_uses_first_address_that_accepts() {
         // A socket that does not listen refuses connections, and keeps its port from other tests.
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();

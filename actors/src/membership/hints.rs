@@ -9,7 +9,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::relay::route::is_relayed;
-use meshwork_protocol::wire::datagram::{Addressee, Body, Writer};
+use meshwork_protocol::wire::datagram::{Addressee, DatagramBody, DatagramWriter};
 
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{RelayHint, Transmit};
@@ -39,12 +39,12 @@ impl Hints {
     }
 
     /// Sends `body` to `node` by the route that reaches it.
-    pub fn send(&self, node: &NodeId, body: Body) {
+    pub fn send(&self, node: &NodeId, body: DatagramBody) {
         let (table, links) = (self.table.load(), self.identity.links());
         if let Some(member) =
             table.get(node).filter(|m| m.is_present() && links.takes_datagrams(node))
         {
-            let message = Writer::new(self.identity.sender(), body).finish();
+            let message = DatagramWriter::new(self.identity.sender(), body).finish();
             let addressee = Addressee { node: node.clone(), generation: member.generation };
             if self.transmit.try_send(Transmit { to: member.gossip, addressee, message }).is_err() {
                 self.metrics.datagrams_dropped.increment();

@@ -32,7 +32,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::membership::members::{DialError, Effect, Input, Members};
 use meshwork_protocol::membership::{MembershipEvent, MembershipSnapshot};
 use meshwork_protocol::wire::datagram::Sender;
-use meshwork_protocol::wire::stream::Response;
+use meshwork_protocol::wire::stream::GossipResponse;
 use meshwork_protocol::wire::stream::StreamError;
 use tokio::sync::oneshot;
 
@@ -42,7 +42,7 @@ use crate::membership::messages::{
     LoadChanged, MemberVerdict, MembersHeard, MembershipChanged, PeerRequest, ReadLoads, SetTags,
     SpreadChanged, SubscribeMembership,
 };
-use crate::membership::story::Story;
+use crate::membership::story::MembershipLog;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::messages::NodeNotice;
 use crate::runtime::metrics::Metrics;
@@ -69,7 +69,7 @@ pub struct Recipients {
 #[rtype(result = "()")]
 struct Dialled {
     id: u64,
-    result: Result<(Sender, Response), DialError>,
+    result: Result<(Sender, GossipResponse), DialError>,
 }
 
 /// The actor that maintains the member table. Send it [`SubscribeMembership`] to receive membership
@@ -79,9 +79,9 @@ pub struct MembershipStore {
     table: Arc<ArcSwap<MemberTable>>,
     subscribers: Subscribers<MembershipEvent, MembershipSnapshot>,
     /// The reply channels of unanswered requests from peers.
-    requests: HashMap<u64, oneshot::Sender<Response>>,
+    requests: HashMap<u64, oneshot::Sender<GossipResponse>>,
     next_request: u64,
-    story: Story,
+    change_log: MembershipLog,
     metrics: Arc<Metrics>,
     recipients: Recipients,
 }
@@ -102,7 +102,7 @@ impl MembershipStore {
             subscribers: Subscribers::default(),
             requests: HashMap::new(),
             next_request: 0,
-            story: Story::default(),
+            change_log: MembershipLog::default(),
             metrics,
             recipients,
         }
@@ -151,7 +151,7 @@ impl Carrier for MembershipStore {
             }
             Effect::Event(event) => {
                 let now = self.driver.now();
-                self.story.tell(now, self.driver.machine(), &event);
+                self.change_log.log(now, self.driver.machine(), &event);
                 // Publish the table only for the first event of an exchange. It already reflects
                 // the later events.
                 if self.table.load().epoch < event.epoch {
@@ -206,7 +206,7 @@ impl Handler<MembersHeard> for MembershipStore {
     type Result = ();
 
     fn handle(&mut self, MembersHeard(heard): MembersHeard, ctx: &mut Self::Context) {
-        self.story.hear(self.driver.now(), &heard.from);
+        self.change_log.record_contact(self.driver.now(), &heard.from);
         self.input(Input::Heard(heard), ctx);
     }
 }
@@ -244,14 +244,14 @@ impl Handler<SetTags> for MembershipStore {
 }
 
 impl Handler<PeerRequest> for MembershipStore {
-    type Result = LocalBoxFuture<'static, Option<Response>>;
+    type Result = LocalBoxFuture<'static, Option<GossipResponse>>;
 
     fn handle(
         &mut self,
         PeerRequest { from, request }: PeerRequest,
         ctx: &mut Self::Context,
     ) -> Self::Result {
-        self.story.hear(self.driver.now(), &from.node);
+        self.change_log.record_contact(self.driver.now(), &from.node);
         let id = self.next_request;
         self.next_request += 1;
         let (sender, receiver) = oneshot::channel();
@@ -267,7 +267,7 @@ impl Handler<Dialled> for MembershipStore {
 
     fn handle(&mut self, Dialled { id, result }: Dialled, ctx: &mut Self::Context) {
         if let Ok((by, _)) = &result {
-            self.story.hear(self.driver.now(), &by.node);
+            self.change_log.record_contact(self.driver.now(), &by.node);
         }
         self.input(Input::Response { id, result }, ctx);
     }

@@ -11,15 +11,17 @@ use actix::prelude::*;
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::Nudge;
-use meshwork_protocol::links::{Links, Observation};
+use meshwork_protocol::links::{LinkObservation, Links};
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};
-use meshwork_protocol::membership::{Changed, Heard, MembershipEvent, MembershipSnapshot, Verdict};
+use meshwork_protocol::membership::{
+    ChangedRecords, MembershipEvent, MembershipSnapshot, ProbeVerdict, ReceivedGossip,
+};
 use meshwork_protocol::survey::Survey;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
-use meshwork_protocol::wire::datagram::{Addressee, Body, Datagram, Sender};
-use meshwork_protocol::wire::stream::{Request, Response};
+use meshwork_protocol::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
+use meshwork_protocol::wire::stream::{GossipResponse, Request};
 
 use crate::runtime::subscribers::{Delivery, Subscribe};
 
@@ -64,7 +66,7 @@ pub struct Received {
 /// Asks `GossipSocket` to send a request to a peer over TCP. The socket's timeouts bound the wait
 /// for the reply.
 #[derive(Message)]
-#[rtype(result = "Result<(Sender, Response), DialError>")]
+#[rtype(result = "Result<(Sender, GossipResponse), DialError>")]
 pub struct Dial {
     /// The address or name to connect to; a name is resolved each time.
     pub to: Target,
@@ -75,7 +77,7 @@ pub struct Dial {
 /// A peer's TCP request, for `MembershipStore`. The reply is the response, or `None` to close the
 /// stream without responding.
 #[derive(Message)]
-#[rtype(result = "Option<Response>")]
+#[rtype(result = "Option<GossipResponse>")]
 pub struct PeerRequest {
     /// The peer, as identified in the handshake.
     pub from: Sender,
@@ -86,12 +88,12 @@ pub struct PeerRequest {
 /// The member records and load reports from incoming datagrams, for `MembershipStore`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct MembersHeard(pub Heard);
+pub struct MembersHeard(pub ReceivedGossip);
 
 /// The outcome of a probe or of a suspicion, for `MembershipStore`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct MemberVerdict(pub Verdict);
+pub struct MemberVerdict(pub ProbeVerdict);
 
 /// Notifies `MembershipStore` that this node has become isolated (`true`) or has reconnected
 /// (`false`).
@@ -118,7 +120,7 @@ pub struct SetTags(pub Tags);
 /// Records that changed in the member table, for `SwimProber` to spread.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct SpreadChanged(pub Changed);
+pub struct SpreadChanged(pub ChangedRecords);
 
 /// Asks `SwimProber` to notify some members that this node is leaving. The reply follows once the
 /// datagrams are sent.
@@ -209,7 +211,7 @@ pub struct EndedElsewhere {
 /// An observation about the link to a peer, for `LeaseKeeper`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct LinkObserved(pub Observation);
+pub struct LinkObserved(pub LinkObservation);
 
 /// The unlinked nodes have changed.
 #[derive(Message)]
@@ -221,7 +223,7 @@ pub struct LinksChanged(pub Arc<Links>);
 #[rtype(result = "()")]
 pub enum RelayHint {
     /// A datagram body for a node that datagrams cannot reach.
-    Body(NodeId, Body),
+    Body(NodeId, DatagramBody),
     /// A hint for one process, or for all nodes.
     Hint(Option<NodeId>, Hint),
 }
@@ -233,7 +235,7 @@ pub struct Relayed {
     /// The sending node or client.
     pub from: NodeId,
     /// The hint.
-    pub body: Body,
+    pub body: DatagramBody,
 }
 
 /// Notifies `ResultCollector` that another process awaits some jobs.

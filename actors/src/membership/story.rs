@@ -21,38 +21,42 @@ const GONE_MAX: usize = 256;
 
 /// Logs membership changes.
 #[derive(Debug)]
-pub(super) struct Story {
-    past: HashMap<NodeId, Past>,
+pub(super) struct MembershipLog {
+    histories: HashMap<NodeId, MemberHistory>,
     /// The number of entries at which those of members no longer in the table are pruned.
-    past_max: usize,
+    prune_threshold: usize,
     lines: Throttle,
 }
 
-impl Default for Story {
+impl Default for MembershipLog {
     fn default() -> Self {
-        Self { past: HashMap::new(), past_max: 0, lines: Throttle::with_burst(WINDOW, LINES_MAX) }
+        Self {
+            histories: HashMap::new(),
+            prune_threshold: 0,
+            lines: Throttle::with_burst(WINDOW, LINES_MAX),
+        }
     }
 }
 
 /// The earlier facts about a member that its log lines include.
 #[derive(Debug, Default)]
-struct Past {
+struct MemberHistory {
     /// The member's last address and generation, used to recognize a rejoin. `None` until it joins.
     last: Option<(SocketAddr, Generation)>,
     /// When this node last received a message from the member.
-    heard: Option<Instant>,
+    last_contact: Option<Instant>,
 }
 
-impl Story {
+impl MembershipLog {
     /// Records that a message from `from` has arrived.
-    pub(super) fn hear(&mut self, now: Instant, from: &NodeId) {
-        if let Some(past) = self.past.get_mut(from) {
-            past.heard = Some(now);
+    pub(super) fn record_contact(&mut self, now: Instant, from: &NodeId) {
+        if let Some(past) = self.histories.get_mut(from) {
+            past.last_contact = Some(now);
         }
     }
 
     /// Logs an event of `members`.
-    pub(super) fn tell(&mut self, now: Instant, members: &Members, event: &MembershipEvent) {
+    pub(super) fn log(&mut self, now: Instant, members: &Members, event: &MembershipEvent) {
         let MembershipEvent { change, member, .. } = event;
         let (me, id) = (&members.me().id, &member.id);
         if id == me {
@@ -69,14 +73,14 @@ impl Story {
             }
             return;
         }
-        self.forget(members);
+        self.prune(members);
         let has_room = self.has_room(now);
-        let past = self.past.entry(id.clone()).or_default();
+        let past = self.histories.entry(id.clone()).or_default();
         let before = match change {
             Change::Left => past.last.take(),
             _ => past.last.replace((member.gossip, member.generation)),
         };
-        let silent_for = past.heard.map(|heard| debug(now.saturating_since(heard)));
+        let silent_for = past.last_contact.map(|heard| debug(now.saturating_since(heard)));
         let accusers: Vec<&str> = member.accusers.iter().map(NodeId::as_str).collect();
         let by = accusers.join(", ");
         if !has_room {
@@ -108,11 +112,11 @@ impl Story {
     }
 
     /// Removes the members that are no longer in the table, once there are many entries.
-    fn forget(&mut self, members: &Members) {
-        if self.past.len() >= self.past_max {
+    fn prune(&mut self, members: &Members) {
+        if self.histories.len() >= self.prune_threshold {
             let known: HashSet<&NodeId> = members.table().map(|member| &member.id).collect();
-            self.past.retain(|id, _| known.contains(id));
-            self.past_max = 2 * self.past.len() + GONE_MAX;
+            self.histories.retain(|id, _| known.contains(id));
+            self.prune_threshold = 2 * self.histories.len() + GONE_MAX;
         }
     }
 

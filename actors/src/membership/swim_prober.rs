@@ -16,7 +16,7 @@ use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::links::Observation;
+use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::detector::{Detector, Effect, Input};
 use meshwork_protocol::membership::members::Target;
@@ -129,7 +129,7 @@ impl Carrier for SwimProber {
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.publish_metrics();
         if let Some(silent) = self.driver.machine_mut().take_silent() {
-            self.recipients.links.do_send(LinkObserved(Observation::Silent(silent)));
+            self.recipients.links.do_send(LinkObserved(LinkObservation::Silent(silent)));
         }
         let detector = self.driver.machine();
         let (answered, probing) = (detector.counters().probes_answered, detector.probing());

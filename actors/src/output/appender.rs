@@ -8,12 +8,12 @@ use actix::Recipient;
 use actix_rt::time::{Instant, sleep, timeout};
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::limits::{RETRY_AFTER, WRITE_BYTES, WRITE_EVERY};
-use meshwork_protocol::output::writer::Writer;
+use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::output::{AppendOutput, Appended};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::news::News;
+use super::news::JobAnnouncement;
 use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
 
@@ -36,9 +36,13 @@ impl Appender {
     }
 
     /// Opens the output of an attempt.
-    pub fn open(&self, claim: Claim, writer: Writer) -> Arc<AttemptOutput> {
-        let state =
-            Mutex::new(State { writer, is_queued: false, waiters: Vec::new(), failure: None });
+    pub fn open(&self, claim: Claim, writer: OutputWriter) -> Arc<AttemptOutput> {
+        let state = Mutex::new(OutputState {
+            writer,
+            is_queued: false,
+            waiters: Vec::new(),
+            failure: None,
+        });
         Arc::new(AttemptOutput { claim, appender: self.clone(), state })
     }
 }
@@ -47,11 +51,11 @@ impl Appender {
 pub struct AttemptOutput {
     claim: Claim,
     appender: Appender,
-    state: Mutex<State>,
+    state: Mutex<OutputState>,
 }
 
-struct State {
-    writer: Writer,
+struct OutputState {
+    writer: OutputWriter,
     is_queued: bool,
     /// Each sender is dropped once the output is stored up to its offset, or has failed.
     waiters: Vec<(u64, oneshot::Sender<()>)>,
@@ -59,12 +63,12 @@ struct State {
 }
 
 impl AttemptOutput {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, OutputState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies `change` to the writer, and queues any new entries for storing.
-    pub fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut Writer) -> T) -> T {
+    pub fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut OutputWriter) -> T) -> T {
         let mut state = self.state();
         let returned = change(&mut state.writer);
         if !state.writer.unstored().is_empty() && !std::mem::replace(&mut state.is_queued, true) {
@@ -111,7 +115,7 @@ impl AttemptOutput {
     /// attempt's result then cannot be stored either.
     pub async fn finish(self: &Arc<Self>, has_succeeded: bool) {
         if has_succeeded {
-            self.change(Writer::succeed);
+            self.change(OutputWriter::succeed);
         }
         _ = self.flush().await;
     }
@@ -195,7 +199,7 @@ fn settle(due: &mut VecDeque<Queued>, request: AppendOutput, answers: Vec<Append
         let Some(output) = due.pop_front().and_then(|mut it| it.0.take()) else { return };
         let stays = match answer {
             Appended::Stored => {
-                News::Chunk(&chunk.body).announce(live, claim.job);
+                JobAnnouncement::Chunk(&chunk.body).announce(live, claim.job);
                 output.confirm(chunk.next)
             }
             Appended::NotOwner => {

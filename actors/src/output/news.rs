@@ -8,7 +8,7 @@ use crate::live::handle::Live;
 
 /// An announcement to the followers of a job.
 #[derive(Clone, Copy, Debug)]
-pub enum News<'a> {
+pub enum JobAnnouncement<'a> {
     /// The chunk with this body is stored.
     Chunk(&'a str),
     /// The handler has reported this progress.
@@ -17,7 +17,7 @@ pub enum News<'a> {
     Changed,
 }
 
-impl<'a> News<'a> {
+impl<'a> JobAnnouncement<'a> {
     /// Sends the announcement to the job's followers, if there are any.
     pub fn announce(self, live: &Live, job: JobId) {
         if live.is_idle() {

@@ -9,7 +9,7 @@ use actix_rt::time::sleep_until;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::output::limits::POLLED_JOBS_MAX;
 use meshwork_protocol::output::polls::PollSchedule;
-use meshwork_protocol::store::output::{Chunk, ReadOutput, ReadOutputEnds, Wanted};
+use meshwork_protocol::store::output::{ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds};
 use meshwork_protocol::store::{JobRow, Lookup, StoreError, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -18,7 +18,7 @@ use crate::store::messages::StoreHandle;
 
 /// The result of polling one job.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Polled {
+pub struct PolledJob {
     /// `None` if the store has no such job.
     pub row: Option<JobRow>,
     /// The end offset of the output, or `None` if the job was deleted. It is read after the row, so
@@ -27,12 +27,12 @@ pub struct Polled {
 }
 
 /// The results of the polls of one job.
-pub type Polls = watch::Receiver<Arc<Polled>>;
+pub type PollReceiver = watch::Receiver<Arc<PolledJob>>;
 
-enum Command {
-    Watch(JobId, oneshot::Sender<Polls>),
+enum PollerCommand {
+    Watch(JobId, oneshot::Sender<PollReceiver>),
     Refresh(JobId, oneshot::Sender<()>),
-    Read(ReadOutput, oneshot::Sender<StoreResult<Vec<Chunk>>>),
+    Read(ReadOutput, oneshot::Sender<StoreResult<Vec<OutputChunk>>>),
 }
 
 /// A handle to the polling task. The task ends when the last handle is dropped or the store stops.
@@ -41,13 +41,13 @@ enum Command {
 /// follower. With a bounded channel, followers that are not being polled could hold capacity that
 /// the others need.
 #[derive(Clone)]
-pub struct Poller(mpsc::UnboundedSender<Command>);
+pub struct OutputPoller(mpsc::UnboundedSender<PollerCommand>);
 
-impl Poller {
+impl OutputPoller {
     /// Spawns the task on the current arbiter.
     pub fn start(store: &StoreHandle) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
-        let task = Task {
+        let task = PollerTask {
             store: store.clone(),
             jobs: BTreeMap::new(),
             schedule: PollSchedule::default(),
@@ -62,44 +62,49 @@ impl Poller {
     ///
     /// # Errors
     /// Fails if the store has stopped.
-    pub async fn watch(&self, job: JobId) -> StoreResult<Polls> {
-        self.ask(|caller| Command::Watch(job, caller)).await
+    pub async fn watch(&self, job: JobId) -> StoreResult<PollReceiver> {
+        self.ask(|caller| PollerCommand::Watch(job, caller)).await
     }
 
     /// Polls a watched job at once.
     pub async fn refresh(&self, job: JobId) {
-        _ = self.ask(|caller| Command::Refresh(job, caller)).await;
+        _ = self.ask(|caller| PollerCommand::Refresh(job, caller)).await;
     }
 
     /// Reads a page of a job's output.
     ///
     /// # Errors
     /// Returns the store's error.
-    pub async fn read(&self, job: JobId, from: u64) -> StoreResult<Vec<Chunk>> {
-        self.ask(|caller| Command::Read(ReadOutput { job, wanted: Wanted::All(from) }, caller))
-            .await?
+    pub async fn read(&self, job: JobId, from: u64) -> StoreResult<Vec<OutputChunk>> {
+        self.ask(|caller| {
+            PollerCommand::Read(ReadOutput { job, wanted: ChunkSelection::All(from) }, caller)
+        })
+        .await?
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> StoreResult<T> {
+    async fn ask<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> PollerCommand,
+    ) -> StoreResult<T> {
         let (caller, answer) = oneshot::channel();
         drop(self.0.send(command(caller)));
         answer.await.map_err(|_| StoreError::Stopped)
     }
 }
 
-struct Task {
+struct PollerTask {
     store: StoreHandle,
-    jobs: BTreeMap<JobId, watch::Sender<Arc<Polled>>>,
+    jobs: BTreeMap<JobId, watch::Sender<Arc<PolledJob>>>,
     schedule: PollSchedule,
     started: actix_rt::time::Instant,
 }
 
-impl Task {
+impl PollerTask {
     fn now(&self) -> Instant {
         Instant::ZERO + self.started.elapsed()
     }
 
-    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<PollerCommand>) {
         loop {
             let mut batch = Vec::new();
             let due =
@@ -112,7 +117,7 @@ impl Task {
                     let jobs = self.serve(batch).await;
                     self.poll_all(&jobs).await
                 }
-                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => self.next_turn().await,
+                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => self.run_iteration().await,
             };
             if result.is_err() {
                 return;
@@ -121,22 +126,24 @@ impl Task {
     }
 
     /// Answers commands, and returns the jobs to poll now.
-    async fn serve(&mut self, batch: Vec<Command>) -> Vec<JobId> {
+    async fn serve(&mut self, batch: Vec<PollerCommand>) -> Vec<JobId> {
         let (mut jobs, mut reads) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
         let now = self.now();
         for command in batch {
             match command {
-                Command::Watch(job, caller) => {
+                PollerCommand::Watch(job, caller) => {
                     _ = caller.send(self.jobs.entry(job).or_default().subscribe());
                     self.schedule.hurry(now, job);
                     jobs.insert(job);
                 }
-                Command::Refresh(job, caller) => {
+                PollerCommand::Refresh(job, caller) => {
                     _ = caller.send(());
                     self.schedule.activate(now, job);
                     jobs.insert(job);
                 }
-                Command::Read(request, caller) => reads.entry(request).or_default().push(caller),
+                PollerCommand::Read(request, caller) => {
+                    reads.entry(request).or_default().push(caller)
+                }
             }
         }
         for (request, callers) in reads {
@@ -149,7 +156,7 @@ impl Task {
         Vec::from_iter(jobs)
     }
 
-    async fn next_turn(&mut self) -> StoreResult<()> {
+    async fn run_iteration(&mut self) -> StoreResult<()> {
         self.jobs.retain(|_, polls| !polls.is_closed());
         self.schedule.retain(|job| self.jobs.contains_key(job));
         let now = self.now();
@@ -165,7 +172,7 @@ impl Task {
             }
         }
         self.poll_all(&jobs).await?;
-        self.schedule.end_turn(now, self.now());
+        self.schedule.end_iteration(now, self.now());
         Ok(())
     }
 
@@ -195,7 +202,7 @@ impl Task {
         for (job, end) in jobs.into_iter().zip(ends) {
             let row = rows.next_if(|row| row.id == job);
             if let Some(polls) = self.jobs.get(&job) {
-                let polled = Arc::new(Polled { row, end });
+                let polled = Arc::new(PolledJob { row, end });
                 if polls.send_replace(polled.clone()) != polled {
                     self.schedule.activate(now, job);
                 }

@@ -88,7 +88,7 @@ impl Watchdog {
         }
     }
 
-    fn tell_progress(&mut self, ctx: &mut FairContext<Self>) {
+    fn publish_progress(&mut self, ctx: &mut FairContext<Self>) {
         let Some(client) = self.client.filter(|_| !self.subscribers.is_empty()) else { return };
         let before =
             std::mem::replace(&mut self.progress, self.host.ring().progress(client).collect());
@@ -98,7 +98,7 @@ impl Watchdog {
     }
 
     /// Watches a process, so that its rows are probed as soon as it exits.
-    fn await_end(&mut self, process: ProcessIdentity, ctx: &mut FairContext<Self>) {
+    fn watch_for_exit(&mut self, process: ProcessIdentity, ctx: &mut FairContext<Self>) {
         if process == self.host.process() || self.awaited.contains_key(&process) {
             return;
         }
@@ -148,10 +148,10 @@ impl Carrier for Watchdog {
     fn carry(&mut self, effect: Effect<WorkerSeen>, ctx: &mut FairContext<Self>) {
         match &effect {
             Effect::CheckFile => self.check_file(),
-            Effect::Joined(worker) => self.await_end(worker.process, ctx),
+            Effect::Joined(worker) => self.watch_for_exit(worker.process, ctx),
             _ => {}
         }
-        if let Err(error) = self.reclaimer.carry(effect, &mut self.report) {
+        if let Err(error) = self.reclaimer.execute(effect, &mut self.report) {
             tracing::error!(
                 %error,
                 runbook = "docs/RUNBOOK.md#pass-files",
@@ -169,7 +169,7 @@ impl Carrier for Watchdog {
             self.emit(&event, ctx);
         }
         self.report = report;
-        self.tell_progress(ctx);
+        self.publish_progress(ctx);
     }
 }
 

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_job_gets_its_ticket_back_by_its_place() {
+    fn position_retrieves_typed_ticket() {
         let mut batch = Batch::new().with(Enqueue::new(&Add(1, 2)));
         let greet = batch.push(Enqueue::new(&Greet("Ada".into())));
         let add = batch.push(Enqueue::new(&Add(3, 4)));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_with_a_job_that_cannot_be_accepted_says_why() {
+    fn batch_reports_error_of_first_invalid_job() {
         let mut batch = Batch::new().with(Enqueue::new(&Add(1, 2)).max_attempts(0));
         batch.push(Enqueue::new(&Add(1, 2)).tenant("two words"));
         assert_eq!(batch.into_jobs().unwrap_err(), EnqueueError::NoAttempts);

@@ -131,8 +131,8 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// ```
 pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
-    names_id: bool,
-    names_tenant: bool,
+    has_explicit_id: bool,
+    has_explicit_tenant: bool,
     is_lossy: bool,
     job: PhantomData<fn() -> J>,
 }
@@ -191,8 +191,13 @@ impl<J: Job> Enqueue<J> {
     pub fn new(job: &J) -> Self {
         let request = UntypedEnqueue::new(J::NAME, job);
         let is_lossy = request.as_ref().is_ok_and(|it| check_options(job, &it.arguments).is_err());
-        let new =
-            Self { request, names_id: false, names_tenant: false, is_lossy, job: PhantomData };
+        let new = Self {
+            request,
+            has_explicit_id: false,
+            has_explicit_tenant: false,
+            is_lossy,
+            job: PhantomData,
+        };
         if J::QUEUE == QueueName::DEFAULT { new } else { new.queue(J::QUEUE) }
     }
 
@@ -214,7 +219,7 @@ impl<J: Job> Enqueue<J> {
     /// `default`.
     #[must_use]
     pub fn tenant(self, tenant: impl AsRef<str>) -> Self {
-        Self { names_tenant: true, ..self }.change(|request| {
+        Self { has_explicit_tenant: true, ..self }.change(|request| {
             request.tenant = Tenant::new(tenant)
                 .map_err(|error| EnqueueError::BadName { what: "tenant", error })?;
             Ok(())
@@ -466,7 +471,7 @@ impl<J: Job> Enqueue<J> {
     #[must_use]
     pub fn backoff(self, first: Duration, max: Duration) -> Self {
         self.change(|request| {
-            let [backoff, backoff_max] = [first, max].map(to_the_millisecond);
+            let [backoff, backoff_max] = [first, max].map(truncate_to_millis);
             request.overrides.retry = Some(RetryPolicy { backoff, backoff_max });
             Ok(())
         })
@@ -478,7 +483,7 @@ impl<J: Job> Enqueue<J> {
     #[must_use]
     pub fn timeout(self, limit: Duration) -> Self {
         self.change(|request| {
-            request.overrides.timeout = Some(to_the_millisecond(limit));
+            request.overrides.timeout = Some(truncate_to_millis(limit));
             if limit.as_millis() == 0 {
                 return Err(EnqueueError::NoTime);
             }
@@ -495,22 +500,26 @@ impl<J: Job> Enqueue<J> {
     /// Sets the job's id, replacing the generated one.
     #[must_use]
     pub fn id(self, id: JobId) -> Self {
-        Self { names_id: true, ..self }.set(|request| request.id = id)
+        Self { has_explicit_id: true, ..self }.set(|request| request.id = id)
     }
 
     /// Gives the job a new id and sets its tenant. An id or tenant that was set explicitly is kept.
     #[doc(hidden)]
     #[must_use]
     pub fn sent_by(self, tenant: &Tenant) -> Self {
-        let job = if self.names_id { self } else { self.id(JobId::new()) };
-        if job.names_tenant { job } else { job.set(|request| request.tenant = tenant.clone()) }
+        let job = if self.has_explicit_id { self } else { self.id(JobId::new()) };
+        if job.has_explicit_tenant {
+            job
+        } else {
+            job.set(|request| request.tenant = tenant.clone())
+        }
     }
 
     /// Sets the job's id, and replaces the default tenant with `tenant`.
     #[doc(hidden)]
     #[must_use]
     pub fn into_child(self, id: JobId, tenant: &Tenant) -> Self {
-        Self { names_id: true, names_tenant: true, ..self }.change(|request| {
+        Self { has_explicit_id: true, has_explicit_tenant: true, ..self }.change(|request| {
             request.id = id;
             if request.tenant == Tenant::default_tenant() {
                 request.tenant = tenant.clone();
@@ -556,7 +565,7 @@ impl<J: Job> Enqueue<J> {
     /// Returns `true` if other producers can enqueue the same job, by its explicit id or its unique key.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
-        self.names_id || self.request().is_some_and(|it| it.terms.unique.is_some())
+        self.has_explicit_id || self.request().is_some_and(|it| it.terms.unique.is_some())
     }
 
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
@@ -614,7 +623,7 @@ pub(super) fn after(delay: Duration) -> Due {
 }
 
 /// Rounds down to milliseconds, the precision of every store.
-fn to_the_millisecond(duration: Duration) -> Duration {
+fn truncate_to_millis(duration: Duration) -> Duration {
     Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -906,7 +915,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_accepted_is_a_typed_error() {
+    fn invalid_request_returns_typed_error() {
         let over = Enqueue::new(&Big("x".repeat(ARGUMENT_BYTES_MAX))).into_untyped();
         assert!(matches!(over, Err(EnqueueError::ArgumentsTooLarge(n)) if n > ARGUMENT_BYTES_MAX));
         let key = Enqueue::new(&Big(String::new())).key("k".repeat(KEY_BYTES_MAX + 1));

@@ -5,7 +5,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::{HandlerName, NameError, Tenant};
-use meshwork_protocol::jobs::placement::Refusal;
+use meshwork_protocol::jobs::placement::EnqueueRefusal;
 use meshwork_protocol::limits::{
     ARGUMENT_BYTES_MAX, INSERTS_MAX, KEY_BYTES_MAX, PREREQUISITES_MAX,
 };
@@ -170,21 +170,23 @@ impl EnqueueError {
 
     /// Converts a refusal into the public error. `retry_after` is the store's current response
     /// time.
-    pub(crate) fn refused(refusal: Refusal, retry_after: Duration) -> Self {
+    pub(crate) fn refused(refusal: EnqueueRefusal, retry_after: Duration) -> Self {
         match refusal {
-            Refusal::BatchTooLarge(n) => Self::BatchTooLarge(n),
-            Refusal::TooManyPrerequisites(n) => Self::TooManyPrerequisites(n),
-            Refusal::Busy(waiting) => Self::Busy { waiting, retry_after },
-            Refusal::TenantBusy { tenant, waiting } => {
+            EnqueueRefusal::BatchTooLarge(n) => Self::BatchTooLarge(n),
+            EnqueueRefusal::TooManyPrerequisites(n) => Self::TooManyPrerequisites(n),
+            EnqueueRefusal::Busy(waiting) => Self::Busy { waiting, retry_after },
+            EnqueueRefusal::TenantBusy { tenant, waiting } => {
                 Self::TenantBusy { tenant, waiting, retry_after }
             }
-            Refusal::Overloaded { tenant, waited } => Self::Overloaded { tenant, waited },
-            Refusal::UnknownHandler(name) => Self::UnknownHandler(name),
-            Refusal::ArgumentsTooLarge(bytes) => Self::ArgumentsTooLarge(bytes),
-            Refusal::KeyTooLong(bytes) => Self::KeyTooLong { what: "key, unique or serial", bytes },
-            Refusal::NoAttempts => Self::NoAttempts,
-            Refusal::NoTime => Self::NoTime,
-            Refusal::Closed => Self::Stopping,
+            EnqueueRefusal::Overloaded { tenant, waited } => Self::Overloaded { tenant, waited },
+            EnqueueRefusal::UnknownHandler(name) => Self::UnknownHandler(name),
+            EnqueueRefusal::ArgumentsTooLarge(bytes) => Self::ArgumentsTooLarge(bytes),
+            EnqueueRefusal::KeyTooLong(bytes) => {
+                Self::KeyTooLong { what: "key, unique or serial", bytes }
+            }
+            EnqueueRefusal::NoAttempts => Self::NoAttempts,
+            EnqueueRefusal::NoTime => Self::NoTime,
+            EnqueueRefusal::Closed => Self::Stopping,
         }
     }
 }
@@ -194,26 +196,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_refused_for_now_is_told_when_to_try_again() {
+    fn transient_refusal_includes_retry_delay() {
         let (tenant, ms) = (Tenant::new("loud").unwrap(), Duration::from_millis);
         let told = [
             (
-                Refusal::Busy(7),
+                EnqueueRefusal::Busy(7),
                 "the node is busy: 7 jobs wait to be stored; try again in 12ms",
                 Some(ms(12)),
             ),
             (
-                Refusal::TenantBusy { tenant: tenant.clone(), waiting: 5 },
+                EnqueueRefusal::TenantBusy { tenant: tenant.clone(), waiting: 5 },
                 "the node is busy: 5 jobs of tenant `loud` wait to be stored; try again in 12ms",
                 Some(ms(12)),
             ),
             (
-                Refusal::Overloaded { tenant, waited: ms(900) },
+                EnqueueRefusal::Overloaded { tenant, waited: ms(900) },
                 "the node is overloaded: jobs of tenant `loud` are queued for 900ms before they \
                  start; try again in 900ms",
                 Some(ms(900)),
             ),
-            (Refusal::Closed, "the node accepts no more jobs: it is stopping", None),
+            (EnqueueRefusal::Closed, "the node accepts no more jobs: it is stopping", None),
         ];
         for (refusal, text, retry_after) in told {
             let error = EnqueueError::refused(refusal, ms(12));

@@ -33,8 +33,8 @@ impl From<serde_json::Error> for JsonError {
     /// text is in the whole input.
     fn from(e: serde_json::Error) -> Self {
         let text = e.to_string();
-        let place = format!(" at line {} column {}", e.line(), e.column());
-        let what = text.strip_suffix(&place).unwrap_or(&text);
+        let position = format!(" at line {} column {}", e.line(), e.column());
+        let what = text.strip_suffix(&position).unwrap_or(&text);
         let kind = if e.is_data() { "" } else { "invalid JSON: " };
         Self(match e.line() {
             1 => format!("{kind}{what}, at column {}", e.column()),
@@ -251,7 +251,7 @@ mod tests {
     use super::JobJson;
 
     #[test]
-    fn a_value_of_the_wrong_type_or_range_names_its_field() {
+    fn type_or_range_error_names_the_field() {
         for (field, value) in [("priority", "99999"), ("delay", "5"), ("pinned", "\"yes\"")] {
             let text = format!(r#"{{"handler":"a","{field}":{value},"arguments":5}}"#);
             let error = JobJson::parse(text.as_bytes()).expect_err("invalid").to_string();

@@ -286,7 +286,7 @@ impl SignalStatement {
     /// Returns [`SignalError::Invalid`] if the request is invalid.
     pub fn sqlite(signal: SendSignal) -> Result<Self, SignalError> {
         #[derive(Serialize)]
-        struct Row<'a> {
+        struct InboxSignal<'a> {
             #[serde(flatten)]
             to: Receiver,
             signal: SignalName,
@@ -296,7 +296,7 @@ impl SignalStatement {
 
         let PostSignal { to, signal, id, payload, .. } = signal.into_post()?;
         let payload = serde_json::from_str(&payload).map_err(|e| not_json(&e))?;
-        let row = Row { to, signal, id: &id, payload };
+        let row = InboxSignal { to, signal, id: &id, payload };
         Self::new("INSERT INTO meshwork_inbox (job) VALUES (?1)".into(), &row)
     }
 

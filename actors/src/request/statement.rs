@@ -55,13 +55,13 @@ impl Jobs for Batch {
 
 /// A statement's parameter: the jobs as JSON, with the ids and the function that build their
 /// tickets.
-struct Parameter<T> {
+struct JobsParameter<T> {
     json: String,
     ids: Vec<JobId>,
     tickets: fn(Vec<Accepted>) -> T,
 }
 
-impl<T> Parameter<T> {
+impl<T> JobsParameter<T> {
     fn new<J: Jobs<Tickets = T>>(jobs: J) -> Result<Self, EnqueueError> {
         let jobs = jobs.into_batch().into_jobs()?;
         check_batch(&jobs)?;
@@ -103,7 +103,7 @@ impl<T> Parameter<T> {
 ///     Ok(statement.tickets())
 /// }
 /// ```
-pub struct SqliteStatement<T>(Parameter<T>);
+pub struct SqliteStatement<T>(JobsParameter<T>);
 
 impl<T> SqliteStatement<T> {
     /// Creates the statement for an [`Enqueue`] or a [`Batch`].
@@ -112,7 +112,7 @@ impl<T> SqliteStatement<T> {
     ///
     /// Returns an [`EnqueueError`] if a job is invalid or the batch is too large.
     pub fn new(jobs: impl Jobs<Tickets = T>) -> Result<Self, EnqueueError> {
-        Parameter::new(jobs).map(Self)
+        JobsParameter::new(jobs).map(Self)
     }
 
     /// Returns the text of the statement, which has one parameter and returns no rows.
@@ -157,7 +157,7 @@ impl<T> SqliteStatement<T> {
 /// }
 /// ```
 pub struct PostgresStatement<T> {
-    parameter: Parameter<T>,
+    parameter: JobsParameter<T>,
     schema: String,
 }
 
@@ -168,7 +168,7 @@ impl<T> PostgresStatement<T> {
     ///
     /// Returns an [`EnqueueError`] if a job is invalid or the batch is too large.
     pub fn new(jobs: impl Jobs<Tickets = T>) -> Result<Self, EnqueueError> {
-        Ok(Self { parameter: Parameter::new(jobs)?, schema: "meshwork".into() })
+        Ok(Self { parameter: JobsParameter::new(jobs)?, schema: "meshwork".into() })
     }
 
     /// Sets the schema that holds the store. Defaults to `meshwork`. The name is quoted, so any text

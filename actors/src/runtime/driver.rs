@@ -131,12 +131,12 @@ mod tests {
 
     /// A state machine that emits one effect at each requested time.
     #[derive(Default)]
-    struct Bells {
+    struct Alarms {
         at: Vec<Instant>,
         effects: VecDeque<Instant>,
     }
 
-    impl Machine for Bells {
+    impl Machine for Alarms {
         type Input = Duration;
         type Effect = Instant;
 
@@ -160,19 +160,19 @@ mod tests {
         }
     }
 
-    struct Ringer {
-        driver: Driver<Bells>,
+    struct AlarmActor {
+        driver: Driver<Alarms>,
         heard: mpsc::UnboundedSender<Instant>,
     }
 
-    impl Actor for Ringer {
+    impl Actor for AlarmActor {
         type Context = FairContext<Self>;
     }
 
-    impl Carrier for Ringer {
-        type Machine = Bells;
+    impl Carrier for AlarmActor {
+        type Machine = Alarms;
 
-        fn driver(&mut self) -> &mut Driver<Bells> {
+        fn driver(&mut self) -> &mut Driver<Alarms> {
             &mut self.driver
         }
 
@@ -185,7 +185,7 @@ mod tests {
     #[rtype(result = "()")]
     struct After(Duration);
 
-    impl Handler<After> for Ringer {
+    impl Handler<After> for AlarmActor {
         type Result = ();
 
         fn handle(&mut self, After(after): After, ctx: &mut FairContext<Self>) {
@@ -194,9 +194,9 @@ mod tests {
     }
 
     #[actix::test]
-    async fn each_deadline_is_met_once_in_order_however_they_were_set() {
+    async fn deadlines_fire_once_each_in_time_order() {
         let (heard, mut rings) = mpsc::unbounded_channel();
-        let ringer = Ringer { driver: Driver::new(Bells::default()), heard }.start_fair();
+        let ringer = AlarmActor { driver: Driver::new(Alarms::default()), heard }.start_fair();
         for ms in [40, 20, 60, 0] {
             ringer.send(After(Duration::from_millis(ms))).await.unwrap();
         }

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_that_panics_when_it_is_dropped_is_a_panic_like_others() {
+    fn payload_that_panics_on_drop_is_caught() {
         assert_eq!(guarded(|| panic!("{} is unlucky", 13)), Err::<(), _>("13 is unlucky".into()));
         assert_eq!(guarded(|| panic!("no")), Err::<(), _>("no".into()));
         let without: Result<(), String> = Err("a panic without a message".into());
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_future_ends_with_its_panic_and_is_dropped_without_one() {
+    fn guarded_future_catches_panics_in_poll_and_drop() {
         let ready = Guarded::new(async { 7 }).now_or_never();
         assert_eq!(ready, Some(Ok(7)));
         let panics = Guarded::new(async { panic_any(Bomb(2)) }).now_or_never();

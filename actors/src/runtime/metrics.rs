@@ -9,9 +9,9 @@ use std::time::Duration;
 use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::history::limits::INTERRUPTED_MAX;
-use meshwork_protocol::history::{Figures, Table};
+use meshwork_protocol::history::{Figures, HandlerTable};
 use meshwork_protocol::id::{JobId, Tenant};
-use meshwork_protocol::report::Attempts;
+use meshwork_protocol::report::RecentAttempts;
 use serde::{Deserialize, Serialize};
 
 use super::tenant_metrics::TenantMetrics;
@@ -25,8 +25,8 @@ macro_rules! counters {
             /// Resource usage per tenant.
             pub tenants: Arc<Mutex<Ledger<Tenant>>>,
             jobs: Mutex<JobActivity>,
-            attempts: Mutex<Attempts>,
-            history: Mutex<Table<Figures>>,
+            attempts: Mutex<RecentAttempts>,
+            history: Mutex<HandlerTable<Figures>>,
             interrupted: Mutex<Vec<JobId>>,
             unanswered: Mutex<Option<std::time::Instant>>,
             gossip: Mutex<GossipActivity>,
@@ -189,12 +189,12 @@ impl Metrics {
     }
 
     /// Locks the attempts that have finished since the node's last report.
-    pub fn attempts(&self) -> MutexGuard<'_, Attempts> {
+    pub fn attempts(&self) -> MutexGuard<'_, RecentAttempts> {
         self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the figures that have not been added to the history yet.
-    pub fn history(&self) -> MutexGuard<'_, Table<Figures>> {
+    pub fn history(&self) -> MutexGuard<'_, HandlerTable<Figures>> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -232,7 +232,7 @@ impl Metrics {
     }
 
     /// Records, by tenant, how long each starting job waited in the deque.
-    pub fn queued(&self, jobs: Vec<(Tenant, Duration)>) {
+    pub fn record_queue_times(&self, jobs: Vec<(Tenant, Duration)>) {
         let mut ledger = self.ledger();
         for (tenant, queued) in jobs {
             ledger.add(&tenant, &Usage { queued, queued_max: queued, ..Usage::default() });
@@ -240,7 +240,7 @@ impl Metrics {
     }
 
     /// Adds `usage` to the totals of `tenant`.
-    pub fn used(&self, tenant: &Tenant, usage: &Usage) {
+    pub fn record_usage(&self, tenant: &Tenant, usage: &Usage) {
         self.ledger().add(tenant, usage);
     }
 }

@@ -16,7 +16,7 @@ use meshwork_protocol::id::Generation;
 use tokio::sync::{mpsc, watch};
 
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
-use crate::runtime::start::Death;
+use crate::runtime::start::ActorDeath;
 
 /// The reason why a node stopped. Returned by `Mesh::stopped`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub struct Joining {
 
 /// The node's join status. Wraps [`Joining`], which is public and cannot gain a field.
 #[derive(Clone, Debug, Default)]
-pub struct Seeding {
+pub struct JoinStatus {
     /// The progress in joining through other nodes.
     pub joining: Joining,
     /// Whether every seed has led to the node itself, as for the only replica behind a service's name.
@@ -118,9 +118,9 @@ pub struct Seeding {
 /// The actor that decides when the node must stop.
 pub struct Overseer {
     stop: watch::Sender<Option<StopReason>>,
-    seeding: watch::Sender<Seeding>,
+    seeding: watch::Sender<JoinStatus>,
     drain: watch::Sender<bool>,
-    deaths: Option<mpsc::UnboundedReceiver<Death>>,
+    deaths: Option<mpsc::UnboundedReceiver<ActorDeath>>,
     register: Recipient<RegisterAgain>,
 }
 
@@ -128,9 +128,9 @@ impl Overseer {
     /// Creates an overseer that watches `deaths`, and publishes on `stop`, `seeding` and `drain`.
     pub fn new(
         stop: watch::Sender<Option<StopReason>>,
-        seeding: watch::Sender<Seeding>,
+        seeding: watch::Sender<JoinStatus>,
         drain: watch::Sender<bool>,
-        deaths: mpsc::UnboundedReceiver<Death>,
+        deaths: mpsc::UnboundedReceiver<ActorDeath>,
         register: Recipient<RegisterAgain>,
     ) -> Self {
         Self { stop, seeding, drain, deaths: Some(deaths), register }
@@ -158,8 +158,8 @@ impl Actor for Overseer {
     }
 }
 
-impl StreamHandler<Death> for Overseer {
-    fn handle(&mut self, Death { actor, reason }: Death, _: &mut Self::Context) {
+impl StreamHandler<ActorDeath> for Overseer {
+    fn handle(&mut self, ActorDeath { actor, reason }: ActorDeath, _: &mut Self::Context) {
         self.stop(StopReason::ActorDied { actor: actor.into(), reason });
     }
 

@@ -36,22 +36,22 @@ fn shows_others() -> bool {
 }
 
 /// Returns the machine's boot id, or `None` if `/proc` does not provide it.
-fn run() -> Option<String> {
-    let run = procfs::read("sys/kernel/random/boot_id").ok()?;
-    Some(run.trim().to_owned())
+fn boot_id() -> Option<String> {
+    let boot_id = procfs::read("sys/kernel/random/boot_id").ok()?;
+    Some(boot_id.trim().to_owned())
 }
 
 /// Returns the boot id and the PID namespace, or `None` if `/proc` does not provide them.
-fn here() -> Option<String> {
-    let (run, namespace) = (run()?, namespace("pid"));
-    (namespace != 0).then(|| format!("{run} {namespace}"))
+fn pid_scope() -> Option<String> {
+    let (boot_id, namespace) = (boot_id()?, namespace("pid"));
+    (namespace != 0).then(|| format!("{boot_id} {namespace}"))
 }
 
 /// Returns the boot id and the time namespace, or `None` if `/proc` does not provide them.
 /// Processes with the same value read the same uptime.
-pub fn machine_run() -> Option<String> {
+pub fn uptime_clock_id() -> Option<String> {
     // On a kernel without time namespaces, the id is 0 and all processes share one clock.
-    run().map(|run| format!("{run} {}", namespace("time")))
+    boot_id().map(|boot_id| format!("{boot_id} {}", namespace("time")))
 }
 
 /// Returns this process's name: its boot id, PID namespace, PID and start time. Returns `None` if
@@ -59,7 +59,7 @@ pub fn machine_run() -> Option<String> {
 pub fn this() -> Option<String> {
     let pid = std::process::id();
     let start = start_of(pid);
-    here().filter(|_| start != 0).map(|here| format!("{here} {pid} {start}"))
+    pid_scope().filter(|_| start != 0).map(|pid_scope| format!("{pid_scope} {pid} {start}"))
 }
 
 /// Marks the name of a node whose handlers can outlive its process.
@@ -82,7 +82,7 @@ pub fn has_ended(name: &str) -> Option<bool> {
     let (before, start) = name.rsplit_once(' ')?;
     let (machine, pid) = before.rsplit_once(' ')?;
     let (start, pid): (u64, u32) = (start.parse().ok()?, pid.parse().ok()?);
-    if machine != here()? {
+    if machine != pid_scope()? {
         return None;
     }
     match procfs::read(&format!("{pid}/stat")) {
@@ -97,12 +97,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_known_to_live_until_it_has_ended_and_others_are_not_known() {
+    fn exit_is_detected_for_local_processes_only() {
         let this = this().unwrap();
         assert_eq!(has_ended(&this), Some(false));
         let mut child = std::process::Command::new("sleep").arg("600").spawn().unwrap();
         let (pid, start) = (child.id(), start_of(child.id()));
-        let name = format!("{} {pid} {start}", here().unwrap());
+        let name = format!("{} {pid} {start}", pid_scope().unwrap());
         assert_eq!(has_ended(&name), Some(false));
         child.kill().unwrap();
         child.wait().unwrap();

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::runtime::fair::{Budget, FairContext, FairLife, Recorder};
+use crate::runtime::fair::{Budget, FairContext, FairLife, SliceRecorder};
 use actix::dev::channel::{self, AddressReceiver};
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;
@@ -49,16 +49,16 @@ where
 
     /// Builds the actor with `make` on `arbiter`, and starts it there. If the arbiter has stopped,
     /// reports that to `deaths`.
-    pub fn start<F>(self, arbiter: &ArbiterHandle, deaths: &Deaths, make: F) -> Running
+    pub fn start<F>(self, arbiter: &ArbiterHandle, deaths: &DeathReporter, make: F) -> RunningActor
     where
         F: FnOnce(&mut FairContext<A>) -> A + Send + 'static,
     {
         let Self { name, addr, receiver } = self;
         let (stop, stopped) = oneshot::channel::<()>();
         let (ended, done) = oneshot::channel::<()>();
-        let watch = Watch { deaths: deaths.clone(), name, watching: true };
-        let turns = Arc::<Recorder>::default();
-        let recorder = turns.clone();
+        let watch = DropReporter { deaths: deaths.clone(), name, watching: true };
+        let slice_stats = Arc::<SliceRecorder>::default();
+        let recorder = slice_stats.clone();
         arbiter.spawn_fn(move || {
             actix_rt::spawn(async move {
                 // Hold the address while the actor runs, because actix stops an idle actor that has
@@ -82,18 +82,18 @@ where
                 drop(ended);
             });
         });
-        Running { name, stop: Some(stop), done, turns }
+        RunningActor { name, stop: Some(stop), done, slice_stats }
     }
 }
 
 /// Reports a failure if the actor is dropped with its arbiter, even before it has started.
-struct Watch {
-    deaths: Deaths,
+struct DropReporter {
+    deaths: DeathReporter,
     name: &'static str,
     watching: bool,
 }
 
-impl Watch {
+impl DropReporter {
     /// Disarms the guard after the actor has stopped. `reason` is `None` for a requested stop, and
     /// is reported otherwise.
     fn end(mut self, reason: Option<String>) {
@@ -104,7 +104,7 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
+impl Drop for DropReporter {
     fn drop(&mut self) {
         if self.watching {
             self.deaths.report(self.name, "its arbiter was stopped".into());
@@ -113,27 +113,27 @@ impl Drop for Watch {
 }
 
 /// A handle to a started actor.
-pub struct Running {
+pub struct RunningActor {
     name: &'static str,
     stop: Option<oneshot::Sender<()>>,
     done: oneshot::Receiver<()>,
-    turns: Arc<Recorder>,
+    slice_stats: Arc<SliceRecorder>,
 }
 
-impl Running {
+impl RunningActor {
     /// Returns the actor's type name.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
     /// Returns the source of the actor's scheduling statistics.
-    pub fn turns(&self) -> Arc<Recorder> {
-        self.turns.clone()
+    pub fn slice_stats(&self) -> Arc<SliceRecorder> {
+        self.slice_stats.clone()
     }
 
     /// Stops the actor as if it had failed. For tests.
     #[doc(hidden)]
-    pub fn strike(&mut self) {
+    pub fn inject_failure(&mut self) {
         if let Some(stop) = self.stop.take() {
             // Sending fails only if the actor has already stopped.
             let _ = stop.send(());
@@ -150,29 +150,29 @@ impl Running {
 
 /// Reports actors that stop unexpectedly.
 #[derive(Clone)]
-pub struct Deaths {
-    sender: mpsc::UnboundedSender<Death>,
+pub struct DeathReporter {
+    sender: mpsc::UnboundedSender<ActorDeath>,
     expected: Arc<AtomicBool>,
 }
 
 /// A report that an actor stopped unexpectedly.
 #[derive(Clone, Debug)]
-pub struct Death {
+pub struct ActorDeath {
     /// The actor's type name.
     pub actor: &'static str,
     /// The panic message, or a description of how the actor stopped.
     pub reason: String,
 }
 
-impl Deaths {
+impl DeathReporter {
     /// Creates a reporter and the receiver of its reports. Each actor reports at most once.
-    pub fn new() -> (Self, mpsc::UnboundedReceiver<Death>) {
+    pub fn new() -> (Self, mpsc::UnboundedReceiver<ActorDeath>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (Self { sender, expected: Arc::default() }, receiver)
     }
 
     /// Suppresses further reports, because the node is shutting down.
-    pub fn expect(&self) {
+    pub fn silence(&self) {
         self.expected.store(true, Ordering::Relaxed);
     }
 
@@ -189,7 +189,7 @@ impl Deaths {
             "an actor stopped unexpectedly; the node is stopping"
         );
         // A node that is already gone needs no report.
-        let _ = self.sender.send(Death { actor, reason });
+        let _ = self.sender.send(ActorDeath { actor, reason });
     }
 }
 
@@ -221,7 +221,7 @@ mod tests {
 
     #[actix::test]
     async fn messages_sent_before_the_start_are_answered_after_it() {
-        let (deaths, _reports) = Deaths::new();
+        let (deaths, _reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
         let early = unstarted.addr().send(Say(7));
         let running = unstarted.start(&Arbiter::current(), &deaths, |_| Echo);
@@ -231,7 +231,7 @@ mod tests {
 
     #[actix::test]
     async fn the_wait_for_a_blocked_thread_is_recorded() {
-        let (deaths, _reports) = Deaths::new();
+        let (deaths, _reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
         let addr = unstarted.addr();
         let running = unstarted.start(&Arbiter::current(), &deaths, |_| Echo);
@@ -244,14 +244,14 @@ mod tests {
             }
             reply.await.unwrap();
         }
-        let stats = running.turns().read();
+        let stats = running.slice_stats().read();
         assert!(stats.mailbox_turns == 2 && stats.queue_age_total >= 2 * block, "{stats:?}");
         running.stop().await;
     }
 
     #[actix::test]
-    async fn an_actor_that_nobody_knows_lives_until_it_is_stopped() {
-        let (deaths, mut reports) = Deaths::new();
+    async fn unreferenced_actor_runs_until_stopped() {
+        let (deaths, mut reports) = DeathReporter::new();
         let running =
             Unstarted::<Echo>::new("Echo", 8).start(&Arbiter::current(), &deaths, |_| Echo);
         // If the actor were going to stop, one event loop iteration would be enough.
@@ -266,8 +266,8 @@ mod tests {
     }
 
     #[actix::test]
-    async fn the_end_of_its_arbiter_is_reported_for_each_actor_on_it() {
-        let (deaths, mut reports) = Deaths::new();
+    async fn stopped_arbiter_is_reported_for_each_of_its_actors() {
+        let (deaths, mut reports) = DeathReporter::new();
         let arbiter = Arbiter::new();
         let start =
             || Unstarted::<Echo>::new("Echo", 8).start(&arbiter.handle(), &deaths, |_| Echo);
@@ -286,7 +286,7 @@ mod tests {
 
     #[actix::test]
     async fn a_panic_is_reported_with_its_text_and_a_stop_is_not() {
-        let (deaths, mut reports) = Deaths::new();
+        let (deaths, mut reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
         let addr = unstarted.addr();
         let running = unstarted.start(&Arbiter::current(), &deaths, |_| Echo);

@@ -148,35 +148,35 @@ impl<E: Send, S: Send> Sink<E, S> {
 
 /// Whether a subscriber is up to date.
 #[derive(Clone, Copy)]
-enum Progress {
+enum SyncStatus {
     /// The subscriber awaits its first snapshot. Earlier events will be included in that snapshot,
     /// so they do not count as missed.
     New,
     /// The subscriber has received every event.
-    InStep,
+    UpToDate,
     /// The subscriber needs a new snapshot. `missed` counts the dropped events that have not been
     /// reported yet.
     Behind { missed: u64 },
 }
 
-struct Row<E: Send + 'static, S: Send + 'static> {
+struct SubscriberEntry<E: Send + 'static, S: Send + 'static> {
     sink: Sink<E, S>,
-    progress: Progress,
+    progress: SyncStatus,
 }
 
-impl<E: Send, S: Send> Row<E, S> {
+impl<E: Send, S: Send> SubscriberEntry<E, S> {
     /// Delivers an event, or counts it as missed. Returns `false` if the sink is closed.
     fn publish(&mut self, event: impl FnOnce() -> E) -> bool {
         match &mut self.progress {
-            Progress::New => true,
-            Progress::Behind { missed } => {
+            SyncStatus::New => true,
+            SyncStatus::Behind { missed } => {
                 *missed += 1;
                 true
             }
-            Progress::InStep => match self.sink.offer(Delivery::Event(event())) {
+            SyncStatus::UpToDate => match self.sink.offer(Delivery::Event(event())) {
                 Offered::Taken => true,
                 Offered::Full => {
-                    self.progress = Progress::Behind { missed: 1 };
+                    self.progress = SyncStatus::Behind { missed: 1 };
                     true
                 }
                 Offered::Gone => false,
@@ -188,17 +188,17 @@ impl<E: Send, S: Send> Row<E, S> {
     /// closed.
     fn catch_up(&mut self, snapshot: impl FnOnce() -> S) -> bool {
         match self.progress {
-            Progress::InStep => return !self.sink.is_gone(),
-            Progress::New | Progress::Behind { missed: 0 } => {}
-            Progress::Behind { missed } => match self.sink.offer(Delivery::Missed(missed)) {
-                Offered::Taken => self.progress = Progress::Behind { missed: 0 },
+            SyncStatus::UpToDate => return !self.sink.is_gone(),
+            SyncStatus::New | SyncStatus::Behind { missed: 0 } => {}
+            SyncStatus::Behind { missed } => match self.sink.offer(Delivery::Missed(missed)) {
+                Offered::Taken => self.progress = SyncStatus::Behind { missed: 0 },
                 Offered::Full => return true,
                 Offered::Gone => return false,
             },
         }
         match self.sink.offer(Delivery::Snapshot(snapshot())) {
             Offered::Taken => {
-                self.progress = Progress::InStep;
+                self.progress = SyncStatus::UpToDate;
                 true
             }
             Offered::Full => true,
@@ -209,7 +209,7 @@ impl<E: Send, S: Send> Row<E, S> {
 
 /// All subscribers of one stream.
 pub struct Subscribers<E: Send + 'static, S: Send + 'static> {
-    rows: Vec<Row<E, S>>,
+    rows: Vec<SubscriberEntry<E, S>>,
     retry_is_set: bool,
 }
 
@@ -226,7 +226,7 @@ where
 {
     /// Adds a subscriber. Its first delivery is the snapshot of the next [`Subscribers::catch_up`].
     pub fn add(&mut self, sink: Sink<E, S>) {
-        self.rows.push(Row { sink, progress: Progress::New });
+        self.rows.push(SubscriberEntry { sink, progress: SyncStatus::New });
     }
 
     /// Delivers an event to the subscribers that are up to date, and removes closed ones.
@@ -245,7 +245,7 @@ where
 
     /// Returns `true` if any subscriber is waiting for a snapshot.
     pub fn any_behind(&self) -> bool {
-        self.rows.iter().any(|row| !matches!(row.progress, Progress::InStep))
+        self.rows.iter().any(|row| !matches!(row.progress, SyncStatus::UpToDate))
     }
 
     /// Returns the number of subscribers.
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_misses_events_is_told_their_number_and_gets_a_fresh_snapshot() {
+    fn lagging_subscriber_gets_missed_count_then_fresh_snapshot() {
         let mut subscribers = Subscribers::default();
         let mut slow = subscriber(&mut subscribers, 2);
         subscribers.catch_up(|| 0);
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn with_room_for_one_delivery_nothing_is_told_twice_and_nothing_left_out() {
+    fn channel_of_capacity_one_reports_each_missed_event_once() {
         let mut subscribers = Subscribers::default();
         let mut tiny = subscriber(&mut subscribers, 1);
         subscribers.catch_up(|| 0);
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_one_takes_nothing_from_the_others_and_one_snapshot_serves_all() {
+    fn slow_subscribers_do_not_affect_others_and_share_one_snapshot() {
         let mut subscribers = Subscribers::default();
         let mut slow = [subscriber(&mut subscribers, 1), subscriber(&mut subscribers, 1)];
         let mut quick = subscriber(&mut subscribers, 8);
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_gone_is_forgotten() {
+    fn closed_subscriber_is_removed() {
         let mut subscribers = Subscribers::default();
         drop(subscriber(&mut subscribers, 2));
         subscribers.catch_up(|| 0);
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn an_actor_that_was_slow_accounts_for_every_event() {
+    async fn slow_actor_sees_every_event_as_delivered_or_missed() {
         let counter = Counter::default().start_fair();
         let (seen, mut deliveries) = mpsc::unbounded_channel();
         let (resume, go) = tokio::sync::watch::channel(false);

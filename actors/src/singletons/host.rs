@@ -1,4 +1,4 @@
-//! The task that drives one singleton's [`Candidate`] and polls its actor, on a handlers' arbiter.
+//! The task that drives one singleton's [`SingletonCandidate`] and polls its actor, on a handlers' arbiter.
 //!
 //! The actor is polled only while the lease named in the singleton's record is valid. Other nodes
 //! take over only after that lease has ended.
@@ -13,13 +13,15 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use meshwork_protocol::durable::singleton::Holder;
-use meshwork_protocol::durable::singleton::candidate::{Candidate, Config, Effect, Input, Reading};
+use meshwork_protocol::durable::singleton::candidate::{
+    Config, Effect, Input, Reading, SingletonCandidate,
+};
 use meshwork_protocol::durable::singleton::limits::{CALLS_MAX, LEASE_CHECK_EVERY};
 use meshwork_protocol::durable::singleton::wire::Reply;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::LeaseOf;
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State};
+use meshwork_protocol::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk, State};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::{consume_budget, unconstrained};
@@ -36,20 +38,20 @@ use crate::store::messages::{AskStore, Call};
 #[derive(Clone)]
 pub struct StoreRecipients {
     /// Reads the record.
-    pub read: Recipient<Call<ReadTurn>>,
+    pub read: Recipient<Call<ReadSerialChunk>>,
     /// Replaces the record.
-    pub commit: Recipient<Call<CommitTurn>>,
+    pub commit: Recipient<Call<CommitSerialChunk>>,
     /// Reads the holder's lease.
     pub lease_of: Recipient<Call<LeaseOf>>,
 }
 
 /// One singleton on one node.
-pub struct Host {
+pub struct SingletonHost {
     /// The singleton's name.
     pub name: String,
     /// Creates the actor from its fencing token.
     pub create: Box<dyn Fn(u64) -> Box<dyn Instance> + Send>,
-    /// The settings of the singleton's [`Candidate`].
+    /// The settings of the singleton's [`SingletonCandidate`].
     pub config: Config,
     /// This node's lease.
     pub identity: Arc<Identity>,
@@ -60,7 +62,7 @@ pub struct Host {
 }
 
 /// One run of the actor, from its start to its stop.
-struct Run {
+struct SingletonRun {
     generation: Generation,
     token: u64,
     /// Created by the first poll, so that its constructor also runs under the lease.
@@ -69,13 +71,13 @@ struct Run {
 
 type Replies = FuturesUnordered<LocalBoxFuture<'static, ()>>;
 
-impl Host {
+impl SingletonHost {
     /// Competes for the singleton until the node drains, and then stops and releases it.
     ///
     /// `requests` is closed when this returns. If its sender is dropped first, the node has failed.
     pub(super) async fn run(self, mut requests: mpsc::Receiver<Incoming>) {
-        let mut candidate = Candidate::new(self.config.clone());
-        let (mut run, mut deadline) = (None::<Run>, None::<Instant>);
+        let mut candidate = SingletonCandidate::new(self.config.clone());
+        let (mut run, mut deadline) = (None::<SingletonRun>, None::<Instant>);
         let (mut state, mut replies) = (State::default(), Replies::new());
         let mut reads = FuturesUnordered::new();
         let mut writes = FuturesUnordered::new();
@@ -88,9 +90,11 @@ impl Host {
                     Effect::Read => reads.push(self.read()),
                     Effect::Write(holder) => writes.push(self.write(&state, &holder)),
                     Effect::Start(generation, token) => {
-                        run = Some(Run { generation, token, actor: None });
+                        run = Some(SingletonRun { generation, token, actor: None });
                     }
-                    Effect::Stop if let Some(Run { actor: Some(actor), .. }) = &mut run => {
+                    Effect::Stop
+                        if let Some(SingletonRun { actor: Some(actor), .. }) = &mut run =>
+                    {
                         actor.stop();
                     }
                     Effect::Stop | Effect::Abort => {
@@ -146,7 +150,7 @@ impl Host {
     /// by itself.
     fn poll_actor(
         &self,
-        run: Option<&mut Run>,
+        run: Option<&mut SingletonRun>,
         deadline: Option<Instant>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<String>> {
@@ -167,7 +171,11 @@ impl Host {
         Poll::Ready(Some(format!("the actor panicked: {panic}")))
     }
 
-    fn create_and_poll(&self, run: &mut Run, cx: &mut Context<'_>) -> Poll<Result<(), String>> {
+    fn create_and_poll(
+        &self,
+        run: &mut SingletonRun,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), String>> {
         if let Some(actor) = &mut run.actor {
             return actor.poll(cx);
         }
@@ -180,7 +188,7 @@ impl Host {
     /// keeper reports.
     async fn read(&self) -> Option<(State, Reading)> {
         let (state, _) =
-            self.store.read.call(ReadTurn::state(Holder::key(&self.name))).await.ok()?;
+            self.store.read.call(ReadSerialChunk::state(Holder::key(&self.name))).await.ok()?;
         let holder = Holder::decode(&state).ok()?;
         let lease = match holder.lease.clone() {
             Some((node, _)) => self.store.lease_of.call(LeaseOf { node }).await.ok()?,
@@ -194,7 +202,8 @@ impl Host {
     fn write(&self, old: &State, holder: &Holder) -> impl Future<Output = bool> + use<> {
         let new = holder.encode(old, fastrand::i64(..));
         let change = Some((Holder::key(&self.name), old.version, new));
-        let committed = self.store.commit.call(CommitTurn { change, ..CommitTurn::default() });
+        let committed =
+            self.store.commit.call(CommitSerialChunk { change, ..CommitSerialChunk::default() });
         committed.map(|committed| matches!(committed, Ok(Committed::Done { .. })))
     }
 

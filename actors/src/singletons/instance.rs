@@ -21,17 +21,17 @@ use tokio::sync::oneshot;
 use crate::runtime::guard::{Guarded, drop_guarded, guarded};
 
 /// A decoded message, and a future of its encoded reply.
-pub type Letter<A> = (Envelope<A>, LocalBoxFuture<'static, Reply>);
+pub type DecodedCall<A> = (Envelope<A>, LocalBoxFuture<'static, Reply>);
 
 /// Decodes a message, or returns the reason why it is invalid.
-pub type Forward<A> = fn(&str) -> Result<Letter<A>, String>;
+pub type Forward<A> = fn(&str) -> Result<DecodedCall<A>, String>;
 
 /// The calls not yet delivered to the actor, each with a channel that confirms its delivery. The
 /// host bounds their number.
-type Inbox<A> = Rc<RefCell<VecDeque<(Envelope<A>, oneshot::Sender<()>)>>>;
+type CallInbox<A> = Rc<RefCell<VecDeque<(Envelope<A>, oneshot::Sender<()>)>>>;
 
 /// Delivers queued calls on each poll, unless the actor is blocked in `Context::wait`.
-struct InboxReader<A: Actor>(Inbox<A>);
+struct InboxReader<A: Actor>(CallInbox<A>);
 
 impl<A: Actor<Context = Context<A>>> ActorFuture<A> for InboxReader<A> {
     type Output = ();
@@ -68,28 +68,28 @@ pub fn instance<A: Actor<Context = Context<A>>>(
     actor: A,
     messages: BTreeMap<&'static str, Forward<A>>,
 ) -> Box<dyn Instance> {
-    let (mut ctx, inbox) = (Context::<A>::new(), Inbox::<A>::default());
+    let (mut ctx, inbox) = (Context::<A>::new(), CallInbox::<A>::default());
     ctx.spawn(InboxReader(inbox.clone()));
-    Box::new(Typed { life: Some(ctx.into_future(actor)), inbox, messages })
+    Box::new(TypedInstance { future: Some(ctx.into_future(actor)), inbox, messages })
 }
 
-struct Typed<A: Actor<Context = Context<A>>> {
+struct TypedInstance<A: Actor<Context = Context<A>>> {
     /// Taken only by the destructor.
-    life: Option<ContextFut<A, Context<A>>>,
-    inbox: Inbox<A>,
+    future: Option<ContextFut<A, Context<A>>>,
+    inbox: CallInbox<A>,
     messages: BTreeMap<&'static str, Forward<A>>,
 }
 
-impl<A: Actor<Context = Context<A>>> Instance for Typed<A> {
+impl<A: Actor<Context = Context<A>>> Instance for TypedInstance<A> {
     fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<Result<(), String>> {
-        let Some(life) = &mut self.life else { return Poll::Ready(Ok(())) };
-        guarded(|| life.poll_unpin(cx))?.map(Ok)
+        let Some(future) = &mut self.future else { return Poll::Ready(Ok(())) };
+        guarded(|| future.poll_unpin(cx))?.map(Ok)
     }
 
     fn stop(&mut self) {
         RefCell::take(&self.inbox).into_iter().for_each(drop_guarded);
-        if let Some(life) = &mut self.life {
-            life.ctx().stop();
+        if let Some(future) = &mut self.future {
+            future.ctx().stop();
         }
     }
 
@@ -98,7 +98,7 @@ impl<A: Actor<Context = Context<A>>> Instance for Typed<A> {
             return ready(Reply::UnknownMessage).boxed_local();
         };
         let (envelope, reply) = match guarded(|| forward(&request.json)) {
-            Ok(Ok(letter)) => letter,
+            Ok(Ok(decoded)) => decoded,
             Ok(Err(reason)) | Err(reason) => {
                 return ready(Reply::InvalidMessage(reason)).boxed_local();
             }
@@ -114,16 +114,16 @@ impl<A: Actor<Context = Context<A>>> Instance for Typed<A> {
     }
 }
 
-impl<A: Actor<Context = Context<A>>> Drop for Typed<A> {
+impl<A: Actor<Context = Context<A>>> Drop for TypedInstance<A> {
     fn drop(&mut self) {
         RefCell::take(&self.inbox).into_iter().for_each(drop_guarded);
-        let Some(mut life) = self.life.take() else { return };
-        if life.alive() {
+        let Some(mut future) = self.future.take() else { return };
+        if future.alive() {
             // If `stopping` asks to continue, this keeps messages and timers from running.
-            life.ctx().wait(actix::fut::wrap_future(pending()));
-            life.ctx().stop();
+            future.ctx().wait(actix::fut::wrap_future(pending()));
+            future.ctx().stop();
             let mut cx = task::Context::from_waker(Waker::noop());
-            if let Err(panic) = guarded(|| life.poll_unpin(&mut cx)) {
+            if let Err(panic) = guarded(|| future.poll_unpin(&mut cx)) {
                 tracing::error!(
                     panic,
                     runbook = "docs/RUNBOOK.md#panic",
@@ -132,7 +132,7 @@ impl<A: Actor<Context = Context<A>>> Drop for Typed<A> {
             }
         }
         // Otherwise the destructor of actix's future would poll the actor again.
-        life.ctx().terminate();
-        drop_guarded(life);
+        future.ctx().terminate();
+        drop_guarded(future);
     }
 }

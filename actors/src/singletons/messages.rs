@@ -6,12 +6,12 @@ use meshwork_protocol::durable::singleton::wire::{Reply, Request};
 use tokio::sync::oneshot;
 
 /// The channel on which a caller receives its reply, as JSON.
-pub type Caller = oneshot::Sender<Result<String, SingletonError>>;
+pub type SingletonCaller = oneshot::Sender<Result<String, SingletonError>>;
 
 /// Calls a singleton on any node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct CallSingleton(pub Caller, pub Request);
+pub struct CallSingleton(pub SingletonCaller, pub Request);
 
 /// Waits until a draining node has stopped and released its singletons.
 #[derive(Debug, Message)]

@@ -7,17 +7,20 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::durable::roster::limits::{ACTORS_STEP, BYTES_STEP, SINGLETONS_MAX};
+use meshwork_protocol::durable::roster::limits::{
+    ACTORS_PER_REQUEST, BYTES_PER_REQUEST, SINGLETONS_MAX,
+};
 use meshwork_protocol::id::{HandlerName, QueueName, Tenant};
 use meshwork_protocol::overview::actors::{add_singletons, add_unreadable};
-use meshwork_protocol::overview::count::{Budget, Count, Findings};
+use meshwork_protocol::overview::count::{CensusBudget, CensusFindings, Count};
 use meshwork_protocol::overview::sample::{cells, landmarks, recent};
 use meshwork_protocol::overview::stuck;
 use meshwork_protocol::store::census::{
-    LANES_MAX, Lane, ListLanes, Part, ReadBasis, SampleArrivals, SampleJobs, Sampled, ScanJobs,
+    CensusPart, LANES_MAX, Lane, ListLanes, ReadBasis, SampleArrivals, SampleJobs, Sampled,
+    ScanJobs,
 };
 use meshwork_protocol::store::roster::{ListKeys, ReadActors, after};
-use meshwork_protocol::store::stuck::Suspect;
+use meshwork_protocol::store::stuck::StuckCandidate;
 use meshwork_protocol::store::{Describe, HandlersOf, Leases, ReadJob, ReadWaits, StoreResult};
 
 use super::messages::{StoreHandle, StoreRequest};
@@ -32,10 +35,10 @@ const SAMPLE_STEP: usize = 200;
 /// Returns the error of the first request that fails.
 pub async fn take_census(
     store: &StoreHandle,
-    budget: Budget,
+    budget: CensusBudget,
     paused: &[(QueueName, u64)],
     known: &[QueueName],
-) -> StoreResult<Findings> {
+) -> StoreResult<CensusFindings> {
     // This goes first, because it waits for the jobs in SQLite's inbox.
     let lanes = lanes(store).await?;
     let mut suspects = Vec::new();
@@ -78,8 +81,8 @@ pub async fn take_census(
 /// Reads the details of a few suspects, and adds the stuck ones to `findings`.
 async fn examine(
     store: &StoreHandle,
-    findings: &mut Findings,
-    suspects: &[Suspect],
+    findings: &mut CensusFindings,
+    suspects: &[StuckCandidate],
 ) -> StoreResult<()> {
     for job in stuck::failing(suspects) {
         if let Some(record) = unless_damaged(store.call(ReadJob { job }).await)? {
@@ -113,8 +116,8 @@ fn unless_damaged<T: Default>(read: StoreResult<T>) -> StoreResult<T> {
 pub(crate) async fn read_singletons(store: &StoreHandle) -> StoreResult<Vec<(String, Holder)>> {
     let (tenant, mut singletons) = (Tenant::default_tenant().to_string(), Vec::new());
     let mut from = (tenant.clone(), Holder::KEY_PREFIX.to_owned());
-    for _ in 0..SINGLETONS_MAX.div_ceil(ACTORS_STEP) {
-        let listed = store.call(ListKeys { from, max: ACTORS_STEP }).await?;
+    for _ in 0..SINGLETONS_MAX.div_ceil(ACTORS_PER_REQUEST) {
+        let listed = store.call(ListKeys { from, max: ACTORS_PER_REQUEST }).await?;
         let names = listed.iter().map_while(|((of, key), _)| {
             key.strip_prefix(Holder::KEY_PREFIX).filter(|_| *of == tenant)
         });
@@ -123,15 +126,16 @@ pub(crate) async fn read_singletons(store: &StoreHandle) -> StoreResult<Vec<(Str
             break;
         }
         let keys = names.iter().copied().map(Holder::key).collect();
-        let rows = store.call(ReadActors { keys, messages_max: 1, bytes_max: BYTES_STEP }).await?;
+        let rows =
+            store.call(ReadActors { keys, messages_max: 1, bytes_max: BYTES_PER_REQUEST }).await?;
         for (name, row) in names.iter().zip(&rows).filter(|(_, row)| row.state.record.is_some()) {
             singletons
                 .extend(Holder::decode(&row.state).map(|holder| ((*name).to_owned(), holder)));
         }
-        if names.len() < ACTORS_STEP {
+        if names.len() < ACTORS_PER_REQUEST {
             break;
         }
-        from = after(&listed[ACTORS_STEP - 1].0);
+        from = after(&listed[ACTORS_PER_REQUEST - 1].0);
     }
     Ok(singletons)
 }
@@ -142,7 +146,7 @@ pub(crate) async fn count_halted(store: &StoreHandle) -> StoreResult<BTreeMap<Ha
     lanes.retain(|lane| lane.has_later);
     for lanes in lanes.chunks(LANES_MAX).map(<[Lane]>::to_vec) {
         let scan =
-            ScanJobs { part: Part::Distant, lanes, max: i32::MAX as usize, by_tenant: false };
+            ScanJobs { part: CensusPart::Distant, lanes, max: i32::MAX as usize, by_tenant: false };
         for tally in store.call(scan).await? {
             if tally.is_halted()
                 && let Some(handler) = tally.handler

@@ -12,7 +12,7 @@ pub const BUSY_WAIT: Duration = Duration::from_secs(10);
 
 /// The initial backoff between attempts to take the write lock. It is short because SQLite's own
 /// busy timeout can starve one of several processes for seconds.
-pub const BUSY_PAUSE: Duration = Duration::from_micros(200);
+pub const BUSY_BACKOFF: Duration = Duration::from_micros(200);
 
 /// How long a process waits for the write lock before it is overdue and other processes yield to
 /// it. This is about ten commits.
@@ -20,10 +20,10 @@ pub const OVERDUE: Duration = Duration::from_millis(10);
 
 /// A process yields to overdue processes for at most its busy wait divided by this number. The
 /// remaining time is for SQLite's own lock, in case an overdue process has been stopped.
-pub const COURTESY_PART: u32 = 10;
+pub const YIELD_DIVISOR: u32 = 10;
 
 /// The backoff of an overdue process.
-pub const OVERDUE_PAUSE: Duration = Duration::from_micros(50);
+pub const OVERDUE_BACKOFF: Duration = Duration::from_micros(50);
 
 /// How long the backoff keeps its initial value. A handful of processes can each commit several
 /// times in this period.
@@ -32,11 +32,11 @@ pub const BUSY_FAIR: Duration = Duration::from_millis(50);
 /// The backoff after a long wait, which is typical with many processes. It limits 64 processes to
 /// 32,000 attempts per second. The initial backoff would allow 320,000, which is too many for two
 /// cores.
-pub const BUSY_PAUSE_MAX: Duration = Duration::from_millis(2);
+pub const BUSY_BACKOFF_MAX: Duration = Duration::from_millis(2);
 
 const _: () = assert!(
     OVERDUE.as_micros() < BUSY_FAIR.as_micros()
-        && OVERDUE_PAUSE.as_micros() < BUSY_PAUSE.as_micros(),
+        && OVERDUE_BACKOFF.as_micros() < BUSY_BACKOFF.as_micros(),
     "the overdue go first before pauses grow, and pause less than others"
 );
 
@@ -47,7 +47,7 @@ const _: () = assert!(
 pub const CLOCK_RECORD_EVERY_MS: u64 = 10_000;
 
 /// How often a process checks that the stored clock reading has not been replaced by an older one.
-pub const CLOCK_LOOK_EVERY_MS: u64 = 1_000;
+pub const CLOCK_CHECK_EVERY_MS: u64 = 1_000;
 
 /// How often a failing store logs its error.
 pub const FAILURES_EVERY: Duration = Duration::from_secs(1);
@@ -102,16 +102,16 @@ pub const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The backoff after the first failed connection attempt. It doubles with each failure.
 #[cfg(feature = "postgres")]
-pub const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+pub const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The maximum reconnection backoff. It bounds how long a node takes to notice a promoted standby.
 #[cfg(feature = "postgres")]
-pub const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
+pub const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// The maximum extra backoff for jobs whose transaction cannot be started. It is also the interval
 /// at which that failure is logged.
 #[cfg(feature = "postgres")]
-pub const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
+pub const OUTAGE_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// An insert of more jobs than this uses a separate connection, so that it does not delay starts
 /// and completions. Smaller inserts are committed together with them.
@@ -172,7 +172,7 @@ pub const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 /// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
 /// seen it yet. This covers a poll, a nudge and a claim.
 #[cfg(feature = "postgres")]
-pub const AFFINITY_PATIENCE: Duration = Duration::from_millis(40);
+pub const AFFINITY_TIMEOUT: Duration = Duration::from_millis(40);
 
 /// The number of recent commits that are checked after a reconnection. One is not enough, because
 /// other nodes may since have changed the job of the last commit.
@@ -203,4 +203,4 @@ pub const MIGRATION_TRIES_MAX: u32 = 50;
 /// How long a claim or a batch of starts waits for the other under a backlog, so that they share a
 /// round trip. The timer rounds this up to the next millisecond.
 #[cfg(feature = "postgres")]
-pub const GATHER: Duration = Duration::from_micros(100);
+pub const BATCH_DELAY: Duration = Duration::from_micros(100);

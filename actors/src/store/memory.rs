@@ -75,7 +75,7 @@ where
         }
         let now = StoreTime {
             unix_ms: self.clock.unix_ms(),
-            steady_ms: self.clock.uptime_ms().saturating_add(self.ahead_ms),
+            monotonic_ms: self.clock.uptime_ms().saturating_add(self.ahead_ms),
         };
         let answer = self.table.apply(now, &request);
         if let Some(priority) = self.table.take_released()

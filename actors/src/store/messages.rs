@@ -14,7 +14,7 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
-use meshwork_protocol::store::kin::ReadKin;
+use meshwork_protocol::store::kin::ReadAncestry;
 use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
 use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
@@ -30,14 +30,16 @@ use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::stuck::FindStuck;
-use meshwork_protocol::store::trace::{FindBusySteps, FindCompensated, ReadStepTimes, ReadTies};
-use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
+use meshwork_protocol::store::trace::{
+    FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
+};
+use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_protocol::store::{
-    Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
-    HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues, Lookup,
-    NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register,
-    Release, Renew, Replay, Request, Retake, Retire, SetLimit, SetPaused, Shrink, Start,
-    StoreError, StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
+    Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
+    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues,
+    Lookup, NextDue, NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap,
+    Register, Release, Renew, Request, Retake, Retire, RetryJobs, SetLimit, SetPaused, Shrink,
+    Start, StoreError, StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
 };
 
 /// A request to a store, as a message.
@@ -49,7 +51,7 @@ impl<R: Request> Message for Call<R> {
 }
 
 /// The future of a store's reply to a [`Call`].
-pub type Answer<R> = Map<
+pub type ReplyFuture<R> = Map<
     RecipientRequest<Call<R>>,
     fn(
         Result<StoreResult<<R as Request>::Response>, MailboxError>,
@@ -64,7 +66,7 @@ pub trait AskStore<R: Request> {
     /// # Errors
     /// Returns the request's own errors, or [`StoreError::Stopped`] if the store has stopped. In
     /// that case the request may or may not have been executed.
-    fn call(&self, request: R) -> Answer<R>;
+    fn call(&self, request: R) -> ReplyFuture<R>;
 
     /// Sends `request` and discards the reply.
     fn tell(&self, request: R);
@@ -75,7 +77,7 @@ where
     R: Request + Send + 'static,
     R::Response: Send,
 {
-    fn call(&self, request: R) -> Answer<R> {
+    fn call(&self, request: R) -> ReplyFuture<R> {
         self.send(Call(request)).map(|answer| answer.unwrap_or(Err(StoreError::Stopped)))
     }
 
@@ -150,16 +152,16 @@ store_handle! {
     read_events: ReadEvents,
     continue_flow: Continue,
     rewind: Rewind,
-    read_turn: ReadTurn,
-    commit_turn: CommitTurn,
+    read_turn: ReadSerialChunk,
+    commit_turn: CommitSerialChunk,
     open_turns: OpenTurns,
     close_turns: CloseTurns,
     signal: PostSignal,
     mailbox: ReadMailbox,
     peek_signals: PeekSignals,
-    kin: ReadKin,
+    kin: ReadAncestry,
     step_times: ReadStepTimes,
-    ties: ReadTies,
+    ties: ReadChildEntries,
     busy_steps: FindBusySteps,
     compensated: FindCompensated,
     transfer: Transfer,
@@ -171,7 +173,7 @@ store_handle! {
     renew: Renew,
     leases: Leases,
     reap: Reap,
-    foretell: Foretell,
+    foretell: DeclareLeaseEnd,
     retire: Retire,
     write_report: WriteReport,
     list_nodes: ListNodes,
@@ -215,8 +217,8 @@ store_handle! {
     options: ReadOptions,
     prerequisites: ReadPrerequisites,
     waits: ReadWaits,
-    replay: Replay,
-    check_replay: CheckReplay,
+    replay: RetryJobs,
+    check_replay: CheckRetry,
     dependants: CancelledDependants,
     bursts: ReadBursts,
     prune: Prune,
@@ -232,7 +234,7 @@ store_handle! {
 
 impl StoreHandle {
     /// Sends a request to the store and returns its reply, like [`AskStore::call`].
-    pub fn call<R: StoreRequest<Response: Send>>(&self, request: R) -> Answer<R> {
+    pub fn call<R: StoreRequest<Response: Send>>(&self, request: R) -> ReplyFuture<R> {
         R::recipient(self).call(request)
     }
 

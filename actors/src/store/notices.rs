@@ -15,17 +15,17 @@ const NOTICES_MAX: usize = 1_024;
 
 /// The notices of a store for its node. The store listens for them until this is dropped.
 #[derive(Debug)]
-pub struct Notices(mpsc::Receiver<Notice>, Mailroom, Option<mpsc::Sender<Notice>>);
+pub struct Notices(mpsc::Receiver<Notice>, MailRouter, Option<mpsc::Sender<Notice>>);
 
 impl Notices {
     /// Creates the channel, and returns the store's sender and the node's receiver.
     pub fn new() -> (mpsc::Sender<Notice>, Self) {
         let (sender, receiver) = mpsc::channel(NOTICES_MAX);
-        (sender, Self(receiver, Mailroom::default(), None))
+        (sender, Self(receiver, MailRouter::default(), None))
     }
 
     /// Returns the router to which mail notices are diverted.
-    pub fn mailroom(&self) -> Mailroom {
+    pub fn mail_router(&self) -> MailRouter {
         self.1.clone()
     }
 
@@ -58,36 +58,36 @@ impl Notices {
 
 /// Routes mail notices to the flows that wait on this node.
 #[derive(Clone, Debug, Default)]
-pub struct Mailroom(Arc<DashMap<JobId, mpsc::Sender<u32>>>);
+pub struct MailRouter(Arc<DashMap<JobId, mpsc::Sender<u32>>>);
 
-impl Mailroom {
+impl MailRouter {
     /// Subscribes to the notices for `job`.
-    pub fn subscribe(&self, job: JobId) -> Arrivals {
+    pub fn subscribe(&self, job: JobId) -> MailSubscription {
         let (sender, digests) = mpsc::channel(STEPS_MAX);
         self.0.insert(job, sender);
-        Arrivals { mailroom: self.clone(), job, digests }
+        MailSubscription { mail_router: self.clone(), job, digests }
     }
 }
 
 /// The digests of the sources that have become ready for one job.
 #[derive(Debug)]
-pub struct Arrivals {
-    mailroom: Mailroom,
+pub struct MailSubscription {
+    mail_router: MailRouter,
     job: JobId,
     digests: mpsc::Receiver<u32>,
 }
 
-impl Arrivals {
+impl MailSubscription {
     /// Returns the next digest. If there is none, `task` is woken when one arrives.
     pub fn take(&mut self, task: &mut Context<'_>) -> Option<u32> {
         if let Poll::Ready(digest) = self.digests.poll_recv(task) { digest } else { None }
     }
 }
 
-impl Drop for Arrivals {
+impl Drop for MailSubscription {
     fn drop(&mut self) {
         // A later attempt may have subscribed already.
         self.digests.close();
-        self.mailroom.0.remove_if(&self.job, |_, sender| sender.is_closed());
+        self.mail_router.0.remove_if(&self.job, |_, sender| sender.is_closed());
     }
 }

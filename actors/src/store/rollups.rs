@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use futures_util::future::try_join_all;
-use meshwork_protocol::history::{History, Period, Rollup, Selection};
+use meshwork_protocol::history::{History, HistoryFilter, Period, Rollup};
 use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
+use meshwork_protocol::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk};
 use meshwork_protocol::store::{StoreError, StoreResult};
 
 use super::messages::StoreHandle;
@@ -21,13 +21,14 @@ const READ_STEP: usize = 12;
 pub async fn read(
     store: &StoreHandle,
     period: Period,
-    selection: &Selection,
+    selection: &HistoryFilter,
 ) -> StoreResult<History> {
     let (now_ms, mut rollups) = (store.call(ReadClock).await?, Vec::new());
     for starts in period.starts(now_ms).collect::<Vec<_>>().chunks(READ_STEP) {
-        let rows =
-            try_join_all(starts.iter().map(|at| store.call(ReadTurn::state(period.key(*at)))))
-                .await?;
+        let rows = try_join_all(
+            starts.iter().map(|at| store.call(ReadSerialChunk::state(period.key(*at)))),
+        )
+        .await?;
         rollups.extend(
             rows.iter().zip(starts).map(|(row, at)| Rollup::read(row.0.record.as_deref(), *at)),
         );
@@ -37,19 +38,19 @@ pub async fn read(
 
 /// The additions of one process that the store may not have yet.
 #[derive(Debug)]
-pub struct Writer {
+pub struct RollupWriter {
     id: u64,
     added: u64,
     unwritten: VecDeque<(u64, Rollup)>,
 }
 
-impl Default for Writer {
+impl Default for RollupWriter {
     fn default() -> Self {
         Self { id: fastrand::u64(..), added: 0, unwritten: VecDeque::new() }
     }
 }
 
-impl Writer {
+impl RollupWriter {
     /// Queues an addition. If too many are queued, the oldest is dropped.
     pub fn add(&mut self, addition: Rollup) {
         if self.unwritten.len() == UNWRITTEN_MAX {
@@ -81,13 +82,14 @@ async fn swap(
 ) -> StoreResult<()> {
     let key = period.key(addition.at_ms);
     for _ in 0..CONFLICTS_MAX {
-        let (old, _) = store.call(ReadTurn::state(key.clone())).await?;
+        let (old, _) = store.call(ReadSerialChunk::state(key.clone())).await?;
         let Some(sum) = addition.added_to(old.record.as_deref(), period, id, now_ms) else {
             return Ok(());
         };
         let change =
             Some((key.clone(), old.version, old.with(Some(sum.into()), fastrand::i64(..))));
-        if store.call(CommitTurn { change, ..CommitTurn::default() }).await? != Committed::Conflict
+        if store.call(CommitSerialChunk { change, ..CommitSerialChunk::default() }).await?
+            != Committed::Conflict
         {
             return Ok(());
         }

@@ -38,7 +38,7 @@ use crate::transport::links::{Connector, LinkError, Stream, connect};
 /// their length prefix.
 const READ_BYTES: usize = 2 << 10;
 
-/// The size of one read of a [`Reader`], whose frames are batches.
+/// The size of one read of a [`ChannelReader`], whose frames are batches.
 const BATCH_READ_BYTES: usize = 16 << 10;
 
 type Buffered = BufReader<Box<dyn Stream>>;
@@ -82,7 +82,7 @@ impl Endpoint {
         port: Port,
         stream: Box<dyn Stream>,
     ) -> Result<(Channel, Sender), LinkError> {
-        let (channel, hello) = self.greet(port, stream).await?;
+        let (channel, hello) = self.handshake(port, stream).await?;
         Ok((channel, self.local(port).accept(hello)?))
     }
 
@@ -111,10 +111,10 @@ impl Endpoint {
     /// # Errors
     /// Returns the same errors as [`Endpoint::initiate`].
     pub async fn identify(&self, stream: Box<dyn Stream>) -> Result<Sender, LinkError> {
-        Ok(self.greet(Port::Gossip, stream).await?.1.from)
+        Ok(self.handshake(Port::Gossip, stream).await?.1.from)
     }
 
-    async fn greet(
+    async fn handshake(
         &self,
         port: Port,
         stream: Box<dyn Stream>,
@@ -164,7 +164,7 @@ impl Endpoint {
     }
 
     fn channel(&self, frames: Frames, cipher: Cipher) -> Channel {
-        Channel { frames, keys: Keys { cipher, keyring: self.keyring.clone() } }
+        Channel { frames, keys: ChannelKeys { cipher, keyring: self.keyring.clone() } }
     }
 
     fn local(&self, port: Port) -> Local {
@@ -181,7 +181,7 @@ impl Endpoint {
 /// A stream to a peer that has completed the handshake. It is unusable after any error.
 pub struct Channel {
     frames: Frames,
-    keys: Keys,
+    keys: ChannelKeys,
 }
 
 impl Channel {
@@ -224,22 +224,23 @@ impl Channel {
     }
 
     /// Separates the two directions, so that both can be used at once.
-    pub(crate) fn split(self) -> (Reader, Writer) {
+    pub(crate) fn split(self) -> (ChannelReader, ChannelWriter) {
         let Frames { stream, gossip } = self.frames;
         let ((read, write), keys) = (tokio::io::split(stream), Rc::new(RefCell::new(self.keys)));
         let read = BufReader::with_capacity(BATCH_READ_BYTES, read);
-        let reader = Reader { frames: Frames { stream: read, gossip: None }, keys: keys.clone() };
-        (reader, Writer { frames: Frames { stream: write, gossip }, keys })
+        let reader =
+            ChannelReader { frames: Frames { stream: read, gossip: None }, keys: keys.clone() };
+        (reader, ChannelWriter { frames: Frames { stream: write, gossip }, keys })
     }
 }
 
 /// The incoming direction of a [`Channel`].
-pub(crate) struct Reader {
+pub(crate) struct ChannelReader {
     frames: Frames<BufReader<ReadHalf<Buffered>>>,
-    keys: Rc<RefCell<Keys>>,
+    keys: Rc<RefCell<ChannelKeys>>,
 }
 
-impl Reader {
+impl ChannelReader {
     /// Reads one message, without a timeout. The end of the stream is an error. Not cancel safe.
     pub(crate) async fn receive<T: DeserializeOwned>(&mut self) -> Result<T, LinkError> {
         let payload = self.frames.read_frame(frame_len).await?.ok_or_else(closed)?;
@@ -248,12 +249,12 @@ impl Reader {
 }
 
 /// The outgoing direction of a [`Channel`].
-pub(crate) struct Writer {
+pub(crate) struct ChannelWriter {
     frames: Frames<WriteHalf<Buffered>>,
-    keys: Rc<RefCell<Keys>>,
+    keys: Rc<RefCell<ChannelKeys>>,
 }
 
-impl Writer {
+impl ChannelWriter {
     /// See [`Channel::is_outdated`].
     pub(crate) fn is_outdated(&self) -> bool {
         self.keys.borrow().is_outdated()
@@ -267,12 +268,12 @@ impl Writer {
 }
 
 /// A stream's cipher, and the keyring that must still allow it.
-struct Keys {
+struct ChannelKeys {
     cipher: Cipher,
     keyring: Arc<ArcSwap<Keyring>>,
 }
 
-impl Keys {
+impl ChannelKeys {
     fn is_outdated(&self) -> bool {
         self.cipher.is_outdated(&self.keyring.load())
     }
@@ -356,7 +357,7 @@ pub(crate) mod tests {
     }
 
     #[actix::test]
-    async fn a_peer_that_stops_reading_is_given_up() {
+    async fn send_times_out_when_peer_stops_reading() {
         tokio::time::pause();
         let (mut near, _far) = pair(&endpoint("a", 1), &endpoint("b", 1)).await;
         let error = near.send(&"x".repeat(1_000)).await.unwrap_err();
@@ -364,7 +365,7 @@ pub(crate) mod tests {
     }
 
     #[actix::test]
-    async fn a_channel_is_outdated_by_a_new_primary_and_ends_with_its_key() {
+    async fn channel_is_outdated_by_new_primary_key_and_fails_when_its_key_is_removed() {
         let (a, b) = (endpoint("a", 1), endpoint("b", 1));
         let (mut near, mut far) = pair(&a, &b).await;
         for (keys, is_outdated) in [([1, 2], false), ([2, 1], true)] {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use actix_rt::task::{JoinHandle, yield_now};
 use actix_rt::time::sleep;
 use meshwork_protocol::limits::{GOSSIP_STREAMS_MAX, STEAL_STREAMS_MAX};
-use meshwork_protocol::transport::connections::{Connection, Connections, Stage};
+use meshwork_protocol::transport::connections::{ConnectionPhase, Connections, InboundConnection};
 use meshwork_protocol::transport::handshake::{Port, Responder};
 use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::stream::StreamError;
@@ -26,7 +26,7 @@ use crate::transport::refusals::Refusals;
 
 /// The backoff after a failed `accept`, because an immediate retry would hit the same resource
 /// shortage.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A peer that has passed the handshake.
 pub struct Admitted {
@@ -37,16 +37,16 @@ pub struct Admitted {
     /// The peer's IP address.
     pub source: IpAddr,
     /// The connection's entry in the listener's limits.
-    pub place: Place,
+    pub entry: ConnectionEntry,
 }
 
 /// A handle to one connection's entry in its listener's limits.
-pub struct Place(Rc<Listener>, Connection);
+pub struct ConnectionEntry(Rc<PortListener>, InboundConnection);
 
-impl Place {
+impl ConnectionEntry {
     /// Counts the connection against the limit for application traffic instead.
     pub(crate) fn move_to_parcels(&self) {
-        self.0.enter(self.1, Stage::Parcels);
+        self.0.enter(self.1, ConnectionPhase::Parcels);
     }
 }
 
@@ -63,14 +63,15 @@ pub async fn listen(
         Port::Steal => STEAL_STREAMS_MAX,
     }));
     let (tasks, refusals) = Default::default();
-    let listener = CloseOnDrop(Rc::new(Listener { endpoint, port, connections, tasks, refusals }));
+    let listener =
+        CloseOnDrop(Rc::new(PortListener { endpoint, port, connections, tasks, refusals }));
     let (CloseOnDrop(listener), serve) = (&listener, Rc::new(serve));
     let mut number = 0;
     loop {
         let (stream, from) = accept(&tcp).await;
         number += 1;
-        let connection = Connection { source: from.ip(), number };
-        listener.enter(connection, Stage::Accepted);
+        let connection = InboundConnection { source: from.ip(), number };
+        listener.enter(connection, ConnectionPhase::Accepted);
         let task = actix_rt::spawn({
             let (listener, serve) = (listener.clone(), serve.clone());
             async move {
@@ -89,18 +90,18 @@ pub async fn listen(
     }
 }
 
-struct Listener {
+struct PortListener {
     endpoint: Endpoint,
     port: Port,
     connections: RefCell<Connections>,
-    tasks: RefCell<HashMap<Connection, JoinHandle<()>>>,
+    tasks: RefCell<HashMap<InboundConnection, JoinHandle<()>>>,
     refusals: Refusals,
 }
 
-impl Listener {
+impl PortListener {
     async fn admit(
         self: &Rc<Self>,
-        connection: Connection,
+        connection: InboundConnection,
         stream: TcpStream,
     ) -> Result<Admitted, LinkError> {
         stream.set_nodelay(true)?;
@@ -109,17 +110,17 @@ impl Listener {
             let may =
                 self.connections.borrow_mut().may_reply(Clock.now(), source, opening.fingerprint());
             if may {
-                self.enter(connection, Stage::Opened);
+                self.enter(connection, ConnectionPhase::Opened);
             }
             may
         };
         let (channel, peer) = self.endpoint.respond(self.port, Box::new(stream), may_reply).await?;
-        self.enter(connection, Stage::Confirmed);
-        Ok(Admitted { channel, peer, source, place: Place(self.clone(), connection) })
+        self.enter(connection, ConnectionPhase::Confirmed);
+        Ok(Admitted { channel, peer, source, entry: ConnectionEntry(self.clone(), connection) })
     }
 
-    fn enter(&self, connection: Connection, stage: Stage) {
-        let displaced = self.connections.borrow_mut().enter(connection, stage);
+    fn enter(&self, connection: InboundConnection, phase: ConnectionPhase) {
+        let displaced = self.connections.borrow_mut().enter(connection, phase);
         if let Some(task) = displaced.and_then(|it| self.tasks.borrow_mut().remove(&it)) {
             self.endpoint.metrics.streams_displaced.increment();
             task.abort();
@@ -138,7 +139,7 @@ impl Listener {
     }
 }
 
-struct CloseOnDrop(Rc<Listener>);
+struct CloseOnDrop(Rc<PortListener>);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
@@ -161,7 +162,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
                     runbook = "docs/RUNBOOK.md#system-limits",
                     "failed to accept a TCP connection; retrying",
                 );
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use actix::prelude::*;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::parcel::ParcelService;
 
 /// Sends payloads to a service on another node.
 ///
@@ -15,7 +15,7 @@ pub struct Dispatch {
     /// The receiving node.
     pub to: NodeId,
     /// The receiving service.
-    pub service: Service,
+    pub service: ParcelService,
     /// The payloads, each of at most [`PARCEL_BYTES_MAX`](meshwork_protocol::limits::PARCEL_BYTES_MAX).
     pub payloads: Vec<Vec<u8>>,
 }

@@ -36,7 +36,7 @@ impl Count {
 }
 
 /// Yields until `count` reaches `all`, and returns its largest increase during one yield.
-async fn most_between_turns(count: &Count, all: usize) -> usize {
+async fn max_per_time_slice(count: &Count, all: usize) -> usize {
     let (mut most, mut before) = (0, count.get());
     while count.get() < all {
         yield_now().await;
@@ -64,13 +64,13 @@ impl Handler<Add> for Plain {
     }
 }
 
-struct Courteous(Count);
+struct Yielding(Count);
 
-impl Actor for Courteous {
+impl Actor for Yielding {
     type Context = Context<Self>;
 }
 
-impl Handler<Add> for Courteous {
+impl Handler<Add> for Yielding {
     type Result = ();
 
     fn handle(&mut self, _: Add, ctx: &mut Self::Context) {
@@ -99,23 +99,23 @@ impl Handler<Add> for Fair {
 }
 
 #[actix::test]
-async fn a_flood_of_messages_leaves_others_their_turns() {
+async fn message_flood_does_not_starve_other_tasks() {
     const FLOOD: usize = 10_000;
     let count = Count::default();
     let plain = Plain(count.clone()).start();
     (0..FLOOD).for_each(|_| plain.do_send(Add));
-    assert_eq!(most_between_turns(&count, FLOOD).await, FLOOD, "that is what actix does");
+    assert_eq!(max_per_time_slice(&count, FLOOD).await, FLOOD, "that is what actix does");
 
     let count = Count::default();
-    let courteous = Courteous(count.clone()).start();
+    let courteous = Yielding(count.clone()).start();
     (0..FLOOD).for_each(|_| courteous.do_send(Add));
-    assert_eq!(most_between_turns(&count, FLOOD).await, 32);
+    assert_eq!(max_per_time_slice(&count, FLOOD).await, 32);
 
     let count = Count::default();
     let fair = Fair { count: count.clone(), ..Fair::default() };
     let fair = Fair::create_fair(COUNTED, |_| fair);
     (0..FLOOD).for_each(|_| fair.do_send(Add));
-    assert_eq!(most_between_turns(&count, FLOOD).await, 64);
+    assert_eq!(max_per_time_slice(&count, FLOOD).await, 64);
     fair.ping().await.unwrap();
     let turns = fair.turns();
     assert_eq!((turns.messages, turns.messages_max), (FLOOD as u64, 64));
@@ -197,7 +197,7 @@ async fn extreme_budgets_make_progress_and_then_idle() {
 }
 
 #[actix::test]
-async fn what_an_actor_was_sent_before_its_last_address_went_is_handled() {
+async fn queued_messages_are_handled_after_last_address_is_dropped() {
     let count = Count::default();
     let fair = Fair { count: count.clone(), ..Fair::default() };
     let fair = Fair::create_fair(COUNTED, |_| fair);
@@ -212,27 +212,27 @@ async fn what_an_actor_was_sent_before_its_last_address_went_is_handled() {
 
 /// A source of work that keeps an actor busy forever.
 #[derive(Clone, Copy, Debug)]
-enum Greed {
+enum EndlessWork {
     Messages,
-    Notices,
+    Notifications,
     Stream,
     Future,
 }
 
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Again(Greed);
+struct Again(EndlessWork);
 
 impl Handler<Again> for Fair {
     type Result = ();
 
-    fn handle(&mut self, Again(greed): Again, ctx: &mut Self::Context) {
+    fn handle(&mut self, Again(work): Again, ctx: &mut Self::Context) {
         self.count.add();
-        match greed {
-            Greed::Messages => ctx.address().do_send(Again(greed)),
-            Greed::Notices => ctx.notify(Again(greed)),
-            Greed::Stream => drop(ctx.add_stream(stream::repeat(()))),
-            Greed::Future => {
+        match work {
+            EndlessWork::Messages => ctx.address().do_send(Again(work)),
+            EndlessWork::Notifications => ctx.notify(Again(work)),
+            EndlessWork::Stream => drop(ctx.add_stream(stream::repeat(()))),
+            EndlessWork::Future => {
                 // This future is always woken, and uses up the whole cooperative budget.
                 let greedy = poll_fn(|cx| {
                     while let Poll::Ready(unit) = tokio::task::coop::poll_proceed(cx) {
@@ -253,8 +253,13 @@ impl StreamHandler<()> for Fair {
 }
 
 #[actix::test]
-async fn timers_go_off_and_others_have_turns_whatever_an_actor_does_without_an_end() {
-    for greed in [Greed::Messages, Greed::Notices, Greed::Stream, Greed::Future] {
+async fn endless_work_starves_neither_timers_nor_other_tasks() {
+    for work in [
+        EndlessWork::Messages,
+        EndlessWork::Notifications,
+        EndlessWork::Stream,
+        EndlessWork::Future,
+    ] {
         let ticked = Rc::new(Notify::new());
         let fair = Fair { ticked: ticked.clone(), ..Fair::default() };
         let fair = Fair::create_fair(Budget::default(), |ctx| {
@@ -266,7 +271,7 @@ async fn timers_go_off_and_others_have_turns_whatever_an_actor_does_without_an_e
             });
             fair
         });
-        fair.do_send(Again(greed));
+        fair.do_send(Again(work));
         // With actix's own context, this test would never be polled again.
         ticked.notified().await;
         fair.ping().await.unwrap();
@@ -274,12 +279,12 @@ async fn timers_go_off_and_others_have_turns_whatever_an_actor_does_without_an_e
         while fair.connected() {
             yield_now().await;
         }
-        println!("{greed:?}: {:?}", fair.turns());
+        println!("{work:?}: {:?}", fair.turns());
     }
 }
 
 #[actix::test]
-async fn it_is_reached_past_a_full_mailbox_and_serves_nobody_who_has_given_up() {
+async fn ping_and_stop_bypass_backlog_and_abandoned_requests_are_skipped() {
     let count = Count::default();
     let fair = Fair { count: count.clone(), ..Fair::default() };
     let fair = Fair::create_fair(COUNTED, |_| fair);
@@ -298,22 +303,22 @@ async fn it_is_reached_past_a_full_mailbox_and_serves_nobody_who_has_given_up() 
 }
 
 /// An actor that panics on every odd number, and counts how often it was started.
-struct Unlucky {
-    lives: Count,
+struct Panicking {
+    starts: Count,
     handled: u32,
 }
 
-impl Actor for Unlucky {
+impl Actor for Panicking {
     type Context = FairContext<Self>;
 
     fn started(&mut self, _: &mut Self::Context) {
-        self.lives.add();
+        self.starts.add();
     }
 }
 
-impl Supervised for Unlucky {
+impl Supervised for Panicking {
     fn restarting(&mut self, _: &mut Self::Context) {
-        *self = Self { lives: self.lives.clone(), handled: 0 };
+        *self = Self { starts: self.starts.clone(), handled: 0 };
     }
 }
 
@@ -321,7 +326,7 @@ impl Supervised for Unlucky {
 #[rtype(result = "u32")]
 struct Try(u32);
 
-impl Handler<Try> for Unlucky {
+impl Handler<Try> for Panicking {
     type Result = u32;
 
     fn handle(&mut self, Try(n): Try, _: &mut Self::Context) -> u32 {
@@ -332,9 +337,9 @@ impl Handler<Try> for Unlucky {
 }
 
 #[actix::test]
-async fn a_supervised_actor_lives_again_after_a_panic_with_its_address_and_its_mail() {
-    let lives = Count::default();
-    let unlucky = Unlucky { lives: lives.clone(), handled: 0 };
+async fn supervised_actor_restarts_after_panic_and_keeps_address_and_messages() {
+    let starts = Count::default();
+    let unlucky = Panicking { starts: starts.clone(), handled: 0 };
     let within = Duration::from_secs(600);
     let addr = unlucky.start_fair_supervised(Restarts { max: 3, within });
     let answers = futures_util::future::join_all((0..6).map(|n| addr.send(Try(n)))).await;
@@ -342,17 +347,17 @@ async fn a_supervised_actor_lives_again_after_a_panic_with_its_address_and_its_m
     // Only the messages that caused a panic get no reply.
     assert_eq!(answers, [Some(1), None, Some(1), None, Some(1), None]);
     assert_eq!(addr.send(Try(6)).await.unwrap(), 1);
-    assert_eq!(lives.get(), 4);
+    assert_eq!(starts.get(), 4);
     // The fourth panic exceeds the restart limit.
     addr.send(Try(7)).await.unwrap_err();
     addr.ping().await.unwrap_err();
 }
 
-/// Runs futures that each receive one ready message, in the stream that `crowd` builds. Returns the
+/// Runs futures that each receive one ready message, in the stream that `make_stream` builds. Returns the
 /// total number of polls, and the most futures that finished in one time slice.
 async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
     futures: usize,
-    crowd: impl FnOnce(Vec<Pin<Box<dyn Future<Output = ()>>>>) -> S,
+    make_stream: impl FnOnce(Vec<Pin<Box<dyn Future<Output = ()>>>>) -> S,
 ) -> (usize, usize) {
     let (polls, done) = (Count::default(), Count::default());
     let future = |_| {
@@ -365,40 +370,40 @@ async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
         });
         Box::pin(receive) as Pin<Box<dyn Future<Output = ()>>>
     };
-    let mut crowd = crowd((0..futures).map(future).collect());
+    let mut make_stream = make_stream((0..futures).map(future).collect());
     let counted = done.clone();
     let work = async move {
-        while crowd.next().await.is_some() {
+        while make_stream.next().await.is_some() {
             counted.add();
         }
     };
     actix_rt::spawn(work);
-    let most = most_between_turns(&done, futures).await;
+    let most = max_per_time_slice(&done, futures).await;
     (polls.get(), most)
 }
 
 #[actix::test]
-async fn a_set_polls_each_future_once_and_ends_its_turn_where_the_budget_does() {
-    const CROWD: usize = 10_000;
-    let (polls, _) = polls_of(CROWD, FuturesUnordered::from_iter).await;
-    assert!(polls > 2 * CROWD, "FuturesUnordered does not see that the budget is gone: {polls}");
+async fn set_polls_each_future_once_and_yields_when_budget_is_spent() {
+    const FUTURES: usize = 10_000;
+    let (polls, _) = polls_of(FUTURES, FuturesUnordered::from_iter).await;
+    assert!(polls > 2 * FUTURES, "FuturesUnordered does not see that the budget is gone: {polls}");
     let counted = |futures: Vec<_>| {
         let mut set = TenantSet::with_budget(COUNTED);
         set.extend(futures);
         set
     };
-    let (polls, most) = polls_of(CROWD, counted).await;
+    let (polls, most) = polls_of(FUTURES, counted).await;
     assert_eq!(most, 64);
-    assert!(polls <= CROWD + CROWD / 10, "{polls} polls for {CROWD} messages");
+    assert!(polls <= FUTURES + FUTURES / 10, "{polls} polls for {FUTURES} messages");
 }
 
 /// Wakes itself when it is polled, and when it is dropped.
-struct Restless {
+struct SelfWaking {
     polls_left: u32,
     waker: Option<std::task::Waker>,
 }
 
-impl Future for Restless {
+impl Future for SelfWaking {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
@@ -412,7 +417,7 @@ impl Future for Restless {
     }
 }
 
-impl Drop for Restless {
+impl Drop for SelfWaking {
     fn drop(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -421,9 +426,9 @@ impl Drop for Restless {
 }
 
 #[actix::test]
-async fn futures_that_wake_themselves_take_turns_and_leave_nothing_behind() {
+async fn self_waking_futures_run_round_robin_and_free_their_entries() {
     let mut set = TenantSet::with_budget(COUNTED);
-    let restless = |polls_left| Restless { polls_left, waker: None };
+    let restless = |polls_left| SelfWaking { polls_left, waker: None };
     // One future never finishes, but the others do.
     set.push(restless(u32::MAX));
     set.extend((0..100).map(|_| restless(3)));
@@ -436,11 +441,11 @@ async fn futures_that_wake_themselves_take_turns_and_leave_nothing_behind() {
     set.next().await.unwrap();
     assert_eq!(set.len(), 1);
     drop(set);
-    assert!(TenantSet::<Restless>::new().next().await.is_none());
+    assert!(TenantSet::<SelfWaking>::new().next().await.is_none());
 }
 
 #[actix::test]
-async fn what_is_charged_ends_its_task_s_turn_sooner() {
+async fn charged_stream_yields_sooner() {
     let most_of = async |cost| {
         let count = Count::default();
         let counted = count.clone();
@@ -449,14 +454,14 @@ async fn what_is_charged_ends_its_task_s_turn_sooner() {
             counted.add();
             std::future::ready(())
         }));
-        most_between_turns(&count, 1_000).await
+        max_per_time_slice(&count, 1_000).await
     };
     assert_eq!(most_of(0).await, 1_000, "a stream without a socket is free");
     assert_eq!(most_of(16).await, 8, "of 128 units");
 }
 
 #[actix::test]
-async fn a_set_whose_futures_wake_themselves_has_one_turn_at_a_time() {
+async fn set_of_self_waking_futures_yields_after_each_time_slice() {
     const POLLS: usize = 10_000;
     let count = Count::default();
     let counted = count.clone();
@@ -468,5 +473,5 @@ async fn a_set_whose_futures_wake_themselves_has_one_turn_at_a_time() {
     let mut set = TenantSet::with_budget(COUNTED);
     set.push(greedy);
     actix_rt::spawn(async move { set.next().await });
-    assert_eq!(most_between_turns(&count, POLLS).await, 64);
+    assert_eq!(max_per_time_slice(&count, POLLS).await, 64);
 }

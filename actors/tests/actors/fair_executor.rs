@@ -54,7 +54,7 @@ async fn a_tenant_gains_nothing_by_more_futures_or_by_waking_itself() {
 }
 
 #[actix::test]
-async fn others_of_the_thread_have_a_turn_after_each_of_the_executor() {
+async fn executor_yields_to_other_tasks_after_each_time_slice() {
     let turn = Budget { steps: 8, time: Duration::MAX };
     let executor = FairExecutor::start(ExecutorOptions { turn, ..ExecutorOptions::default() });
     let polls = Rc::new(Cell::new(0));
@@ -127,7 +127,7 @@ async fn wake_ups_from_other_threads_arrive() {
 }
 
 #[actix::test]
-async fn what_is_too_much_is_refused_and_dropped() {
+async fn futures_over_the_limit_are_rejected_and_dropped() {
     let options = ExecutorOptions { tenant_max: 2, max: 3, ..stepwise() };
     let executor = FairExecutor::start(options);
     let released = Rc::new(Notify::new());
@@ -147,7 +147,7 @@ async fn what_is_too_much_is_refused_and_dropped() {
 }
 
 #[actix::test]
-async fn it_goes_on_without_handles_until_its_futures_end() {
+async fn executor_finishes_its_futures_after_handles_are_dropped() {
     let order = Rc::new(RefCell::new(Vec::new()));
     let (go, gone) = (Rc::new(Notify::new()), Rc::new(Notify::new()));
     let executor = FairExecutor::start(stepwise());

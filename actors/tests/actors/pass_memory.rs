@@ -13,7 +13,7 @@ use meshwork_actors::passes::client::{ClientOptions, PassClient};
 use meshwork_actors::passes::directory::host::PassHost;
 use meshwork_actors::passes::memory::locks::LockFile;
 use meshwork_actors::passes::memory::seat::WorkerSeat;
-use meshwork_protocol::passes::frame::{Reply, Status};
+use meshwork_protocol::passes::frame::{ReplyDescriptor, ReplyStatus};
 use meshwork_protocol::passes::layout::{Geometry, Layout};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
 use proptest::prelude::*;
@@ -126,8 +126,11 @@ impl Bench {
                         writer.write(part);
                     }
                     in_flight.answer = Some(result);
-                    let reply =
-                        Reply { status: Status::Returned, bytes: result as u32, cut: false };
+                    let reply = ReplyDescriptor {
+                        status: ReplyStatus::Returned,
+                        bytes: result as u32,
+                        cut: false,
+                    };
                     call.complete(reply);
                 }
                 self.host.leave_worker(seat);
@@ -172,7 +175,7 @@ impl Bench {
 }
 
 #[test]
-fn every_byte_of_a_ring_on_the_heap_is_its_own() {
+fn heap_ring_accesses_stay_in_bounds() {
     // A memory checker makes each step many times slower.
     let cases = if std::env::var_os("MESHWORK_MEMORY_CHECKED").is_some() { 12 } else { 128 };
     let mut runner = TestRunner::new(ProptestConfig { cases, ..ProptestConfig::default() });
@@ -191,7 +194,7 @@ fn every_byte_of_a_ring_on_the_heap_is_its_own() {
 
 /// Fills every buffer completely, which also touches the last byte of the allocation.
 #[test]
-fn a_range_full_of_the_largest_fits() {
+fn range_fits_maximum_payload_in_every_slot() {
     let mut bench = Bench::new();
     for step in [
         Step::Submit { args: PAYLOAD, low: false },

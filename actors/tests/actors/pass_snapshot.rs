@@ -31,7 +31,7 @@ fn join(host: &Arc<PassHost>, name: &str) -> PassClient {
 }
 
 #[test]
-fn a_look_shows_who_is_there_and_what_is_in_flight() {
+fn snapshot_shows_workers_clients_and_passes_in_flight() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let registry = PassRegistry::new();
@@ -112,7 +112,7 @@ fn a_look_shows_who_is_there_and_what_is_in_flight() {
 }
 
 #[test]
-fn the_dead_are_told_from_the_living_and_from_those_who_left() {
+fn snapshot_distinguishes_dead_live_and_departed_processes() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let killed = host.join_worker("killed").unwrap();
@@ -139,7 +139,7 @@ fn the_dead_are_told_from_the_living_and_from_those_who_left() {
 }
 
 /// Takes snapshots while another thread runs `change`. Returns the first error.
-fn look_during(directory: &Path, change: impl FnOnce() + Send) -> Result<(), OpenError> {
+fn snapshot_during(directory: &Path, change: impl FnOnce() + Send) -> Result<(), OpenError> {
     std::thread::scope(|scope| {
         let changer = scope.spawn(change);
         while !changer.is_finished() {
@@ -150,12 +150,12 @@ fn look_during(directory: &Path, change: impl FnOnce() + Send) -> Result<(), Ope
 }
 
 #[test]
-fn look_reports_a_directory_that_is_moved_meanwhile() {
+fn snapshot_reports_concurrently_moved_directory() {
     let folder = tempfile::tempdir().unwrap();
     let [directory, moved] = ["passes", "moved"].map(|name| folder.path().join(name));
     drop(open(&directory));
     for _ in 0..300 {
-        let result = look_during(&directory, || std::fs::rename(&directory, &moved).unwrap());
+        let result = snapshot_during(&directory, || std::fs::rename(&directory, &moved).unwrap());
         let error = result.unwrap_err().to_string();
         assert!(error.contains("there is no such directory"), "{error}");
         std::fs::rename(&moved, &directory).unwrap();
@@ -163,19 +163,19 @@ fn look_reports_a_directory_that_is_moved_meanwhile() {
 }
 
 #[test]
-fn look_follows_a_directory_that_is_replaced_meanwhile() {
+fn snapshot_follows_concurrently_replaced_directory() {
     let folder = tempfile::tempdir().unwrap();
     let [directory, other] = ["passes", "other"].map(|name| folder.path().join(name));
     drop((open(&directory), open(&other)));
     let swap = || renameat_with(CWD, &directory, CWD, &other, RenameFlags::EXCHANGE).unwrap();
     for _ in 0..300 {
-        let result = look_during(&directory, swap);
+        let result = snapshot_during(&directory, swap);
         assert!(result.is_ok(), "{result:?}");
     }
 }
 
 #[test]
-fn a_look_takes_no_lock_and_makes_no_file() {
+fn snapshot_takes_no_lock_and_creates_no_file() {
     let directory = tempfile::tempdir().unwrap();
     let gone = directory.path().join("gone");
     let error = |path: &Path| PassHost::look(path).unwrap_err();
@@ -205,7 +205,7 @@ fn a_look_takes_no_lock_and_makes_no_file() {
 }
 
 #[test]
-fn rates_count_a_rows_new_holder_from_zero() {
+fn rates_count_from_zero_when_row_changes_owner() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _seats = [host.join_worker("a").unwrap(), host.join_worker("b").unwrap()];

@@ -52,7 +52,7 @@ fn next(client: &PassClient) -> Completion<'static> {
 }
 
 #[test]
-fn arguments_and_results_of_every_size_come_whole() {
+fn arguments_and_results_of_every_size_arrive_intact() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _worker = WorkerThread::spawn(&host, registry(), &WorkerOptions::default()).unwrap();
@@ -75,7 +75,7 @@ fn arguments_and_results_of_every_size_come_whole() {
 }
 
 #[test]
-fn errors_and_panics_are_results_and_the_worker_lives_on() {
+fn worker_returns_errors_and_panics_and_keeps_running() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _worker = WorkerThread::spawn(&host, registry(), &WorkerOptions::default()).unwrap();
@@ -89,7 +89,7 @@ fn errors_and_panics_are_results_and_the_worker_lives_on() {
 }
 
 #[test]
-fn a_full_range_is_busy_and_loses_nothing() {
+fn full_range_returns_busy_and_loses_no_pass() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("full")).unwrap();
@@ -110,7 +110,7 @@ fn a_full_range_is_busy_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_call_is_awaited_and_so_is_room() {
+async fn async_call_waits_for_free_slot_and_reply() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("async")).unwrap();
@@ -132,7 +132,7 @@ async fn a_call_is_awaited_and_so_is_room() {
 
 /// Each completion reaches its intended recipient, no matter which thread collects it.
 #[test]
-fn a_caller_that_polls_hands_on_what_the_sink_and_the_callers_await() {
+fn poller_forwards_completions_to_sink_and_async_callers() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("mixed")).unwrap();
@@ -169,7 +169,7 @@ fn a_caller_that_polls_hands_on_what_the_sink_and_the_callers_await() {
 /// Uses every submission method on one small client, each from its own thread. Each completion
 /// reaches its recipient once, and no pass slot leaks.
 #[test]
-fn all_ways_to_submit_share_a_client() {
+fn all_submission_methods_can_share_one_client() {
     const EACH: u64 = 5_000;
     const CALLS: u64 = 10 * EACH;
     let directory = tempfile::tempdir().unwrap();
@@ -239,7 +239,7 @@ fn all_ways_to_submit_share_a_client() {
 }
 
 #[test]
-fn of_a_batch_all_passes_are_taken_or_none() {
+fn batch_of_passes_is_accepted_atomically() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("batch")).unwrap();
@@ -265,7 +265,7 @@ fn of_a_batch_all_passes_are_taken_or_none() {
 }
 
 #[test]
-fn what_nobody_can_run_comes_back_after_the_stated_time() {
+fn pass_without_worker_fails_after_timeout() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let options = ClientOptions { no_worker_after: Duration::from_millis(200), ..named("nobody") };
@@ -279,7 +279,7 @@ fn what_nobody_can_run_comes_back_after_the_stated_time() {
 }
 
 #[test]
-fn a_pass_is_taken_back_until_it_is_claimed() {
+fn pass_can_be_cancelled_until_claimed() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("cancel")).unwrap();
@@ -325,7 +325,7 @@ fn a_poller_that_panics_loses_nothing() {
 }
 
 #[test]
-fn a_sink_that_panics_is_told_of_the_next() {
+fn sink_still_receives_completions_after_panic() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("sink")).unwrap();
@@ -344,7 +344,7 @@ fn a_sink_that_panics_is_told_of_the_next() {
 }
 
 #[test]
-fn ends_that_nobody_polls_keep_their_slots_also_of_what_was_taken_back() {
+fn unpolled_cancelled_passes_keep_their_slots() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("cancels")).unwrap();
@@ -359,7 +359,7 @@ fn ends_that_nobody_polls_keep_their_slots_also_of_what_was_taken_back() {
 }
 
 #[test]
-fn passes_are_taken_back_by_their_tag() {
+fn passes_can_be_cancelled_by_tag() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("tags")).unwrap();
@@ -391,7 +391,7 @@ fn leave(host: &Arc<PassHost>, name: &str) {
 }
 
 #[test]
-fn replies_of_a_client_without_a_name_are_not_the_next_ones() {
+fn replies_of_unnamed_client_are_not_adopted() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     leave(&host, "");
@@ -402,7 +402,7 @@ fn replies_of_a_client_without_a_name_are_not_the_next_ones() {
 }
 
 #[test]
-fn a_name_that_would_be_cut_is_refused() {
+fn overlong_client_name_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     assert!(PassClient::join(&host, named(&"n".repeat(48))).is_ok());
@@ -411,7 +411,7 @@ fn a_name_that_would_be_cut_is_refused() {
 }
 
 #[tokio::test]
-async fn adopted_replies_that_nobody_polls_do_not_take_room_indefinitely() {
+async fn unpolled_adopted_replies_are_eventually_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     leave(&host, "calls");
@@ -430,7 +430,7 @@ async fn adopted_replies_that_nobody_polls_do_not_take_room_indefinitely() {
 
 /// The caller sleeps between polls, as if it had other work.
 #[test]
-fn one_who_polls_seldom_is_told_that_nobody_can_run_it() {
+fn infrequent_poller_receives_no_worker_outcome() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let options = ClientOptions { no_worker_after: Duration::from_millis(50), ..named("seldom") };
@@ -450,7 +450,7 @@ fn one_who_polls_seldom_is_told_that_nobody_can_run_it() {
 
 /// Two threads allocate backing memory for their pass slots at the same time.
 #[test]
-fn every_slot_has_memory_behind_it_in_whatever_order_they_are_asked_for() {
+fn concurrent_submits_allocate_memory_for_every_slot() {
     for _ in 0..50 {
         let directory = tempfile::tempdir().unwrap();
         let host = open(directory.path());
@@ -477,7 +477,7 @@ fn every_slot_has_memory_behind_it_in_whatever_order_they_are_asked_for() {
 }
 
 #[test]
-fn a_pass_past_its_deadline_is_told_of_once() {
+fn pass_past_its_deadline_is_reported_once() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let (sender, begun) = std::sync::mpsc::channel();
@@ -497,7 +497,7 @@ fn a_pass_past_its_deadline_is_told_of_once() {
     let mut report = ReclaimReport::default();
     assert_eq!(next(&client).outcome, PassOutcome::TimedOut);
     for _ in 0..3 {
-        reclaimer.handle(Clock.now(), Input::Look, &mut report).unwrap();
+        reclaimer.handle(Clock.now(), Input::CheckHeartbeats, &mut report).unwrap();
     }
     assert_eq!((report.hung.len(), report.killed.len(), client.room()), (1, 0, 63));
     go.send(()).unwrap();

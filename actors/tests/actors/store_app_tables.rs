@@ -57,7 +57,7 @@ async fn the_application_and_the_store_share_a_file_whichever_comes_first() {
 }
 
 #[actix::test]
-async fn the_applications_statistics_do_not_change_the_plans_of_the_store() {
+async fn application_statistics_do_not_change_store_query_plans() {
     let folder = tempfile::tempdir().unwrap();
     let (path, options) = (folder.path().join("app.db"), SqliteOptions::default());
     SqliteStore::open_shared(&path, &options).unwrap();
@@ -99,7 +99,7 @@ fn a_shared_file_is_changed_only_on_request_and_has_a_version_of_its_own() {
 }
 
 #[test]
-fn a_store_in_a_file_of_its_own_keeps_its_names() {
+fn store_in_dedicated_file_keeps_unprefixed_names() {
     let folder = tempfile::tempdir().unwrap();
     let (path, options) = (folder.path().join("jobs.db"), SqliteOptions::default());
     SqliteStore::open(&path, &options).unwrap();

@@ -10,17 +10,17 @@ use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, JobState};
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::store::mailbox::{Source, Tie};
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::mailbox::{ChildKind, MailSource};
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::runs::{Rewind, Rewound};
 use meshwork_protocol::store::*;
 use meshwork_test_support::stores::*;
 use rusqlite::Connection;
 
-async fn tie(store: &StoreHandle, parent: u64, tie: Tie, jobs: &[u64]) {
+async fn tie(store: &StoreHandle, parent: u64, tie: ChildKind, jobs: &[u64]) {
     let step = SaveStep::new(claim(parent, 1), &jobs[0].to_string(), StepValue::Result("0".into()));
     let jobs = jobs.iter().map(|n| unclaimed(spec(*n), "a")).collect();
-    assert_eq!(ask(store, SaveStep { jobs, tie, ..step }).await, Ok(Saved::Stored));
+    assert_eq!(ask(store, SaveStep { jobs, child_kind: tie, ..step }).await, Ok(Saved::Stored));
 }
 
 async fn run(store: &StoreHandle, owner: &Owner) -> Vec<JobId> {
@@ -30,12 +30,12 @@ async fn run(store: &StoreHandle, owner: &Owner) -> Vec<JobId> {
 }
 
 async fn die(store: &StoreHandle, n: u64) {
-    let ended = Ended { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
+    let ended = FinishedAttempt { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
     assert_eq!(finish(store, vec![ended]).await, [true]);
 }
 
 #[actix::test]
-async fn only_a_running_job_is_notified_and_only_of_a_ready_source() {
+async fn mail_notice_requires_running_job_and_ready_source() {
     let folder = tempfile::tempdir().unwrap();
     let mut memory = MemoryStore::default();
     let mut sqlite =
@@ -48,14 +48,15 @@ async fn only_a_running_job_is_notified_and_only_of_a_ready_source() {
         insert(&store, &a, vec![unclaimed(spec(1), "a")]).await;
         ask(&store, signal(1, "early", 0)).await.unwrap();
         run(&store, &a).await;
-        tie(&store, 1, Tie::Attached, &[2, 3]).await;
+        tie(&store, 1, ChildKind::Attached, &[2, 3]).await;
         run(&store, &a).await;
         die(&store, 2).await;
         ask(&store, signal(1, "a", 0)).await.unwrap();
         die(&store, 3).await;
         let all = std::iter::from_fn(|| notices.next().now_or_never()?);
         let mail: Vec<_> = all.filter(|it| matches!(it, Notice::Mail { .. })).collect();
-        let notice = |text: &str| Notice::Mail { job: id(1), source: Source(text.into()).digest() };
+        let notice =
+            |text: &str| Notice::Mail { job: id(1), source: MailSource(text.into()).digest() };
         assert_eq!(mail, ["signal a", "children 2"].map(notice));
     }
 }
@@ -100,14 +101,14 @@ async fn migration_undoes_the_stragglers_of_a_compensated_family() {
     insert(&store, &a, vec![serial(1, "s"), serial(20, "t"), serial(22, "t")]).await;
     run(&store, &a).await;
     for (flow, undo) in [(1, 12), (1, 11), (20, 21)] {
-        tie(&store, flow, Tie::Undo, &[undo]).await;
+        tie(&store, flow, ChildKind::Undo, &[undo]).await;
     }
-    tie(&store, 1, Tie::Attached, &[2]).await;
+    tie(&store, 1, ChildKind::Attached, &[2]).await;
     run(&store, &a).await;
-    tie(&store, 2, Tie::Detached, &[3, 4]).await;
+    tie(&store, 2, ChildKind::Detached, &[3, 4]).await;
     run(&store, &a).await;
-    tie(&store, 3, Tie::Undo, &[10]).await;
-    tie(&store, 3, Tie::Attached, &[5]).await;
+    tie(&store, 3, ChildKind::Undo, &[10]).await;
+    tie(&store, 3, ChildKind::Attached, &[5]).await;
     finish(&store, vec![succeeded(2, 1)]).await;
     die(&store, 4).await;
     die(&store, 1).await;
@@ -129,8 +130,8 @@ async fn migration_undoes_the_stragglers_of_a_compensated_family() {
         die(&store, ended).await;
         assert_eq!(run(&store, &a).await, [id(next)], "after {ended}");
     }
-    let refusals = ask(&store, CheckReplay { jobs: vec![id(4), id(5)] }).await.unwrap();
-    assert_eq!(refusals, [4, 5].map(|n| (id(n), Refusal::Compensated)));
+    let refusals = ask(&store, CheckRetry { jobs: vec![id(4), id(5)] }).await.unwrap();
+    assert_eq!(refusals, [4, 5].map(|n| (id(n), RetryRefusal::Compensated)));
     let left = "SELECT 1 FROM meshwork_holds UNION SELECT 1 FROM meshwork_undo_waits UNION SELECT 1 FROM meshwork_undoers";
     assert_eq!(Connection::open(&path).unwrap().prepare(left).unwrap().exists([]), Ok(false));
 }

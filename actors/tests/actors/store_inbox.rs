@@ -7,7 +7,9 @@ use meshwork_actors::request::json::{read_jobs, write_job};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Recorded, Terms};
 use meshwork_protocol::store::limits::SHARE_MAX;
-use meshwork_protocol::store::{Cancel, Ended, Lookup, Prune, ReadJob, ReadPrerequisites};
+use meshwork_protocol::store::{
+    Cancel, FinishedAttempt, Lookup, Prune, ReadJob, ReadPrerequisites,
+};
 use meshwork_test_support::stores::json_cases::{
     accepted, assert_defaults, assert_error, assert_stored, rejected,
 };
@@ -172,7 +174,7 @@ async fn requests_see_a_row_behind_a_backlog_and_each_row_is_admitted_once() {
 }
 
 #[actix::test]
-async fn the_id_of_a_duplicate_stands_for_the_holder_until_that_is_pruned() {
+async fn duplicate_id_resolves_to_original_job_until_pruned() {
     let t = Subject::sqlite_shared();
     let file = connect(&t);
     for text in [1, 2].map(|n| job(n, r#","unique":"u""#)) {
@@ -212,7 +214,7 @@ async fn a_job_gets_the_defaults_of_its_handler() {
 }
 
 #[actix::test]
-async fn a_debounced_backlog_in_the_inbox_runs_once_and_gets_its_outcome_in_steps() {
+async fn debounced_inbox_backlog_runs_once_and_gets_outcome_in_batches() {
     let t = Subject::sqlite_shared();
     let [a] = register(&t.store, ["a"]).await;
     let mut file = connect(&t);
@@ -236,7 +238,7 @@ async fn a_debounced_backlog_in_the_inbox_runs_once_and_gets_its_outcome_in_step
     assert_eq!(states(&t, &[last + 1]).await, [(id(last + 1), JobState::Scheduled)]);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
     let disposition = Disposition::Dead("no".into());
-    finish(&t.store, vec![Ended { claim: claim(last, 1), disposition }]).await;
+    finish(&t.store, vec![FinishedAttempt { claim: claim(last, 1), disposition }]).await;
     assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 1 + SHARE_MAX as i64);
 
     // The leader is kept until the last two jobs have its outcome.
@@ -249,7 +251,7 @@ async fn a_debounced_backlog_in_the_inbox_runs_once_and_gets_its_outcome_in_step
 }
 
 #[actix::test]
-async fn a_holder_that_has_expired_when_a_row_is_admitted_keeps_no_unique_key() {
+async fn expired_job_frees_unique_key_before_next_row_is_admitted() {
     let t = Subject::sqlite_shared();
     t.clock.advance(Duration::from_secs(2));
     // Both statements ran before the first job expired, and no node has admitted them since.

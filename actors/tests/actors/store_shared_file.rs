@@ -102,7 +102,7 @@ fn integrity(path: &Path) -> String {
 }
 
 #[test]
-fn ten_processes_make_one_database() {
+fn ten_racing_processes_create_one_database() {
     role::play("store", child);
     let folder = folder_in_memory();
     for round in 0..3 {
@@ -146,7 +146,7 @@ async fn open_and_register(path: &Path, name: &str) {
 }
 
 #[test]
-fn jobs_raced_for_by_processes_are_each_claimed_once() {
+fn racing_processes_claim_each_job_once() {
     role::play("store", child);
     const JOBS: u64 = 2_000;
     let folder = folder_in_memory();
@@ -198,7 +198,7 @@ async fn claim_all(path: &Path, name: &str) {
 }
 
 #[test]
-fn five_saturated_processes_all_get_their_turns() {
+fn five_saturated_processes_all_get_the_write_lock() {
     role::play("store", child);
     share_a_file(5, 15_000, 0.35);
 }
@@ -314,7 +314,7 @@ async fn saturate(path: &Path, name: &str) {
 
 /// An acknowledged write is in the file, no matter how the process exits.
 #[test]
-fn what_was_answered_survives_a_kill() {
+fn acknowledged_writes_survive_kill() {
     role::play("store", child);
     let folder = folder_in_memory();
     let path = folder.path().join("jobs.db");
@@ -387,14 +387,14 @@ async fn work(store: &StoreHandle, me: &Owner, salt: u64) {
             start(store, me, vec![job.claim()]).await;
             say(format_args!("running {}", job.spec.id));
             let disposition = meshwork_protocol::job::Disposition::Succeeded("1".into());
-            finish(store, vec![Ended { claim: job.claim(), disposition }]).await;
+            finish(store, vec![FinishedAttempt { claim: job.claim(), disposition }]).await;
             say(format_args!("succeeded {}", job.spec.id));
         }
     }
 }
 
 #[test]
-fn a_store_without_its_header_is_named_and_repaired_and_never_becomes_a_shared_file() {
+fn missing_header_is_reported_and_repaired_without_making_file_shared() {
     use meshwork_actors::store::sqlite::{OpenError, SqliteOptions, SqliteStore};
     use meshwork_test_support::released::store_file;
 
@@ -425,7 +425,7 @@ fn a_store_without_its_header_is_named_and_repaired_and_never_becomes_a_shared_f
 }
 
 #[test]
-fn a_file_that_cannot_take_the_tables_is_not_marked() {
+fn file_with_conflicting_table_is_left_unchanged() {
     use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 
     let folder = tempfile::tempdir().unwrap();

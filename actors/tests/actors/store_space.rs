@@ -129,7 +129,7 @@ async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
 }
 
 #[actix::test]
-async fn the_log_starts_over_although_several_processes_keep_writing() {
+async fn wal_resets_while_several_processes_keep_writing() {
     let t = Subject::sqlite();
     let log = t.path().with_extension("db-wal");
     let write = async |writer: u64| {

@@ -12,7 +12,7 @@ use meshwork_actors::store::messages::{Close, StoreHandle};
 use meshwork_actors::store::sqlite::{Durability, OpenError, SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{FencingToken, Generation, QueueName};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Overrides, Terms};
-use meshwork_protocol::store::limits::LIST_LOOK_MAX;
+use meshwork_protocol::store::limits::LIST_SCAN_MAX;
 use meshwork_protocol::store::*;
 use rusqlite::Connection;
 
@@ -39,7 +39,7 @@ fn a_new_or_empty_file_becomes_a_database_and_opens_again() {
 }
 
 #[test]
-fn what_is_no_sqlite_database_is_refused_and_kept() {
+fn non_sqlite_file_is_rejected_and_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     for (name, content) in [
         ("short", b"hello".to_vec()),
@@ -56,7 +56,7 @@ fn what_is_no_sqlite_database_is_refused_and_kept() {
 }
 
 #[test]
-fn a_database_of_another_program_is_refused_and_kept() {
+fn foreign_database_is_rejected_and_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     for (name, sql) in [
         ("tables", "CREATE TABLE t (x)"),
@@ -96,7 +96,7 @@ fn revert_to_version_1(file: &Connection) {
 }
 
 #[actix::test]
-async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
+async fn older_database_is_migrated_with_its_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let (store, arbiter) = start_sqlite(&path, &SqliteOptions::default());
@@ -104,7 +104,7 @@ async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     insert(&store, &a, vec![unclaimed(spec(1), "a"), claimed(3, &a)]).await;
     start(&store, &a, vec![claim(3, 1)]).await;
     let disposition = Disposition::Dead("no".into());
-    finish(&store, vec![Ended { claim: claim(3, 1), disposition }]).await;
+    finish(&store, vec![FinishedAttempt { claim: claim(3, 1), disposition }]).await;
     store.close.send(Close).await.unwrap();
     arbiter.stop();
     revert_to_version_1(&Connection::open(&path).unwrap());
@@ -126,12 +126,12 @@ async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     let filter = JobFilter { tenant: Some(spec(3).tenant), ..JobFilter::default() };
     let listed = ask(&store, ListJobs { filter, before: None, max: 1 }).await.unwrap();
     assert_eq!(listed.jobs[0].id, id(2));
-    assert_eq!(ask(&store, Replay { jobs: vec![id(3)] }).await, Ok(vec![id(3)]));
+    assert_eq!(ask(&store, RetryJobs { jobs: vec![id(3)] }).await, Ok(vec![id(3)]));
     assert_eq!(*claim_due(&store, &a, 1).await[0].spec, spec(3));
 }
 
 #[actix::test]
-async fn what_another_process_does_to_queues_counts_from_its_commit_on() {
+async fn queue_changes_of_another_process_apply_on_commit() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let [(one, _first), (other, _second)] =
@@ -153,7 +153,7 @@ async fn what_another_process_does_to_queues_counts_from_its_commit_on() {
 }
 
 #[test]
-fn a_database_of_a_newer_version_is_refused_and_kept() {
+fn newer_database_is_rejected_and_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
@@ -188,7 +188,7 @@ async fn an_insert_fails_if_any_file_of_the_database_was_removed() {
 }
 
 #[actix::test]
-async fn nothing_more_is_written_to_a_database_that_a_newer_version_has_taken_over() {
+async fn writes_fail_after_newer_version_upgrades_database() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let file = Connection::open(t.path()).unwrap();
@@ -204,7 +204,7 @@ async fn nothing_more_is_written_to_a_database_that_a_newer_version_has_taken_ov
 }
 
 #[test]
-fn a_path_that_cannot_be_a_file_is_explained() {
+fn unusable_path_returns_specific_error() {
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(refused(folder.path()), OpenError::Folder(folder.path().to_owned()));
     let missing = folder.path().join("missing");
@@ -219,7 +219,7 @@ fn a_path_that_cannot_be_a_file_is_explained() {
 
 #[cfg(unix)]
 #[test]
-fn a_file_that_may_not_be_written_is_refused() {
+fn read_only_file_is_rejected() {
     use std::os::unix::fs::PermissionsExt;
 
     let folder = tempfile::tempdir().unwrap();
@@ -245,7 +245,7 @@ fn a_database_that_another_program_keeps_locked_is_reported() {
 
 /// Part of a batch fails, so the other requests succeed on the second attempt.
 #[actix::test]
-async fn a_request_that_fails_takes_no_other_with_it() {
+async fn failed_request_does_not_fail_rest_of_batch() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     poison(&t.path());
@@ -289,7 +289,7 @@ fn poison(path: &Path) {
 }
 
 #[actix::test]
-async fn a_transaction_that_fails_changes_nothing_and_says_why() {
+async fn failed_transaction_changes_nothing_and_reports_cause() {
     let clock = TestClock::new();
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
@@ -329,7 +329,7 @@ async fn a_transaction_that_fails_changes_nothing_and_says_why() {
 /// The queue is bounded, every request gets a reply, and a lease operation is accepted even when
 /// the queue is full.
 #[actix::test]
-async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
+async fn full_queue_rejects_inserts_but_accepts_lease_operations() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default());
     // Run the store on this thread, so that it handles no message until all have been sent.
@@ -355,14 +355,14 @@ async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
 }
 
 #[actix::test]
-async fn people_and_other_programs_read_the_view() {
+async fn job_view_is_readable_with_plain_sql() {
     let t = Subject::sqlite();
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let keyed = JobSpec { key: Some("k".into()), due: at(9), ..spec(3) };
     insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a), unclaimed(keyed, "b")]).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     let error = Disposition::Dead("no such file".into());
-    let dead = Ended { claim: claim(2, 1), disposition: error };
+    let dead = FinishedAttempt { claim: claim(2, 1), disposition: error };
     finish(&t.store, vec![succeeded(1, 1), dead]).await;
     drop(b);
 
@@ -422,7 +422,7 @@ fn cases(connection: &Connection) -> String {
 }
 
 #[actix::test]
-async fn a_lease_outlives_the_process_and_tokens_go_on() {
+async fn lease_and_fencing_tokens_survive_restart() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let options = SqliteOptions::default();
@@ -454,7 +454,7 @@ async fn a_lease_outlives_the_process_and_tokens_go_on() {
 }
 
 #[actix::test]
-async fn a_row_that_cannot_be_read_is_set_aside_and_the_rest_is_claimed() {
+async fn unreadable_row_does_not_block_other_claims() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=3).map(|n| unclaimed(spec(n), "a")).collect()).await;
@@ -477,12 +477,12 @@ async fn a_row_that_cannot_be_read_is_set_aside_and_the_rest_is_claimed() {
 }
 
 #[actix::test]
-async fn a_list_looks_at_a_bounded_number_of_jobs_a_request() {
+async fn list_scans_bounded_number_of_jobs_per_request() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let rare = JobSpec { handler: handler("rare"), ..spec(0) };
     insert(&t.store, &a, vec![unclaimed(rare, "a")]).await;
-    insert(&t.store, &a, (1..=2 * LIST_LOOK_MAX).map(|n| unclaimed(spec(n), "a")).collect()).await;
+    insert(&t.store, &a, (1..=2 * LIST_SCAN_MAX).map(|n| unclaimed(spec(n), "a")).collect()).await;
     let pages = async || {
         let (mut before, mut pages) = (None, Vec::new());
         loop {
@@ -503,7 +503,7 @@ async fn a_list_looks_at_a_bounded_number_of_jobs_a_request() {
 }
 
 #[actix::test]
-async fn a_job_that_comes_alone_costs_two_commits_of_a_few_small_pages() {
+async fn single_job_costs_two_small_commits() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let empty = "PRAGMA wal_checkpoint(TRUNCATE)";
@@ -530,7 +530,7 @@ fn commits(log: &Path) -> usize {
 }
 
 #[actix::test]
-async fn callers_at_once_share_a_few_commits() {
+async fn concurrent_callers_share_commits() {
     const CALLERS: usize = 512;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");

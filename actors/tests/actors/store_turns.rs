@@ -9,7 +9,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_protocol::job::Prerequisite;
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::store::actors::{CloseTurn, Closed, Next};
+use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn, NextWork};
 use meshwork_test_support::stores::hosted::*;
 use meshwork_test_support::stores::*;
 use rusqlite::Connection;
@@ -26,7 +26,7 @@ async fn turns_that_change_nothing_write_nothing_to_the_log() {
     for key in ["held", "due", "idle"] {
         open(&t.store, &a, claiming(key)).await;
         let stale = CloseTurn { known: 1, ..calling(4, key) };
-        assert_eq!(close(&t.store, &a, stale).await, Closed::Conflict);
+        assert_eq!(close(&t.store, &a, stale).await, CloseOutcome::Conflict);
     }
     assert_eq!(fs::metadata(t.path().with_extension("db-wal")).unwrap().len(), 0);
 }
@@ -37,7 +37,12 @@ async fn a_timer_that_is_reset_leaves_no_row() {
     let [a] = register(&t.store, ["a"]).await;
     for n in 1..9 {
         let (voids, jobs) = (vec![id(n - 1)], vec![unclaimed(timer(n, "k", 9), "a")]);
-        close(&t.store, &a, CloseTurn { voids, jobs, ..CloseTurn::new(actor("k"), 0) }).await;
+        close(
+            &t.store,
+            &a,
+            CloseTurn { deleted_timers: voids, jobs, ..CloseTurn::new(actor("k"), 0) },
+        )
+        .await;
     }
     let file = Connection::open(t.path()).unwrap();
     for table in ["jobs", "job_states", "meshwork_timers"] {
@@ -57,9 +62,9 @@ async fn turns_see_the_messages_in_the_inbox() {
     };
     send("k");
     let call = CloseTurn { unread: Some(0), ..calling(1, "k") };
-    assert_eq!(close(&t.store, &a, call).await, Closed::Conflict);
+    assert_eq!(close(&t.store, &a, call).await, CloseOutcome::Conflict);
     send("l");
-    assert_eq!(open(&t.store, &a, reading("l")).await.next, Next::Blocked);
+    assert_eq!(open(&t.store, &a, reading("l")).await.next, NextWork::Blocked);
 }
 
 #[actix::test]

@@ -11,7 +11,7 @@ use meshwork_actors::passes::directory::heartbeat::Heartbeat;
 use meshwork_actors::passes::directory::host::PassHost;
 use meshwork_actors::passes::directory::recovery::ReclaimerOptions;
 use meshwork_actors::runtime::clock::Clock;
-use meshwork_protocol::passes::beats::Beats;
+use meshwork_protocol::passes::beats::HeartbeatMonitor;
 
 use super::shared_directory;
 
@@ -30,7 +30,7 @@ pub(crate) fn scan_ns(rows: usize, taken: usize) -> f64 {
         (0..taken).map(|_| host.join_worker("bench").expect("there is a free row")).collect();
     let heartbeat = Heartbeat::new(&host);
     let beating = Beating::start(move || heartbeat.beat());
-    let mut beats = Beats::new(rows, ReclaimerOptions::default().grace);
+    let mut beats = HeartbeatMonitor::new(rows, ReclaimerOptions::default().grace);
     let table = &host.ring().beats()[..rows];
     let mut suspects = 0u32;
     let ns = time_scans(|| beats.scan(Clock.coarse(), black_box(table), |_| suspects += 1));

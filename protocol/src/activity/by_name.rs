@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_names_count_together_and_earlier_ones_keep_their_rows() {
+    fn names_beyond_the_limit_share_the_overflow_row() {
         let mut counts = ByName::<usize>::default();
         for name in (0..1_000).chain([0]) {
             *counts.row(&name.to_string()) += 1;

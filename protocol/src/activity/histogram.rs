@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_belongs_to_its_bucket() {
+    fn bucket_upper_bounds_are_inclusive() {
         let times = [0, 10, 11, 81, 100, 101, 2_500, 2_501, u64::MAX];
         assert_eq!(times.map(bound_of), [10, 10, 12, 100, 100, 120, 2_500, 3_200, u64::MAX]);
         assert_eq!(of(&times).up_to(Duration::from_micros(2_500)), 7);
@@ -150,7 +150,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_merged_can_be_taken_out_again(first in times(), second in times()) {
+        fn since_is_the_inverse_of_merge(first in times(), second in times()) {
             let mut both = of(&first);
             both.merge(&of(&second));
             prop_assert_eq!(&both, &of(&[first.clone(), second.clone()].concat()));

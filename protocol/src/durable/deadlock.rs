@@ -27,14 +27,15 @@ pub fn shared_limits(
         let name = scope.of(caller).filter(|name| Some(*name) == scope.of(message))?;
         let rules = limits.iter().filter(|it| it.target.scope == scope && it.target.matches(name));
         let rule = rules.max_by_key(|it| it.target.prefix().map_or(usize::MAX, str::len))?;
-        let places = rule.limit.concurrency.filter(|places| rule.in_use >= u64::from(*places))?;
-        Some((LimitTarget::new(scope, name), places))
+        let permits =
+            rule.limit.concurrency.filter(|permits| rule.in_use >= u64::from(*permits))?;
+        Some((LimitTarget::new(scope, name), permits))
     };
     LimitScope::ALL.into_iter().filter_map(shared).collect()
 }
 
 /// Returns the delay before the next deadlock check of `caller`, given the `last` delay.
-pub fn next_pause(limits: &[LimitStatus], caller: &JobSpec, last: Duration) -> Duration {
+pub fn next_check_delay(limits: &[LimitStatus], caller: &JobSpec, last: Duration) -> Duration {
     let is_limited = limits.iter().any(|it| {
         it.limit.concurrency.is_some()
             && it.target.scope.of(caller).is_some_and(|name| it.target.matches(name))
@@ -108,7 +109,7 @@ impl WaitingCalls {
     }
 
     /// Returns `true` if the confirmed calls include `call`, and their callers hold all permits.
-    pub fn is_deadlock(&self, call: &WaitingCall, places: u32) -> bool {
-        self.calls.len() >= places as usize && self.calls.contains(call)
+    pub fn is_deadlock(&self, call: &WaitingCall, permits: u32) -> bool {
+        self.calls.len() >= permits as usize && self.calls.contains(call)
     }
 }

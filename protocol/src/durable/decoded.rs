@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::fields::{self, Field, Shelf};
-use super::limits::{PROBED_FIELDS_MAX, SHELF_LIFE};
-use super::record::{Record, Timers};
+use super::fields::{self, ShelvedFields, StateField};
+use super::limits::{PROBED_FIELDS_MAX, SHELVED_FIELDS_TTL};
+use super::record::{StoredActor, Timers};
 use crate::store::limits::STATE_BYTES_MAX;
 
 /// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
@@ -36,13 +36,13 @@ pub struct Decoded {
     /// The encoding of `state`, used to detect whether a handler has changed it.
     json: Box<RawValue>,
     pub(super) timers: Timers,
-    unknown: Option<Unknown>,
+    unknown: Option<UnknownFields>,
 }
 
 /// The fields that the type ignores.
 #[derive(Debug)]
-struct Unknown {
-    fields: Vec<Field>,
+struct UnknownFields {
+    fields: Vec<StateField>,
     /// The state that the fields' paths refer to.
     within: Box<RawValue>,
     /// When the newest field was shelved, or `None` if some are not shelved yet.
@@ -57,7 +57,7 @@ impl Decoded {
     /// Returns the reason why this type cannot read the record.
     pub fn load(codec: &dyn Codec, record: Option<Arc<str>>) -> Result<Self, String> {
         let Some(text) = &record else { return Self::new(codec, None, codec.initial()?) };
-        let Record { format, state: stored, timers, shelf, guarded } =
+        let StoredActor { format, state: stored, timers, shelf, guarded } =
             serde_json::from_str(text).map_err(|error| error.to_string())?;
         if format > codec.format() {
             return Err(format!("its format {format} is newer than {}", codec.format()));
@@ -88,8 +88,12 @@ impl Decoded {
             let has_shelf = shelf.is_some();
             let since_ms =
                 shelf.as_ref().filter(|_| written.is_empty()).map(|shelf| shelf.since_ms);
-            decoded.unknown =
-                (!fields.is_empty()).then_some(Unknown { fields, within, since_ms, has_shelf });
+            decoded.unknown = (!fields.is_empty()).then_some(UnknownFields {
+                fields,
+                within,
+                since_ms,
+                has_shelf,
+            });
         }
         Ok(decoded)
     }
@@ -117,7 +121,7 @@ impl Decoded {
     /// The hash also covers whether the last writer shelved fields, because that node's code then
     /// does not match the state either.
     pub fn unknown_fields(&self) -> Option<u64> {
-        let Unknown { fields, has_shelf, .. } = self.unknown.as_ref()?;
+        let UnknownFields { fields, has_shelf, .. } = self.unknown.as_ref()?;
         Some(xxh3_64_with_seed(
             Vec::from_iter(names(fields)).join(" ").as_bytes(),
             u64::from(*has_shelf),
@@ -147,19 +151,21 @@ impl Decoded {
                 "has {bytes} bytes as JSON, at most {STATE_BYTES_MAX} are allowed; split the actor"
             ));
         }
-        let shelf = self.unknown.map(|Unknown { fields, within, since_ms, .. }| Shelf {
-            since_ms: since_ms.unwrap_or(unix_ms),
-            fields: fields::carry(&within, &fields, &json),
-        });
-        let is_kept =
-            |it: &Shelf| u128::from(unix_ms.saturating_sub(it.since_ms)) < SHELF_LIFE.as_millis();
+        let shelf =
+            self.unknown.map(|UnknownFields { fields, within, since_ms, .. }| ShelvedFields {
+                since_ms: since_ms.unwrap_or(unix_ms),
+                fields: fields::relocate(&within, &fields, &json),
+            });
+        let is_kept = |it: &ShelvedFields| {
+            u128::from(unix_ms.saturating_sub(it.since_ms)) < SHELVED_FIELDS_TTL.as_millis()
+        };
         let shelf = shelf.filter(|it| is_kept(it) && !it.fields.is_empty());
         let (format, timers) = (codec.format(), new_timers.unwrap_or(self.timers));
-        let record = Record { format, state: json, timers, shelf, guarded: true };
+        let record = StoredActor { format, state: json, timers, shelf, guarded: true };
         let state = codec.decode(format, record.state.get()).map_err(not_json)?;
         let saved = Self::new(codec, Some(record.to_json()), state).map_err(not_json)?;
-        let Record { state: within, timers, shelf, .. } = record;
-        let unknown = shelf.map(|Shelf { since_ms, fields }| Unknown {
+        let StoredActor { state: within, timers, shelf, .. } = record;
+        let unknown = shelf.map(|ShelvedFields { since_ms, fields }| UnknownFields {
             fields,
             within,
             since_ms: Some(since_ms),
@@ -179,9 +185,9 @@ fn restore(
     codec: &dyn Codec,
     format: u32,
     stored: &RawValue,
-    shelved: &[Field],
+    shelved: &[StateField],
 ) -> Result<Option<Restored>, String> {
-    let with = |state: &RawValue, fields: &[Field]| -> Result<Restored, String> {
+    let with = |state: &RawValue, fields: &[StateField]| -> Result<Restored, String> {
         let json = fields::restore(state, fields);
         Ok((codec.decode(format, json.get())?, json))
     };
@@ -192,7 +198,8 @@ fn restore(
         match with(restored.as_ref().map_or(stored, |it| &*it.1), &fields) {
             Ok(more) => restored = Some(more),
             Err(error)
-                if error.contains("duplicate field") && !fields.iter().all(Field::is_blank) =>
+                if error.contains("duplicate field")
+                    && !fields.iter().all(StateField::is_blank) =>
             {
                 return Err(format!(
                     "the shelved field `{name}` also has a newer value under another name; declare both \
@@ -205,7 +212,7 @@ fn restore(
     Ok(restored)
 }
 
-fn names(fields: &[Field]) -> BTreeSet<&str> {
+fn names(fields: &[StateField]) -> BTreeSet<&str> {
     fields.iter().map(|field| &*field.name).collect()
 }
 

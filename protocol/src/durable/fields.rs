@@ -16,7 +16,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::limits::{FIELD_DEPTH_MAX, PROBED_FIELDS_MAX, SHELF_BYTES_MAX};
+use super::limits::{FIELD_DEPTH_MAX, PROBED_FIELDS_MAX, SHELVED_BYTES_MAX};
 
 /// The probe value. A typed field rejects it, and an untyped field writes `MARK` back.
 const NONSENSE: &str = r#"[{"meshwork probe":[]},-0.5,true]"#;
@@ -27,21 +27,21 @@ const KEY_WORDS: [&str; 5] = ["id", "uuid", "key", "sku", "name"];
 
 /// The fields that the last writer of a state did not know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Shelf {
+pub struct ShelvedFields {
     /// When the newest field was shelved, in milliseconds since the Unix epoch.
     pub(super) since_ms: u64,
-    pub(super) fields: Vec<Field>,
+    pub(super) fields: Vec<StateField>,
 }
 
 /// A field, and the keys and array indexes that lead to its object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Field {
+pub(super) struct StateField {
     path: Vec<String>,
     pub(super) name: String,
     value: Box<RawValue>,
 }
 
-impl Field {
+impl StateField {
     /// Returns `true` if the value is zero, false, null or empty.
     pub(super) fn is_blank(&self) -> bool {
         ["0", "0.0", "false", "null", "\"\"", "[]", "{}"].contains(&self.value.get())
@@ -50,10 +50,10 @@ impl Field {
 
 /// A JSON value that keeps the text of its numbers and the order of its keys, unlike `serde_json::Value`.
 #[derive(Clone)]
-enum Json<'a> {
+enum JsonTree<'a> {
     /// Each value is paired with its original position in the object.
-    Object(BTreeMap<String, (usize, Json<'a>)>),
-    Array(Vec<Json<'a>>),
+    Object(BTreeMap<String, (usize, JsonTree<'a>)>),
+    Array(Vec<JsonTree<'a>>),
     Leaf(&'a RawValue),
 }
 
@@ -71,7 +71,7 @@ impl<'de> Visitor<'de> for Entries {
     }
 }
 
-impl Serialize for Json<'_> {
+impl Serialize for JsonTree<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Object(fields) => {
@@ -85,7 +85,7 @@ impl Serialize for Json<'_> {
     }
 }
 
-impl<'a> Json<'a> {
+impl<'a> JsonTree<'a> {
     fn parse(text: &'a RawValue, depth: usize) -> Self {
         let inner = |text| Self::parse(text, depth - 1);
         let parsed = match text.get().as_bytes().first().filter(|_| depth > 0) {
@@ -119,14 +119,19 @@ impl<'a> Json<'a> {
     }
 
     /// Adds the fields of `self` that `other` lacks to `found`.
-    fn missing_in(&self, other: &Json<'_>, path: &mut Vec<String>, found: &mut Vec<Field>) {
+    fn missing_in(
+        &self,
+        other: &JsonTree<'_>,
+        path: &mut Vec<String>,
+        found: &mut Vec<StateField>,
+    ) {
         let mut pairs = Vec::new();
         match (self, other) {
-            (Self::Object(ours), Json::Object(theirs)) => {
+            (Self::Object(ours), JsonTree::Object(theirs)) => {
                 for (name, (_, value)) in ours {
                     match theirs.get(name) {
                         Some((_, other)) => pairs.push((name.clone(), (value, other))),
-                        None => found.push(Field {
+                        None => found.push(StateField {
                             path: path.clone(),
                             name: name.clone(),
                             value: value.to_text(),
@@ -134,7 +139,7 @@ impl<'a> Json<'a> {
                     }
                 }
             }
-            (Self::Array(ours), Json::Array(theirs)) => {
+            (Self::Array(ours), JsonTree::Array(theirs)) => {
                 pairs.extend(
                     ours.iter().zip(theirs).enumerate().map(|(at, pair)| (at.to_string(), pair)),
                 );
@@ -149,16 +154,16 @@ impl<'a> Json<'a> {
     }
 
     /// Returns `true` if `other` has the same value, ignoring any extra fields in `other`.
-    fn is_within(&self, other: &Json<'_>) -> bool {
+    fn is_within(&self, other: &JsonTree<'_>) -> bool {
         match (self, other) {
-            (Self::Object(ours), Json::Object(theirs)) => ours.iter().all(|(name, (_, it))| {
+            (Self::Object(ours), JsonTree::Object(theirs)) => ours.iter().all(|(name, (_, it))| {
                 theirs.get(name).is_some_and(|other| it.is_within(&other.1))
             }),
-            (Self::Array(ours), Json::Array(theirs)) => {
+            (Self::Array(ours), JsonTree::Array(theirs)) => {
                 ours.len() == theirs.len()
                     && ours.iter().zip(theirs).all(|(it, other)| it.is_within(other))
             }
-            (Self::Leaf(ours), Json::Leaf(theirs)) => ours.get() == theirs.get(),
+            (Self::Leaf(ours), JsonTree::Leaf(theirs)) => ours.get() == theirs.get(),
             _ => false,
         }
     }
@@ -185,8 +190,8 @@ impl<'a> Json<'a> {
     }
 
     /// Returns `true` if both values are objects whose `id` fields differ.
-    fn is_replaced_by(&self, other: &Json<'_>) -> bool {
-        let (Self::Object(ours), Json::Object(theirs)) = (self, other) else { return false };
+    fn is_replaced_by(&self, other: &JsonTree<'_>) -> bool {
+        let (Self::Object(ours), JsonTree::Object(theirs)) = (self, other) else { return false };
         ours.get("id").zip(theirs.get("id")).is_some_and(|(it, other)| !it.1.is_within(&other.1))
     }
 
@@ -194,31 +199,33 @@ impl<'a> Json<'a> {
     /// whose object no longer exists.
     fn follow(
         &self,
-        new: &Json<'_>,
-        fields: &[Field],
+        new: &JsonTree<'_>,
+        fields: &[StateField],
         path: &mut Vec<String>,
-        moved: &mut Vec<Field>,
+        moved: &mut Vec<StateField>,
     ) {
         let depth = path.len();
-        let places = match (self, new) {
-            (Self::Array(old), Json::Array(new)) => places(old, new),
+        let new_positions = match (self, new) {
+            (Self::Array(old), JsonTree::Array(new)) => new_positions(old, new),
             _ => Vec::new(),
         };
         for group in fields.chunk_by(|a, b| a.path.get(depth) == b.path.get(depth)) {
             let next = match (self, new, group[0].path.get(depth)) {
-                (_, Json::Object(_), None) => {
-                    moved.extend(group.iter().map(|it| Field { path: path.clone(), ..it.clone() }));
+                (_, JsonTree::Object(_), None) => {
+                    moved.extend(
+                        group.iter().map(|it| StateField { path: path.clone(), ..it.clone() }),
+                    );
                     None
                 }
-                (Self::Object(old), Json::Object(new), Some(name)) => old
+                (Self::Object(old), JsonTree::Object(new), Some(name)) => old
                     .get(name)
                     .zip(new.get(name))
                     .filter(|(old, new)| !old.1.is_replaced_by(&new.1))
                     .map(|(old, new)| (name.clone(), &old.1, &new.1)),
-                (Self::Array(old), Json::Array(new), Some(at)) => {
+                (Self::Array(old), JsonTree::Array(new), Some(at)) => {
                     at.parse().ok().and_then(|at: usize| {
-                        let place = (*places.get(at)?)?;
-                        Some((place.to_string(), &old[at], &new[place]))
+                        let position = (*new_positions.get(at)?)?;
+                        Some((position.to_string(), &old[at], &new[position]))
                     })
                 }
                 _ => None,
@@ -240,7 +247,7 @@ fn is_key(name: &str) -> bool {
 }
 
 /// Maps each identity to the index of its item, or to `None` if several items share it.
-fn identities(items: &[Json<'_>], with_texts: bool) -> BTreeMap<String, Option<usize>> {
+fn identities(items: &[JsonTree<'_>], with_texts: bool) -> BTreeMap<String, Option<usize>> {
     let mut found = BTreeMap::<String, Option<usize>>::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(identity) = item.identity(with_texts) {
@@ -252,46 +259,46 @@ fn identities(items: &[Json<'_>], with_texts: bool) -> BTreeMap<String, Option<u
 
 /// Returns the new index of each old item. An item matches an equal item, or else the only item
 /// with the same identity.
-fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
-    let (mut places, mut is_taken, mut next) = (Vec::new(), vec![false; new.len()], 0);
+fn new_positions(old: &[JsonTree<'_>], new: &[JsonTree<'_>]) -> Vec<Option<usize>> {
+    let (mut new_positions, mut is_taken, mut next) = (Vec::new(), vec![false; new.len()], 0);
     let mut gone = BTreeSet::<String>::new();
     for item in old {
-        let place =
+        let position =
             (next..new.len()).chain(0..next).find(|at| !is_taken[*at] && item.is_within(&new[*at]));
-        match place {
+        match position {
             Some(at) => (is_taken[at], next) = (true, at + 1),
             None => _ = gone.insert(item.to_text().get().to_owned()),
         }
-        places.push(place);
+        new_positions.push(position);
     }
     if gone.is_empty() {
-        return places;
+        return new_positions;
     }
     let indexes = [true, false].map(|it| (it, identities(old, it), identities(new, it)));
-    for (item, place) in old.iter().zip(&mut places) {
+    for (item, position) in old.iter().zip(&mut new_positions) {
         // If one of several equal items was removed, it is impossible to tell which ones remain.
         if gone.contains(item.to_text().get()) {
-            *place = indexes.iter().find_map(|(with_texts, before, after)| {
+            *position = indexes.iter().find_map(|(with_texts, before, after)| {
                 let identity = item.identity(*with_texts).filter(|it| before[it].is_some())?;
                 after.get(&identity).copied().flatten().filter(|at| !is_taken[*at])
             });
         }
     }
-    places
+    new_positions
 }
 
 /// Returns `state` with any missing `fields` added.
-pub(super) fn restore(state: &RawValue, fields: &[Field]) -> Box<RawValue> {
-    let mut state = Json::parse(state, depth_of(fields));
-    for Field { path, name, value } in fields {
+pub(super) fn restore(state: &RawValue, fields: &[StateField]) -> Box<RawValue> {
+    let mut state = JsonTree::parse(state, depth_of(fields));
+    for StateField { path, name, value } in fields {
         if let Some(object) = state.object_at(path) {
-            object.entry(name.clone()).or_insert((usize::MAX, Json::Leaf(value)));
+            object.entry(name.clone()).or_insert((usize::MAX, JsonTree::Leaf(value)));
         }
     }
     state.to_text()
 }
 
-fn depth_of(fields: &[Field]) -> usize {
+fn depth_of(fields: &[StateField]) -> usize {
     fields.iter().map(|it| it.path.len() + 1).max().unwrap_or(0).min(FIELD_DEPTH_MAX)
 }
 
@@ -301,24 +308,24 @@ pub(super) fn unknown(
     stored: &RawValue,
     recoded: &RawValue,
     recode: &dyn Fn(&str) -> Option<Box<RawValue>>,
-) -> Vec<Field> {
+) -> Vec<StateField> {
     // Compare byte counts, because re-encoding a hash map may reorder an otherwise equal text.
-    let census = |text: &RawValue| {
+    let byte_counts = |text: &RawValue| {
         let mut counts = [0_u32; 256];
         text.get().bytes().for_each(|byte| counts[usize::from(byte)] += 1);
         counts
     };
-    if stored.get() == recoded.get() || census(stored) == census(recoded) {
+    if stored.get() == recoded.get() || byte_counts(stored) == byte_counts(recoded) {
         return Vec::new();
     }
-    let (stored, mut missing) = (Json::parse(stored, FIELD_DEPTH_MAX), Vec::new());
-    stored.missing_in(&Json::parse(recoded, FIELD_DEPTH_MAX), &mut Vec::new(), &mut missing);
+    let (stored, mut missing) = (JsonTree::parse(stored, FIELD_DEPTH_MAX), Vec::new());
+    stored.missing_in(&JsonTree::parse(recoded, FIELD_DEPTH_MAX), &mut Vec::new(), &mut missing);
     let nonsense: &RawValue = serde_json::from_str(NONSENSE).expect("it is JSON");
-    let are_ignored = |fields: &mut dyn Iterator<Item = &Field>| {
+    let are_ignored = |fields: &mut dyn Iterator<Item = &StateField>| {
         let mut probe = stored.clone();
-        for Field { path, name, .. } in fields {
+        for StateField { path, name, .. } in fields {
             if let Some(field) = probe.object_at(path).and_then(|it| it.get_mut(name)) {
-                field.1 = Json::Leaf(nonsense);
+                field.1 = JsonTree::Leaf(nonsense);
             }
         }
         recode(probe.to_text().get()).is_some_and(|text| !text.get().contains(MARK))
@@ -327,9 +334,10 @@ pub(super) fn unknown(
         return missing;
     }
     let mut verdicts = BTreeMap::new();
-    let mut is_ignored = |field: &Field| {
+    let mut is_ignored = |field: &StateField| {
         let may_probe = verdicts.len() < PROBED_FIELDS_MAX;
-        let is_alike = |it: &&Field| (it.path.len(), &it.name) == (field.path.len(), &field.name);
+        let is_alike =
+            |it: &&StateField| (it.path.len(), &it.name) == (field.path.len(), &field.name);
         let probe = || may_probe && are_ignored(&mut missing.iter().filter(is_alike));
         *verdicts.entry((field.path.len(), field.name.clone())).or_insert_with(probe)
     };
@@ -342,19 +350,19 @@ pub(super) fn unknown(
 pub(super) fn renamed(
     stored: &RawValue,
     recoded: &RawValue,
-    ignored: &[&Field],
+    ignored: &[&StateField],
     recode: &dyn Fn(&str) -> Option<Box<RawValue>>,
 ) -> Option<(String, String)> {
     if ignored.is_empty() {
         return None;
     }
     let (mut defaults, mut probed) = (Vec::new(), BTreeSet::new());
-    let parsed = Json::parse(stored, FIELD_DEPTH_MAX);
-    Json::parse(recoded, FIELD_DEPTH_MAX).missing_in(&parsed, &mut Vec::new(), &mut defaults);
+    let parsed = JsonTree::parse(stored, FIELD_DEPTH_MAX);
+    JsonTree::parse(recoded, FIELD_DEPTH_MAX).missing_in(&parsed, &mut Vec::new(), &mut defaults);
     defaults.sort_by(|a, b| a.path.cmp(&b.path));
     let nonsense: &RawValue = serde_json::from_str(NONSENSE).expect("it is JSON");
-    let with = |field: &Field, value: &RawValue| {
-        recode(restore(stored, &[Field { value: value.to_owned(), ..field.clone() }]).get())
+    let with = |field: &StateField, value: &RawValue| {
+        recode(restore(stored, &[StateField { value: value.to_owned(), ..field.clone() }]).get())
     };
     for field in ignored {
         let first = defaults.partition_point(|it| it.path < field.path);
@@ -374,17 +382,17 @@ pub(super) fn renamed(
 }
 
 /// Returns the unknown `fields` of the state `old`, with their paths adjusted to the state `new`.
-pub(super) fn carry(old: &RawValue, fields: &[Field], new: &RawValue) -> Vec<Field> {
+pub(super) fn relocate(old: &RawValue, fields: &[StateField], new: &RawValue) -> Vec<StateField> {
     let depth = if depth_of(fields) > 1 { FIELD_DEPTH_MAX } else { 1 };
-    let (mut old, mut moved) = (Json::parse(old, depth), Vec::new());
-    for Field { path, name, .. } in fields {
+    let (mut old, mut moved) = (JsonTree::parse(old, depth), Vec::new());
+    for StateField { path, name, .. } in fields {
         old.object_at(path).map(|object| object.remove(name));
     }
-    old.follow(&Json::parse(new, depth), fields, &mut Vec::new(), &mut moved);
+    old.follow(&JsonTree::parse(new, depth), fields, &mut Vec::new(), &mut moved);
     let mut bytes = 0;
     moved.retain(|field| {
         bytes += serde_json::to_string(field).map_or(0, |json| json.len());
-        bytes <= SHELF_BYTES_MAX
+        bytes <= SHELVED_BYTES_MAX
     });
     moved
 }

@@ -15,7 +15,7 @@ use crate::wire::codec;
 
 /// A message between two hosts. Any of them may be lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Frame {
+pub enum HostFrame {
     /// Asks the receiver to handle a message that is not stored.
     Call {
         /// Identifies the call on the sender.
@@ -25,7 +25,7 @@ pub enum Frame {
         /// Whether the call is known not to be a repeat.
         is_new: bool,
         /// The message.
-        message: Box<Message>,
+        message: Box<WireMessage>,
     },
     /// Answers the call with this number.
     Reply(u64, Reply),
@@ -44,7 +44,7 @@ pub enum Frame {
     Inspected(u64, bool),
 }
 
-impl Frame {
+impl HostFrame {
     /// Returns the payload for the other node.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
@@ -76,7 +76,7 @@ pub enum Reply {
 
 /// A message with the options that a [`JobSpec`] does not serialize.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Message {
+pub struct WireMessage {
     spec: Arc<JobSpec>,
     queue: Option<QueueName>,
     trace: Option<String>,
@@ -85,7 +85,7 @@ pub struct Message {
     timeout: Option<Duration>,
 }
 
-impl Message {
+impl WireMessage {
     /// Returns `true` if `job` is a message that can start without a check in the store.
     pub(super) fn is_direct(job: &JobSpec) -> bool {
         let rest =
@@ -138,33 +138,33 @@ mod tests {
         let overrides =
             Overrides { retry: Some(RetryPolicy::default()), timeout: Some(Duration::MAX) };
         let job = JobSpec { key: terms.serial.clone(), pinned: true, terms, overrides, ..spec(1) };
-        assert!(Message::is_direct(&job));
-        let call = Frame::Call {
+        assert!(WireMessage::is_direct(&job));
+        let call = HostFrame::Call {
             number: 7,
             hops: 1,
             is_new: true,
-            message: Message::new(job.clone().into()),
+            message: WireMessage::new(job.clone().into()),
         };
-        let Some(Frame::Call { message, .. }) = Frame::decode(&call.encode()) else {
+        let Some(HostFrame::Call { message, .. }) = HostFrame::decode(&call.encode()) else {
             panic!("no call")
         };
         assert_eq!(message.into_spec(), job);
     }
 
     #[test]
-    fn frames_keep_their_bytes_and_ignore_what_newer_versions_append() {
-        let inspect = Frame::Inspect { question: 7, actor: "a".into(), record: "{}".into() };
+    fn frame_encoding_is_stable_and_trailing_bytes_are_ignored() {
+        let inspect = HostFrame::Inspect { question: 7, actor: "a".into(), record: "{}".into() };
         for (frame, bytes) in [
-            (Frame::Reply(7, Reply::Done("1".into())), &b"\x01\x07\x00\x011"[..]),
-            (Frame::Reply(7, Reply::Stored), b"\x01\x07\x01"),
-            (Frame::Reply(7, Reply::Declined), b"\x01\x07\x02"),
-            (Frame::Stored(Tenant::default_tenant(), "a/b".into()), b"\x02\x07default\x03a/b"),
+            (HostFrame::Reply(7, Reply::Done("1".into())), &b"\x01\x07\x00\x011"[..]),
+            (HostFrame::Reply(7, Reply::Stored), b"\x01\x07\x01"),
+            (HostFrame::Reply(7, Reply::Declined), b"\x01\x07\x02"),
+            (HostFrame::Stored(Tenant::default_tenant(), "a/b".into()), b"\x02\x07default\x03a/b"),
             (inspect, b"\x03\x07\x01a\x02{}"),
-            (Frame::Inspected(7, true), b"\x04\x07\x01"),
+            (HostFrame::Inspected(7, true), b"\x04\x07\x01"),
         ] {
             assert_eq!(frame.encode(), bytes);
-            assert_eq!(Frame::decode(&[bytes, b"more"].concat()), Some(frame));
+            assert_eq!(HostFrame::decode(&[bytes, b"more"].concat()), Some(frame));
         }
-        assert_eq!(Frame::decode(b"\x09"), None);
+        assert_eq!(HostFrame::decode(b"\x09"), None);
     }
 }

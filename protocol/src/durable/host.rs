@@ -21,20 +21,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::actor::{Actor, Call, Known, Phase, Stirred};
-pub use self::effect::{Effect, Event, Input, Request, Response};
+use self::actor::{Actor, ActorCall, ActorPhase, CachedActor, ReadNeed};
+pub use self::effect::{Effect, Event, HostRequest, Input, Response};
 use super::cache::Cache;
-use super::intake::{Errand, Intake};
+use super::intake::{Intake, IntakeEffect};
 use super::limits::{
     BUSY_ACTORS_MAX, CLAIMED_MESSAGES_MAX, CLAIMED_UNDER_LIMITS_MAX, REPEATS_SUSPECTED_FOR,
     SWEEP_EVERY,
 };
-use super::outbox::Outbox;
+use super::outbox::StoreOutbox;
 use super::readers::Readers;
 use super::record::type_of;
-use super::seats::Seats;
+use super::seats::TurnSlots;
 use super::stranded::Stranded;
-use crate::fair::{Gates, Overload, Sharing};
+use crate::fair::{NodeGates, Overload, Sharing};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, JobSpec, RetryPolicy};
@@ -42,12 +42,12 @@ use crate::jobs::audit::Audit;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::placement::KnownHandlers;
 use crate::jobs::polling::PollConfig;
-use crate::jobs::tidings::{Mesh, Tidings};
+use crate::jobs::tidings::{HostEvent, MeshView};
 use crate::machine::Machine;
 use crate::queue::HandlerQueue;
 use crate::store::actors::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::turns::StateKey;
-use crate::store::{Ended, Finish, NextDue, Run, Start};
+use crate::store::{AttemptDetails, Finish, FinishedAttempt, NextDue, Start};
 use crate::time::Instant;
 
 /// The settings of a [`Host`].
@@ -71,11 +71,11 @@ pub struct HostConfig {
 
 /// The failure of a stored message, waiting to be written to the store.
 #[derive(Clone, Debug)]
-struct Ending {
-    ended: Ended,
-    run: Run,
+struct PendingFinish {
+    ended: FinishedAttempt,
+    run: AttemptDetails,
     /// The node that should run the message next.
-    heir: Option<NodeId>,
+    next_node: Option<NodeId>,
     /// Whether the store has rejected the original error.
     is_replaced: bool,
 }
@@ -102,14 +102,14 @@ pub struct Host {
 
     // The actors.
     busy: BTreeMap<StateKey, Box<Actor>>,
-    idle: Cache<Known>,
+    idle: Cache<CachedActor>,
     /// The busy actors that may be able to make progress. They advance once all inputs of a batch
     /// are handled.
     ready: VecDeque<StateKey>,
     /// The actors to wake because this node has stored a message for them. Waking is deferred,
     /// because the receiver may be the sender, which is still being updated.
-    stirred: Vec<StateKey>,
-    seats: Seats,
+    to_wake: Vec<StateKey>,
+    turn_slots: TurnSlots,
     tasks: BTreeMap<u64, StateKey>,
     /// The crash suspects that wait to start, with the time they were queued, and the last one
     /// started, with its start time.
@@ -125,16 +125,16 @@ pub struct Host {
     handlers: BTreeMap<u64, bool>,
     call_units: (usize, BTreeMap<Tenant, usize>),
     /// The forwarded calls, oldest first, each with its destination node.
-    relayed: BTreeMap<u64, (NodeId, Call)>,
+    relayed: BTreeMap<u64, (NodeId, ActorCall)>,
     /// The batches of calls being stored. The flag is set if the batch came from an actor's
     /// mailbox.
-    storing: BTreeMap<u64, (Vec<Call>, bool)>,
+    storing: BTreeMap<u64, (Vec<ActorCall>, bool)>,
     /// Caches whether each kind of message is free of pauses and mesh-wide limits, with the entry's
     /// expiry time.
     clearances: BTreeMap<(Tenant, HandlerQueue), (bool, Instant)>,
 
     // The other nodes.
-    mesh: Mesh,
+    mesh: MeshView,
     /// The peers in backoff, which are sent no frames until the given time.
     unlinked: BTreeMap<NodeId, Instant>,
     /// Until this time, a repeated call is treated as a possible cause of a recent crash.
@@ -143,10 +143,10 @@ pub struct Host {
 
     // The store.
     intake: Intake,
-    opens: Outbox<OpenTurn>,
-    closes: Outbox<Arc<CloseTurn>>,
-    starts: Outbox<Claim>,
-    ends: Outbox<Ending>,
+    opens: StoreOutbox<OpenTurn>,
+    closes: StoreOutbox<Arc<CloseTurn>>,
+    starts: StoreOutbox<Claim>,
+    ends: StoreOutbox<PendingFinish>,
     stranded: Stranded,
 
     effects: VecDeque<Effect>,
@@ -159,7 +159,7 @@ impl Host {
         config.types.retain(|handler, _| config.here.contains(handler));
         let others =
             config.here.names().filter(|it| !config.types.contains_key(it)).cloned().collect();
-        let weights = Gates::new(config.sharing.clone()).begin_claim().options;
+        let weights = NodeGates::new(config.sharing.clone()).begin_claim().options;
         let mut rng = fastrand::Rng::with_seed(seed);
         Self {
             accepts: config.here.only(|handler| config.types.contains_key(handler)),
@@ -175,8 +175,8 @@ impl Host {
             busy: BTreeMap::new(),
             idle: Cache::new(1),
             ready: VecDeque::new(),
-            stirred: Vec::new(),
-            seats: Seats::new(config.sharing.clone()),
+            to_wake: Vec::new(),
+            turn_slots: TurnSlots::new(config.sharing.clone()),
             tasks: BTreeMap::new(),
             suspects: VecDeque::new(),
             last_suspect: None,
@@ -188,7 +188,7 @@ impl Host {
             relayed: BTreeMap::new(),
             storing: BTreeMap::new(),
             clearances: BTreeMap::new(),
-            mesh: Mesh::alone(&owner.node, &config.here),
+            mesh: MeshView::alone(&owner.node, &config.here),
             unlinked: BTreeMap::new(),
             suspects_repeats_until: Instant::ZERO,
             readers: Readers::default(),
@@ -198,10 +198,10 @@ impl Host {
                 weights,
                 (config.polling, config.affinity_wait),
             ),
-            opens: Outbox::default(),
-            closes: Outbox::default(),
-            starts: Outbox::default(),
-            ends: Outbox::default(),
+            opens: StoreOutbox::default(),
+            closes: StoreOutbox::default(),
+            starts: StoreOutbox::default(),
+            ends: StoreOutbox::default(),
             stranded: Stranded::default(),
             effects: VecDeque::new(),
             config,
@@ -254,7 +254,7 @@ impl Host {
             Box::new(Actor::new(key.clone(), kind, self.idle.take(key).unwrap_or_default()))
         });
         change(self, &mut actor);
-        if actor.phase == Phase::Ready && self.ready.back() != Some(key) {
+        if actor.phase == ActorPhase::Ready && self.ready.back() != Some(key) {
             self.ready.push_back(key.clone());
         }
         self.busy.insert(key.clone(), actor);
@@ -272,9 +272,9 @@ impl Host {
     }
 
     /// Notes that the store has a due message for an actor.
-    fn stir(&mut self, key: &StateKey) {
+    fn wake(&mut self, key: &StateKey) {
         if self.kinds.contains(type_of(&key.key)) {
-            self.with(key, |_, actor| actor.stir(Stirred::Hinted));
+            self.with(key, |_, actor| actor.request_read(ReadNeed::Hinted));
         } else {
             // An ordinary job can be addressed like a message.
             self.effects.push_back(Effect::Nudge(self.owner.node.clone(), Nudge::now(0)));
@@ -303,27 +303,27 @@ impl Host {
         };
         self.with(&key, |_, actor| {
             if is_timer {
-                actor.stir(Stirred::Surely);
+                actor.request_read(ReadNeed::Required);
             } else if actor.claims().all(|claim| claim != job.claim()) {
                 actor.arrived = Some(job);
             }
         });
     }
 
-    fn tidings(&mut self, tidings: Tidings) {
-        match tidings {
-            Tidings::Mesh(mesh) => {
+    fn host_event(&mut self, host_event: HostEvent) {
+        match host_event {
+            HostEvent::Mesh(mesh) => {
                 self.mesh = mesh;
                 self.suspects_repeats_until = self.now + REPEATS_SUSPECTED_FOR;
                 let waiting = self.readers.clear();
                 self.resume(&waiting);
             }
-            Tidings::Nudge(nudge) => self.intake.nudged(self.now, nudge, &self.mesh),
-            Tidings::Notice(Notice::Message { tenant, address }) => {
-                self.stir(&StateKey { tenant, key: address });
+            HostEvent::Nudge(nudge) => self.intake.nudged(self.now, nudge, &self.mesh),
+            HostEvent::Notice(Notice::Message { tenant, address }) => {
+                self.wake(&StateKey { tenant, key: address });
             }
-            Tidings::Notice(notice) => self.intake.notice(self.now, notice, &self.mesh),
-            Tidings::Stored(job, node) => self.announce(&job, node),
+            HostEvent::Notice(notice) => self.intake.notice(self.now, notice, &self.mesh),
+            HostEvent::Stored(job, node) => self.announce(&job, node),
         }
     }
 
@@ -356,9 +356,11 @@ impl Host {
                 let jobs = self.intake.claimed(now, claimed.ok(), &self.mesh);
                 jobs.into_iter().for_each(|job| self.claimed(job));
             }
-            Response::Look(Ok(upcoming)) => self.intake.looked(now, &upcoming, &self.mesh),
+            Response::NextDue(Ok(upcoming)) => {
+                self.intake.handle_next_due(now, &upcoming, &self.mesh)
+            }
             // The next poll finds what is due.
-            Response::Look(Err(_)) => {}
+            Response::NextDue(Err(_)) => {}
             Response::Route(routed) => self.intake.routed(now, routed.unwrap_or_default()),
         }
     }
@@ -370,8 +372,8 @@ impl Host {
             self.is_closed = true;
             self.suspects.clear();
             self.with_each(
-                |it| matches!(it.phase, Phase::Queued(_) | Phase::Suspect),
-                Self::leave_seat,
+                |it| matches!(it.phase, ActorPhase::Queued(_) | ActorPhase::Suspect),
+                Self::release_turn_slot,
             );
         }
     }
@@ -413,18 +415,20 @@ impl Host {
 
     /// Advances the ready actors, and sends the pending store requests.
     fn advance(&mut self) {
-        std::mem::take(&mut self.stirred).iter().for_each(|key| self.stir(key));
+        std::mem::take(&mut self.to_wake).iter().for_each(|key| self.wake(key));
         self.start_suspects();
         loop {
-            if let Some((key, lane)) = self.seats.grant(self.now) {
-                self.with(&key, |_, actor| (actor.seat, actor.phase) = (Some(lane), Phase::Ready));
+            if let Some((key, lane)) = self.turn_slots.grant(self.now) {
+                self.with(&key, |_, actor| {
+                    (actor.turn_slot, actor.phase) = (Some(lane), ActorPhase::Ready)
+                });
             } else if let Some(key) = self.ready.pop_front() {
-                self.step(key);
+                self.advance_actor(key);
             } else {
                 break;
             }
         }
-        debug_assert!(!self.is_idle() || (self.seats.is_empty() && self.call_units.0 == 0));
+        debug_assert!(!self.is_idle() || (self.turn_slots.is_empty() && self.call_units.0 == 0));
         self.send_batches();
         if self.is_open() {
             self.claim();
@@ -444,11 +448,13 @@ impl Host {
 
     fn send_batches(&mut self) {
         let (now, owner) = (self.now, || self.owner.clone());
-        let finish = |endings: Vec<Ending>| {
-            let reassigned =
-                endings.iter().filter_map(|it| Some((it.ended.claim, it.heir.clone()?))).collect();
+        let finish = |endings: Vec<PendingFinish>| {
+            let reassigned = endings
+                .iter()
+                .filter_map(|it| Some((it.ended.claim, it.next_node.clone()?)))
+                .collect();
             let (ended, runs) = endings.into_iter().map(|it| (it.ended, it.run)).unzip();
-            Request::Finish(Finish { ended, reassigned, runs })
+            HostRequest::Finish(Finish { ended, reassigned, runs })
         };
         let open = |mut turns: Vec<OpenTurn>| {
             // Compute the calls' ages only now, because the read may have been queued or retried.
@@ -457,32 +463,39 @@ impl Host {
                     turn.arrivals = actor.known.ages_ms(now);
                 }
             }
-            Request::Open(OpenTurns { owner: owner(), accepts: self.accepts.clone(), turns })
+            HostRequest::Open(OpenTurns { owner: owner(), accepts: self.accepts.clone(), turns })
         };
         let requests = [
             self.opens.take(now).map(open),
-            self.closes.take(now).map(|turns| Request::Close(CloseTurns { owner: owner(), turns })),
-            self.starts.take(now).map(|claims| Request::Start(Start { owner: owner(), claims })),
+            self.closes
+                .take(now)
+                .map(|turns| HostRequest::Close(CloseTurns { owner: owner(), turns })),
+            self.starts
+                .take(now)
+                .map(|claims| HostRequest::Start(Start { owner: owner(), claims })),
             self.ends.take(now).map(finish),
         ];
         self.effects.extend(requests.into_iter().flatten().map(Effect::Store));
     }
 
     fn claim(&mut self) {
-        let has_limits = self.seats.gates().has_any_limits();
+        let has_limits = self.turn_slots.gates().has_any_limits();
         let max = if has_limits { CLAIMED_UNDER_LIMITS_MAX } else { CLAIMED_MESSAGES_MAX };
-        let max = max.min(self.seats.room()).min(BUSY_ACTORS_MAX.saturating_sub(self.busy.len()));
-        let exclusions = || self.seats.exclusions(&self.config.types);
+        let max =
+            max.min(self.turn_slots.room()).min(BUSY_ACTORS_MAX.saturating_sub(self.busy.len()));
+        let exclusions = || self.turn_slots.exclusions(&self.config.types);
         if let Some(mut claim) =
             self.intake.poll(self.now, (&self.owner, &self.mesh), max, exclusions)
         {
             claim.start = if has_limits { 0 } else { max };
-            self.effects.push_back(Effect::Store(Request::Claim(claim)));
+            self.effects.push_back(Effect::Store(HostRequest::Claim(claim)));
         }
-        self.effects.extend(self.intake.errands.drain(..).map(|errand| match errand {
-            Errand::Look => Effect::Store(Request::Look(NextDue::of(self.owner.node.clone()))),
-            Errand::Route(route) => Effect::Store(Request::Route(route)),
-            Errand::Nudge(node, nudge) => Effect::Nudge(node, nudge),
+        self.effects.extend(self.intake.effects.drain(..).map(|effect| match effect {
+            IntakeEffect::ReadNextDue => {
+                Effect::Store(HostRequest::NextDue(NextDue::of(self.owner.node.clone())))
+            }
+            IntakeEffect::Route(route) => Effect::Store(HostRequest::Route(route)),
+            IntakeEffect::Nudge(node, nudge) => Effect::Nudge(node, nudge),
         }));
     }
 }
@@ -501,7 +514,7 @@ impl Machine for Host {
             }
             Input::Frame(from, frame) => self.receive(from, frame),
             Input::LinkLost(node) => self.unlink(&node),
-            Input::Tidings(tidings) => self.tidings(tidings),
+            Input::HostEvent(host_event) => self.host_event(host_event),
             Input::Response(response) => self.response(response),
             Input::Ran(task, ran) => {
                 if let Some(key) = self.tasks.remove(&task) {
@@ -528,7 +541,7 @@ impl Machine for Host {
     fn handle_timeout(&mut self, now: Instant) {
         self.now = now;
         self.idle.evict(now);
-        self.seats.handle_timeout(now);
+        self.turn_slots.handle_timeout(now);
         if self.is_open() {
             self.intake.handle_timeout(now, &self.mesh);
         }
@@ -536,7 +549,10 @@ impl Machine for Host {
             self.sweep_calls();
             self.shed();
             self.resume_settled();
-            self.with_each(|it| it.phase == Phase::Resting, |_, actor| actor.phase = Phase::Ready);
+            self.with_each(
+                |it| it.phase == ActorPhase::BackingOff,
+                |_, actor| actor.phase = ActorPhase::Ready,
+            );
         }
     }
 
@@ -551,7 +567,7 @@ impl Machine for Host {
         let deadlines = [
             self.sweep_at,
             self.idle.poll_timeout(),
-            self.seats.gates().next_deadline(),
+            self.turn_slots.gates().next_deadline(),
             self.intake.poll_timeout(&self.mesh).filter(|_| self.is_open()),
             self.opens.poll_timeout(),
             self.closes.poll_timeout(),

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limits::{BUSY_CLAIMS_FOR, IDLE_CLAIM_PAUSE, MESSAGE_WAIT};
-use crate::fair::{AtLimit, Tenants};
+use crate::fair::{ClaimFilter, TenantOptionsMap};
 use crate::id::{HandlerName, NodeId, Owner};
 use crate::job::ClaimedJob;
-use crate::jobs::deque::affinity::Affinity;
-use crate::jobs::deque::places::Places;
+use crate::jobs::deque::affinity::ReservedJobs;
+use crate::jobs::deque::places::PermitTracker;
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::jobs::polling::{Fill, News, PollConfig, Poller};
-use crate::jobs::tidings::Mesh;
+use crate::jobs::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
+use crate::jobs::tidings::MeshView;
 use crate::limits::RIVAL_CHECK;
 use crate::store::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
@@ -24,8 +24,8 @@ use crate::time::Instant;
 
 /// An effect of the intake, other than a claim.
 #[derive(Debug)]
-pub(super) enum Errand {
-    Look,
+pub(super) enum IntakeEffect {
+    ReadNextDue,
     Route(Route),
     Nudge(NodeId, Nudge),
 }
@@ -34,26 +34,26 @@ pub(super) enum Errand {
 pub(super) struct Intake {
     /// The handlers of ordinary jobs.
     others: BTreeSet<HandlerName>,
-    weights: Arc<Tenants>,
-    poller: Poller,
-    affinity: Affinity,
-    places: Places,
+    weights: Arc<TenantOptionsMap>,
+    poller: ClaimPoller,
+    affinity: ReservedJobs,
+    permits: PermitTracker,
     /// The size and the cause of the claim in flight.
-    claim: Option<(usize, News)>,
+    claim: Option<(usize, ClaimTrigger)>,
     /// The kinds of message that the last claim skipped for lack of turn slots.
-    skipped: Option<AtLimit>,
+    skipped: Option<ClaimFilter>,
     /// The recently nudged key owners, each with the time of the nudge.
     nudged: BTreeMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
-    pub(super) errands: Vec<Errand>,
+    pub(super) effects: Vec<IntakeEffect>,
 }
 
 impl Intake {
     pub(super) fn new(
         node: &NodeId,
         others: BTreeSet<HandlerName>,
-        weights: Arc<Tenants>,
+        weights: Arc<TenantOptionsMap>,
         (polling, affinity_wait): (PollConfig, Duration),
     ) -> Self {
         let wait = if affinity_wait.is_zero() {
@@ -64,15 +64,15 @@ impl Intake {
         Self {
             others,
             weights,
-            poller: Poller::new(node, polling),
-            affinity: Affinity::new(wait),
-            places: Places::default(),
+            poller: ClaimPoller::new(node, polling),
+            affinity: ReservedJobs::new(wait),
+            permits: PermitTracker::default(),
             claim: None,
             skipped: None,
             nudged: BTreeMap::new(),
             busy_until: Instant::ZERO,
             paused_until: None,
-            errands: Vec::new(),
+            effects: Vec::new(),
         }
     }
 
@@ -83,7 +83,7 @@ impl Intake {
     }
 
     /// Handles a nudge, which may be about a message or an ordinary job.
-    pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, mesh: &Mesh) {
+    pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, mesh: &MeshView) {
         match nudge {
             Nudge::WAKE => self.poller.nudged(now, nudge, &mesh.roles),
             Nudge { due_in: Duration::ZERO, .. } => _ = self.poller.changed(None),
@@ -91,7 +91,7 @@ impl Intake {
         }
     }
 
-    pub(super) fn notice(&mut self, now: Instant, notice: Notice, mesh: &Mesh) {
+    pub(super) fn notice(&mut self, now: Instant, notice: Notice, mesh: &MeshView) {
         self.poller.notice(now, notice, &mesh.roles);
     }
 
@@ -107,13 +107,14 @@ impl Intake {
     pub(super) fn poll(
         &mut self,
         now: Instant,
-        (owner, mesh): (&Owner, &Mesh),
+        (owner, mesh): (&Owner, &MeshView),
         max: usize,
-        exclusions: impl Fn() -> AtLimit,
+        exclusions: impl Fn() -> ClaimFilter,
     ) -> Option<ClaimDue> {
         if self.poller.take_wake(now, &mesh.roles) {
-            self.errands
-                .extend(mesh.roles.group().iter().map(|it| Errand::Nudge(it.clone(), Nudge::WAKE)));
+            self.effects.extend(
+                mesh.roles.group().iter().map(|it| IntakeEffect::Nudge(it.clone(), Nudge::WAKE)),
+            );
         }
         if self.claim.is_some() || self.paused_until.is_some() {
             return None;
@@ -123,21 +124,21 @@ impl Intake {
         {
             self.poller.changed(None);
         }
-        let news = self.poller.is_due(now, false, &mesh.roles).then(|| self.poller.take_news());
-        let Some(news) = news.filter(|_| max > 0) else {
-            news.into_iter().for_each(|news| self.poller.decline(now, news, &mesh.roles));
+        let cause = self.poller.is_due(now, false, &mesh.roles).then(|| self.poller.take_trigger());
+        let Some(cause) = cause.filter(|_| max > 0) else {
+            cause.into_iter().for_each(|cause| self.poller.decline(now, cause, &mesh.roles));
             self.poller.wait(now, max > 0, &mesh.roles);
             return None;
         };
         let mut except = exclusions();
-        self.skipped = (except != AtLimit::default()).then(|| except.clone());
+        self.skipped = (except != ClaimFilter::default()).then(|| except.clone());
         except.handlers.extend(self.others.iter().cloned());
         let has_rivals =
             !except.handlers.is_empty() || mesh.roles.mesh_peers() > mesh.roles.group().len();
-        except.yields_except = has_rivals.then(|| self.places.overtaken(now));
+        except.yields_except = has_rivals.then(|| self.permits.overtaken(now));
         except.reserve = self.affinity.reserve(&mesh.router, max);
-        (except.by_age, except.options) = (self.places.is_yielding(now), self.weights.clone());
-        self.claim = Some((max, news));
+        (except.by_age, except.options) = (self.permits.is_yielding(now), self.weights.clone());
+        self.claim = Some((max, cause));
         self.poller.begin_claim();
         Some(ClaimDue { owner: owner.clone(), max, start: 0, except: Arc::new(except) })
     }
@@ -147,9 +148,9 @@ impl Intake {
         &mut self,
         now: Instant,
         response: Option<Claimed>,
-        mesh: &Mesh,
+        mesh: &MeshView,
     ) -> Vec<ClaimedJob> {
-        let Some(((max, news), Claimed { jobs, left, rivals })) = self.claim.take().zip(response)
+        let Some(((max, cause), Claimed { jobs, left, rivals })) = self.claim.take().zip(response)
         else {
             self.poller.failed(now);
             return Vec::new();
@@ -160,14 +161,14 @@ impl Intake {
         self.paused_until = (now >= self.busy_until).then(|| now + IDLE_CLAIM_PAUSE);
         let (got, is_short) = (jobs.len(), jobs.len() < max);
         let fill = if is_short { Fill::Short } else { Fill::Full };
-        if self.poller.claimed(now, news, (&jobs, fill), &mesh.roles)
-            && self.poller.look_after_claim(now)
+        if self.poller.claimed(now, cause, (&jobs, fill), &mesh.roles)
+            && self.poller.check_after_claim(now)
         {
-            self.errands.push(Errand::Look);
+            self.effects.push(IntakeEffect::ReadNextDue);
         }
         self.poller.wake_for_excluded(
             now,
-            (news, got),
+            (cause, got),
             (self.skipped.is_some(), false),
             &mesh.roles,
         );
@@ -182,26 +183,26 @@ impl Intake {
         let (mut owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
         owners.retain(|node, _| *self.nudged.entry(node.clone()).or_insert(now) == now);
         self.nudge(owners);
-        self.errands.extend(route.map(Errand::Route));
+        self.effects.extend(route.map(IntakeEffect::Route));
         for (lane, Rival { priority, seq }) in rivals {
             let me = self.others.contains(&lane.handler).then(|| mesh.router.peers().me());
             let nodes = mesh.roles.delegates(now.as_micros()).map(|(node, _)| node).chain(me);
             let serving = nodes.filter(|node| mesh.router.peers().runs(node, &lane));
             let nodes: Routed = serving.map(|node| (node.clone(), priority)).collect();
             self.expect(now, RIVAL_CHECK * u32::from(!nodes.is_empty()));
-            self.places.yielded(now, lane, seq, !nodes.is_empty());
+            self.permits.yielded(now, lane, seq, !nodes.is_empty());
             self.nudge(nodes);
         }
         jobs
     }
 
     fn nudge(&mut self, nodes: Routed) {
-        self.errands
-            .extend(nodes.into_iter().map(|(node, it)| Errand::Nudge(node, Nudge::now(it))));
+        self.effects
+            .extend(nodes.into_iter().map(|(node, it)| IntakeEffect::Nudge(node, Nudge::now(it))));
     }
 
-    pub(super) fn looked(&mut self, now: Instant, upcoming: &Upcoming, mesh: &Mesh) {
-        self.poller.looked(now, upcoming, &mesh.roles);
+    pub(super) fn handle_next_due(&mut self, now: Instant, upcoming: &Upcoming, mesh: &MeshView) {
+        self.poller.due_checked(now, upcoming, &mesh.roles);
     }
 
     pub(super) fn routed(&mut self, now: Instant, routed: Routed) {
@@ -209,15 +210,15 @@ impl Intake {
         self.nudge(routed);
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant, mesh: &Mesh) {
+    pub(super) fn handle_timeout(&mut self, now: Instant, mesh: &MeshView) {
         self.paused_until.take_if(|until| *until <= now);
         self.affinity.handle_timeout(now);
         if self.poller.handle_timeout(now, &mesh.roles) {
-            self.errands.push(Errand::Look);
+            self.effects.push(IntakeEffect::ReadNextDue);
         }
     }
 
-    pub(super) fn poll_timeout(&self, mesh: &Mesh) -> Option<Instant> {
+    pub(super) fn poll_timeout(&self, mesh: &MeshView) -> Option<Instant> {
         let deadlines = [
             self.paused_until,
             self.affinity.poll_timeout(),

@@ -29,14 +29,14 @@ pub const BUSY_ACTORS_MAX: usize = 4 * TURNS_MAX;
 pub const CALL_UNITS_MAX: usize = 32_768;
 
 /// A call is stored once it has waited or run for this long. Operators can then see and cancel it.
-pub const CALL_PATIENCE: Duration = Duration::from_secs(1);
+pub const STORE_CALL_AFTER: Duration = Duration::from_secs(1);
 
 /// The maximum number of stored calls whose arrival times an actor remembers (24 KiB). Timers can
 /// overtake any further calls.
 pub const ARRIVALS_MAX: usize = 1_024;
 
 /// How long a node waits for another node to answer or store a call, before it stores the call itself.
-pub const RELAY_PATIENCE: Duration = Duration::from_secs(2);
+pub const RELAYED_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A call whose id is older than this may be a repeat. It is stored before it runs, so that a finished
 /// message is not handled again, and one that crashes its node is counted.
@@ -52,7 +52,7 @@ pub const REPEATS_SUSPECTED_FOR: Duration = Duration::from_secs(60);
 pub const HOPS_MAX: u8 = 2;
 
 /// How long a node sends no calls to a peer that has lost, refused or ignored one.
-pub const PEER_PAUSE: Duration = Duration::from_secs(1);
+pub const PEER_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How often a node with busy actors checks the deadlines above.
 pub const SWEEP_EVERY: Duration = Duration::from_millis(100);
@@ -63,7 +63,7 @@ pub const CONFLICTS_MAX: u8 = 3;
 /// How long a node caches the store's answer that no pause or mesh-wide limit applies to a kind of
 /// message. Each commit checks and renews the answer, so this only bounds how long handlers can do
 /// wasted work after a change.
-pub const CLEARANCE: Duration = Duration::from_secs(1);
+pub const CLEARANCE_TTL: Duration = Duration::from_secs(1);
 
 /// The maximum size of two caches: the clearances of messages, and the peers' answers about which
 /// states they can read.
@@ -74,10 +74,10 @@ pub const READERS_ASKED_MAX: usize = 64;
 
 /// How long an actor waits for peers to answer whether they can read its state. It is long enough
 /// to survive a lost connection.
-pub const READERS_PATIENCE: Duration = Duration::from_secs(3);
+pub const READERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a node caches which peers can read a state, unless the membership changes.
-pub const READERS_KEPT: Duration = Duration::from_secs(10);
+pub const READERS_TTL: Duration = Duration::from_secs(10);
 
 /// How long a stored message is reserved for its key's owner beyond `affinity_wait`. Waiting out a short
 /// delay is cheaper than moving the actor, which costs a read on each of two nodes and a wasted turn.
@@ -95,11 +95,11 @@ pub const SUSPECT_DELAY: Duration = Duration::from_millis(250);
 
 /// How long shelved fields are kept while no node knows them. It is long enough for a rollback that
 /// is fixed after a weekend.
-pub const SHELF_LIFE: Duration = Duration::from_secs(7 * 86_400);
+pub const SHELVED_FIELDS_TTL: Duration = Duration::from_secs(7 * 86_400);
 
 /// The maximum size of the shelved fields with their paths, chosen so that a record still fits into
 /// a parcel.
-pub const SHELF_BYTES_MAX: usize = 2 << 20;
+pub const SHELVED_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum number of missing fields that are probed individually. Each probe decodes the state.
 pub const PROBED_FIELDS_MAX: usize = 32;

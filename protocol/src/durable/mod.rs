@@ -26,13 +26,13 @@ mod turn;
 
 pub use cache::Cache;
 pub use decoded::{Codec, Decoded};
-pub use frame::{Frame, Reply};
+pub use frame::{HostFrame, Reply};
 pub use host::{Host, HostConfig};
 pub use record::{
-    HANDED_OVER, Record, Timer, Timers, UNREADABLE, address, message_of_timer, type_of,
+    HANDED_OVER, StoredActor, TimerEntry, Timers, UNREADABLE, address, message_of_timer, type_of,
 };
 pub use shards::shard_of;
 pub use singleton::Holder;
-pub use turn::{Action, Desk, Failure, Outcome, Ran, Task, Turn};
+pub use turn::{Action, MessageFailure, Turn, TurnData, TurnEffects, TurnOutcome, TurnTask};
 
 pub use crate::job::timer_origin;

@@ -12,7 +12,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::time::Instant;
 
 #[derive(Debug)]
-struct Part<T> {
+struct ActorRequest<T> {
     key: StateKey,
     request: T,
     units: usize,
@@ -20,16 +20,16 @@ struct Part<T> {
 
 /// The per-actor requests that wait for the store, at most one for each actor.
 #[derive(Debug)]
-pub(super) struct Outbox<T> {
-    waiting: VecDeque<Part<T>>,
-    in_flight: Option<Vec<Part<T>>>,
+pub(super) struct StoreOutbox<T> {
+    waiting: VecDeque<ActorRequest<T>>,
+    in_flight: Option<Vec<ActorRequest<T>>>,
     sent_at: Instant,
     /// The number of upcoming parts to send individually, because the store rejected their batch.
     alone: usize,
     paused_until: Option<Instant>,
 }
 
-impl<T> Default for Outbox<T> {
+impl<T> Default for StoreOutbox<T> {
     fn default() -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -41,9 +41,9 @@ impl<T> Default for Outbox<T> {
     }
 }
 
-impl<T: Clone> Outbox<T> {
+impl<T: Clone> StoreOutbox<T> {
     pub(super) fn push(&mut self, key: &StateKey, request: T, units: usize) {
-        self.waiting.push_back(Part { key: key.clone(), request, units });
+        self.waiting.push_back(ActorRequest { key: key.clone(), request, units });
     }
 
     /// Returns the next batch, if it may be sent now.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::limits::{PEER_PAUSE, READERS_KEPT, READERS_PATIENCE, VERDICTS_MAX};
+use super::limits::{PEER_BACKOFF, READERS_TIMEOUT, READERS_TTL, VERDICTS_MAX};
 use crate::id::NodeId;
 use crate::store::turns::StateKey;
 use crate::time::Instant;
@@ -52,7 +52,7 @@ impl Readers {
         if self.0.len() >= VERDICTS_MAX {
             self.0.retain(|_, it| !it.waiting.is_empty());
         }
-        let deadline = now + READERS_PATIENCE;
+        let deadline = now + READERS_TIMEOUT;
         let inquiry = self.0.entry(question).or_insert(Inquiry { deadline, ..Inquiry::default() });
         inquiry.waiting.push(key.clone());
         if now >= inquiry.expires_at {
@@ -61,11 +61,11 @@ impl Readers {
                 inquiry.deadline = deadline;
             }
             (inquiry.unanswered, inquiry.expires_at) =
-                (BTreeSet::from_iter(peers), now + READERS_KEPT);
+                (BTreeSet::from_iter(peers), now + READERS_TTL);
         } else if now < inquiry.repeat_at {
             return BTreeSet::new();
         }
-        inquiry.repeat_at = now + PEER_PAUSE;
+        inquiry.repeat_at = now + PEER_BACKOFF;
         inquiry.unanswered.clone()
     }
 
@@ -80,11 +80,11 @@ impl Readers {
 
     /// Discards the positive answers of a peer that has lost or declined a frame, so that it is
     /// asked again.
-    pub(super) fn doubt(&mut self, now: Instant, peer: &NodeId) {
+    pub(super) fn invalidate_peer(&mut self, now: Instant, peer: &NodeId) {
         for inquiry in self.0.values_mut() {
             if inquiry.readers.remove(peer) {
                 inquiry.unanswered.insert(peer.clone());
-                inquiry.deadline = now + READERS_PATIENCE;
+                inquiry.deadline = now + READERS_TIMEOUT;
             }
         }
     }
@@ -108,7 +108,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
-    fn silent_peer_is_asked_again_before_it_counts_as_unfit() {
+    fn silent_peer_is_asked_again_until_the_timeout() {
         let key = StateKey { tenant: Tenant::default_tenant(), key: "a/b".into() };
         let ask =
             |it: &mut Readers, ms| it.ask(at_ms(ms), 1, &key, vec![node("new"), node("old")]).len();
@@ -122,7 +122,7 @@ mod tests {
         );
         it.answered(1, node("new"), true);
         assert_eq!(count(&it, 5_000), Some(1));
-        it.doubt(at_ms(5_000), &node("new"));
+        it.invalidate_peer(at_ms(5_000), &node("new"));
         assert_eq!(
             [count(&it, 7_999), count(&it, 8_000), count(&it, 10_000)],
             [None, Some(0), None]

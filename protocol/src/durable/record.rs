@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::fields::Shelf;
+use super::fields::ShelvedFields;
 use super::limits::{CRASHED_TIMER_DELAY, CRASHED_TIMER_DELAY_MAX};
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec};
@@ -38,7 +38,7 @@ pub fn message_of_timer(timer: JobId) -> JobId {
 
 /// The committed state of an actor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Record {
+pub struct StoredActor {
     /// The format number of `state`.
     pub format: u32,
     /// The user's value.
@@ -48,7 +48,7 @@ pub struct Record {
     pub timers: Timers,
     /// The fields of an earlier state that the last writer did not know. They are users' data too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shelf: Option<Shelf>,
+    pub shelf: Option<ShelvedFields>,
     /// Whether `state` is checked for renamed fields. Version 0.1.2 ignores and omits this flag.
     /// That version allowed removing a field and adding a similar one, so its states must load
     /// without the check.
@@ -56,7 +56,7 @@ pub struct Record {
     pub guarded: bool,
 }
 
-impl Record {
+impl StoredActor {
     /// Returns the stored text.
     pub fn to_json(&self) -> Arc<str> {
         serde_json::to_string(self).expect("all keys are strings").into()
@@ -66,7 +66,7 @@ impl Record {
 /// A timer in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Timer {
+pub enum TimerEntry {
     /// A timer that fires once, as the message with this id.
     Once(JobId),
     /// A repeating timer. Version 0.1.2 cannot read this form, and so leaves the actor to newer
@@ -86,7 +86,7 @@ pub enum Timer {
     },
 }
 
-impl Timer {
+impl TimerEntry {
     /// Returns a repeating timer that has not fired yet.
     pub fn repeating(message: JobId, every_ms: u64) -> Self {
         Self::Repeating { message, every_ms, previous: None, delays: 0 }
@@ -102,7 +102,7 @@ impl Timer {
 /// An actor's timers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Timers(pub BTreeMap<String, Timer>);
+pub struct Timers(pub BTreeMap<String, TimerEntry>);
 
 impl Timers {
     /// Returns `true` if there is no timer.
@@ -137,10 +137,10 @@ impl Timers {
         node: &NodeId,
     ) -> Option<NewJob> {
         let (name, timer) = self.0.extract_if(.., |_, it| it.message() == message.id).next()?;
-        let Timer::Repeating { every_ms, previous, delays, .. } = timer else { return None };
+        let TimerEntry::Repeating { every_ms, previous, delays, .. } = timer else { return None };
         let ms = every_ms - (late.as_millis() % u128::from(every_ms.max(1))) as u64;
         let job = next_job(message, ms, node);
-        let timer = Timer::Repeating {
+        let timer = TimerEntry::Repeating {
             message: message_of_timer(job.spec.id),
             every_ms,
             previous: Some(message.id),
@@ -153,8 +153,8 @@ impl Timers {
     /// Returns the previous message of the timer that sends `message` next.
     pub(super) fn previous(&self, message: JobId) -> Option<JobId> {
         match self.0.values().find(|it| it.message() == message)? {
-            Timer::Once(_) => None,
-            Timer::Repeating { previous, .. } => *previous,
+            TimerEntry::Once(_) => None,
+            TimerEntry::Repeating { previous, .. } => *previous,
         }
     }
 
@@ -162,7 +162,7 @@ impl Timers {
     /// Returns the timer's new job for `node`, and the delay.
     pub(super) fn delay(&mut self, tick: &JobSpec, node: &NodeId) -> Option<(NewJob, Duration)> {
         let timer = self.0.values_mut().find(|it| it.message() == tick.id)?;
-        let Timer::Repeating { message, previous, delays, .. } = timer else { return None };
+        let TimerEntry::Repeating { message, previous, delays, .. } = timer else { return None };
         let delay =
             (CRASHED_TIMER_DELAY * 10_u32.saturating_pow(*delays)).min(CRASHED_TIMER_DELAY_MAX);
         let job = next_job(tick, delay.as_millis() as u64, node);

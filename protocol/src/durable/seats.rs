@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::limits::{TENANT_TURNS_MAX, TURNS_MAX, TYPE_TURNS_MAX};
-use crate::fair::{AtLimit, Gates, Sharing};
+use crate::fair::{ClaimFilter, NodeGates, Sharing};
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
 use crate::queue::HandlerQueue;
@@ -20,7 +20,7 @@ use crate::time::Instant;
 
 /// Identifies a group of turns that are subject to the same limits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Lane {
+pub(super) struct TurnLane {
     /// The tenant, and the name of the type.
     kind: (Tenant, Arc<str>),
     /// The handler and queue of the first message, if a limit applies to it.
@@ -28,16 +28,16 @@ pub(super) struct Lane {
 }
 
 #[derive(Debug)]
-pub(super) struct Seats {
+pub(super) struct TurnSlots {
     sharing: Sharing,
-    gates: Gates,
+    gates: NodeGates,
     taken: usize,
     by_tenant: BTreeMap<Tenant, usize>,
     by_kind: BTreeMap<(Tenant, Arc<str>), usize>,
     /// The actors waiting for a turn slot. The flag is set if the actor holds a claim.
-    waiting: BTreeMap<Lane, VecDeque<(StateKey, bool)>>,
+    waiting: BTreeMap<TurnLane, VecDeque<(StateKey, bool)>>,
     /// The lane that got the last turn slot. Lanes are served round-robin.
-    last: Option<Lane>,
+    last: Option<TurnLane>,
     /// Whether a turn slot or a rate token has become free since the lanes were last examined.
     may_grant: bool,
 }
@@ -49,14 +49,14 @@ fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, change: isize
     };
 }
 
-impl Seats {
+impl TurnSlots {
     pub(super) fn new(sharing: Sharing) -> Self {
         let (by_tenant, by_kind, waiting) = Default::default();
-        let gates = Gates::new(sharing.clone());
+        let gates = NodeGates::new(sharing.clone());
         Self { sharing, gates, taken: 0, by_tenant, by_kind, waiting, last: None, may_grant: false }
     }
 
-    pub(super) fn gates(&self) -> &Gates {
+    pub(super) fn gates(&self) -> &NodeGates {
         &self.gates
     }
 
@@ -66,13 +66,18 @@ impl Seats {
     }
 
     /// Returns the lane of a turn. `first` is the turn's first message, if known.
-    pub(super) fn lane(&self, tenant: &Tenant, actor: &Arc<str>, first: Option<&JobSpec>) -> Lane {
+    pub(super) fn lane(
+        &self,
+        tenant: &Tenant,
+        actor: &Arc<str>,
+        first: Option<&JobSpec>,
+    ) -> TurnLane {
         let is_limited = |job: &&JobSpec| {
             self.gates.has_limits(&job.handler)
                 || self.gates.has_limits_for(tenant)
                 || self.gates.is_capped(job.terms.queue.as_ref())
         };
-        Lane {
+        TurnLane {
             kind: (tenant.clone(), actor.clone()),
             limited: first.filter(is_limited).map(HandlerQueue::of),
         }
@@ -86,7 +91,7 @@ impl Seats {
     }
 
     /// Returns `true` if less than `1 / parts` of the turn slots available to the lane are in use.
-    fn is_below(&self, Lane { kind, .. }: &Lane, parts: usize) -> bool {
+    fn is_below(&self, TurnLane { kind, .. }: &TurnLane, parts: usize) -> bool {
         self.taken * parts < TURNS_MAX
             && self.by_tenant.get(&kind.0).is_none_or(|taken| taken * parts < TENANT_TURNS_MAX)
             && self.by_kind.get(kind).is_none_or(|taken| taken * parts < TYPE_TURNS_MAX)
@@ -94,11 +99,11 @@ impl Seats {
 
     /// Returns `true` if an actor may read its stored messages without waiting for a claim. Claims
     /// have a higher threshold, so that busy actors cannot starve the others.
-    pub(super) fn is_quiet(&self, lane: &Lane) -> bool {
+    pub(super) fn is_quiet(&self, lane: &TurnLane) -> bool {
         self.is_below(lane, 4)
     }
 
-    fn is_open(&self, lane: &Lane) -> bool {
+    fn is_open(&self, lane: &TurnLane) -> bool {
         let admits = |HandlerQueue { handler, queue }: &HandlerQueue| {
             self.gates.is_open(&lane.kind.0, handler) && self.gates.is_open_in(queue.as_ref())
         };
@@ -110,7 +115,7 @@ impl Seats {
     pub(super) fn request(
         &mut self,
         now: Instant,
-        lane: &Lane,
+        lane: &TurnLane,
         key: &StateKey,
         has_claim: bool,
     ) -> bool {
@@ -125,7 +130,7 @@ impl Seats {
     }
 
     /// Takes a queued actor out of its lane.
-    pub(super) fn withdraw(&mut self, lane: &Lane, key: &StateKey) {
+    pub(super) fn withdraw(&mut self, lane: &TurnLane, key: &StateKey) {
         let Some(waiting) = self.waiting.get_mut(lane) else { return };
         waiting.iter().position(|(it, _)| it == key).map(|at| waiting.remove(at));
         if waiting.is_empty() {
@@ -134,7 +139,7 @@ impl Seats {
     }
 
     /// Grants a turn slot to the next queued actor whose limits allow it.
-    pub(super) fn grant(&mut self, now: Instant) -> Option<(StateKey, Lane)> {
+    pub(super) fn grant(&mut self, now: Instant) -> Option<(StateKey, TurnLane)> {
         if !std::mem::take(&mut self.may_grant) {
             return None;
         }
@@ -150,7 +155,7 @@ impl Seats {
         Some((key, lane))
     }
 
-    fn enter(&mut self, now: Instant, lane: &Lane) {
+    fn enter(&mut self, now: Instant, lane: &TurnLane) {
         self.count(lane, 1);
         if let Some(HandlerQueue { handler, queue }) = &lane.limited {
             self.gates.enter(now, &lane.kind.0, handler);
@@ -158,17 +163,17 @@ impl Seats {
         }
     }
 
-    pub(super) fn leave(&mut self, now: Instant, lane: &Lane) {
+    pub(super) fn leave(&mut self, now: Instant, lane: &TurnLane) {
         self.count(lane, -1);
         self.may_grant = true;
         if let Some(HandlerQueue { handler, queue }) = &lane.limited {
             self.gates.leave(now, &lane.kind.0, handler);
             self.gates.leave_queue(now, queue.as_ref());
-            self.gates.take_moved();
+            self.gates.take_toggled();
         }
     }
 
-    fn count(&mut self, Lane { kind, .. }: &Lane, change: isize) {
+    fn count(&mut self, TurnLane { kind, .. }: &TurnLane, change: isize) {
         self.taken = self.taken.saturating_add_signed(change);
         count(&mut self.by_tenant, &kind.0, change);
         count(&mut self.by_kind, kind, change);
@@ -181,8 +186,8 @@ impl Seats {
 
     /// Returns the tenants, handlers and queues that a claim must skip. `types` maps each handler
     /// to its actor type.
-    pub(super) fn exclusions(&self, types: &BTreeMap<HandlerName, Arc<str>>) -> AtLimit {
-        let mut except = AtLimit::default();
+    pub(super) fn exclusions(&self, types: &BTreeMap<HandlerName, Arc<str>>) -> ClaimFilter {
+        let mut except = ClaimFilter::default();
         let tenants = self.by_tenant.iter().filter(|(_, taken)| **taken * 2 >= TENANT_TURNS_MAX);
         except.tenants.extend(tenants.map(|(tenant, _)| tenant.clone()));
         for ((tenant, actor), _) in
@@ -191,7 +196,7 @@ impl Seats {
             let handlers = types.iter().filter(|(_, of)| *of == actor);
             except.kinds.extend(handlers.map(|(handler, _)| (tenant.clone(), handler.clone())));
         }
-        for (Lane { kind: (tenant, _), limited }, waiting) in &self.waiting {
+        for (TurnLane { kind: (tenant, _), limited }, waiting) in &self.waiting {
             let limited =
                 limited.as_ref().filter(|_| waiting.iter().any(|(_, has_claim)| *has_claim));
             match limited {
@@ -210,7 +215,7 @@ impl Seats {
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
-        self.gates.take_moved();
+        self.gates.take_toggled();
         self.may_grant = true;
     }
 }

@@ -15,7 +15,7 @@ use super::record::Timers;
 use crate::id::{JobId, Owner};
 use crate::job::{AttemptEnd, ClaimedJob, fired_origin, timer_origin};
 use crate::store::NewJob;
-use crate::store::actors::Answer;
+use crate::store::actors::MessageOutcome;
 use crate::store::limits::{BATCH_UNITS_MAX, TURN_TIME_MAX};
 use crate::store::mailbox::PostSignal;
 use crate::store::rules::insert_units;
@@ -24,7 +24,7 @@ use crate::time::Instant;
 
 /// The work of one turn.
 #[derive(Clone, Debug)]
-pub struct Task {
+pub struct TurnTask {
     /// Identifies the turn on its node.
     pub number: u64,
     /// The lease under which the turn's handlers may be polled.
@@ -37,14 +37,14 @@ pub struct Task {
     pub timers: Vec<JobId>,
     /// The messages, at least one. The turn may end before the last.
     pub messages: Vec<Arc<ClaimedJob>>,
-    /// The hash of a [mismatch](Ran::Unfit) that the turn may ignore, because no other node knows
+    /// The hash of a [mismatch](TurnOutcome::StateMismatch) that the turn may ignore, because no other node knows
     /// those fields either.
     pub tolerates: Option<u64>,
 }
 
 /// The data that a message's handler can change.
 #[derive(Debug, Default)]
-pub struct Desk {
+pub struct TurnData {
     /// The actor's state. The handler takes it, and puts it back if it succeeds.
     pub state: Option<Box<dyn Any>>,
     /// The actor's timers.
@@ -59,8 +59,8 @@ pub struct Desk {
 
 /// The effects of a turn's successful messages, which are a prefix of its task's messages.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
-    pub(super) answers: Vec<Answer>,
+pub struct TurnEffects {
+    pub(super) answers: Vec<MessageOutcome>,
     pub(super) record: Option<Arc<str>>,
     pub(super) timers: Timers,
     pub(super) jobs: Vec<NewJob>,
@@ -69,7 +69,7 @@ pub struct Outcome {
 
 /// An attempt that has not succeeded.
 #[derive(Clone, Debug)]
-pub struct Failure {
+pub struct MessageFailure {
     /// How the attempt ended.
     pub end: AttemptEnd,
     /// How long the handler ran.
@@ -78,7 +78,7 @@ pub struct Failure {
     pub log: Option<Arc<str>>,
 }
 
-impl From<AttemptEnd> for Failure {
+impl From<AttemptEnd> for MessageFailure {
     fn from(end: AttemptEnd) -> Self {
         Self { end, ran: Duration::ZERO, log: None }
     }
@@ -86,40 +86,40 @@ impl From<AttemptEnd> for Failure {
 
 /// The outcome of a turn.
 #[derive(Clone, Debug)]
-pub enum Ran {
+pub enum TurnOutcome {
     /// One or more messages have succeeded.
-    Done(Outcome),
+    Done(TurnEffects),
     /// The first message has failed.
-    Failed(Failure),
+    Failed(MessageFailure),
     /// The state after this number of messages cannot be stored, and any of them may be the cause.
     Split(usize),
     /// No handler has run, because this node's state type does not match the record.
-    Unfit {
+    StateMismatch {
         /// A hash of the mismatch. A peer's answer applies to all states with the same hash.
-        symptom: u64,
+        mismatch_hash: u64,
         /// Why the state cannot be read, or `None` if it only has unknown fields.
         error: Option<String>,
     },
     /// The node's lease has expired.
-    CutOff,
+    LeaseExpired,
 }
 
 /// The next action for the driver of a [`Turn`].
 pub enum Action {
     /// Run the turn's [message](Turn::message) on this data, and call [`Turn::handled`].
-    Handle(Box<Turn>, Desk),
+    Handle(Box<Turn>, TurnData),
     /// Report the outcome to the host, and cache the actor if there is one.
-    End(Ran, Option<Decoded>),
+    End(TurnOutcome, Option<Decoded>),
 }
 
 /// The state machine of a turn.
 pub struct Turn {
-    task: Task,
+    task: TurnTask,
     codec: Arc<dyn Codec>,
     actor: Decoded,
     /// The live timers before the first message.
     timers: Timers,
-    outcome: Outcome,
+    outcome: TurnEffects,
     units: usize,
     since: Instant,
     unix_ms: u64,
@@ -129,7 +129,7 @@ impl Turn {
     /// Begins a turn. `cached` is the actor as an earlier turn left it, whether or not that was committed.
     pub fn begin(
         (now, unix_ms): (Instant, u64),
-        task: Task,
+        task: TurnTask,
         codec: Arc<dyn Codec>,
         cached: Option<Decoded>,
     ) -> Action {
@@ -138,20 +138,27 @@ impl Turn {
         {
             Ok(actor) => actor,
             Err(error) => {
-                let symptom = xxh3_64(error.as_bytes());
-                return Action::End(Ran::Unfit { symptom, error: Some(error) }, None);
+                let mismatch_hash = xxh3_64(error.as_bytes());
+                return Action::End(
+                    TurnOutcome::StateMismatch { mismatch_hash, error: Some(error) },
+                    None,
+                );
             }
         };
-        let symptom = actor.unknown_fields();
-        if let Some(symptom) = symptom.filter(|_| symptom != task.tolerates) {
-            return Action::End(Ran::Unfit { symptom, error: None }, Some(actor));
+        let mismatch_hash = actor.unknown_fields();
+        if let Some(mismatch_hash) = mismatch_hash.filter(|_| mismatch_hash != task.tolerates) {
+            return Action::End(
+                TurnOutcome::StateMismatch { mismatch_hash, error: None },
+                Some(actor),
+            );
         }
         let mut timers = actor.timers.clone();
         timers.keep_live(&task.timers);
-        let desk = Desk { state: actor.state.take(), timers: timers.clone(), ..Desk::default() };
-        let outcome = Outcome::default();
+        let data =
+            TurnData { state: actor.state.take(), timers: timers.clone(), ..TurnData::default() };
+        let outcome = TurnEffects::default();
         Box::new(Self { task, codec, actor, timers, outcome, units: 0, since: now, unix_ms })
-            .next(now, desk)
+            .next(now, data)
     }
 
     /// Returns the message to run, and whether it is the first of the turn.
@@ -160,74 +167,77 @@ impl Turn {
         (&self.task.messages[nth], nth == 0)
     }
 
-    fn next(self: Box<Self>, now: Instant, mut desk: Desk) -> Action {
+    fn next(self: Box<Self>, now: Instant, mut data: TurnData) -> Action {
         let spec = &self.message().0.spec;
         // Version 0.1.2 fires a timer without looking at the record.
         let is_unchecked = spec.origin == timer_origin();
         // Firing a timer writes a record, so a missing record means that the actor was deleted
         // afterwards.
         let is_orphan = self.task.record.is_none() && spec.origin == fired_origin();
-        if is_orphan || (is_unchecked && !desk.timers.has(spec.id)) {
-            let answer = Answer { result: "null".into(), ran: Duration::ZERO };
-            return self.handled(now, Ok(answer), desk);
+        if is_orphan || (is_unchecked && !data.timers.has(spec.id)) {
+            let answer = MessageOutcome { result: "null".into(), ran: Duration::ZERO };
+            return self.handled(now, Ok(answer), data);
         }
         if is_unchecked {
-            desk.jobs.extend(desk.timers.fire(spec, Duration::ZERO, &self.task.owner.node));
+            data.jobs.extend(data.timers.fire(spec, Duration::ZERO, &self.task.owner.node));
         }
-        Action::Handle(self, desk)
+        Action::Handle(self, data)
     }
 
     /// Continues after [`Action::Handle`].
     pub fn handled(
         mut self: Box<Self>,
         now: Instant,
-        end: Result<Answer, Failure>,
-        mut desk: Desk,
+        end: Result<MessageOutcome, MessageFailure>,
+        mut data: TurnData,
     ) -> Action {
         let answer = match end {
             Ok(answer) => answer,
             Err(failure) if self.outcome.answers.is_empty() => {
-                return Action::End(Ran::Failed(failure), None);
+                return Action::End(TurnOutcome::Failed(failure), None);
             }
             Err(_) => {
                 self.task.messages.truncate(self.outcome.answers.len());
                 return Self::begin((now, self.unix_ms), self.task, self.codec, None);
             }
         };
-        let jobs = desk.jobs.iter().map(|job| &job.spec).chain([&self.message().0.spec]);
-        let signals = desk.signals.iter().map(|signal| 1 + signal.payload.len() / 1_024);
+        let jobs = data.jobs.iter().map(|job| &job.spec).chain([&self.message().0.spec]);
+        let signals = data.signals.iter().map(|signal| 1 + signal.payload.len() / 1_024);
         self.units += jobs.map(|job| insert_units(job)).chain(signals).sum::<usize>()
             + answer.result.len() / 1_024;
         self.outcome.answers.push(answer);
-        self.outcome.jobs.append(&mut desk.jobs);
-        self.outcome.signals.append(&mut desk.signals);
+        self.outcome.jobs.append(&mut data.jobs);
+        self.outcome.signals.append(&mut data.signals);
         let has_room = self.units < BATCH_UNITS_MAX && now < self.since + TURN_TIME_MAX;
-        if has_room && !desk.is_deleted && self.outcome.answers.len() < self.task.messages.len() {
-            return self.next(now, desk);
+        if has_room && !data.is_deleted && self.outcome.answers.len() < self.task.messages.len() {
+            return self.next(now, data);
         }
-        self.end(desk)
+        self.end(data)
     }
 
-    fn end(self, desk: Desk) -> Action {
+    fn end(self, data: TurnData) -> Action {
         let Self { task, codec, actor, mut outcome, .. } = self;
-        if desk.is_deleted {
-            return Action::End(Ran::Done(outcome), None);
+        if data.is_deleted {
+            return Action::End(TurnOutcome::Done(outcome), None);
         }
-        let new_timers = (desk.timers != self.timers).then(|| desk.timers.clone());
-        let state = desk.state.ok_or_else(|| "was not returned by the handler".to_owned());
+        let new_timers = (data.timers != self.timers).then(|| data.timers.clone());
+        let state = data.state.ok_or_else(|| "was not returned by the handler".to_owned());
         match state.and_then(|state| actor.save(&*codec, state, new_timers, self.unix_ms)) {
             Ok(actor) => {
-                (outcome.record, outcome.timers) = (actor.record.clone(), desk.timers);
-                Action::End(Ran::Done(outcome), Some(actor))
+                (outcome.record, outcome.timers) = (actor.record.clone(), data.timers);
+                Action::End(TurnOutcome::Done(outcome), Some(actor))
             }
             Err(_) if outcome.answers.len() > 1 => {
-                Action::End(Ran::Split(outcome.answers.len()), None)
+                Action::End(TurnOutcome::Split(outcome.answers.len()), None)
             }
             Err(error) => {
                 let end =
                     AttemptEnd::Permanent(format!("the new state of `{}` {error}", task.key.key));
                 Action::End(
-                    Ran::Failed(Failure { ran: outcome.answers[0].ran, ..end.into() }),
+                    TurnOutcome::Failed(MessageFailure {
+                        ran: outcome.answers[0].ran,
+                        ..end.into()
+                    }),
                     None,
                 )
             }

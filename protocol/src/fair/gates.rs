@@ -13,22 +13,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::options::{Limits, Rate, Sharing, TenantOptions, Tenants};
+use super::options::{Limits, Rate, Sharing, TenantOptions, TenantOptionsMap};
 use super::reserve::Reserve;
 use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::limits::GATES_MAX;
-use crate::obstacle::{Excluded, Exclusion, Obstacle};
+use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::queue::{HandlerQueue, QueueSet};
 use crate::time::{Instant, micros};
 
 /// The pairs of tenant and handler whose jobs may not start for now.
-pub type HeldUp = BTreeSet<(Tenant, HandlerName)>;
+pub type BlockedKinds = BTreeSet<(Tenant, HandlerName)>;
 
 /// The conditions of a node's claim: which jobs to skip, for example because of a per-node limit,
 /// and how to weight tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AtLimit {
+pub struct ClaimFilter {
     /// The tenants to skip.
     pub tenants: BTreeSet<Tenant>,
     /// The handlers to skip.
@@ -36,7 +36,7 @@ pub struct AtLimit {
     /// The queues to skip.
     pub queues: QueueSet,
     /// The pairs of tenant and handler to skip.
-    pub kinds: HeldUp,
+    pub kinds: BlockedKinds,
     /// Whether crash suspects are skipped.
     pub suspects: bool,
     /// The conditions for taking jobs whose keys belong to other nodes. With `None`, such jobs get
@@ -48,16 +48,16 @@ pub struct AtLimit {
     /// it cannot take from. It does not yield to the lanes in this set.
     pub yields_except: Option<BTreeSet<HandlerQueue>>,
     /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
-    pub gathered: BTreeSet<HandlerName>,
+    pub chunked: BTreeSet<HandlerName>,
     /// The tenant options that supply the weights. Left at the default if every weight is 1.
-    pub options: Arc<Tenants>,
+    pub options: Arc<TenantOptionsMap>,
 }
 
-impl AtLimit {
+impl ClaimFilter {
     /// Whether the claim may also start a job that it takes.
     pub fn may_start(&self, job: &ClaimedJob) -> bool {
         job.may_start_at_once()
-            && !(self.gathered.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
+            && !(self.chunked.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
     }
 
     /// Returns the number of jobs that the tenant gets per round.
@@ -71,9 +71,9 @@ impl AtLimit {
 /// Invariant: no tenant or handler exceeds its limits, provided that callers check
 /// [`Self::is_open`] before a job enters.
 #[derive(Clone, Debug, Default)]
-pub struct Gates {
+pub struct NodeGates {
     sharing: Sharing,
-    options: Arc<Tenants>,
+    options: Arc<TenantOptionsMap>,
     tenants: GatesOf<Tenant>,
     handlers: GatesOf<HandlerName>,
     queues: GatesOf<Option<QueueName>>,
@@ -83,13 +83,16 @@ pub struct Gates {
     resumed: Option<i16>,
 }
 
-impl Gates {
+impl NodeGates {
     /// Creates the gates, all of them open.
     pub fn new(sharing: Sharing) -> Self {
         let options = sharing.tenants.named.values().chain([&sharing.tenants.others]);
         let has_weights = options.map(TenantOptions::share).any(|weight| weight != 1);
-        let options =
-            Arc::new(if has_weights { sharing.tenants.clone() } else { Tenants::default() });
+        let options = Arc::new(if has_weights {
+            sharing.tenants.clone()
+        } else {
+            TenantOptionsMap::default()
+        });
         Self { sharing, options, ..Self::default() }
     }
 
@@ -136,7 +139,7 @@ impl Gates {
         } else {
             self.resumed = self.resumed.max(self.deferred.remove(tenant).flatten());
         }
-        self.tenants.moved.push(tenant.clone());
+        self.tenants.toggled.push(tenant.clone());
     }
 
     /// Whether the handler is below its limits.
@@ -195,9 +198,10 @@ impl Gates {
 
     /// Lists all closed gates and deferred tenants.
     pub fn exclusions(&self) -> impl Iterator<Item = Exclusion> {
-        let tenant = |of: &Tenant, obstacle| (Excluded::Tenant(of.clone()), obstacle);
-        let handler = |of: &HandlerName| (Excluded::Handler(of.clone()), Obstacle::HandlerLimit);
-        let queue = |of: &Option<QueueName>| (Excluded::Queue(of.clone()), Obstacle::QueueCap);
+        let tenant = |of: &Tenant, obstacle| (ExcludedJobs::Tenant(of.clone()), obstacle);
+        let handler =
+            |of: &HandlerName| (ExcludedJobs::Handler(of.clone()), Obstacle::HandlerLimit);
+        let queue = |of: &Option<QueueName>| (ExcludedJobs::Queue(of.clone()), Obstacle::QueueCap);
         (self.tenants.closed.iter().map(move |of| tenant(of, Obstacle::TenantLimit)))
             .chain(self.handlers.closed.iter().map(handler))
             .chain(self.queues.closed.iter().map(queue))
@@ -206,12 +210,12 @@ impl Gates {
 
     /// Notes that a claim skips the [exclusions](Self::exclusions), so that jobs may wait for each of
     /// them. Returns the claim's conditions with only the weights set.
-    pub fn begin_claim(&mut self) -> AtLimit {
+    pub fn begin_claim(&mut self) -> ClaimFilter {
         self.tenants.await_all();
         self.handlers.await_all();
         self.queues.await_all();
         self.deferred.values_mut().for_each(|awaited| _ = awaited.get_or_insert(i16::MIN));
-        AtLimit { options: self.options.clone(), ..AtLimit::default() }
+        ClaimFilter { options: self.options.clone(), ..ClaimFilter::default() }
     }
 
     /// Takes the highest priority of the stored jobs that were waiting for gates that have since
@@ -227,10 +231,10 @@ impl Gates {
 
     /// Takes the tenants whose gates have opened or closed since the last call. The list may
     /// contain duplicates, and gates that have changed back.
-    pub fn take_moved(&mut self) -> Vec<Tenant> {
-        self.handlers.moved.clear();
-        self.queues.moved.clear();
-        std::mem::take(&mut self.tenants.moved)
+    pub fn take_toggled(&mut self) -> Vec<Tenant> {
+        self.handlers.toggled.clear();
+        self.queues.toggled.clear();
+        std::mem::take(&mut self.tenants.toggled)
     }
 
     /// Opens the gates whose token buckets have refilled.
@@ -254,7 +258,7 @@ impl Gates {
 }
 
 /// The gates of queues. `None` is the default queue.
-impl Gates {
+impl NodeGates {
     /// Whether the queue's slots are capped.
     pub fn is_capped(&self, queue: Option<&QueueName>) -> bool {
         cap(&self.sharing, queue).any()
@@ -283,7 +287,7 @@ impl Gates {
 }
 
 /// The concurrency limits, which also limit the size of a chunk.
-impl Gates {
+impl NodeGates {
     /// Returns the concurrency limit of a handler.
     pub fn concurrency_of(&self, handler: &HandlerName) -> Option<u32> {
         self.sharing.handlers.get(handler)?.concurrency
@@ -313,7 +317,7 @@ struct Gate {
     /// The gate's sort key in [`GatesOf::opening`].
     opens_at: Option<Instant>,
     /// The gate's sort key in [`GatesOf::filling`].
-    as_new_at: Option<Instant>,
+    drop_at: Option<Instant>,
 }
 
 impl Gate {
@@ -352,7 +356,7 @@ struct GatesOf<K> {
     /// The open, idle gates, ordered by when their bucket is full and they can be dropped.
     filling: BTreeSet<(Instant, K)>,
     /// The gates that have opened or closed.
-    moved: Vec<K>,
+    toggled: Vec<K>,
     /// The gates that have opened while jobs waited for them.
     opened: Vec<K>,
 }
@@ -364,7 +368,7 @@ impl<K> Default for GatesOf<K> {
             closed: BTreeSet::new(),
             opening: BTreeSet::new(),
             filling: BTreeSet::new(),
-            moved: Vec::new(),
+            toggled: Vec::new(),
             opened: Vec::new(),
         }
     }
@@ -377,9 +381,9 @@ impl<K: Ord + Clone> GatesOf<K> {
             return;
         }
         let mut gate = self.gates.remove(key).unwrap_or_default();
-        self.unnote(key, &mut gate);
+        self.clear_deadlines(key, &mut gate);
         change(&mut gate);
-        let (refilled_at, as_new_at) =
+        let (refilled_at, drop_at) =
             (gate.refilled_at(limits.rate), time_of(gate.full_at, limits.rate));
         let is_empty = refilled_at > now;
         let is_full = limits.concurrency.is_some_and(|most| gate.inside >= most);
@@ -388,23 +392,23 @@ impl<K: Ord + Clone> GatesOf<K> {
             gate.opens_at = Some(refilled_at);
             self.opening.insert((refilled_at, key.clone()));
         } else if gate.inside == 0 && gate.awaited.is_none() {
-            if as_new_at <= now {
+            if drop_at <= now {
                 return;
             }
-            gate.as_new_at = Some(as_new_at);
-            self.filling.insert((as_new_at, key.clone()));
+            gate.drop_at = Some(drop_at);
+            self.filling.insert((drop_at, key.clone()));
         }
         self.gates.insert(key.clone(), gate);
         if self.gates.len() > GATES_MAX {
-            self.forget_one();
+            self.evict_one();
         }
     }
 
-    fn unnote(&mut self, key: &K, gate: &mut Gate) {
+    fn clear_deadlines(&mut self, key: &K, gate: &mut Gate) {
         if let Some(at) = gate.opens_at.take() {
             self.opening.remove(&(at, key.clone()));
         }
-        if let Some(at) = gate.as_new_at.take() {
+        if let Some(at) = gate.drop_at.take() {
             self.filling.remove(&(at, key.clone()));
         }
     }
@@ -415,7 +419,7 @@ impl<K: Ord + Clone> GatesOf<K> {
             false => self.closed.remove(key),
         };
         if has_moved {
-            self.moved.push(key.clone());
+            self.toggled.push(key.clone());
             if !is_closed && is_awaited {
                 self.opened.push(key.clone());
             }
@@ -424,12 +428,12 @@ impl<K: Ord + Clone> GatesOf<K> {
 
     /// Evicts the idle gate whose bucket refills first. A closed gate is evicted only if no open
     /// one can be.
-    fn forget_one(&mut self) {
+    fn evict_one(&mut self) {
         let is_idle = |(_, key): &&(Instant, K)| self.gates[key].inside == 0;
         let next = self.filling.first().or_else(|| self.opening.iter().find(is_idle));
         let Some((_, key)) = next.cloned() else { return };
         let Some(mut gate) = self.gates.remove(&key) else { return };
-        self.unnote(&key, &mut gate);
+        self.clear_deadlines(&key, &mut gate);
         self.set_closed(&key, false, gate.awaited.is_some());
         if gate.awaited.is_some() {
             self.gates.insert(key, Gate { full_at: 0, ..gate });
@@ -497,10 +501,10 @@ mod tests {
 
     /// Creates gates with these options for every tenant, and a concurrency limit of 1 for the
     /// handler "one".
-    fn gates(others: TenantOptions) -> Gates {
+    fn gates(others: TenantOptions) -> NodeGates {
         let one = Limits { concurrency: Some(1), rate: None };
-        let tenants = Tenants { others, ..Tenants::default() };
-        Gates::new(Sharing {
+        let tenants = TenantOptionsMap { others, ..TenantOptionsMap::default() };
+        NodeGates::new(Sharing {
             tenants,
             handlers: [(handler("one"), one)].into(),
             ..Sharing::default()
@@ -510,7 +514,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_bucket_lets_all_of_it_in_at_once_and_then_one_at_a_time() {
+    fn token_bucket_allows_a_burst_then_one_job_per_refill() {
         let mut it = gates(TenantOptions::new().rate(3, SECOND));
         let (a, any) = (tenant(0), handler("any"));
         for _ in 0..3 {
@@ -530,13 +534,13 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_gate_is_told_of_once_it_stays_open() {
+    fn awaited_priority_is_reported_once_the_gate_stays_open() {
         let mut it = gates(TenantOptions::new().concurrency(1));
         let (a, one, any) = (tenant(0), handler("one"), handler("any"));
         it.enter(at_ms(0), &a, &one);
         let closed = [
-            (Excluded::Tenant(a.clone()), Obstacle::TenantLimit),
-            (Excluded::Handler(one.clone()), Obstacle::HandlerLimit),
+            (ExcludedJobs::Tenant(a.clone()), Obstacle::TenantLimit),
+            (ExcludedJobs::Handler(one.clone()), Obstacle::HandlerLimit),
         ];
         assert!(it.await_opening(&tenant(1), &one, 5) && !it.await_opening(&tenant(1), &any, 9));
         assert_eq!(it.exclusions().collect::<Vec<_>>(), closed);
@@ -551,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn a_million_tenants_are_forgotten_and_the_busy_ones_last() {
+    fn gate_table_is_bounded_and_evicts_busy_tenants_last() {
         let mut it = gates(TenantOptions::new().rate(2, SECOND));
         let (any, flood) = (handler("any"), tenant(0));
         it.enter(at_ms(0), &flood, &any);
@@ -578,7 +582,7 @@ mod tests {
         /// A gate is open exactly when the reference model allows a job. Every closed gate has a
         /// running job or a deadline that will reopen it.
         #[test]
-        fn never_more_than_the_limit_and_no_opening_is_lost(
+        fn gate_enforces_its_limits_and_always_reopens(
             concurrency in prop::option::of(1u32..4),
             max in 1u32..5,
             per_ms in 1u64..50,

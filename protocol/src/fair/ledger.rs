@@ -1,7 +1,7 @@
 //! Resource usage per tenant, in a table of bounded size.
 //!
 //! Users choose tenant names, so there can be any number of them, and only the heaviest users get a
-//! row. When the table has [`TENANTS_TOLD_MAX`] rows, the lowest-ranked row is merged into a single
+//! row. When the table has [`TENANTS_REPORTED_MAX`] rows, the lowest-ranked row is merged into a single
 //! total for all other tenants. The new tenant inherits that row's rank, so a tenant that becomes
 //! busy late still gets a lasting row quickly.
 //!
@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::limits::TENANTS_TOLD_MAX;
+use crate::limits::TENANTS_REPORTED_MAX;
 
 /// The resources that one tenant has used since it was first seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl<K: Ord + Clone> Ledger<K> {
             return;
         }
         let mut rank = usage.busy;
-        if self.rows.len() >= TENANTS_TOLD_MAX {
+        if self.rows.len() >= TENANTS_REPORTED_MAX {
             let lowest = self.rows.iter().min_by_key(|(_, (rank, _))| *rank);
             let Some(lowest) = lowest.map(|(tenant, _)| tenant.clone()) else { return };
             if let Some((inherited, row)) = self.rows.remove(&lowest) {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_uses_most_has_a_row_however_many_names_there_are() {
+    fn busiest_tenants_keep_their_rows_among_many_small_ones() {
         let mut ledger = Ledger::default();
         ledger.add(&0, &busy(10_000_000));
         let mut names = 1..;
@@ -143,7 +143,7 @@ mod tests {
             // together.
             ledger.add(&-1, &busy(2_000));
         }
-        assert_eq!(ledger.rows().count(), TENANTS_TOLD_MAX);
+        assert_eq!(ledger.rows().count(), TENANTS_REPORTED_MAX);
         let of = |name| ledger.rows().find(|(row, _)| **row == name).map(|(_, usage)| usage.busy);
         assert_eq!(of(0), Some(Duration::from_secs(10)));
         assert!(of(-1) > Some(Duration::from_secs(1)), "{:?}", of(-1));

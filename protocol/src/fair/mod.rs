@@ -8,9 +8,9 @@ mod reserve;
 mod round_robin;
 mod shares;
 
-pub use gates::{AtLimit, Gates, HeldUp};
+pub use gates::{BlockedKinds, ClaimFilter, NodeGates};
 pub use ledger::{Ledger, Usage};
-pub use options::{Limits, OptionsError, Rate, Sharing, TenantOptions, Tenants};
+pub use options::{Limits, OptionsError, Rate, Sharing, TenantOptions, TenantOptionsMap};
 pub use overload::Overload;
 pub use reserve::Reserve;
 pub use round_robin::RoundRobin;

@@ -201,7 +201,7 @@ impl TenantOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sharing {
     /// The options of the tenants.
-    pub tenants: Tenants,
+    pub tenants: TenantOptionsMap,
     /// The limits of handlers that have any.
     pub handlers: BTreeMap<HandlerName, Limits>,
     /// The number of slots that each capped queue may use. `None` is the default queue.
@@ -210,14 +210,14 @@ pub struct Sharing {
 
 /// The options of every tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tenants {
+pub struct TenantOptionsMap {
     /// The tenants that have options of their own.
     pub named: BTreeMap<Tenant, TenantOptions>,
     /// The options for every other tenant.
     pub others: TenantOptions,
 }
 
-impl Tenants {
+impl TenantOptionsMap {
     /// Returns the options of `tenant`.
     pub fn of(&self, tenant: &Tenant) -> &TenantOptions {
         self.named.get(tenant).unwrap_or(&self.others)
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_met_is_named() {
+    fn out_of_range_option_is_named_in_the_error() {
         let check = |options: TenantOptions| options.check().map_err(|e| e.to_string());
         let new = TenantOptions::new;
         assert_eq!(check(new().weight(1_000).concurrency(1).rate(1, RATE_PERIOD_MAX)), Ok(()));

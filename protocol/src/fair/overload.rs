@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::options::Tenants;
+use super::options::TenantOptionsMap;
 use crate::id::Tenant;
 use crate::limits::{GATES_MAX, OVERLOAD_WINDOW};
 use crate::time::Instant;
@@ -17,15 +17,15 @@ use crate::time::Instant;
 /// Tracks the tenants whose queueing delay exceeds their `wait_max`.
 #[derive(Clone, Debug, Default)]
 pub struct Overload {
-    tenants: Tenants,
+    tenants: TenantOptionsMap,
     /// Holds at most [`GATES_MAX`] tenants. The jobs of further tenants are not rejected.
-    late: BTreeMap<Tenant, Late>,
+    late: BTreeMap<Tenant, LatePeriod>,
     swept_at: Instant,
 }
 
 /// A period in which every job that a tenant started had waited too long.
 #[derive(Clone, Debug)]
-struct Late {
+struct LatePeriod {
     since: Instant,
     last: Instant,
     /// The queueing delay of the latest job.
@@ -34,7 +34,7 @@ struct Late {
 
 impl Overload {
     /// Creates a tracker with no overloaded tenants.
-    pub fn new(tenants: Tenants) -> Self {
+    pub fn new(tenants: TenantOptionsMap) -> Self {
         Self { tenants, late: BTreeMap::new(), swept_at: Instant::ZERO }
     }
 
@@ -46,7 +46,7 @@ impl Overload {
         } else if let Some(late) = self.late.get_mut(tenant) {
             (late.last, late.waited) = (now, waited);
         } else if self.has_room(now) {
-            self.late.insert(tenant.clone(), Late { since: now, last: now, waited });
+            self.late.insert(tenant.clone(), LatePeriod { since: now, last: now, waited });
         }
     }
 
@@ -92,7 +92,7 @@ mod tests {
     fn overload() -> Overload {
         let named = [("patient".parse().unwrap(), TenantOptions::new())].into();
         let others = TenantOptions::new().wait_max(Duration::from_millis(20));
-        Overload::new(Tenants { named, others })
+        Overload::new(TenantOptionsMap { named, others })
     }
 
     /// Calls `Overload::refuses`. `waits` holds whether jobs wait on the node, and whether some may
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_queue_that_stands_for_a_window_is_refused_and_until_one_waits_less() {
+    fn rejection_starts_after_a_window_of_long_waits_and_ends_with_a_short_wait() {
         let mut it = overload();
         let (a, patient): (Tenant, Tenant) = ("a".parse().unwrap(), "patient".parse().unwrap());
         let ms = Duration::from_millis;
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_million_tenants_that_waited_once_leave_room_for_others() {
+    fn stale_tenants_are_evicted_to_make_room() {
         let mut it = overload();
         for n in 0..2 * GATES_MAX as u64 {
             it.observe(at_ms(n), &Tenant::new(format!("t{n}")).unwrap(), Duration::from_secs(1));

@@ -21,11 +21,11 @@ use crate::limits::{TENANT_DEBT_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 #[derive(Clone, Debug)]
 pub struct RoundRobin<K> {
     quantum_ns: i64,
-    accounts: BTreeMap<K, Account>,
+    accounts: BTreeMap<K, DeficitAccount>,
     /// The newly active tenants with a positive balance.
     newcomers: VecDeque<K>,
     /// The tenants that have already run and have a positive balance.
-    turns: VecDeque<K>,
+    rotation: VecDeque<K>,
     /// The tenants that have used up their balance for this round.
     spent: VecDeque<K>,
     /// The remaining slices for newcomers before the next round begins. Later arrivals do not
@@ -37,10 +37,10 @@ pub struct RoundRobin<K> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Account {
+struct DeficitAccount {
     weight: i64,
     /// The time that the tenant may still use. A negative value is a debt.
-    credit_ns: i64,
+    balance_ns: i64,
     /// The last round for which the tenant has received its quanta.
     round: u64,
     is_idle: bool,
@@ -53,7 +53,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
             quantum_ns: ns(quantum.clamp(Duration::from_micros(1), Duration::from_secs(1))),
             accounts: BTreeMap::new(),
             newcomers: VecDeque::new(),
-            turns: VecDeque::new(),
+            rotation: VecDeque::new(),
             spent: VecDeque::new(),
             ahead: 0,
             round: 1,
@@ -66,7 +66,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
     /// is clamped to between 1 and [`TENANT_WEIGHT_MAX`].
     pub fn ready(&mut self, tenant: &K, weight: u32) {
         let weight = i64::from(weight.clamp(1, TENANT_WEIGHT_MAX));
-        let new = Account { weight, credit_ns: 0, round: 0, is_idle: true };
+        let new = DeficitAccount { weight, balance_ns: 0, round: 0, is_idle: true };
         let account = match self.accounts.get_mut(tenant) {
             Some(account) => account,
             None => {
@@ -83,11 +83,11 @@ impl<K: Ord + Clone> RoundRobin<K> {
         if account.round < self.round {
             let missed = i64::try_from(self.round - account.round - 1).unwrap_or(i64::MAX);
             let paid = missed.saturating_mul(weight * self.quantum_ns);
-            account.credit_ns = account.credit_ns.saturating_add(paid).min(0);
-            account.credit_ns += weight * self.quantum_ns;
+            account.balance_ns = account.balance_ns.saturating_add(paid).min(0);
+            account.balance_ns += weight * self.quantum_ns;
             account.round = self.round;
         }
-        if account.credit_ns > 0 {
+        if account.balance_ns > 0 {
             self.newcomers.push_back(tenant.clone());
         } else {
             self.spend(tenant.clone());
@@ -101,21 +101,21 @@ impl<K: Ord + Clone> RoundRobin<K> {
             // Newcomers may arrive forever, so start a new round once the exhausted tenants have
             // waited enough.
             let have_waited = self.ahead == 0 && self.newcomer_was_last && !self.spent.is_empty();
-            if self.turns.is_empty() && (self.newcomers.is_empty() || have_waited) {
+            if self.rotation.is_empty() && (self.newcomers.is_empty() || have_waited) {
                 self.next_round();
             }
-            let is_newcomer = match (self.newcomers.is_empty(), self.turns.is_empty()) {
+            let is_newcomer = match (self.newcomers.is_empty(), self.rotation.is_empty()) {
                 (true, _) => false,
                 (_, true) => true,
                 _ => !self.newcomer_was_last,
             };
             self.newcomer_was_last = is_newcomer;
             self.ahead = self.ahead.saturating_sub(usize::from(is_newcomer));
-            let queue = if is_newcomer { &mut self.newcomers } else { &mut self.turns };
+            let queue = if is_newcomer { &mut self.newcomers } else { &mut self.rotation };
             let tenant = queue.pop_front()?;
-            let credit_ns = self.accounts.get(&tenant).map_or(0, |account| account.credit_ns);
-            if credit_ns > 0 {
-                let lasts_ns = credit_ns.min(self.quantum_ns).unsigned_abs();
+            let balance_ns = self.accounts.get(&tenant).map_or(0, |account| account.balance_ns);
+            if balance_ns > 0 {
+                let lasts_ns = balance_ns.min(self.quantum_ns).unsigned_abs();
                 return Some((tenant, Duration::from_nanos(lasts_ns)));
             }
             // The tenant was charged while it was queued.
@@ -129,8 +129,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         self.charge(tenant, took);
         let Some(account) = self.accounts.get_mut(tenant) else { return };
         if is_more {
-            if account.credit_ns > 0 {
-                self.turns.push_back(tenant.clone());
+            if account.balance_ns > 0 {
+                self.rotation.push_back(tenant.clone());
             } else {
                 self.spend(tenant.clone());
             }
@@ -143,7 +143,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
         } else if self.idle > TENANTS_IDLE_MAX {
             // Drop the idle tenants without debt, which gains them at most a quantum. If too many
             // remain, forgive their debts too.
-            self.forget_idle(|account| account.credit_ns < 0);
+            self.forget_idle(|account| account.balance_ns < 0);
             if self.idle > TENANTS_IDLE_MAX / 2 {
                 self.forget_idle(|_| false);
             }
@@ -154,20 +154,21 @@ impl<K: Ord + Clone> RoundRobin<K> {
     /// tenants have work.
     pub fn charge(&mut self, tenant: &K, took: Duration) {
         if !self.accounts.contains_key(tenant) && self.idle < self.accounts.len() {
-            let account = Account { weight: 1, credit_ns: 0, round: self.round, is_idle: true };
+            let account =
+                DeficitAccount { weight: 1, balance_ns: 0, round: self.round, is_idle: true };
             self.accounts.insert(tenant.clone(), account);
             self.idle += 1;
         }
         if let Some(account) = self.accounts.get_mut(tenant) {
-            let credit_ns = account.credit_ns.saturating_sub(ns(took));
-            account.credit_ns = credit_ns.max(-ns(TENANT_DEBT_MAX));
+            let balance_ns = account.balance_ns.saturating_sub(ns(took));
+            account.balance_ns = balance_ns.max(-ns(TENANT_DEBT_MAX));
         }
     }
 
     /// Returns the debt of `tenant`.
     pub fn debt(&self, tenant: &K) -> Duration {
-        let credit_ns = self.accounts.get(tenant).map_or(0, |account| account.credit_ns);
-        Duration::from_nanos(credit_ns.min(0).unsigned_abs())
+        let balance_ns = self.accounts.get(tenant).map_or(0, |account| account.balance_ns);
+        Duration::from_nanos(balance_ns.min(0).unsigned_abs())
     }
 
     /// Returns the number of tracked tenants.
@@ -190,9 +191,9 @@ impl<K: Ord + Clone> RoundRobin<K> {
 
     /// Advances to the first round in which a waiting tenant has a positive balance.
     fn next_round(&mut self) {
-        let rounds = |account: &Account| {
+        let rounds = |account: &DeficitAccount| {
             let each = account.weight * self.quantum_ns;
-            -account.credit_ns / each + 1
+            -account.balance_ns / each + 1
         };
         let waiting = self.spent.iter().filter_map(|tenant| self.accounts.get(tenant));
         let rounds = match self.newcomers.is_empty() {
@@ -203,9 +204,9 @@ impl<K: Ord + Clone> RoundRobin<K> {
         self.round += rounds.unsigned_abs();
         for tenant in std::mem::take(&mut self.spent) {
             let Some(account) = self.accounts.get_mut(&tenant) else { continue };
-            account.credit_ns += rounds * account.weight * self.quantum_ns;
+            account.balance_ns += rounds * account.weight * self.quantum_ns;
             account.round = self.round;
-            let queue = if account.credit_ns > 0 { &mut self.turns } else { &mut self.spent };
+            let queue = if account.balance_ns > 0 { &mut self.rotation } else { &mut self.spent };
             queue.push_back(tenant);
         }
         self.ahead = self.newcomers.len() + 1;
@@ -217,11 +218,11 @@ impl<K: Ord + Clone> RoundRobin<K> {
         self.forget_idle(|account| {
             let missed = i64::try_from(round - account.round).unwrap_or(i64::MAX);
             let paid = missed.saturating_mul(account.weight * quantum_ns);
-            account.credit_ns.saturating_add(paid) < 0
+            account.balance_ns.saturating_add(paid) < 0
         });
     }
 
-    fn forget_idle(&mut self, but: impl Fn(&Account) -> bool) {
+    fn forget_idle(&mut self, but: impl Fn(&DeficitAccount) -> bool) {
         if self.idle > 0 {
             self.accounts.retain(|_, account| !account.is_idle || but(account));
             self.idle = self.accounts.values().filter(|account| account.is_idle).count();
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_is_next_once_a_round_however_many_have_work() {
+    fn newcomer_runs_early_once_per_round() {
         let mut round = RoundRobin::new(QUANTUM);
         for busy in ["a", "b", "c"] {
             round.ready(&busy, 1);
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_long_step_took_is_paid_before_the_next_one() {
+    fn debt_from_a_long_poll_is_repaid_before_the_next_slice() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&'a', 1);
         round.ready(&'b', 1);
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debt_has_a_bound_and_alone_nobody_waits_for_it() {
+    fn debt_is_capped_and_does_not_delay_a_lone_tenant() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&'a', 1);
         round.begin();
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_charged_after_a_turn_is_owed_while_others_have_work() {
+    fn time_charged_outside_a_slice_is_owed_while_others_have_work() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&'a', 1);
         round.ready(&'b', 1);
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_row_of_newcomers_starves_nobody() {
+    fn endless_newcomers_do_not_starve_a_busy_tenant() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&0, 1);
         round.ready(&1, 1);
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn debts_stay_beside_newcomers() {
+    fn newcomers_do_not_clear_debts() {
         let mut round = RoundRobin::new(QUANTUM);
         (0..3).for_each(|n| round.ready(&n, 1));
         let (mut got, mut last) = ([Duration::ZERO; 3], 2);
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_million_names_leave_no_trace() {
+    fn account_table_stays_bounded_with_a_million_tenants() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&0, 1);
         for name in 1..=1_000_000 {
@@ -399,7 +400,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn busy_tenants_get_time_by_their_weights_whatever_their_steps(
+        fn busy_tenants_get_time_by_weight_regardless_of_poll_length(
             tenants in prop::collection::vec((1u32..=8, 1u64..=400), 2..12),
         ) {
             let mut round = RoundRobin::new(QUANTUM);
@@ -418,7 +419,7 @@ mod tests {
         }
 
         #[test]
-        fn who_has_work_has_a_turn_and_nobody_else(
+        fn exactly_the_tenants_with_work_get_slices(
             steps in prop::collection::vec((0usize..6, 1u64..2_000, any::<bool>()), 1..400),
         ) {
             let mut round = RoundRobin::new(QUANTUM);

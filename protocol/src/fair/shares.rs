@@ -34,9 +34,9 @@ const KEPT_ONE_IN: usize = 8;
 /// The accounts of the tenants that are active on a node.
 #[derive(Clone, Debug, Default)]
 pub struct Shares {
-    accounts: BTreeMap<Tenant, Account>,
-    index: Index,
-    runs: HashMap<JobId, Run>,
+    accounts: BTreeMap<Tenant, SlotAccount>,
+    index: AccountIndex,
+    runs: HashMap<JobId, ChargedJob>,
     /// The position of the tenant that was served last.
     reached: u128,
     /// Seven eighths of the typical up-front charge for a job, over all tenants.
@@ -50,18 +50,18 @@ pub struct Shares {
 
 /// A job that the executor has.
 #[derive(Clone, Debug)]
-struct Run {
+struct ChargedJob {
     tenant: Tenant,
     since: Instant,
     charged: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Account {
+struct SlotAccount {
     weight: u32,
     position: u128,
     /// Refunds that would have moved the position below [`Shares::reached`].
-    credit: u128,
+    pending_refund: u128,
     /// The smoothed duration of the tenant's jobs.
     duration: Option<Duration>,
     running: usize,
@@ -73,22 +73,22 @@ struct Account {
     active_at: Instant,
 }
 
-impl Account {
+impl SlotAccount {
     fn scaled(&self, time: Duration) -> u128 {
         time.as_micros() * u128::from(TENANT_WEIGHT_MAX) / u128::from(self.weight.max(1))
     }
 
     fn charge(&mut self, time: Duration) {
         let cost = self.scaled(time);
-        self.position += cost.saturating_sub(self.credit);
-        self.credit = self.credit.saturating_sub(cost);
+        self.position += cost.saturating_sub(self.pending_refund);
+        self.pending_refund = self.pending_refund.saturating_sub(cost);
     }
 
     fn refund(&mut self, time: Duration, reached: u128) {
         let refund = self.scaled(time);
         let back = refund.min(self.position.saturating_sub(reached));
         self.position -= back;
-        self.credit += refund - back;
+        self.pending_refund += refund - back;
     }
 
     /// Returns `true` if the tenant's jobs are known to be short. Short jobs need not leave room,
@@ -123,7 +123,7 @@ impl Account {
 
 /// Sums and orderings of the accounts, so that no start has to visit them all.
 #[derive(Clone, Debug, Default)]
-struct Index {
+struct AccountIndex {
     stored: BTreeSet<Tenant>,
     awaited: BTreeSet<(u128, Tenant)>,
     idle: BTreeSet<(Instant, Tenant)>,
@@ -132,8 +132,8 @@ struct Index {
     not_short: usize,
 }
 
-impl Index {
-    fn replace(&mut self, tenant: &Tenant, old: Option<&Account>, new: Option<&Account>) {
+impl AccountIndex {
+    fn replace(&mut self, tenant: &Tenant, old: Option<&SlotAccount>, new: Option<&SlotAccount>) {
         fn rekey<K: Ord>(set: &mut BTreeSet<(K, Tenant)>, of: &Tenant, [old, new]: [Option<K>; 2]) {
             if old != new {
                 if let Some(key) = old {
@@ -143,17 +143,17 @@ impl Index {
             }
         }
         let both = [old, new];
-        rekey(&mut self.awaited, tenant, both.map(|it| it.and_then(Account::awaited_at)));
-        rekey(&mut self.idle, tenant, both.map(|it| it.and_then(Account::idle_since)));
+        rekey(&mut self.awaited, tenant, both.map(|it| it.and_then(SlotAccount::awaited_at)));
+        rekey(&mut self.idle, tenant, both.map(|it| it.and_then(SlotAccount::idle_since)));
         match both.map(|it| it.is_some_and(|it| it.stored.is_some())) {
             [false, true] => drop(self.stored.insert(tenant.clone())),
             [true, false] => drop(self.stored.remove(tenant)),
             _ => {}
         }
-        let recount = |sum: &mut usize, count: fn(&Account) -> usize| {
+        let recount = |sum: &mut usize, count: fn(&SlotAccount) -> usize| {
             *sum = *sum + new.map_or(0, count) - old.map_or(0, count);
         };
-        recount(&mut self.long_jobs, Account::long);
+        recount(&mut self.long_jobs, SlotAccount::long);
         recount(&mut self.needing_room, |it| usize::from(it.needs_room()));
         recount(&mut self.not_short, |it| usize::from(!it.is_short()));
     }
@@ -191,7 +191,7 @@ impl Shares {
     /// keeps its position.
     pub fn admit(&mut self, tenant: &Tenant, weight: u32) {
         if !self.accounts.contains_key(tenant) {
-            let account = Account { weight, active_at: self.now, ..Account::default() };
+            let account = SlotAccount { weight, active_at: self.now, ..SlotAccount::default() };
             self.index.replace(tenant, None, Some(&account));
             self.accounts.insert(tenant.clone(), account);
         }
@@ -200,20 +200,20 @@ impl Shares {
             if !account.is_queued && account.stored.is_none() {
                 let cost = account.duration.map_or(entry_cost, |own| own.min(entry_cost));
                 account.position = account.position.max(reached + account.scaled(cost));
-                account.credit = 0;
+                account.pending_refund = 0;
             }
         });
     }
 
-    /// Charges an admitted tenant in advance for a job that goes to the executor. `is_turn` is
+    /// Charges an admitted tenant in advance for a job that goes to the executor. `is_next` is
     /// false if the job has bypassed queued jobs, whose tenants then keep their positions.
-    pub fn start(&mut self, job: JobId, tenant: &Tenant, is_turn: bool) {
+    pub fn start(&mut self, job: JobId, tenant: &Tenant, is_next: bool) {
         self.finish(&job, None);
         let Some(account) = self.accounts.get(tenant) else { return };
         let typical = account.duration.or(self.entry_cost).unwrap_or(UNMEASURED);
         let charged = typical.clamp(Duration::from_micros(1), TENANT_ADVANCE_MAX);
         let position = account.position.max(self.reached);
-        if is_turn {
+        if is_next {
             self.reached = position;
         }
         self.update(tenant, |account| {
@@ -222,13 +222,13 @@ impl Shares {
             account.running += 1;
             account.has_backlog = account.is_queued;
         });
-        self.runs.insert(job, Run { tenant: tenant.clone(), since: self.now, charged });
+        self.runs.insert(job, ChargedJob { tenant: tenant.clone(), since: self.now, charged });
     }
 
     /// Settles the charge for a job that held its slot for `ran`, or that never ran. Does nothing if
     /// the job is settled already.
     pub fn finish(&mut self, job: &JobId, ran: Option<Duration>) {
-        let Some(Run { tenant, charged, .. }) = self.runs.remove(job) else { return };
+        let Some(ChargedJob { tenant, charged, .. }) = self.runs.remove(job) else { return };
         let smoothed = |known: Option<Duration>, new| known.map_or(new, |known| ewma(known, new));
         let (reached, used) = (self.reached, ran.unwrap_or_default());
         self.update(&tenant, |account| {
@@ -290,7 +290,7 @@ impl Shares {
     /// Whether another job of the tenant would take a slot that is kept for others.
     pub fn must_leave_room(&self, tenant: &Tenant) -> bool {
         let kept = self.index.needing_room.min(self.slots.div_ceil(KEPT_ONE_IN));
-        let fills = |account: &Account| {
+        let fills = |account: &SlotAccount| {
             let taken = self.index.long_jobs - account.long() + account.lasting();
             account.lasting() > 0 && taken + kept >= self.slots
         };
@@ -301,7 +301,7 @@ impl Shares {
     /// tenants.
     pub fn may_crowd(&self, tenant: &Tenant) -> bool {
         let own = self.accounts.get(tenant);
-        self.accounts.len() > usize::from(own.is_some()) && !own.is_some_and(Account::is_short)
+        self.accounts.len() > usize::from(own.is_some()) && !own.is_some_and(SlotAccount::is_short)
     }
 
     /// Whether [`may_crowd`](Self::may_crowd) holds for any active tenant.
@@ -349,11 +349,11 @@ impl Shares {
         let busy = self.accounts.values().filter(|it| it.idle_since().is_none());
         let awaited = self.index.awaited.first().map(|(position, _)| *position);
         let lowest = busy.map(|account| account.position).chain(awaited).min().unwrap_or(0);
-        let lead = Account::default().scaled(TENANT_ADVANCE_MAX);
+        let lead = SlotAccount::default().scaled(TENANT_ADVANCE_MAX);
         self.reached = self.reached.max(lowest.saturating_sub(lead));
     }
 
-    fn update(&mut self, tenant: &Tenant, change: impl FnOnce(&mut Account)) {
+    fn update(&mut self, tenant: &Tenant, change: impl FnOnce(&mut SlotAccount)) {
         let Some(account) = self.accounts.get_mut(tenant) else { return };
         let old = *account;
         change(account);
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_pays_for_the_time_that_its_jobs_ran_whatever_was_expected() {
+    fn tenant_is_charged_for_actual_run_time() {
         let (mut shares, a) = (Shares::default(), tenant("a"));
         let before = shares.join(&a, 2);
         for (n, ran) in [(1, Some(900)), (2, None), (3, Some(10)), (4, Some(5_000))] {
@@ -406,11 +406,11 @@ mod tests {
         start(&mut shares, &a, 0..8);
         shares.advance(Instant::ZERO + ms(3_600_000));
         let lead = shares.position(&a) - shares.join(&b, 1);
-        assert_eq!(lead, Account::default().scaled(TENANT_ADVANCE_MAX - UNMEASURED));
+        assert_eq!(lead, SlotAccount::default().scaled(TENANT_ADVANCE_MAX - UNMEASURED));
     }
 
     #[test]
-    fn room_is_kept_from_long_and_unmeasured_jobs_while_another_tenant_is_active() {
+    fn long_and_unmeasured_jobs_leave_a_slot_for_another_active_tenant() {
         for (slots, ran, allowed) in
             [(8, None, 7), (8, Some(401), 7), (8, Some(400), 99), (2, None, 1), (1, None, 99)]
         {

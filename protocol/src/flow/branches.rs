@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::missed::{Expected, Missed, Moment, Question};
+use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
 use crate::store::limits::{
     HIDDEN_GRACE, RESIDENCY, RESIDENT_RUN_MAX, SUSPEND_GRACE, WAIT_POLL_EVERY,
 };
-use crate::store::mailbox::Source;
+use crate::store::mailbox::MailSource;
 use crate::time::Instant;
 
 /// The rank of a step that has nothing to replay.
@@ -19,12 +19,12 @@ pub(super) const NEW: u64 = u64::MAX;
 
 /// The next action for a handler that cannot make progress by itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum BranchAction {
     /// Let these steps proceed.
     Release(Vec<Arc<str>>),
     /// Read these event times from the store, and
-    /// [pass them to the journal](super::Journal::learn).
-    Ask(Question),
+    /// [pass them to the journal](super::Journal::record_event_times).
+    ReadEventTimes(EventTimesQuery),
     /// A step is working, or the handler is not in any step.
     Busy,
     /// Every step is a sleep or a wait, so the flow may be suspended.
@@ -35,17 +35,17 @@ pub enum Next {
 
 /// Whether an idle handler awaits futures outside its steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum OutsideAwaits {
     /// The handler awaits only steps.
-    Clear,
+    Absent,
     /// A combinator with its own wakers, such as `FuturesUnordered`, may be hiding other futures.
     Hidden,
     /// The handler awaits a future outside its steps.
-    Foreign,
+    Present,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum BranchState {
     /// The step has this rank, and waits for all steps with a lower one.
     Queued(u64),
     /// The event that ends the sleep or wait may already have happened. Earlier missed events are
@@ -59,7 +59,7 @@ pub(super) enum State {
 
 #[derive(Debug)]
 pub(super) struct Branch {
-    pub(super) state: State,
+    pub(super) state: BranchState,
     /// The enclosing steps.
     pub(super) within: Vec<Arc<str>>,
     /// Whether a nested step was blocked. This step's result must then not be stored.
@@ -70,7 +70,7 @@ pub(super) struct Branch {
     /// The order in which the handler reached the step.
     nth: u64,
     /// The sources that a wait awaits. Empty for a sleep.
-    sources: Vec<Source>,
+    sources: Vec<MailSource>,
     /// Whether one of the sources may have become ready since the last poll was sent.
     is_hinted: bool,
     /// Whether the wait has [skipped](Branches::line_up) its poll, and so might fail to wake a
@@ -84,11 +84,11 @@ pub(super) struct Branch {
 }
 
 /// The head of each line, by its sources.
-type Heads<'a> = BTreeMap<&'a [Source], &'a Branch>;
+type Heads<'a> = BTreeMap<&'a [MailSource], &'a Branch>;
 
 impl Branch {
     fn is_in_line(&self) -> bool {
-        matches!(self.state, State::Working | State::Waiting)
+        matches!(self.state, BranchState::Working | BranchState::Waiting)
             && !self.sources.is_empty()
             && self.sources.iter().all(|it| it.signal_name().is_some())
     }
@@ -108,7 +108,7 @@ impl Branch {
     }
 
     /// Returns the time until the branch must be woken.
-    fn rest(&self, now: Instant, polls: bool, heads: &Heads<'_>) -> Duration {
+    fn time_until_wake(&self, now: Instant, polls: bool, heads: &Heads<'_>) -> Duration {
         let poll = WAIT_POLL_EVERY.saturating_sub(now.saturating_since(self.since));
         let alone = match self.left(now) {
             _ if self.is_hinted => Duration::ZERO,
@@ -117,7 +117,7 @@ impl Branch {
         };
         match self.ahead(heads) {
             None => alone,
-            Some(head) if head.state == State::Waiting => self.left(now),
+            Some(head) if head.state == BranchState::Waiting => self.left(now),
             // The head may be stalled in a stream that the handler polls only after this wait has
             // ended, so wait for it only for a grace period.
             Some(head) => {
@@ -137,8 +137,8 @@ pub struct Branches {
     moves: u64,
     /// Whether this attempt has finished a new step, as opposed to only replaying steps.
     pub(super) has_advanced: bool,
-    turn_holder: Option<Arc<str>>,
-    pub(super) missed: Missed,
+    reopened_wait: Option<Arc<str>>,
+    pub(super) missed: MissedEvents,
 }
 
 impl Branches {
@@ -148,12 +148,18 @@ impl Branches {
             moved_at: Instant::ZERO,
             moves: 0,
             has_advanced: false,
-            turn_holder: None,
-            missed: Missed::default(),
+            reopened_wait: None,
+            missed: MissedEvents::default(),
         }
     }
 
-    pub(super) fn add(&mut self, now: Instant, name: &str, state: State, within: Vec<Arc<str>>) {
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        name: &str,
+        state: BranchState,
+        within: Vec<Arc<str>>,
+    ) {
         let (sources, length) = (Vec::new(), Duration::ZERO);
         let branch = Branch {
             state,
@@ -189,7 +195,7 @@ impl Branches {
 
     /// Returns `true` if the step has to wait until it is released or woken.
     pub fn is_parked(&self, name: &str) -> bool {
-        self.all.get(name).is_some_and(|it| it.state != State::Working)
+        self.all.get(name).is_some_and(|it| it.state != BranchState::Working)
     }
 
     /// Returns `true` if the step must not finish, because a step inside it was blocked.
@@ -202,14 +208,14 @@ impl Branches {
         for outer in self.within(name) {
             self.all.entry(outer).and_modify(|it| it.is_spoiled = true);
         }
-        self.all.get_mut(name).into_iter().for_each(|it| it.state = State::Blocked);
+        self.all.get_mut(name).into_iter().for_each(|it| it.state = BranchState::Blocked);
     }
 
     /// Notes that a wait is about to poll these sources.
-    pub fn poll(&mut self, name: &str, sources: &[Source]) {
+    pub fn poll(&mut self, name: &str, sources: &[MailSource]) {
         if let Some(branch) = self.all.get_mut(name) {
             (branch.state, branch.sources, branch.is_hinted) =
-                (State::Working, sources.into(), false);
+                (BranchState::Working, sources.into(), false);
             branch.owes_poll = false;
         }
     }
@@ -217,8 +223,8 @@ impl Branches {
     /// Tries to add an already stored wait to a line, and returns `true` if the wait can then skip
     /// its poll. The caller parks such a wait until its deadline. It is released earlier if it
     /// becomes the head.
-    pub fn line_up(&mut self, name: &str, sources: &[Source]) -> bool {
-        let may_skip = self.turn_holder.as_deref() != Some(name)
+    pub fn line_up(&mut self, name: &str, sources: &[MailSource]) -> bool {
+        let may_skip = self.reopened_wait.as_deref() != Some(name)
             && self.all.values().any(|it| it.sources == sources && it.is_in_line());
         let branch = self.all.get_mut(name).filter(|it| may_skip && it.event_ms.is_none());
         let Some(branch) = branch else { return false };
@@ -238,18 +244,18 @@ impl Branches {
     }
 
     /// Keeps all queued steps parked until this reopened wait has been polled.
-    pub(super) fn hold_turn(&mut self, name: &str) {
-        self.turn_holder = Some(name.into());
+    pub(super) fn prioritize_reopened(&mut self, name: &str) {
+        self.reopened_wait = Some(name.into());
     }
 
     pub(super) fn wait(&mut self, now: Instant, name: &str, length: Duration, is_racing: bool) {
         if let Some(branch) = self.all.get_mut(name) {
             branch.is_racing = is_racing;
-            (branch.state, branch.since, branch.length) = (State::Waiting, now, length);
+            (branch.state, branch.since, branch.length) = (BranchState::Waiting, now, length);
         }
     }
 
-    /// Notes that the source with this [digest](Source::digest) may be ready.
+    /// Notes that the source with this [digest](MailSource::digest) may be ready.
     pub fn hint(&mut self, digest: u32) {
         for branch in self.all.values_mut() {
             branch.is_hinted |= branch.sources.iter().any(|it| it.digest() == digest);
@@ -257,94 +263,97 @@ impl Branches {
     }
 
     fn waiting(&self) -> impl Iterator<Item = (&Arc<str>, &Branch)> {
-        self.all.iter().filter(|(_, it)| it.state == State::Waiting)
+        self.all.iter().filter(|(_, it)| it.state == BranchState::Waiting)
     }
 
-    /// Returns the time until a sleep or a wait has to be [woken](Self::rouse). Set `polls` if the
+    /// Returns the time until a sleep or a wait has to be [woken](Self::wake_due). Set `polls` if the
     /// flow will not be suspended soon. Its waits are then polled regularly, because a hint can be
     /// lost.
-    pub fn rest(&self, now: Instant, polls: bool) -> Option<Duration> {
+    pub fn time_until_wake(&self, now: Instant, polls: bool) -> Option<Duration> {
         let missed = self.first_missed().map(|(moment, _)| self.delay(now, moment));
         let live = self.waiting().filter(|(_, it)| it.is_racing || missed.is_none());
-        let missed = missed.filter(|_| self.turn_holder.is_none());
+        let missed = missed.filter(|_| self.reopened_wait.is_none());
         let heads = self.heads();
-        live.map(|(_, it)| it.rest(now, polls, &heads)).chain(missed).min()
+        live.map(|(_, it)| it.time_until_wake(now, polls, &heads)).chain(missed).min()
     }
 
     /// Wakes the sleeps and waits that are due, and returns their names. Missed events are
     /// delivered first.
-    pub fn rouse(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
+    pub fn wake_due(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
         let has_caught_up = self.first_missed().is_none();
-        self.rouse_if(now, |it, heads| {
-            (has_caught_up || it.is_racing) && it.rest(now, polls, heads).is_zero()
+        self.wake_if(now, |it, heads| {
+            (has_caught_up || it.is_racing) && it.time_until_wake(now, polls, heads).is_zero()
         })
     }
 
-    fn rouse_if(
+    fn wake_if(
         &mut self,
         now: Instant,
         is_due: impl Fn(&Branch, &Heads<'_>) -> bool,
     ) -> Vec<Arc<str>> {
         let heads = self.heads();
-        let roused: Vec<_> = self
+        let woken: Vec<_> = self
             .waiting()
             .filter(|(_, it)| is_due(it, &heads))
             .map(|(name, _)| Arc::clone(name))
             .collect();
-        for name in &roused {
+        for name in &woken {
             if let Some(branch) = self.all.get_mut(name) {
-                (branch.state, branch.since) = (State::Working, now);
+                (branch.state, branch.since) = (BranchState::Working, now);
             }
         }
-        roused
+        woken
     }
 
     fn release(&mut self, is_due: impl Fn(&Branch) -> bool) -> Vec<Arc<str>> {
         let mut released = Vec::new();
         for (name, branch) in self.all.iter_mut().filter(|(_, it)| is_due(it)) {
-            branch.state = State::Working;
+            branch.state = BranchState::Working;
             released.push(name.clone());
         }
         released
     }
 
     /// Decides the next action, after all branches of the handler have been polled.
-    pub fn advance(&mut self, now: Instant) -> Next {
-        self.turn_holder
-            .take_if(|name| self.all.get(name).is_none_or(|it| it.state != State::Working));
-        if self.turn_holder.is_some() {
-            return Next::Busy;
+    pub fn advance(&mut self, now: Instant) -> BranchAction {
+        self.reopened_wait
+            .take_if(|name| self.all.get(name).is_none_or(|it| it.state != BranchState::Working));
+        if self.reopened_wait.is_some() {
+            return BranchAction::Busy;
         }
-        let new_heads = self.rouse_if(now, Branch::must_poll);
+        let new_heads = self.wake_if(now, Branch::must_poll);
         if !new_heads.is_empty() {
-            return Next::Release(new_heads);
+            return BranchAction::Release(new_heads);
         }
-        let rank = |it: &Branch| if let State::Queued(rank) = it.state { Some(rank) } else { None };
+        let rank =
+            |it: &Branch| if let BranchState::Queued(rank) = it.state { Some(rank) } else { None };
         let first = self.all.values().filter_map(rank).min();
         let next = if first.is_some() || !self.is_idle() {
-            Next::Busy
-        } else if self.all.values().any(|it| it.state == State::Blocked) {
-            Next::Stop
+            BranchAction::Busy
+        } else if self.all.values().any(|it| it.state == BranchState::Blocked) {
+            BranchAction::Stop
         } else {
-            Next::Idle
+            BranchAction::Idle
         };
         if first.is_none_or(|rank| rank == NEW)
-            && let Some(missed) = self.catch_up(now, next == Next::Idle)
+            && let Some(missed) = self.catch_up(now, next == BranchAction::Idle)
         {
             return missed;
         }
-        first.map_or(next, |rank| Next::Release(self.release(|it| it.state == State::Queued(rank))))
+        first.map_or(next, |rank| {
+            BranchAction::Release(self.release(|it| it.state == BranchState::Queued(rank)))
+        })
     }
 
     /// Parks a sleep or a wait until all earlier missed events have been delivered.
     pub(super) fn expect(&mut self, name: &str, expected: Expected) {
         if let Some(branch) = self.all.get_mut(name) {
-            (branch.state, branch.expected) = (State::Expecting, expected);
+            (branch.state, branch.expected) = (BranchState::Expecting, expected);
         }
     }
 
     pub(super) fn expecting(&self) -> impl Iterator<Item = (&Arc<str>, &Branch)> {
-        self.all.iter().filter(|(_, it)| it.state == State::Expecting)
+        self.all.iter().filter(|(_, it)| it.state == BranchState::Expecting)
     }
 
     fn first_missed(&self) -> Option<(Moment, Arc<str>)> {
@@ -356,17 +365,17 @@ impl Branches {
 
     /// Returns how long to delay a missed event while the handler is busy.
     fn delay(&self, now: Instant, moment: Moment) -> Duration {
-        let is_polling = |it: &Branch| it.event_ms.is_some() && it.state == State::Working;
+        let is_polling = |it: &Branch| it.event_ms.is_some() && it.state == BranchState::Working;
         self.missed.delay(now, moment, self.all.values().any(is_polling))
     }
 
     /// Releases the steps that have no missed event. If there are none, delivers the next missed
     /// event once it is due. After the flow's deadline, missed events come first, because any other
     /// step would end the flow.
-    fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<Next> {
+    fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<BranchAction> {
         let steps: Vec<_> = self.expecting().map(|(name, it)| (name, &it.expected)).collect();
         if let Some(question) = self.missed.question(&steps) {
-            return Some(Next::Ask(question));
+            return Some(BranchAction::ReadEventTimes(question));
         }
         let first = self.first_missed();
         let untimed = steps.iter().filter(|(name, it)| {
@@ -382,9 +391,9 @@ impl Branches {
         }
         for name in &released {
             let branch = self.all.get_mut(name)?;
-            (branch.state, branch.since) = (State::Working, now);
+            (branch.state, branch.since) = (BranchState::Working, now);
         }
-        Some(Next::Release(released))
+        Some(BranchAction::Release(released))
     }
 
     /// Returns `true` if the handler has active steps and none is working. A step that encloses
@@ -392,9 +401,11 @@ impl Branches {
     pub fn is_idle(&self) -> bool {
         let enclosing: BTreeSet<_> = self.all.values().flat_map(|it| &it.within).collect();
         let works = |(name, it): (_, &Branch)| match it.state {
-            State::Working => !enclosing.contains(name),
-            State::Waiting => it.is_racing && !it.within.iter().any(|race| self.is_spoiled(race)),
-            State::Queued(_) | State::Expecting | State::Blocked => false,
+            BranchState::Working => !enclosing.contains(name),
+            BranchState::Waiting => {
+                it.is_racing && !it.within.iter().any(|race| self.is_spoiled(race))
+            }
+            BranchState::Queued(_) | BranchState::Expecting | BranchState::Blocked => false,
         };
         !self.all.is_empty() && !self.all.iter().any(works)
     }
@@ -409,19 +420,26 @@ impl Branches {
     /// Returns how much longer an idle flow should stay in memory. `limit` is the attempt's
     /// timeout. Staying to reduce latency may use only a small part of the timeout, and a grace
     /// period only its first half.
-    pub(super) fn patience(&self, now: Instant, sight: Sight, limit: Option<Duration>) -> Duration {
+    pub(super) fn idle_timeout(
+        &self,
+        now: Instant,
+        outside_awaits: OutsideAwaits,
+        limit: Option<Duration>,
+    ) -> Duration {
         let may_end = |it: &Branch| !it.sources.is_empty() || it.left(now) <= RESIDENCY;
         let run_max = limit.map_or(RESIDENT_RUN_MAX, |limit| RESIDENT_RUN_MAX.min(limit / 64));
         let has_time = now.saturating_since(Instant::ZERO) + RESIDENCY <= run_max;
-        let patience = match sight {
-            Sight::Foreign => SUSPEND_GRACE,
-            Sight::Hidden => HIDDEN_GRACE,
-            Sight::Clear if has_time && self.waiting().any(|(_, it)| may_end(it)) => RESIDENCY,
-            Sight::Clear => Duration::ZERO,
+        let idle_timeout = match outside_awaits {
+            OutsideAwaits::Present => SUSPEND_GRACE,
+            OutsideAwaits::Hidden => HIDDEN_GRACE,
+            OutsideAwaits::Absent if has_time && self.waiting().any(|(_, it)| may_end(it)) => {
+                RESIDENCY
+            }
+            OutsideAwaits::Absent => Duration::ZERO,
         };
         let left = limit.unwrap_or(Duration::MAX) / 2;
         let left = left.saturating_sub(now.saturating_since(Instant::ZERO));
-        patience.saturating_sub(now.saturating_since(self.moved_at)).min(left)
+        idle_timeout.saturating_sub(now.saturating_since(self.moved_at)).min(left)
     }
 
     /// Returns `true` if the timeout `limit` has cut a branch's grace period short. The flow should
@@ -456,9 +474,9 @@ mod tests {
 
     /// Returns a line of the three waits `z`, `a` and `b`, whose signal has been hinted.
     fn line(is_resumed: bool) -> Branches {
-        let (mut branches, sources) = (Branches::new(), [Source("signal go".into())]);
+        let (mut branches, sources) = (Branches::new(), [MailSource("signal go".into())]);
         for name in ["z", "a", "b"] {
-            branches.add(NOW, name, State::Working, Vec::new());
+            branches.add(NOW, name, BranchState::Working, Vec::new());
             if !(is_resumed && branches.line_up(name, &sources)) {
                 branches.poll(name, &sources);
             }
@@ -469,30 +487,30 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_the_same_signal_poll_in_turn() {
+    fn waits_for_the_same_signal_poll_in_order() {
         for mut branches in [false, true].map(line) {
             for name in ["z", "a", "b"] {
-                assert_eq!(branches.rouse(NOW, true).join(" "), name);
+                assert_eq!(branches.wake_due(NOW, true).join(" "), name);
                 branches.remove(NOW, name);
             }
         }
     }
 
     #[test]
-    fn a_new_head_polls_before_the_flow_is_suspended() {
+    fn wait_that_becomes_first_in_line_polls_before_suspension() {
         let mut branches = line(true);
-        assert_eq!(branches.advance(NOW), Next::Idle);
+        assert_eq!(branches.advance(NOW), BranchAction::Idle);
         branches.remove(NOW, "z");
         assert_eq!(branches.suspension(NOW).map(|it| it.1), Some(Duration::ZERO));
-        assert_eq!(branches.advance(NOW), Next::Release(vec!["a".into()]));
+        assert_eq!(branches.advance(NOW), BranchAction::Release(vec!["a".into()]));
     }
 
     #[test]
-    fn a_line_keeps_its_deadlines_and_passes_a_stalled_head() {
-        assert_eq!(line(true).rouse(NOW + HOUR, false).join(" "), "a b z");
+    fn waits_in_line_wake_at_their_deadline_or_when_the_head_stalls() {
+        assert_eq!(line(true).wake_due(NOW + HOUR, false).join(" "), "a b z");
         let mut branches = line(true);
-        assert_eq!(branches.rouse(NOW, true).join(" "), "z");
-        assert_eq!(branches.rest(NOW, true), Some(HIDDEN_GRACE));
-        assert_eq!(branches.rouse(NOW + HIDDEN_GRACE, true).join(" "), "a b");
+        assert_eq!(branches.wake_due(NOW, true).join(" "), "z");
+        assert_eq!(branches.time_until_wake(NOW, true), Some(HIDDEN_GRACE));
+        assert_eq!(branches.wake_due(NOW + HIDDEN_GRACE, true).join(" "), "a b");
     }
 }

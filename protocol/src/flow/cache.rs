@@ -82,11 +82,11 @@ impl KnownFlow {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct CachedFlow {
     known: KnownFlow,
     /// Distinguishes the job from a deleted one with the same id.
     enqueued_ms: u64,
-    turn: u64,
+    last_used: u64,
 }
 
 /// A node's cache of flows. Beyond [`FLOW_CACHE_BYTES_MAX`], it evicts the least recently used.
@@ -94,8 +94,8 @@ struct Entry {
 /// A flow may finish on any node, so entries also expire.
 #[derive(Debug, Default)]
 pub struct FlowCache {
-    entries: BTreeMap<JobId, Entry>,
-    by_turn: BTreeMap<u64, JobId>,
+    entries: BTreeMap<JobId, CachedFlow>,
+    by_last_used: BTreeMap<u64, JobId>,
     by_expiry: BTreeSet<(u64, JobId)>,
     bytes: usize,
 }
@@ -103,8 +103,9 @@ pub struct FlowCache {
 impl FlowCache {
     /// Removes and returns the snapshot that an earlier attempt of `job` has read.
     pub fn take(&mut self, job: &ClaimedJob) -> KnownFlow {
-        let is_earlier =
-            |it: &Entry| it.enqueued_ms == job.spec.enqueued_ms && it.known.token < Some(job.token);
+        let is_earlier = |it: &CachedFlow| {
+            it.enqueued_ms == job.spec.enqueued_ms && it.known.token < Some(job.token)
+        };
         self.remove(job.spec.id).filter(is_earlier).map(|it| it.known).unwrap_or_default()
     }
 
@@ -119,22 +120,23 @@ impl FlowCache {
         if known.flow.steps.len() < CACHED_STEPS_MIN {
             return;
         }
-        let turn = self.by_turn.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.by_turn.insert(turn, job.spec.id);
+        let last_used = self.by_last_used.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.by_last_used.insert(last_used, job.spec.id);
         self.by_expiry.insert((known.expires_ms(), job.spec.id));
-        let entry = Entry { known: known.clone(), enqueued_ms: job.spec.enqueued_ms, turn };
+        let entry =
+            CachedFlow { known: known.clone(), enqueued_ms: job.spec.enqueued_ms, last_used };
         self.entries.insert(job.spec.id, entry);
         self.bytes += known.bytes();
         while self.bytes > FLOW_CACHE_BYTES_MAX
-            && let Some((_, oldest)) = self.by_turn.pop_first()
+            && let Some((_, oldest)) = self.by_last_used.pop_first()
         {
             self.remove(oldest);
         }
     }
 
-    fn remove(&mut self, job: JobId) -> Option<Entry> {
+    fn remove(&mut self, job: JobId) -> Option<CachedFlow> {
         let entry = self.entries.remove(&job)?;
-        self.by_turn.remove(&entry.turn);
+        self.by_last_used.remove(&entry.last_used);
         self.by_expiry.remove(&(entry.known.expires_ms(), job));
         self.bytes -= entry.known.bytes();
         Some(entry)

@@ -19,14 +19,14 @@ const SETTLED_MAX: usize = 16;
 
 /// The step at which an attempt has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Culprit {
+pub struct FailedStep {
     /// The name of the step.
     pub step: Arc<str>,
     /// How long the step's work ran, if known.
     pub ran_ms: Option<u64>,
 }
 
-impl Culprit {
+impl FailedStep {
     /// Returns the event for the attempt's log. It is a stored format.
     pub fn event(&self, at_ms: u64) -> String {
         let fields =
@@ -47,40 +47,40 @@ impl Culprit {
 
 /// The steps at which a running attempt may fail.
 #[derive(Debug, Default)]
-pub struct Suspects {
+pub struct FailedStepTracker {
     /// The steps whose work has ended without a result.
-    pub(super) unfinished: Vec<Culprit>,
+    pub(super) unfinished: Vec<FailedStep>,
     /// The length of `unfinished` when the handler last reached or passed a step.
     settled: usize,
-    culprit: Option<Culprit>,
+    failed_step: Option<FailedStep>,
 }
 
-impl Suspects {
+impl FailedStepTracker {
     /// Notes that the handler has made progress, which shows that earlier work was not interrupted.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn note_progress(&mut self) {
         self.unfinished.drain(..self.unfinished.len().saturating_sub(SETTLED_MAX));
         self.settled = self.unfinished.len();
     }
 
     /// Records `step` as the failed step, unless one is already recorded.
     pub fn blame(&mut self, step: &str) {
-        if self.culprit.is_none() && !step.is_empty() {
+        if self.failed_step.is_none() && !step.is_empty() {
             let work = self.unfinished.iter().rfind(|it| *it.step == *step);
-            self.culprit =
-                Some(Culprit { step: step.into(), ran_ms: work.and_then(|it| it.ran_ms) });
+            self.failed_step =
+                Some(FailedStep { step: step.into(), ran_ms: work.and_then(|it| it.ran_ms) });
         }
     }
 
     /// Blames the innermost step that a panic or a timeout has interrupted, which is the one
     /// dropped first.
     pub fn blame_interrupted(&mut self) {
-        if self.culprit.is_none() {
-            self.culprit = self.unfinished.get(self.settled).cloned();
+        if self.failed_step.is_none() {
+            self.failed_step = self.unfinished.get(self.settled).cloned();
         }
     }
 
     /// Returns the step that has been blamed.
-    pub fn culprit(&self) -> Option<Culprit> {
-        self.culprit.clone()
+    pub fn failed_step(&self) -> Option<FailedStep> {
+        self.failed_step.clone()
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::branches::{Branches, Sight};
-use super::journal::{Fault, Stop};
+use super::branches::{Branches, OutsideAwaits};
+use super::journal::{Fault, FlowStop};
 use crate::job::AttemptEnd;
 use crate::store::limits::RESIDENCY;
 use crate::time::Instant;
@@ -12,7 +12,7 @@ use crate::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub struct Idle {
     /// Whether the handler awaits futures outside its steps.
-    pub sight: Sight,
+    pub outside_awaits: OutsideAwaits,
     /// The timeout of the attempt.
     pub limit: Option<Duration>,
     /// Whether the job is cancelled, or its node is shutting down.
@@ -23,33 +23,33 @@ pub struct Idle {
 
 /// The plan for keeping an idle flow in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stay {
+pub struct ResidencyPlan {
     /// How long the flow waits for an event.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Set if the flow should release its slot while idle. The value is how long it later waits for
     /// a new slot.
-    pub slot_patience: Option<Duration>,
+    pub slot_timeout: Option<Duration>,
     /// Whether the flow stays even if it has to keep its slot.
     pub may_keep_slot: bool,
-    /// Whether the flow regularly [polls](Branches::rest) its waits while idle.
+    /// Whether the flow regularly [polls](Branches::time_until_wake) its waits while idle.
     pub polls: bool,
 }
 
 impl Branches {
     /// Returns the plan for keeping an idle flow in memory, or `None` if it is suspended at once.
-    pub fn stay(&self, now: Instant, idle: Idle) -> Option<Stay> {
-        let patience = self.patience(now, idle.sight, idle.limit);
-        (!idle.is_stopping && !patience.is_zero()).then_some(Stay {
-            patience,
-            slot_patience: match idle.sight {
-                Sight::Clear => idle.has_hints.then_some(RESIDENCY),
+    pub fn stay(&self, now: Instant, idle: Idle) -> Option<ResidencyPlan> {
+        let timeout = self.idle_timeout(now, idle.outside_awaits, idle.limit);
+        (!idle.is_stopping && !timeout.is_zero()).then_some(ResidencyPlan {
+            timeout,
+            slot_timeout: match idle.outside_awaits {
+                OutsideAwaits::Absent => idle.has_hints.then_some(RESIDENCY),
                 // A suspension would lose a hidden branch's progress, so wait for a slot
                 // indefinitely.
-                Sight::Hidden => Some(Duration::MAX),
-                Sight::Foreign => None,
+                OutsideAwaits::Hidden => Some(Duration::MAX),
+                OutsideAwaits::Present => None,
             },
-            may_keep_slot: idle.sight != Sight::Clear,
-            polls: idle.sight == Sight::Foreign,
+            may_keep_slot: idle.outside_awaits != OutsideAwaits::Absent,
+            polls: idle.outside_awaits == OutsideAwaits::Present,
         })
     }
 
@@ -57,19 +57,26 @@ impl Branches {
     /// outside steps.
     ///
     /// Delays count from `store_now`, which differs from `now` if a test has stopped the store's clock.
-    pub fn suspend(&self, now: Instant, store_now: Instant, idle: Idle) -> (AttemptEnd, Sight) {
+    pub fn suspend(
+        &self,
+        now: Instant,
+        store_now: Instant,
+        idle: Idle,
+    ) -> (AttemptEnd, OutsideAwaits) {
         let is_cut_short = idle.is_stopping || self.is_out_of_time(now, idle.limit);
-        if !self.is_idle() || (is_cut_short && idle.sight != Sight::Clear) {
+        if !self.is_idle() || (is_cut_short && idle.outside_awaits != OutsideAwaits::Absent) {
             // A branch could make progress, but not in this attempt.
-            return (at_once("waiting for a slot"), Sight::Clear);
+            return (at_once("waiting for a slot"), OutsideAwaits::Absent);
         }
         let (reason, delay) = self.suspension(store_now).unwrap_or_default();
-        let remark = match idle.sight {
-            Sight::Clear => "",
-            Sight::Hidden => "; anything that its join awaited outside a step was dropped",
-            Sight::Foreign => "; a branch that awaited something outside a step was dropped",
+        let remark = match idle.outside_awaits {
+            OutsideAwaits::Absent => "",
+            OutsideAwaits::Hidden => "; anything that its join awaited outside a step was dropped",
+            OutsideAwaits::Present => {
+                "; a branch that awaited something outside a step was dropped"
+            }
         };
-        (AttemptEnd::Snoozed { reason: reason + remark, delay }, idle.sight)
+        (AttemptEnd::Snoozed { reason: reason + remark, delay }, idle.outside_awaits)
     }
 
     /// Converts a timeout after `limit` into a suspension, if any branch sleeps or all branches
@@ -84,7 +91,7 @@ impl Branches {
     }
 }
 
-impl Stop {
+impl FlowStop {
     /// Returns the outcome of an attempt that stops for this reason.
     pub fn end(&self) -> AttemptEnd {
         match self {

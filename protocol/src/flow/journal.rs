@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::branches::{Branches, NEW, State};
-use super::culprit::{Culprit, Suspects};
+use super::branches::{BranchState, Branches, NEW};
+use super::culprit::{FailedStep, FailedStepTracker};
 use super::error::StepError;
-use super::missed::{Expected, Question};
-use super::notes::{Failure, History, Note, StoredFailure, Unsent, is_notes};
-use super::setbacks::{Cause, Setback, Setbacks};
+use super::missed::{EventTimesQuery, Expected};
+use super::notes::{Note, NoteHistory, StepFailure, StoredFailure, UnsentNotes, is_notes};
+use super::setbacks::{FailureCause, ObservedFailure, ObservedFailures};
 use super::undecodable::is_deadline;
 use crate::job::Claim;
 use crate::store::limits::{
     CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
 };
-use crate::store::mailbox::{Arrival, Source};
-use crate::store::resume::Events;
+use crate::store::mailbox::{Arrival, MailSource};
+use crate::store::resume::FlowEventTimes;
 use crate::store::runs::StoredFlow;
 use crate::store::{SaveStep, StepRecord, StoreResult};
 use crate::time::{Instant, micros};
@@ -38,7 +38,7 @@ const ELAPSED: u64 = 1 << 33;
 
 /// The kind of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum StepKind {
     /// Runs work or starts children.
     Work,
     /// Runs work, and stores a compensation with the result.
@@ -55,11 +55,11 @@ pub enum Kind {
 
 /// The journal's record of a step that is about to be replayed or run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum StepLookup {
     /// The step has this result. A sleep's result is empty.
     Result(Arc<str>),
     /// The step has failed. The number identifies the observed failure.
-    Failure(Failure, usize),
+    Failure(StepFailure, usize),
     /// The sleep is stored, and has this much time left.
     Sleep(Duration),
     /// The step has to run.
@@ -69,7 +69,7 @@ pub enum Found {
 /// The reason why a flow starts no further step. If several apply, the last variant takes
 /// precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stop {
+pub enum FlowStop {
     /// The node is shutting down.
     Draining,
     /// The flow continues with these arguments.
@@ -108,7 +108,7 @@ pub struct Circumstances {
 }
 
 #[derive(Debug)]
-enum Entry {
+enum JournalEntry {
     /// An earlier attempt has stored the step at this position, and this attempt has not passed it.
     Stored(StepRecord, usize),
     /// This attempt is running the step, and has reserved this many bytes for its result.
@@ -135,9 +135,9 @@ pub struct Journal {
     /// Whether a step has reset the job's attempt count, so that this attempt counts as the first.
     pub has_renewed: bool,
     /// Tracks the step at which the attempt fails, for operators.
-    pub suspects: Suspects,
-    steps: BTreeMap<Arc<str>, Entry>,
-    history: History,
+    pub failed_steps: FailedStepTracker,
+    steps: BTreeMap<Arc<str>, JournalEntry>,
+    history: NoteHistory,
     /// The ranks of the results and failures that have not been replayed.
     unreplayed: BTreeSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
@@ -150,11 +150,11 @@ pub struct Journal {
     doubt: Option<(Arc<str>, String)>,
     /// The wait from `doubt`, if a manual retry may let the handler continue past it.
     overruled: Option<Arc<str>>,
-    unsent: Unsent,
-    setbacks: Setbacks,
+    unsent: UnsentNotes,
+    observed_failures: ObservedFailures,
     /// How many failures of each step are in the notes, sent or not.
     failures: BTreeMap<Arc<str>, usize>,
-    stop: Option<Stop>,
+    stop: Option<FlowStop>,
     /// Whether the flow may have missed an event before this attempt. Later waits may then have
     /// missed theirs too.
     is_behind: bool,
@@ -170,7 +170,7 @@ pub struct Journal {
 impl Journal {
     /// Creates the journal of an attempt whose handler has this `version`.
     pub fn new(flow: StoredFlow, version: u32) -> Self {
-        let history = History::of(&flow.steps);
+        let history = NoteHistory::of(&flow.steps);
         let failures = || history.failures.values().flatten();
         let mut journal = Self {
             run: flow.run,
@@ -179,7 +179,7 @@ impl Journal {
             branches: Branches::new(),
             deadline_ms: None,
             has_renewed: false,
-            suspects: Suspects::default(),
+            failed_steps: FailedStepTracker::default(),
             steps: BTreeMap::new(),
             unreplayed: failures()
                 .map(|it| it.rank)
@@ -190,10 +190,10 @@ impl Journal {
             doubt: None,
             overruled: None,
             is_behind: false,
-            unsent: Unsent::after(&flow.steps),
-            setbacks: Setbacks::default(),
+            unsent: UnsentNotes::after(&flow.steps),
+            observed_failures: ObservedFailures::default(),
             failures: history.failures.iter().map(|(it, all)| (it.clone(), all.len())).collect(),
-            stop: flow.is_cancelled.then_some(Stop::Cancelled),
+            stop: flow.is_cancelled.then_some(FlowStop::Cancelled),
             has_compensations: flow.has_compensations,
             has_new_version: false,
             bytes: 0,
@@ -211,7 +211,7 @@ impl Journal {
                 journal.bytes += step.result.as_deref().map_or(0, counted_bytes);
                 journal.unreplayed.extend(journal.rank(&step, position));
                 journal.frontier = journal.frontier.max(Some(position));
-                journal.steps.insert(step.name.clone(), Entry::Stored(step, position));
+                journal.steps.insert(step.name.clone(), JournalEntry::Stored(step, position));
             }
         }
         journal
@@ -248,7 +248,7 @@ impl Journal {
 
     // The lifecycle of a step.
 
-    /// Notes that the handler has reached a step nested in the steps `within`. If `takes_turns` is
+    /// Notes that the handler has reached a step nested in the steps `within`. If `is_ordered` is
     /// set, the step may be [parked](Branches::is_parked) until earlier steps are replayed.
     ///
     /// # Errors
@@ -257,15 +257,15 @@ impl Journal {
         &mut self,
         now: Instant,
         name: &str,
-        kind: Kind,
+        kind: StepKind,
         within: Vec<Arc<str>>,
-        takes_turns: bool,
+        is_ordered: bool,
     ) -> Result<(), StepError> {
-        if matches!(kind, Kind::Work | Kind::Undoable) {
-            self.follow_setbacks(name, &within);
+        if matches!(kind, StepKind::Work | StepKind::Undoable) {
+            self.follow_observed_failures(name, &within);
         }
-        self.suspects.go_on();
-        self.setbacks.go_on(kind == Kind::Wait);
+        self.failed_steps.note_progress();
+        self.observed_failures.note_progress(kind == StepKind::Wait);
         if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
         }
@@ -275,15 +275,15 @@ impl Journal {
                 return Err(StepError::Duplicate(name.into()));
             }
             (Some(failure), _) => (failure.rank, Some(failure.position)),
-            (_, Some(Entry::Passed)) => return Err(StepError::Duplicate(name.into())),
-            (_, Some(Entry::Stored(step, position))) => {
+            (_, Some(JournalEntry::Passed)) => return Err(StepError::Duplicate(name.into())),
+            (_, Some(JournalEntry::Stored(step, position))) => {
                 // Store the order explicitly. Once answered, the wait would otherwise be ranked by
                 // its position, ahead of results stored after it.
                 if !step.awaits.is_empty() && self.frontier != Some(*position) {
-                    self.unsent.hurry();
+                    self.unsent.mark_urgent();
                 }
                 let unnoted = match kind {
-                    Kind::Sleep(length) if step.wakes_in == Some(Duration::ZERO) => {
+                    StepKind::Sleep(length) if step.wakes_in == Some(Duration::ZERO) => {
                         ELAPSED + step.at_ms + micros(length) / 1_000
                     }
                     _ => NEW,
@@ -305,18 +305,19 @@ impl Journal {
         self.frontier.take_if(|last| Some(*last) == position);
         let is_next = self.unreplayed.first().copied().unwrap_or(NEW) == rank
             && (rank != NEW || (self.frontier.is_none() && self.branches.expecting().count() == 0));
-        let state = if is_next || !takes_turns { State::Working } else { State::Queued(rank) };
+        let state =
+            if is_next || !is_ordered { BranchState::Working } else { BranchState::Queued(rank) };
         self.branches.add(now, name, state, within);
         Ok(())
     }
 
     /// Orders a newly entered sleep or wait among the flow's missed events, if its own event may
     /// already have happened. `sources` lists the sources that may be ready.
-    pub fn expect(&mut self, name: &str, sources: Vec<Source>, unix_ms: u64) {
+    pub fn expect(&mut self, name: &str, sources: Vec<MailSource>, unix_ms: u64) {
         let is_late = self.is_late(unix_ms);
         let is_overdue = match self.steps.get(name) {
             _ if self.history.ranks.contains_key(name) => return,
-            Some(Entry::Stored(step, _)) if step.result.is_none() => {
+            Some(JournalEntry::Stored(step, _)) if step.result.is_none() => {
                 step.wakes_in == Some(Duration::ZERO)
             }
             None if is_late || self.is_behind || self.branches.is_parked(name) => false,
@@ -328,13 +329,17 @@ impl Journal {
         }
     }
 
-    /// Records the store's response to a [query for event times](super::Next::Ask).
-    pub fn learn(&mut self, question: Question, events: StoreResult<Events>) {
+    /// Records the store's response to a [query for event times](super::Next::ReadEventTimes).
+    pub fn record_event_times(
+        &mut self,
+        question: EventTimesQuery,
+        events: StoreResult<FlowEventTimes>,
+    ) {
         match events {
-            Ok(events) => self.branches.missed.learn(question, events),
+            Ok(events) => self.branches.missed.record_event_times(question, events),
             Err(error) => {
                 let error = format!("failed to read the flow's events: {error}");
-                self.stop(Stop::Fault(Fault::Store, error));
+                self.stop(FlowStop::Fault(Fault::Store, error));
                 let steps: Vec<_> = self.branches.expecting().map(|it| it.0.clone()).collect();
                 steps.iter().for_each(|step| self.branches.block(step));
             }
@@ -349,43 +354,50 @@ impl Journal {
     ///
     /// # Errors
     /// Returns a [`StepError`] if the step can neither run nor be replayed.
-    pub fn take(&mut self, now: Instant, name: &str, kind: Kind) -> Result<Found, StepError> {
+    pub fn take(
+        &mut self,
+        now: Instant,
+        name: &str,
+        kind: StepKind,
+    ) -> Result<StepLookup, StepError> {
         if let Some(stored) = self.history.failures.get_mut(name).and_then(VecDeque::pop_front) {
             let StoredFailure { rank, failure, is_mistake, is_stale, .. } = stored;
             self.unreplayed.remove(&rank);
-            let setback = self.setback(name, &failure.message, Cause::Failure);
-            let setback = Setback { is_replayed: true, is_stale, is_mistake, ..setback };
-            return Ok(Found::Failure(failure, self.setbacks.add(setback)));
+            let observed_failure =
+                self.observed_failure(name, &failure.message, FailureCause::Failure);
+            let observed_failure =
+                ObservedFailure { is_replayed: true, is_stale, is_mistake, ..observed_failure };
+            return Ok(StepLookup::Failure(failure, self.observed_failures.add(observed_failure)));
         }
         let (step, rank) = match self.steps.get(name) {
-            Some(Entry::Stored(step, position)) => (step, self.rank(step, *position)),
+            Some(JournalEntry::Stored(step, position)) => (step, self.rank(step, *position)),
             Some(_) => return Err(StepError::InDoubt(name.into())),
-            None if kind == Kind::Continue => return Ok(Found::New),
+            None if kind == StepKind::Continue => return Ok(StepLookup::New),
             None if self.steps.len() >= STEPS_MAX => return Err(StepError::TooMany(name.into())),
             None if self.unsent.bytes > NOTES_BYTES_MAX => {
                 return Err(StepError::TooManyNotes(name.into()));
             }
             None => {
-                self.steps.insert(name.into(), Entry::Running(0));
-                if kind == Kind::Wait && self.history.ranks.contains_key(name) {
-                    self.branches.hold_turn(name);
+                self.steps.insert(name.into(), JournalEntry::Running(0));
+                if kind == StepKind::Wait && self.history.ranks.contains_key(name) {
+                    self.branches.prioritize_reopened(name);
                 }
-                return Ok(Found::New);
+                return Ok(StepLookup::New);
             }
         };
         let left = step.wakes_in.filter(|_| step.awaits.is_empty());
         let left = left.map(|left| left.saturating_sub(now.saturating_since(Instant::ZERO)));
         let has_ended_late = self.event_ms(name).is_some_and(|ms| self.is_late(ms));
         let found = match (kind, &step.result, left) {
-            (Kind::Sleep(_), _, Some(left))
+            (StepKind::Sleep(_), _, Some(left))
                 if rank.is_some() || (left.is_zero() && !has_ended_late) =>
             {
-                Found::Result("".into())
+                StepLookup::Result("".into())
             }
-            (Kind::Sleep(_), _, Some(left)) => Found::Sleep(left),
-            (Kind::Sleep(_), ..) => return Err(StepError::OtherKind(name.into())),
-            (_, Some(result), _) => Found::Result(result.clone()),
-            (Kind::Wait, ..) if !step.awaits.is_empty() => Found::New,
+            (StepKind::Sleep(_), _, Some(left)) => StepLookup::Sleep(left),
+            (StepKind::Sleep(_), ..) => return Err(StepError::OtherKind(name.into())),
+            (_, Some(result), _) => StepLookup::Result(result.clone()),
+            (StepKind::Wait, ..) if !step.awaits.is_empty() => StepLookup::New,
             _ => return Err(StepError::OtherKind(name.into())),
         };
         if let Some(rank) = rank {
@@ -395,33 +407,33 @@ impl Journal {
     }
 
     /// Returns `true` if a step may begin. Otherwise the flow has a reason to [stop](Self::stopped).
-    pub fn admits(&mut self, name: &str, kind: Kind, it: Circumstances) -> bool {
+    pub fn admits(&mut self, name: &str, kind: StepKind, it: Circumstances) -> bool {
         let is_late = self.is_late(self.event_ms(name).unwrap_or(it.unix_ms));
         let is_inside = !self.branches.within(name).is_empty();
-        let is_work = matches!(kind, Kind::Work | Kind::Undoable);
+        let is_work = matches!(kind, StepKind::Work | StepKind::Undoable);
         self.check_replay(is_work);
         if it.is_draining && is_work && !is_inside {
             // This branch is not done, so the run cannot end in this attempt.
-            self.stop(Stop::Postponed);
+            self.stop(FlowStop::Postponed);
         }
         let stops = [
-            it.is_draining.then_some(Stop::Draining),
-            (is_late && kind != Kind::Continue).then_some(Stop::Deadline),
-            it.is_cancelled.then_some(Stop::Cancelled),
+            it.is_draining.then_some(FlowStop::Draining),
+            (is_late && kind != StepKind::Continue).then_some(FlowStop::Deadline),
+            it.is_cancelled.then_some(FlowStop::Cancelled),
         ];
         stops.into_iter().flatten().for_each(|stop| self.stop(stop));
         match self.stop {
             None => true,
-            _ if kind == Kind::Compensation => true,
+            _ if kind == StepKind::Compensation => true,
             // A branch may have received a signal, and has to act on it before the run ends.
-            Some(Stop::Continue(_)) if is_work => true,
+            Some(FlowStop::Continue(_)) if is_work => true,
             // The enclosing step has begun, and would otherwise be cut short.
-            Some(Stop::Draining | Stop::Continue(_) | Stop::Postponed) => is_inside,
+            Some(FlowStop::Draining | FlowStop::Continue(_) | FlowStop::Postponed) => is_inside,
             Some(_) => false,
         }
     }
 
-    /// Records that the work of an [undoable](Kind::Undoable) step is about to start.
+    /// Records that the work of an [undoable](StepKind::Undoable) step is about to start.
     pub fn begin_undoable(&mut self, name: &str) {
         self.history.unfinished.entry(name.into()).or_default().push(0);
         self.unsent.push(Note::Began(name.into()));
@@ -439,7 +451,7 @@ impl Journal {
     /// # Errors
     /// Returns a [`StepError`] if the result does not fit, or the step is no longer running.
     pub fn reserve(&mut self, name: &str, bytes: usize) -> Result<(), StepError> {
-        let Some(Entry::Running(reserved)) = self.steps.get_mut(name) else {
+        let Some(JournalEntry::Running(reserved)) = self.steps.get_mut(name) else {
             return Err(StepError::Duplicate(name.into()));
         };
         let others = self.bytes - *reserved;
@@ -474,9 +486,9 @@ impl Journal {
 
     /// Notes that a step is about to be sent to the store. It cannot run again in this attempt,
     /// because the store may keep the first result.
-    pub fn sending(&mut self, name: &str, kind: Kind) {
-        self.steps.insert(name.into(), Entry::InDoubt);
-        self.has_compensations |= matches!(kind, Kind::Undoable | Kind::Compensation);
+    pub fn sending(&mut self, name: &str, kind: StepKind) {
+        self.steps.insert(name.into(), JournalEntry::InDoubt);
+        self.has_compensations |= matches!(kind, StepKind::Undoable | StepKind::Compensation);
         self.history.unfinished.remove(name);
     }
 
@@ -489,40 +501,42 @@ impl Journal {
 
     /// Notes that the handler gets the result of a step.
     pub fn pass(&mut self, name: &str) {
-        self.suspects.go_on();
+        self.failed_steps.note_progress();
         let is_concurrent = self.branches.all.len() > 1 + self.branches.within(name).len();
         if !self.history.ranks.contains_key(name) {
             self.unsent.pass(name.into(), is_concurrent);
         }
-        let entry = self.steps.insert(name.into(), Entry::Passed);
-        self.branches.has_advanced |= !matches!(entry, Some(Entry::Stored(..)));
+        let entry = self.steps.insert(name.into(), JournalEntry::Passed);
+        self.branches.has_advanced |= !matches!(entry, Some(JournalEntry::Stored(..)));
     }
 
     /// Notes how long the work of a step has run, before the handler [leaves](Self::leave) the step.
     pub fn end_work(&mut self, name: &str, ran_ms: u64) {
-        if matches!(self.steps.get(name), Some(Entry::Running(_))) {
-            self.suspects.unfinished.push(Culprit { step: name.into(), ran_ms: Some(ran_ms) });
+        if matches!(self.steps.get(name), Some(JournalEntry::Running(_))) {
+            self.failed_steps
+                .unfinished
+                .push(FailedStep { step: name.into(), ran_ms: Some(ran_ms) });
         }
     }
 
     /// Notes that the handler has left a step. If the step was never sent, its name is free again.
     pub fn leave(&mut self, now: Instant, name: &str) {
         self.branches.remove(now, name);
-        if let Some(&Entry::Running(reserved)) = self.steps.get(name) {
+        if let Some(&JournalEntry::Running(reserved)) = self.steps.get(name) {
             self.bytes -= reserved;
             self.steps.remove(name);
         }
     }
 
-    fn setback(&self, name: &str, message: &str, cause: Cause) -> Setback {
-        let is_replayed = matches!(self.steps.get(name), Some(Entry::Stored(..)));
-        Setback {
+    fn observed_failure(&self, name: &str, message: &str, cause: FailureCause) -> ObservedFailure {
+        let is_replayed = matches!(self.steps.get(name), Some(JournalEntry::Stored(..)));
+        ObservedFailure {
             step: name.into(),
             message: message.trim_end_matches('…').into(),
             within: self.branches.within(name),
             is_replayed,
-            is_stale: is_replayed && cause == Cause::Child,
-            is_mistake: matches!(cause, Cause::Mistake | Cause::Signal(_)),
+            is_stale: is_replayed && cause == FailureCause::Child,
+            is_mistake: matches!(cause, FailureCause::Mistake | FailureCause::Signal(_)),
             cause,
         }
     }
@@ -530,15 +544,15 @@ impl Journal {
     // Stopping.
 
     /// Adds a reason to start no further step. Among faults of the same kind, the first is kept.
-    pub fn stop(&mut self, stop: Stop) {
+    pub fn stop(&mut self, stop: FlowStop) {
         match (&self.stop, &stop) {
-            (Some(Stop::Fault(known, _)), Stop::Fault(new, _)) if known >= new => {}
+            (Some(FlowStop::Fault(known, _)), FlowStop::Fault(new, _)) if known >= new => {}
             _ => self.stop = self.stop.take().max(Some(stop)),
         }
     }
 
     /// Returns why the flow begins no further step.
-    pub fn stopped(&self) -> Option<&Stop> {
+    pub fn stopped(&self) -> Option<&FlowStop> {
         self.stop.as_ref()
     }
 

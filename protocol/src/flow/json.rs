@@ -22,7 +22,7 @@ pub fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Resu
 /// # Errors
 /// Returns an error if a `Some` has become `None`.
 pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Result<(), Error> {
-    let before = if json.contains("null") { count(value)? } else { Counter::default() };
+    let before = if json.contains("null") { count(value)? } else { SomeCounter::default() };
     if before.is_suspect
         && let Ok(decoded) = serde_json::from_str::<T>(json)
         && count(&decoded)?.somes < before.somes
@@ -34,14 +34,14 @@ pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> 
     Ok(())
 }
 
-fn count(value: &impl Serialize) -> Result<Counter, Error> {
-    let mut counter = Counter::default();
+fn count(value: &impl Serialize) -> Result<SomeCounter, Error> {
+    let mut counter = SomeCounter::default();
     value.serialize(&mut counter)?;
     Ok(counter)
 }
 
 #[derive(Default)]
-struct Counter {
+struct SomeCounter {
     somes: usize,
     /// The number of `Some`s before the latest leaf.
     settled: usize,
@@ -84,7 +84,7 @@ macro_rules! wrappers {
     };
 }
 
-impl Serializer for &mut Counter {
+impl Serializer for &mut SomeCounter {
     type Ok = ();
     type Error = Error;
 
@@ -124,7 +124,7 @@ impl Serializer for &mut Counter {
 
 macro_rules! contents {
     ($($state:ident: $($method:ident($($type:ty)?))*;)*) => {
-        $(impl ser::$state for &mut Counter {
+        $(impl ser::$state for &mut SomeCounter {
             type Ok = ();
             type Error = Error;
 

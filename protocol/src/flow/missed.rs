@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::id::JobId;
 use crate::store::limits::HIDDEN_GRACE;
-use crate::store::mailbox::Source;
-use crate::store::resume::{Events, ReadEvents};
+use crate::store::mailbox::MailSource;
+use crate::store::resume::{FlowEventTimes, ReadEvents};
 use crate::time::Instant;
 
 /// The wall-clock time of an event in milliseconds, and a tie-breaker among simultaneous events.
@@ -21,7 +21,7 @@ pub(super) type Moment = (u64, usize);
 #[derive(Debug, Default)]
 pub(super) struct Expected {
     /// The sources that may be ready.
-    pub(super) sources: Vec<Source>,
+    pub(super) sources: Vec<MailSource>,
     /// Whether the step's own deadline has passed.
     pub(super) is_overdue: bool,
     /// Whether the flow's deadline has passed. The event's time then matters even if there is only
@@ -31,12 +31,12 @@ pub(super) struct Expected {
 
 /// The events whose times have to be read from the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Question {
-    sources: BTreeSet<Source>,
+pub struct EventTimesQuery {
+    sources: BTreeSet<MailSource>,
     steps: Vec<Arc<str>>,
 }
 
-impl Question {
+impl EventTimesQuery {
     /// Returns the store request that reads the times.
     pub fn request(&self, job: JobId) -> ReadEvents {
         let sources = self.sources.iter().cloned().collect();
@@ -47,17 +47,17 @@ impl Question {
 /// The event times that the attempt has read. Every queried source and step has an entry, even if
 /// it has no event.
 #[derive(Debug, Default)]
-pub(super) struct Missed {
-    arrivals: BTreeMap<Source, VecDeque<Moment>>,
+pub(super) struct MissedEvents {
+    arrivals: BTreeMap<MailSource, VecDeque<Moment>>,
     deadlines: BTreeMap<Arc<str>, Option<Moment>>,
     /// The wall-clock time of the latest delivered event, and when it was delivered.
     latest: Option<(u64, Instant)>,
 }
 
-impl Missed {
+impl MissedEvents {
     /// Returns the query for the event times that are needed before any of these steps proceeds.
-    pub(super) fn question(&self, steps: &[(&Arc<str>, &Expected)]) -> Option<Question> {
-        let mut question = Question::default();
+    pub(super) fn question(&self, steps: &[(&Arc<str>, &Expected)]) -> Option<EventTimesQuery> {
+        let mut question = EventTimesQuery::default();
         for (name, it) in steps.iter().filter(|(_, it)| it.is_late || steps.len() > 1) {
             let unknown = it.sources.iter().filter(|it| !self.arrivals.contains_key(it));
             question.sources.extend(unknown.cloned());
@@ -65,10 +65,10 @@ impl Missed {
                 question.steps.push(Arc::clone(name));
             }
         }
-        (question != Question::default()).then_some(question)
+        (question != EventTimesQuery::default()).then_some(question)
     }
 
-    pub(super) fn learn(&mut self, question: Question, events: Events) {
+    pub(super) fn record_event_times(&mut self, question: EventTimesQuery, events: FlowEventTimes) {
         self.arrivals.extend(question.sources.into_iter().map(|it| (it, VecDeque::new())));
         self.deadlines.extend(question.steps.into_iter().map(|it| (it, None)));
         for (nth, (source, at_ms)) in events.arrivals.into_iter().enumerate() {

@@ -30,10 +30,12 @@ mod tests;
 pub mod trace;
 pub mod undecodable;
 
-pub use self::branches::{Branches, Next, Sight};
+pub use self::branches::{BranchAction, Branches, OutsideAwaits};
 pub use self::error::StepError;
-pub use self::idle::{Idle, Stay};
+pub use self::idle::{Idle, ResidencyPlan};
 pub use self::journal::failures::Blame;
-pub use self::journal::{Circumstances, DEADLINE_STEP, Fault, Found, Journal, Kind, Stop};
-pub use self::missed::Question;
+pub use self::journal::{
+    Circumstances, DEADLINE_STEP, Fault, FlowStop, Journal, StepKind, StepLookup,
+};
+pub use self::missed::EventTimesQuery;
 pub use self::setbacks::Origin;

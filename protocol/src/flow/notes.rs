@@ -34,7 +34,7 @@ pub(super) fn may_forget(step: &StepRecord) -> bool {
 
 /// The error of a step, in its stored form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct StepFailure {
     /// The error message.
     pub message: String,
     /// How the attempt ends if the handler returns this error.
@@ -73,7 +73,7 @@ pub(super) enum Note {
     /// The handler got this error.
     Failed {
         step: Arc<str>,
-        failure: Failure,
+        failure: StepFailure,
         is_mistake: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         work: Option<WorkTime>,
@@ -105,7 +105,7 @@ pub(super) struct StoredFailure {
     pub(super) rank: u64,
     /// The position of the failure's batch among the job's steps.
     pub(super) position: usize,
-    pub(super) failure: Failure,
+    pub(super) failure: StepFailure,
     pub(super) is_mistake: bool,
     work: Option<WorkTime>,
     /// Whether an attempt has failed since this failure was noted.
@@ -114,7 +114,7 @@ pub(super) struct StoredFailure {
 
 /// The state that results from applying all stored notes.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct NoteHistory {
     /// The position of each result in the replay order.
     pub(super) ranks: BTreeMap<Arc<str>, u64>,
     pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
@@ -132,7 +132,7 @@ pub(super) struct History {
     pub(super) is_unreadable: bool,
 }
 
-impl History {
+impl NoteHistory {
     pub(super) fn of(steps: &[StepRecord]) -> Self {
         let (mut history, mut rank) = (Self::default(), 0);
         for (position, step) in steps.iter().enumerate() {
@@ -190,7 +190,7 @@ impl History {
 
 /// The notes that an attempt has not sent to the store yet.
 #[derive(Debug, Default)]
-pub(super) struct Unsent {
+pub(super) struct UnsentNotes {
     /// The notes. The flag is set if the note must be stored before new work starts.
     notes: Vec<(Note, bool)>,
     /// The number of batches that were stored or sent.
@@ -199,7 +199,7 @@ pub(super) struct Unsent {
     pub(super) bytes: usize,
 }
 
-impl Unsent {
+impl UnsentNotes {
     pub(super) fn after(steps: &[StepRecord]) -> Self {
         let batches = steps.iter().filter(|step| is_notes(step));
         let sizes = batches.map(|step| BATCH_BYTES + step.result.as_deref().map_or(0, str::len));
@@ -216,7 +216,7 @@ impl Unsent {
     }
 
     /// Requires all current notes to be stored before new work starts.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn mark_urgent(&mut self) {
         self.notes.last_mut().into_iter().for_each(|(_, is_urgent)| *is_urgent = true);
     }
 
@@ -265,12 +265,12 @@ pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
 /// Returns the name of the first stored step that a rewind must discard to rerun the [listed] step
 /// `name` and its nested steps.
 pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
-    let found = placed(steps).into_iter().find(|it| *it.step.name == *name)?;
+    let found = located(steps).into_iter().find(|it| *it.step.name == *name)?;
     Some(steps.get(found.rewinds_from)?.name.clone())
 }
 
 /// A [listed] step, with its position among the stored steps.
-pub(super) struct Placed {
+pub(super) struct LocatedStep {
     pub(super) step: StepRecord,
     pub(super) position: usize,
     /// The position of its [`rewind_point`], which may be beyond the last step.
@@ -279,25 +279,25 @@ pub(super) struct Placed {
     pub(super) work: Option<WorkTime>,
 }
 
-pub(super) fn placed(steps: &[StepRecord]) -> Vec<Placed> {
-    let enclosures = History::of(steps).enclosures;
-    let place = |(position, step, work): (usize, StepRecord, _)| {
+pub(super) fn located(steps: &[StepRecord]) -> Vec<LocatedStep> {
+    let enclosures = NoteHistory::of(steps).enclosures;
+    let locate = |(position, step, work): (usize, StepRecord, _)| {
         // An unfinished step runs again anyway. Keep its batch, which records its start and the
         // failures before it.
         let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
         let inner = enclosures.get(&step.name).copied().unwrap_or(usize::MAX);
-        Placed {
+        LocatedStep {
             step,
             position,
             rewinds_from: inner.min(position + usize::from(is_unfinished)),
             work,
         }
     };
-    positioned(steps).into_iter().map(place).collect()
+    positioned(steps).into_iter().map(locate).collect()
 }
 
 fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord, Option<WorkTime>)> {
-    let History { failures, unfinished, .. } = History::of(steps);
+    let NoteHistory { failures, unfinished, .. } = NoteHistory::of(steps);
     let failed = |name: &Arc<str>, position: usize, error: &str, work: Option<WorkTime>| {
         let StepRecord { attempt, at_ms, .. } = steps[position];
         let step = StepRecord::new(name.clone(), attempt, at_ms, None, None);

@@ -12,12 +12,12 @@ use std::time::Duration;
 use super::cache::KnownFlow;
 use crate::store::StepRecord;
 use crate::store::limits::{FIRST_POLL_DELAY, WAIT_SNOOZE};
-use crate::store::mailbox::Source;
+use crate::store::mailbox::MailSource;
 use crate::time::Instant;
 
-/// Tracks the sources that an attempt knows are not ready, by their [digests](Source::digest).
+/// Tracks the sources that an attempt knows are not ready, by their [digests](MailSource::digest).
 #[derive(Debug, Default)]
-pub struct Polls {
+pub struct WaitPolls {
     /// The open waits that the handler has not reached, quiet or not.
     open: BTreeMap<Arc<str>, StepRecord>,
     /// The quiet waits that the handler has not reached.
@@ -31,7 +31,7 @@ pub struct Polls {
     needs_hold: bool,
 }
 
-impl Polls {
+impl WaitPolls {
     /// Creates the state of a resumed attempt. A job with a serial key polls its first wait in any
     /// case, because that [takes its hold](crate::store::SaveStep::takes_hold).
     pub fn new(known: &KnownFlow, is_serial: bool) -> Self {
@@ -41,7 +41,7 @@ impl Polls {
             known.flow.steps.iter().filter(|it| it.result.is_none() && !it.awaits.is_empty());
         Self {
             open: open.map(|step| (step.name.clone(), step.clone())).collect(),
-            unready: sources.map(|source| Source(source.clone()).digest()).collect(),
+            unready: sources.map(|source| MailSource(source.clone()).digest()).collect(),
             quiet: quiet.map(|step| (step.name.clone(), step.clone())).collect(),
             needs_hold: is_serial,
             ..Self::default()
@@ -49,7 +49,7 @@ impl Polls {
     }
 
     /// Notes that the attempt is about to start children, and will get a hint when they finish.
-    pub fn starting(&mut self, now: Instant, children: &Source) {
+    pub fn starting(&mut self, now: Instant, children: &MailSource) {
         self.children.insert(children.digest(), now + FIRST_POLL_DELAY);
     }
 
@@ -60,7 +60,7 @@ impl Polls {
     }
 
     /// Returns those of `sources` that may be ready.
-    pub fn maybe_ready(&self, sources: &[Source]) -> Vec<Source> {
+    pub fn maybe_ready(&self, sources: &[MailSource]) -> Vec<MailSource> {
         let is_unready = |it| self.unready.contains(&it) || self.children.contains_key(&it);
         sources.iter().filter(|it| !is_unready(it.digest())).cloned().collect()
     }
@@ -70,7 +70,7 @@ impl Polls {
         &mut self,
         now: Instant,
         name: &str,
-        sources: &[Source],
+        sources: &[MailSource],
         has_timeout: bool,
     ) -> Duration {
         if let Some(stored) = self.quiet.remove(name) {
@@ -93,7 +93,12 @@ impl Polls {
 
     /// Returns the remaining time of a stored wait when the handler first reaches it. Returns
     /// `None` if the wait has expired, or is not stored with these sources.
-    pub fn take_open(&mut self, now: Instant, name: &str, sources: &[Source]) -> Option<Duration> {
+    pub fn take_open(
+        &mut self,
+        now: Instant,
+        name: &str,
+        sources: &[MailSource],
+    ) -> Option<Duration> {
         let stored = self.open.remove(name)?;
         let left = stored.wakes_in.unwrap_or(WAIT_SNOOZE);
         let left = left.saturating_sub(now.saturating_since(Instant::ZERO));

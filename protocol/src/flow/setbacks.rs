@@ -27,7 +27,7 @@ pub enum Origin {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum FailureCause {
     /// The work of a step has failed.
     Failure,
     /// A child has not succeeded.
@@ -39,10 +39,10 @@ pub(super) enum Cause {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Setback {
+pub(super) struct ObservedFailure {
     pub(super) step: Arc<str>,
     pub(super) message: String,
-    pub(super) cause: Cause,
+    pub(super) cause: FailureCause,
     /// The enclosing steps.
     pub(super) within: Vec<Arc<str>>,
     /// Whether the failure is replayed from an earlier attempt.
@@ -52,16 +52,16 @@ pub(super) struct Setback {
     pub(super) is_mistake: bool,
 }
 
-impl Setback {
+impl ObservedFailure {
     fn is_quoted_in(&self, message: &str) -> bool {
         !self.message.is_empty() && message.contains(&self.message)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Setbacks {
+pub(super) struct ObservedFailures {
     /// The observed failures, by number. An entry becomes `None` once it is blamed.
-    all: Vec<Option<Setback>>,
+    all: Vec<Option<ObservedFailure>>,
     /// The number of observed failures when the handler last reached a step, sleep or wait.
     before_any: usize,
     /// Like `before_any`, but ignoring waits, because a handler may collect several outcomes before
@@ -69,23 +69,23 @@ pub(super) struct Setbacks {
     before_work: usize,
 }
 
-impl Setbacks {
-    pub(super) fn add(&mut self, setback: Setback) -> usize {
-        self.all.push(Some(setback));
+impl ObservedFailures {
+    pub(super) fn add(&mut self, observed: ObservedFailure) -> usize {
+        self.all.push(Some(observed));
         self.all.len() - 1
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Setback> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ObservedFailure> {
         self.all.iter().flatten()
     }
 
     /// Iterates over the failures observed since the handler last reached a step other than a wait.
-    pub(super) fn latest(&self) -> impl Iterator<Item = &Setback> {
+    pub(super) fn latest(&self) -> impl Iterator<Item = &ObservedFailure> {
         self.all[self.before_work..].iter().flatten()
     }
 
     /// Notes that the handler has reached another step.
-    pub(super) fn go_on(&mut self, is_wait: bool) {
+    pub(super) fn note_progress(&mut self, is_wait: bool) {
         self.before_any = self.all.len();
         if !is_wait {
             self.before_work = self.all.len();
@@ -93,10 +93,14 @@ impl Setbacks {
     }
 
     /// Returns `origin`, or `Unknown` if it is an observed failure that `is_wanted` rejects.
-    pub(super) fn restrict(&self, origin: Origin, is_wanted: impl Fn(&Setback) -> bool) -> Origin {
+    pub(super) fn restrict(
+        &self,
+        origin: Origin,
+        is_wanted: impl Fn(&ObservedFailure) -> bool,
+    ) -> Origin {
         let Origin::Setback(nth) = origin else { return origin };
-        let setback = self.all.get(nth).and_then(Option::as_ref);
-        if setback.is_some_and(is_wanted) { origin } else { Origin::Unknown }
+        let observed = self.all.get(nth).and_then(Option::as_ref);
+        if observed.is_some_and(is_wanted) { origin } else { Origin::Unknown }
     }
 
     /// Removes and returns the causes of an error. Indirect evidence applies only to failures for
@@ -108,11 +112,12 @@ impl Setbacks {
         &mut self,
         origin: Origin,
         message: &str,
-        is_suspect: impl Fn(&Setback) -> bool,
-    ) -> Vec<Setback> {
+        is_suspect: impl Fn(&ObservedFailure) -> bool,
+    ) -> Vec<ObservedFailure> {
         let all = || self.all.iter().enumerate().filter_map(|(nth, it)| Some((nth, it.as_ref()?)));
-        let is_cause = |(nth, it): &(usize, &Setback)| {
-            let passed = if it.cause == Cause::Child { self.before_work } else { self.before_any };
+        let is_cause = |(nth, it): &(usize, &ObservedFailure)| {
+            let passed =
+                if it.cause == FailureCause::Child { self.before_work } else { self.before_any };
             origin == Origin::Setback(*nth)
                 || (is_suspect(it) && (origin == Origin::After(*nth) || *nth >= passed))
         };
@@ -124,14 +129,18 @@ impl Setbacks {
                     || message.contains(&format!("{:?}", Origin::Setback(nth)))
             };
             let quoted = all().rfind(|(nth, it)| {
-                let is_telling = it.cause != Cause::Failure || it.is_mistake || is_read(*nth);
+                let is_telling =
+                    it.cause != FailureCause::Failure || it.is_mistake || is_read(*nth);
                 is_suspect(it) && it.is_quoted_in(message) && is_telling
             });
             causes.extend(quoted.map(|(nth, _)| nth));
         }
         let causes = causes.into_iter().filter_map(|nth| self.all[nth].take());
         causes
-            .map(|it| Setback { is_mistake: it.is_mistake && it.is_quoted_in(message), ..it })
+            .map(|it| ObservedFailure {
+                is_mistake: it.is_mistake && it.is_quoted_in(message),
+                ..it
+            })
             .collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::json::read_back;
-use super::notes::{Failure, FailureKind, listed, rewind_point};
+use super::notes::{FailureKind, StepFailure, listed, rewind_point};
 use super::*;
 use crate::id::{FencingToken, JobId};
 use crate::job::{AttemptEnd, Claim};
@@ -13,7 +13,7 @@ use crate::store::runs::StoredFlow;
 use crate::time::Instant;
 
 const NOW: Instant = Instant::ZERO;
-const SLEEP: Kind = Kind::Sleep(Duration::ZERO);
+const SLEEP: StepKind = StepKind::Sleep(Duration::ZERO);
 
 fn result(name: &str, json: &str) -> StepRecord {
     StepRecord::new(name.into(), 1, 0, Some(json.into()), None)
@@ -23,17 +23,17 @@ fn journal(steps: Vec<StepRecord>) -> Journal {
     Journal::new(StoredFlow { steps, ..StoredFlow::default() }, 0)
 }
 
-fn reach(journal: &mut Journal, name: &str, kind: Kind) -> Result<Found, StepError> {
+fn reach(journal: &mut Journal, name: &str, kind: StepKind) -> Result<StepLookup, StepError> {
     journal.enter(NOW, name, kind, Vec::new(), false)?;
     journal.take(NOW, name, kind).inspect_err(|_| journal.leave(NOW, name))
 }
 
-fn begin(journal: &mut Journal, name: &str) -> Result<Found, StepError> {
-    reach(journal, name, Kind::Work)
+fn begin(journal: &mut Journal, name: &str) -> Result<StepLookup, StepError> {
+    reach(journal, name, StepKind::Work)
 }
 
-fn declined() -> Failure {
-    Failure { message: "declined".into(), kind: FailureKind::Permanent, delay_ms: None }
+fn declined() -> StepFailure {
+    StepFailure { message: "declined".into(), kind: FailureKind::Permanent, delay_ms: None }
 }
 
 fn notes(journal: &mut Journal) -> Option<StepRecord> {
@@ -43,24 +43,24 @@ fn notes(journal: &mut Journal) -> Option<StepRecord> {
 }
 
 #[test]
-fn a_stored_step_is_returned_once_and_only_as_its_kind() {
+fn stored_step_replays_once_and_only_as_the_same_kind() {
     let sleep = StepRecord::new("nap".into(), 1, 0, None, Some(5));
     let it = &mut journal(vec![result("a", "1"), sleep]);
     assert_eq!(reach(it, "a", SLEEP), Err(StepError::OtherKind("a".into())));
     assert_eq!(begin(it, "nap"), Err(StepError::OtherKind("nap".into())));
-    assert_eq!(begin(it, "a"), Ok(Found::Result("1".into())));
-    assert_eq!(reach(it, "nap", SLEEP), Ok(Found::Sleep(Duration::from_millis(5))));
+    assert_eq!(begin(it, "a"), Ok(StepLookup::Result("1".into())));
+    assert_eq!(reach(it, "nap", SLEEP), Ok(StepLookup::Sleep(Duration::from_millis(5))));
     assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
 }
 
 #[test]
 fn a_step_can_run_again_only_until_it_is_sent() {
     let it = &mut journal(Vec::new());
-    assert_eq!(begin(it, "a"), Ok(Found::New));
+    assert_eq!(begin(it, "a"), Ok(StepLookup::New));
     assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
     it.leave(NOW, "a");
-    assert_eq!(begin(it, "a"), Ok(Found::New));
-    it.sending("a", Kind::Work);
+    assert_eq!(begin(it, "a"), Ok(StepLookup::New));
+    it.sending("a", StepKind::Work);
     it.leave(NOW, "a");
     assert_eq!(begin(it, "a"), Err(StepError::InDoubt("a".into())));
     it.pass("a");
@@ -71,10 +71,10 @@ fn a_step_can_run_again_only_until_it_is_sent() {
 #[test]
 fn limits_include_the_steps_of_earlier_attempts() {
     let it = &mut journal((2..STEPS_MAX).map(|n| result(&n.to_string(), "1")).collect());
-    assert_eq!((begin(it, "a"), begin(it, "b")), (Ok(Found::New), Ok(Found::New)));
+    assert_eq!((begin(it, "a"), begin(it, "b")), (Ok(StepLookup::New), Ok(StepLookup::New)));
     assert_eq!(begin(it, "c"), Err(StepError::TooMany("c".into())));
-    assert_eq!(reach(it, "c", Kind::Continue), Ok(Found::New));
-    assert_eq!(begin(it, "2"), Ok(Found::Result("1".into())));
+    assert_eq!(reach(it, "c", StepKind::Continue), Ok(StepLookup::New));
+    assert_eq!(begin(it, "2"), Ok(StepLookup::Result("1".into())));
 
     let left = STEP_RESULTS_BYTES_MAX - (STEPS_MAX - 2);
     assert_eq!((it.reserve("a", left), it.reserve("a", left)), (Ok(()), Ok(())));
@@ -92,24 +92,30 @@ fn names_are_short_printable_text() {
     for name in ["", "a\0", "a\nb", &format!("{longest}n")] {
         assert_eq!(begin(it, name), Err(StepError::BadName(name.into())));
     }
-    assert_eq!((begin(it, &longest), begin(it, "größe '1'")), (Ok(Found::New), Ok(Found::New)));
+    assert_eq!(
+        (begin(it, &longest), begin(it, "größe '1'")),
+        (Ok(StepLookup::New), Ok(StepLookup::New))
+    );
 }
 
 #[test]
 fn the_earliest_sleep_suspends_the_job_once_no_other_step_can_proceed() {
     let (it, seconds) = (&mut journal(Vec::new()), Duration::from_secs);
-    assert_eq!((begin(it, "outer"), begin(it, "beside")), (Ok(Found::New), Ok(Found::New)));
+    assert_eq!(
+        (begin(it, "outer"), begin(it, "beside")),
+        (Ok(StepLookup::New), Ok(StepLookup::New))
+    );
     for (name, length, within) in [("long", 90, vec!["outer".into()]), ("short", 60, vec![])] {
         it.enter(NOW, name, SLEEP, within, true).unwrap();
         it.wait(NOW, name, seconds(length), false);
     }
-    assert_eq!(it.branches.advance(NOW), Next::Busy);
+    assert_eq!(it.branches.advance(NOW), BranchAction::Busy);
     it.leave(NOW, "beside");
-    assert_eq!(it.branches.advance(NOW), Next::Idle);
+    assert_eq!(it.branches.advance(NOW), BranchAction::Idle);
     let reason = "sleeping in the step `short`";
     assert_eq!(it.suspension(NOW + seconds(5)), Some((reason.into(), seconds(55))));
     it.leave(NOW, "long");
-    assert_eq!(it.branches.advance(NOW), Next::Busy, "`outer` runs again");
+    assert_eq!(it.branches.advance(NOW), BranchAction::Busy, "`outer` runs again");
 }
 
 #[test]
@@ -117,17 +123,17 @@ fn results_are_replayed_in_their_noted_order_and_before_new_steps() {
     let notes = result("\u{1}notes 0", r#"[{"passed":"gone"},{"passed":"b"},{"passed":"a"}]"#);
     let it = &mut journal(vec![result("gone", "0"), result("a", "1"), result("b", "2"), notes]);
     for name in ["new", "a", "b"] {
-        it.enter(NOW, name, Kind::Work, Vec::new(), true).unwrap();
+        it.enter(NOW, name, StepKind::Work, Vec::new(), true).unwrap();
     }
     for name in ["b", "a", "new"] {
-        assert_eq!(it.branches.advance(NOW), Next::Release(vec![name.into()]));
+        assert_eq!(it.branches.advance(NOW), BranchAction::Release(vec![name.into()]));
     }
 }
 
 #[test]
 fn a_handled_failure_is_forgotten_only_if_it_ends_an_attempt() {
     let it = &mut journal(Vec::new());
-    assert_eq!(begin(it, "card"), Ok(Found::New));
+    assert_eq!(begin(it, "card"), Ok(StepLookup::New));
     it.fail("card", declined(), Origin::Unknown);
     let stored = vec![notes(it).unwrap(), result("wallet", "null")];
     let json = r#"[{"failed":{"step":"card","failure":{"message":"declined","kind":"permanent","delay_ms":null},"is_mistake":false}}]"#;
@@ -143,7 +149,7 @@ fn a_handled_failure_is_forgotten_only_if_it_ends_an_attempt() {
     ];
     for (origin, json) in expected {
         let it = &mut journal(stored.clone());
-        assert_eq!(begin(it, "card"), Ok(Found::Failure(declined(), 0)));
+        assert_eq!(begin(it, "card"), Ok(StepLookup::Failure(declined(), 0)));
         it.blame(&AttemptEnd::Permanent("declined".into()), origin, "declined");
         assert_eq!(notes(it), Some(result("\u{1}notes 1", json)));
     }
@@ -160,17 +166,23 @@ fn a_some_that_json_would_turn_into_none_is_an_error() {
 }
 
 #[test]
-fn a_grace_ends_in_the_first_half_of_the_timeout() {
+fn grace_period_ends_within_first_half_of_timeout() {
     let (it, seconds) = (journal(Vec::new()).branches, Duration::from_secs);
-    assert_eq!(it.patience(NOW + seconds(1), Sight::Foreign, None), seconds(29));
-    assert_eq!(it.patience(NOW + seconds(1), Sight::Foreign, Some(seconds(10))), seconds(4));
-    assert_eq!(it.patience(NOW + seconds(1), Sight::Hidden, Some(seconds(2))), seconds(0));
+    assert_eq!(it.idle_timeout(NOW + seconds(1), OutsideAwaits::Present, None), seconds(29));
+    assert_eq!(
+        it.idle_timeout(NOW + seconds(1), OutsideAwaits::Present, Some(seconds(10))),
+        seconds(4)
+    );
+    assert_eq!(
+        it.idle_timeout(NOW + seconds(1), OutsideAwaits::Hidden, Some(seconds(2))),
+        seconds(0)
+    );
 }
 
 #[test]
-fn steps_inside_an_unfinished_step_keep_their_order_after_a_later_sibling() {
+fn nested_steps_keep_replay_order_after_a_later_sibling_is_replayed() {
     let it = &mut journal(["first", "sibling", "second"].map(|name| result(name, "0")).into());
-    assert_eq!(begin(it, "sibling"), Ok(Found::Result("0".into())));
-    it.enter(NOW, "second", Kind::Work, Vec::new(), true).unwrap();
+    assert_eq!(begin(it, "sibling"), Ok(StepLookup::Result("0".into())));
+    it.enter(NOW, "second", StepKind::Work, Vec::new(), true).unwrap();
     assert!(it.branches.is_parked("second"));
 }

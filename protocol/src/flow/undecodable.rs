@@ -6,7 +6,7 @@ use super::notes::is_notes;
 use crate::job::JobSpec;
 use crate::store::StepRecord;
 use crate::store::limits::{
-    UNDECODABLE_PATIENCE, UNDECODABLE_SERIAL_PATIENCE, UNDECODABLE_SIGNAL_PATIENCE,
+    UNDECODABLE_SERIAL_TIMEOUT, UNDECODABLE_SIGNAL_TIMEOUT, UNDECODABLE_TIMEOUT,
 };
 
 const PREFIX: &str = "(undecodable at step ";
@@ -37,21 +37,17 @@ pub fn undecodable_step(steps: &[StepRecord], what: Undecodable) -> String {
 }
 
 /// Returns how long nodes keep handing `job` to each other if they cannot decode it.
-pub fn undecodable_patience(job: &JobSpec, what: Undecodable) -> Duration {
+pub fn undecodable_timeout(job: &JobSpec, what: Undecodable) -> Duration {
     match what {
-        Undecodable::FollowedSignal => UNDECODABLE_SIGNAL_PATIENCE,
-        _ if job.terms.serial.is_some() => UNDECODABLE_SERIAL_PATIENCE,
-        _ => UNDECODABLE_PATIENCE,
+        Undecodable::FollowedSignal => UNDECODABLE_SIGNAL_TIMEOUT,
+        _ if job.terms.serial.is_some() => UNDECODABLE_SERIAL_TIMEOUT,
+        _ => UNDECODABLE_TIMEOUT,
     }
 }
 
 /// Returns the delay before another node tries an undecodable job, or `None` if no time is `left`.
-pub fn undecodable_delay(
-    what: Undecodable,
-    patience: Duration,
-    left: Duration,
-) -> Option<Duration> {
-    let delay = patience.saturating_sub(left) / 4;
+pub fn undecodable_delay(what: Undecodable, timeout: Duration, left: Duration) -> Option<Duration> {
+    let delay = timeout.saturating_sub(left) / 4;
     // Retry sooner for a signal, because only an attempt can notice a corrected signal.
     let max = Duration::from_secs(if what == Undecodable::Job { 30 } else { 5 });
     (!left.is_zero()).then(|| delay.clamp(Duration::from_millis(100), max))

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::rollup::{Figures, Outcomes, Rollup};
-use super::selection::Selection;
+use super::rollup::{Figures, OutcomeCounts, Rollup};
+use super::selection::HistoryFilter;
 use crate::time::micros;
 
 #[derive(Debug, Serialize)]
@@ -22,11 +22,11 @@ pub(super) struct HandlerFigures {
 
 impl HandlerFigures {
     /// Summarizes one handler. The times are `None` if `untimed` counts any attempts.
-    fn new(handler: &str, timed: &Figures, untimed: Outcomes) -> Self {
+    fn new(handler: &str, timed: &Figures, untimed: OutcomeCounts) -> Self {
         let mut outcomes = timed.outcomes();
         outcomes.add(untimed);
         let ms = |time: Option<Duration>| {
-            time.filter(|_| untimed == Outcomes::default()).map(|it| micros(it) as f64 / 1e3)
+            time.filter(|_| untimed == OutcomeCounts::default()).map(|it| micros(it) as f64 / 1e3)
         };
         Self {
             handler: handler.into(),
@@ -42,8 +42,8 @@ impl HandlerFigures {
 
 /// Returns each handler's figures, sorted by name, for one queue or for all queues.
 pub(super) fn by_handler(rollups: &[Rollup], queue: Option<String>) -> Vec<HandlerFigures> {
-    let selection = Selection { queue, handler: None };
-    let mut sums = BTreeMap::<&str, (Figures, Outcomes)>::new();
+    let selection = HistoryFilter { queue, handler: None };
+    let mut sums = BTreeMap::<&str, (Figures, OutcomeCounts)>::new();
     for rollup in rollups {
         for (handler, _, figures) in selection.of(rollup) {
             sums.entry(handler).or_default().0.add(figures);

@@ -22,4 +22,4 @@ pub const INTERRUPTED_MAX: usize = 65_536;
 
 /// The number of interrupted jobs read per store request. Kept small because job traffic waits
 /// behind that request.
-pub const INTERRUPTED_STEP: usize = 100;
+pub const INTERRUPTED_PER_READ: usize = 100;

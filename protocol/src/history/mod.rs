@@ -15,6 +15,6 @@ mod tests;
 mod view;
 
 pub use period::{Period, WRITE_EVERY_MS};
-pub use rollup::{Figures, Mark, MarkKind, Rollup, Table};
-pub use selection::Selection;
+pub use rollup::{Figures, HandlerTable, Mark, MarkKind, Rollup};
+pub use selection::HistoryFilter;
 pub use view::History;

@@ -17,21 +17,21 @@ use crate::time::micros;
 /// that size, new handlers are too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Table<T>(BTreeMap<String, BTreeMap<String, T>>);
+pub struct HandlerTable<T>(BTreeMap<String, BTreeMap<String, T>>);
 
-impl<T: Default> Table<T> {
+impl<T: Default> HandlerTable<T> {
     /// Changes a value, which is added if it is missing.
     pub fn update(&mut self, handler: &str, name: &str, change: impl FnOnce(&mut T)) {
         if let Some(value) = self.0.get_mut(handler).and_then(|row| row.get_mut(name)) {
             return change(value);
         }
-        let (handler, name) = self.place(handler, name, PAIRS_MAX);
+        let (handler, name) = self.row_key(handler, name, PAIRS_MAX);
         change(self.0.entry(handler.into()).or_default().entry(name.into()).or_default());
     }
 
     /// Returns the key of the row that counts a pair, given that only `max` pairs get their own
     /// row.
-    pub(super) fn place<'a>(
+    pub(super) fn row_key<'a>(
         &self,
         handler: &'a str,
         name: &'a str,
@@ -78,7 +78,7 @@ pub struct Figures {
     pub due: u64,
     /// The count and run time of the failed attempts in `runs`. Known only on the local node.
     #[serde(skip)]
-    wasted: Work,
+    wasted: RunTotals,
 }
 
 impl Figures {
@@ -87,7 +87,7 @@ impl Figures {
         self.runs.observe(ran);
         if has_failed {
             self.failed += 1;
-            self.wasted.add(Work(1, micros(ran)));
+            self.wasted.add(RunTotals(1, micros(ran)));
         }
     }
 
@@ -96,8 +96,8 @@ impl Figures {
         self.failed + self.interrupted
     }
 
-    pub(super) fn outcomes(&self) -> Outcomes {
-        Outcomes(self.runs.count().saturating_sub(self.failed), self.failures())
+    pub(super) fn outcomes(&self) -> OutcomeCounts {
+        OutcomeCounts(self.runs.count().saturating_sub(self.failed), self.failures())
     }
 
     /// Adds the attempts of `other`, and keeps the greater backlog.
@@ -112,9 +112,9 @@ impl Figures {
 
 /// The numbers of attempts that succeeded and that failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Outcomes(pub(super) u64, pub(super) u64);
+pub(super) struct OutcomeCounts(pub(super) u64, pub(super) u64);
 
-impl Outcomes {
+impl OutcomeCounts {
     pub(super) fn add(&mut self, other: Self) {
         *self = Self(self.0 + other.0, self.1 + other.1);
     }
@@ -122,9 +122,9 @@ impl Outcomes {
 
 /// A number of attempts, and their total run time in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Work(pub(super) u64, u64);
+pub(super) struct RunTotals(pub(super) u64, u64);
 
-impl Work {
+impl RunTotals {
     pub(super) fn add(&mut self, other: Self) {
         *self = Self(self.0 + other.0, self.1.saturating_add(other.1));
     }
@@ -166,29 +166,30 @@ pub struct Rollup {
     /// The start of the interval on the store's clock. In a delta, any time within the interval.
     pub at_ms: u64,
     /// The figures by handler and queue.
-    pub queues: Table<Figures>,
+    pub queues: HandlerTable<Figures>,
     /// Whether the due jobs were counted.
     pub is_counted: bool,
     /// The first events of each kind.
     pub marks: Vec<Mark>,
     /// The successful attempts by handler and node. Failures are excluded, because a recovery from
     /// quick failures would look like a slowdown.
-    pub(super) nodes: Table<Work>,
+    pub(super) nodes: HandlerTable<RunTotals>,
     /// The outcomes of the pairs that share a row of `queues`. A node of version 0.1.2 drops them.
-    pub(super) folded: Table<Outcomes>,
+    pub(super) folded: HandlerTable<OutcomeCounts>,
     /// The peak backlogs by handler and queue. An empty name means all handlers or all queues.
     /// Queues peak at different times, so these cannot be summed from `queues`.
-    pub(super) peaks: Table<u64>,
+    pub(super) peaks: HandlerTable<u64>,
     /// The random id of each recent writer, and the sequence number of its last delta.
     writers: Vec<(u64, u64)>,
 }
 
 impl Rollup {
     /// Creates a delta from the figures of `node`.
-    pub fn of_node(node: &NodeId, queues: Table<Figures>) -> Self {
-        let mut nodes = Table::<Work>::default();
+    pub fn of_node(node: &NodeId, queues: HandlerTable<Figures>) -> Self {
+        let mut nodes = HandlerTable::<RunTotals>::default();
         for (handler, _, Figures { runs, wasted, .. }) in queues.iter() {
-            let work = Work(runs.count() - wasted.0, micros(runs.sum()).saturating_sub(wasted.1));
+            let work =
+                RunTotals(runs.count() - wasted.0, micros(runs.sum()).saturating_sub(wasted.1));
             if work.0 > 0 {
                 nodes.update(handler, node.as_str(), |it| it.add(work));
             }
@@ -231,9 +232,9 @@ impl Rollup {
         sum.writers.insert(0, (writer, nth));
         sum.writers.truncate(WRITERS_MAX);
         for (handler, queue, figures) in self.queues.iter() {
-            let place = sum.queues.place(handler, queue, TIMED_PAIRS_MAX);
-            sum.queues.update(place.0, place.1, |it| it.add(figures));
-            if place != (handler, queue) {
+            let row_key = sum.queues.row_key(handler, queue, TIMED_PAIRS_MAX);
+            sum.queues.update(row_key.0, row_key.1, |it| it.add(figures));
+            if row_key != (handler, queue) {
                 sum.folded.update(handler, queue, |it| it.add(figures.outcomes()));
             }
         }
@@ -246,7 +247,7 @@ impl Rollup {
         serde_json::to_string(&sum).ok()
     }
 
-    fn raise_peaks(&mut self, counted: &Table<Figures>) {
+    fn raise_peaks(&mut self, counted: &HandlerTable<Figures>) {
         let mut sums = BTreeMap::<_, u64>::new();
         for (handler, queue, figures) in counted.iter().filter(|it| it.2.due > 0) {
             for names in [("", ""), ("", queue), (handler, ""), (handler, queue)] {

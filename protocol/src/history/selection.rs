@@ -3,20 +3,20 @@
 use serde::Serialize;
 
 use super::limits::{PAIRS_MAX, TIMED_PAIRS_MAX};
-use super::rollup::{Figures, Outcomes, Rollup};
+use super::rollup::{Figures, OutcomeCounts, Rollup};
 use crate::activity::{Histogram, OTHER};
 use crate::time::micros;
 
 /// Filters a history by queue and handler. The default selects all jobs.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs, reason = "described above")]
-pub struct Selection {
+pub struct HistoryFilter {
     pub queue: Option<String>,
     pub handler: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Point {
+pub(super) struct HistoryPoint {
     at_ms: u64,
     succeeded: u64,
     failed: u64,
@@ -33,7 +33,7 @@ fn admits(wanted: Option<&str>, name: &str) -> bool {
     wanted.is_none_or(|it| it == name)
 }
 
-impl Selection {
+impl HistoryFilter {
     pub(super) fn admits(&self, (handler, queue): (&str, &str)) -> bool {
         admits(self.handler.as_deref(), handler) && admits(self.queue.as_deref(), queue)
     }
@@ -54,15 +54,15 @@ impl Selection {
 
     /// Returns the recorded outcomes of each pair that was folded into a mixed row, whether or not
     /// the pair is selected.
-    pub(super) fn parts<'a>(&self, rollup: &'a Rollup) -> Vec<((&'a str, &'a str), Outcomes)> {
+    pub(super) fn parts<'a>(&self, rollup: &'a Rollup) -> Vec<((&'a str, &'a str), OutcomeCounts)> {
         let is_part = |names: (&str, &str)| {
             !self.is_mixed(names)
-                && self.is_mixed(rollup.queues.place(names.0, names.1, TIMED_PAIRS_MAX))
+                && self.is_mixed(rollup.queues.row_key(names.0, names.1, TIMED_PAIRS_MAX))
         };
         rollup.folded.iter().map(|it| ((it.0, it.1), *it.2)).filter(|it| is_part(it.0)).collect()
     }
 
-    pub(super) fn point(&self, rollup: &Rollup) -> Point {
+    pub(super) fn point(&self, rollup: &Rollup) -> HistoryPoint {
         let (mut own, mut mixed) = (Figures::default(), Figures::default());
         self.of(rollup).for_each(|(.., figures)| own.add(figures));
         if rollup.queues.pairs() > TIMED_PAIRS_MAX {
@@ -70,7 +70,7 @@ impl Selection {
             rows.for_each(|(.., figures)| mixed.add(figures));
         }
         let (mut outcomes, mut explained, mut is_timed) =
-            (own.outcomes(), Outcomes::default(), true);
+            (own.outcomes(), OutcomeCounts::default(), true);
         for (names, part) in self.parts(rollup) {
             explained.add(part);
             if self.admits(names) {
@@ -85,7 +85,7 @@ impl Selection {
                 .filter(|_| is_timed && is_explained)
                 .map(|it| micros(it) as f64 / 1e3)
         };
-        Point {
+        HistoryPoint {
             at_ms: rollup.at_ms,
             succeeded: outcomes.0,
             failed: outcomes.1,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::rollup::{Rollup, Work};
+use super::rollup::{Rollup, RunTotals};
 use crate::activity::OTHER;
 
 /// The smallest slowdown factor that is reported. Load alone can double a run time.
@@ -32,7 +32,7 @@ pub(super) struct Slowdown {
 /// Lists the slowdowns of the handlers that are `wanted`, worst first.
 pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Vec<Slowdown> {
     let (mut of_nodes, mut of_handlers) = (BTreeMap::new(), BTreeMap::new());
-    let idle = || vec![Work::default(); rollups.len()];
+    let idle = || vec![RunTotals::default(); rollups.len()];
     for (nth, rollup) in rollups.iter().enumerate() {
         for (handler, node, work) in rollup.nodes.iter().filter(|it| it.0 != OTHER && wanted(it.0))
         {
@@ -60,15 +60,15 @@ pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Ve
 /// slow rollup, and the mean run times before and after.
 ///
 /// A node with too little history, such as a newly deployed one, is compared with `all` nodes.
-fn onset(own: &[Work], all: &[Work]) -> Option<(usize, f64, f64)> {
+fn onset(own: &[RunTotals], all: &[RunTotals]) -> Option<(usize, f64, f64)> {
     own.iter().rev().take(RECENT).find(|it| it.0 > 0)?;
-    let mut before = [Work::default(); 2];
+    let mut before = [RunTotals::default(); 2];
     (0..own.len()).find_map(|nth| {
         let usual = before.into_iter().find(|it| it.0 >= ATTEMPTS_MIN);
         before[0].add(own[nth]);
         before[1].add(all[nth]);
         let usual_ms = usual.filter(|_| own[nth].0 > 0)?.mean_ms()?.max(0.001);
-        let (slow_ms, mut since) = (SLOW_MS_MIN.max(FACTOR_MIN * usual_ms), Work::default());
+        let (slow_ms, mut since) = (SLOW_MS_MIN.max(FACTOR_MIN * usual_ms), RunTotals::default());
         for work in &own[nth..] {
             work.mean_ms().is_none_or(|ms| ms >= slow_ms).then(|| since.add(*work))?;
         }

@@ -16,7 +16,7 @@ struct Ring(BTreeMap<StateKey, String>, u64);
 impl Ring {
     /// Adds ten attempts of `ms` each, and repeats that write.
     fn add(&mut self, [minute, now]: [u64; 2], [node, handler, queue]: [&str; 3], ms: u64) {
-        let mut queues = Table::<Figures>::default();
+        let mut queues = HandlerTable::<Figures>::default();
         (0..10).for_each(|_| {
             queues.update(handler, queue, |it| it.runs.observe(Duration::from_millis(ms)));
         });
@@ -36,7 +36,7 @@ impl Ring {
         }
     }
 
-    fn read(&self, now: u64, selection: &Selection) -> Value {
+    fn read(&self, now: u64, selection: &HistoryFilter) -> Value {
         let read =
             |at_ms| Rollup::read(self.0.get(&Period::Hour.key(at_ms)).map(|it| &**it), at_ms);
         let rollups: Vec<_> = Period::Hour.starts(now * MINUTE).map(read).collect();
@@ -45,7 +45,7 @@ impl Ring {
 }
 
 #[test]
-fn a_row_is_replaced_by_the_next_round_and_after_a_wrong_clock_but_not_by_a_late_write() {
+fn rollup_is_replaced_when_old_or_future_dated_but_not_by_a_late_write() {
     let mut ring = Ring::default();
     for (times, succeeded) in [
         ([60, 60], 10),
@@ -57,12 +57,15 @@ fn a_row_is_replaced_by_the_next_round_and_after_a_wrong_clock_but_not_by_a_late
     ] {
         ring.add(times, ["a", "h", "q"], 1);
         assert_eq!(
-            ring.read(times[1], &Selection::default())["points"][59]["succeeded"],
+            ring.read(times[1], &HistoryFilter::default())["points"][59]["succeeded"],
             succeeded,
             "{times:?}"
         );
     }
-    assert_eq!((ring.0.len(), &ring.read(240, &Selection::default())["handlers"]), (1, &json!([])));
+    assert_eq!(
+        (ring.0.len(), &ring.read(240, &HistoryFilter::default())["handlers"]),
+        (1, &json!([]))
+    );
 }
 
 #[test]
@@ -73,7 +76,7 @@ fn many_names_share_rows_and_every_attempt_is_counted() {
     }
     let of = |handler: Option<&str>, queue: Option<&str>| {
         let selection =
-            Selection { handler: handler.map(Into::into), queue: queue.map(Into::into) };
+            HistoryFilter { handler: handler.map(Into::into), queue: queue.map(Into::into) };
         ring.read(60, &selection)["points"][59]["succeeded"].clone()
     };
     assert_eq!([of(None, None), of(Some("h149"), None), of(None, Some("q7"))], [3_000, 1_500, 10]);
@@ -103,7 +106,7 @@ fn only_a_lasting_rise_is_a_slowdown() {
         }
         let slow = |minute: u64| json!({ "handler": "h", "node": "b", "since_ms": minute * MINUTE, "before_ms": 100.0, "after_ms": 1_000.0 });
         assert_eq!(
-            ring.read(5, &Selection::default())["slowdowns"],
+            ring.read(5, &HistoryFilter::default())["slowdowns"],
             Value::from_iter(since.map(slow)),
             "{run_ms:?}"
         );
@@ -111,7 +114,7 @@ fn only_a_lasting_rise_is_a_slowdown() {
 }
 
 #[test]
-fn every_selection_has_its_true_figures_or_calls_them_unknown() {
+fn filtered_figures_are_exact_or_marked_unknown() {
     for seed in 0..8 {
         let (mut rng, mut ring) = (fastrand::Rng::with_seed(seed), Ring::default());
         let (handlers, pairs) = [(3, 3), (35, 60), (400, 100), (400, 900)][seed as usize % 4];
@@ -132,7 +135,7 @@ fn every_selection_has_its_true_figures_or_calls_them_unknown() {
         let stored = Rollup::read(ring.0.values().next().map(String::as_str), 0);
         for _ in 0..20 {
             let mut name = |max: u32| rng.bool().then(|| rng.u32(..max).to_string());
-            let selection = Selection { handler: name(handlers), queue: name(9) };
+            let selection = HistoryFilter { handler: name(handlers), queue: name(9) };
             let sums = |figure: fn(&Figures) -> u64| -> Vec<u64> {
                 additions
                     .iter()
@@ -155,28 +158,28 @@ fn every_selection_has_its_true_figures_or_calls_them_unknown() {
 
 #[test]
 fn an_interval_that_nobody_recorded_is_unknown() {
-    let point = &Ring::default().read(0, &Selection::default())["points"][0];
+    let point = &Ring::default().read(0, &HistoryFilter::default())["points"][0];
     assert_eq!(json!([point["complete"], point["due"]]), json!([false, null]));
 }
 
 #[test]
-fn a_recovery_from_quick_failures_is_no_slowdown() {
+fn recovery_from_quick_failures_is_not_a_slowdown() {
     for failures in [[100, 100, 0], [0, 100, 0], [90, 90, 0]] {
         let mut ring = Ring::default();
         for (minute, failed) in (0..).zip(failures) {
-            let mut queues = Table::<Figures>::default();
+            let mut queues = HandlerTable::<Figures>::default();
             for n in 0..100 {
                 let ran = Duration::from_millis(if n < failed { 1 } else { 5_000 });
                 queues.update("h", "q", |it| it.observe(ran, n < failed));
             }
             ring.write([minute, minute], Rollup::of_node(&"a".parse().unwrap(), queues));
         }
-        assert_eq!(ring.read(2, &Selection::default())["slowdowns"], json!([]), "{failures:?}");
+        assert_eq!(ring.read(2, &HistoryFilter::default())["slowdowns"], json!([]), "{failures:?}");
     }
 }
 
 #[test]
-fn no_kind_of_mark_crowds_out_another() {
+fn each_kind_of_mark_has_its_own_limit() {
     let mut ring = Ring::default();
     for kind in [MarkKind::Job, MarkKind::Start, MarkKind::Action] {
         for n in 0..20 {
@@ -185,7 +188,7 @@ fn no_kind_of_mark_crowds_out_another() {
             ring.write([0, 0], rollup);
         }
     }
-    let history = ring.read(0, &Selection::default());
+    let history = ring.read(0, &HistoryFilter::default());
     let kinds: Vec<_> = history["marks"].as_array().unwrap().iter().map(|it| &it["kind"]).collect();
     let expected = ["action", "start", "action"].map(|it| [it; limits::MARKS_MAX]).concat();
     assert_eq!(json!(kinds), json!(expected));
@@ -199,7 +202,8 @@ fn handlers_are_summed_over_the_period_and_the_selected_queue() {
     {
         ring.add([minute, minute], names, 100);
     }
-    let history = ring.read(3, &Selection { queue: Some("q".into()), handler: Some("h".into()) });
+    let history =
+        ring.read(3, &HistoryFilter { queue: Some("q".into()), handler: Some("h".into()) });
     let row = |nth: usize| {
         ["handler", "succeeded", "run_total_ms", "wait_p99_ms"]
             .map(|key| history["by_handler"][nth][key].clone())

@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::handlers::{HandlerFigures, by_handler};
 use super::period::Period;
-use super::rollup::{Mark, MarkKind, Rollup, Work};
-use super::selection::{Point, Selection};
+use super::rollup::{Mark, MarkKind, Rollup, RunTotals};
+use super::selection::{HistoryFilter, HistoryPoint};
 use super::slowdown::{Slowdown, slowdowns};
 
 /// The maximum number of nodes in a chart. More lines would be hard to distinguish.
@@ -18,7 +18,7 @@ const NODES_MAX: usize = 6;
 pub struct History {
     now_ms: u64,
     step_ms: u64,
-    points: Vec<Point>,
+    points: Vec<HistoryPoint>,
     nodes: Vec<NodeLine>,
     marks: Vec<Mark>,
     slowdowns: Vec<Slowdown>,
@@ -35,7 +35,7 @@ struct NodeLine {
 
 impl History {
     /// Builds the history from `rollups`, one for each of the period's [starts](Period::starts).
-    pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &Selection) -> Self {
+    pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &HistoryFilter) -> Self {
         let all = || rollups.iter().flat_map(Rollup::names);
         let selected: BTreeSet<_> =
             all().filter(|it| selection.admits(*it)).map(|it| it.0).collect();
@@ -63,13 +63,13 @@ fn slowest_nodes(rollups: &[Rollup], handlers: &BTreeSet<&str>) -> Vec<NodeLine>
     let mut nodes = BTreeMap::new();
     for (nth, rollup) in rollups.iter().enumerate() {
         for (_, node, work) in rollup.nodes.iter().filter(|it| handlers.contains(it.0)) {
-            nodes.entry(node).or_insert_with(|| vec![Work::default(); rollups.len()])[nth]
+            nodes.entry(node).or_insert_with(|| vec![RunTotals::default(); rollups.len()])[nth]
                 .add(*work);
         }
     }
-    let line = |(node, work): (&str, Vec<Work>)| NodeLine {
+    let line = |(node, work): (&str, Vec<RunTotals>)| NodeLine {
         node: node.into(),
-        run_mean_ms: work.into_iter().map(Work::mean_ms).collect(),
+        run_mean_ms: work.into_iter().map(RunTotals::mean_ms).collect(),
     };
     let mut lines: Vec<_> = nodes.into_iter().map(line).collect();
     let latest = |line: &NodeLine| line.run_mean_ms.iter().rev().find_map(|ms| *ms).unwrap_or(0.0);

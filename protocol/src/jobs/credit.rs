@@ -23,7 +23,7 @@
 
 use std::time::Duration;
 
-use super::pace::Pace;
+use super::pace::ExecutorPace;
 use crate::ewma::ewma;
 use crate::limits::{
     AHEAD_GAIN, AHEAD_SERVICE_MAX, BATCH_SERVICE_MAX, CLAIM_AHEAD, COMPLETION_HOLD_MAX,
@@ -107,7 +107,7 @@ impl CreditLine {
     }
 
     /// Returns the sizes that keep the slots busy at the current job duration.
-    pub fn pace(&self) -> Pace {
+    pub fn pace(&self) -> ExecutorPace {
         // The deque and the claims count jobs, however many of them share a credit.
         let jobs = Self { service_us: self.job_us, ..*self };
         let claim = match jobs.service_us {
@@ -118,7 +118,7 @@ impl CreditLine {
             }
             _ => jobs.jobs_within(CLAIM_AHEAD).max(self.slots.saturating_mul(2)),
         };
-        Pace {
+        ExecutorPace {
             slots: self.slots,
             // One batch of starts, and room for the claim that replaces it.
             capacity: 2 * jobs.work_ahead(),
@@ -185,7 +185,8 @@ impl CreditLine {
 
     /// Estimates how many jobs the slots finish in `time`. Returns 0 if no job has run.
     pub fn jobs_within(&self, time: Duration) -> usize {
-        Pace { slots: self.slots, service_us: self.service_us, ..Pace::default() }.jobs_within(time)
+        ExecutorPace { slots: self.slots, service_us: self.service_us, ..ExecutorPace::default() }
+            .jobs_within(time)
     }
 
     /// Returns how long a job that was started ahead may wait for a slot before its start is undone:
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn none_is_ahead_until_jobs_are_known_to_be_short_beside_their_starts() {
+    fn no_extra_credits_until_jobs_are_measured_as_short() {
         let mut line = CreditLine::new(4);
         line.observe_start(ms(1));
         assert_eq!(line.grant(0), 4, "nothing is known of jobs");
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_are_ahead_as_finish_while_one_starts_up_to_the_slots() {
+    fn extra_credits_cover_one_start_commit_up_to_the_slot_count() {
         let mut line = CreditLine::new(8);
         line.observe_service(ms(20));
         line.observe_start(ms(5));
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_of_microseconds_are_started_by_the_hundred_also_for_few_slots() {
+    fn very_short_jobs_get_hundreds_of_extra_credits() {
         let mut line = CreditLine::new(4);
         line.observe_service(Duration::from_micros(100));
         line.observe_start(ms(2));
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ahead_waits_as_long_as_three_jobs_take_and_never_long() {
+    fn started_job_waits_three_job_durations_within_bounds() {
         for (service_ms, start_ms, wait_ms) in
             [(0, 0, 250), (1, 2, 250), (300, 6, 900), (300, 1, 250), (1_000, 100, 1_000)]
         {
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn no_history_makes_a_started_job_wait_long_for_a_slot() {
+    fn slot_wait_of_a_started_job_never_exceeds_a_second() {
         let longest = ms(1_000);
         for seed in 0..500 {
             let mut rng = fastrand::Rng::with_seed(seed);

@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 
 use crate::job::Claim;
-use crate::limits::STOP_STEP_LIMIT;
+use crate::limits::STOP_PHASE_TIMEOUT;
 use crate::machine::Machine;
 use crate::time::Instant;
 
@@ -32,38 +32,38 @@ pub enum Input {
         deadline: Instant,
     },
     /// A phase has completed.
-    Answered(Answer),
+    Answered(PhaseResult),
     /// A phase has failed, or its actor has stopped.
-    Failed(Step),
+    Failed(DrainPhase),
 }
 
 /// The result of a shutdown phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// The result of [`Step::CloseDeque`]: the claims that were still in the deque.
+pub enum PhaseResult {
+    /// The result of [`DrainPhase::CloseDeque`]: the claims that were still in the deque.
     Closed(Vec<Claim>),
-    /// The result of [`Step::Release`]: the number of jobs released.
+    /// The result of [`DrainPhase::Release`]: the number of jobs released.
     Released(usize),
-    /// The result of [`Step::Retire`]: the number of jobs that the store requeued.
+    /// The result of [`DrainPhase::Retire`]: the number of jobs that the store requeued.
     Retired(usize),
     /// Any other phase has completed.
-    Done(Step),
+    Done(DrainPhase),
 }
 
-impl Answer {
-    fn step(&self) -> Step {
+impl PhaseResult {
+    fn phase(&self) -> DrainPhase {
         match self {
-            Self::Closed(_) => Step::CloseDeque,
-            Self::Released(_) => Step::Release,
-            Self::Retired(_) => Step::Retire,
-            Self::Done(step) => *step,
+            Self::Closed(_) => DrainPhase::CloseDeque,
+            Self::Released(_) => DrainPhase::Release,
+            Self::Retired(_) => DrainPhase::Retire,
+            Self::Done(phase) => *phase,
         }
     }
 }
 
 /// The phases of a shutdown, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum DrainPhase {
     /// Close the deque.
     CloseDeque,
     /// Release the claims that were still in the deque.
@@ -91,8 +91,8 @@ pub enum Effect {
     /// phases.
     CloseExecutor,
     /// Run this phase; [`Input::Answered`] is the answer.
-    Do(Step),
-    /// Release these claims ([`Step::Release`]).
+    Do(DrainPhase),
+    /// Release these claims ([`DrainPhase::Release`]).
     Release(Vec<Claim>),
     /// The lease is over for this node: no handler may be polled under it.
     EndLease,
@@ -115,7 +115,7 @@ pub struct Report {
 #[derive(Debug, Default)]
 pub struct Drain {
     /// The current phase, and when it times out.
-    doing: Option<(Step, Instant)>,
+    doing: Option<(DrainPhase, Instant)>,
     /// When handlers are dropped. `None` until the shutdown begins.
     deadline: Option<Instant>,
     /// Whether `CancelHandlers` failed or timed out, so that handlers may still be running.
@@ -129,67 +129,73 @@ impl Drain {
         let Some(present) = &mut self.deadline else {
             self.deadline = Some(deadline);
             self.effects.push_back(Effect::CloseStealer);
-            self.next(now, Step::CloseDeque);
+            self.next(now, DrainPhase::CloseDeque);
             return;
         };
         *present = deadline.min(*present);
-        if let Some((Step::AwaitHandlers | Step::StopWorkers, until)) = &mut self.doing {
+        if let Some((DrainPhase::AwaitHandlers | DrainPhase::StopWorkers, until)) = &mut self.doing
+        {
             *until = deadline.min(*until);
         }
     }
 
-    fn next(&mut self, now: Instant, step: Step) {
-        let until = match step {
-            Step::AwaitHandlers | Step::StopWorkers => self.deadline.unwrap_or(now).max(now),
-            _ => now + STOP_STEP_LIMIT,
+    fn next(&mut self, now: Instant, phase: DrainPhase) {
+        let until = match phase {
+            DrainPhase::AwaitHandlers | DrainPhase::StopWorkers => {
+                self.deadline.unwrap_or(now).max(now)
+            }
+            _ => now + STOP_PHASE_TIMEOUT,
         };
-        self.doing = Some((step, until));
-        self.effects.push_back(Effect::Do(step));
+        self.doing = Some((phase, until));
+        self.effects.push_back(Effect::Do(phase));
     }
 
     /// Ends the current phase and starts the next. `answer` is `None` after a failure or a timeout.
-    fn advance(&mut self, now: Instant, answer: Option<Answer>) {
-        let Some((step, _)) = self.doing.take() else { return };
-        match (step, answer) {
-            (Step::CloseDeque, Some(Answer::Closed(claims))) if !claims.is_empty() => {
-                self.doing = Some((Step::Release, now + STOP_STEP_LIMIT));
+    fn advance(&mut self, now: Instant, answer: Option<PhaseResult>) {
+        let Some((phase, _)) = self.doing.take() else { return };
+        match (phase, answer) {
+            (DrainPhase::CloseDeque, Some(PhaseResult::Closed(claims))) if !claims.is_empty() => {
+                self.doing = Some((DrainPhase::Release, now + STOP_PHASE_TIMEOUT));
                 self.effects.extend([Effect::CloseExecutor, Effect::Release(claims)]);
             }
-            (Step::CloseDeque, _) => self.next(now, Step::AwaitHandlers),
-            (Step::Release, answer) => {
-                if let Some(Answer::Released(jobs)) = answer {
+            (DrainPhase::CloseDeque, _) => self.next(now, DrainPhase::AwaitHandlers),
+            (DrainPhase::Release, answer) => {
+                if let Some(PhaseResult::Released(jobs)) = answer {
                     self.report.released += jobs;
                 }
-                self.next(now, Step::AwaitHandlers);
+                self.next(now, DrainPhase::AwaitHandlers);
             }
-            (Step::AwaitHandlers, Some(_)) => {
+            (DrainPhase::AwaitHandlers, Some(_)) => {
                 self.report.finished = true;
-                self.next(now, Step::StopWorkers);
+                self.next(now, DrainPhase::StopWorkers);
             }
-            (Step::AwaitHandlers, None) => self.next(now, Step::CancelHandlers),
-            (Step::CancelHandlers, answer) => {
+            (DrainPhase::AwaitHandlers, None) => self.next(now, DrainPhase::CancelHandlers),
+            (DrainPhase::CancelHandlers, answer) => {
                 self.is_blocked = answer.is_none();
-                self.next(now, Step::StopWorkers);
+                self.next(now, DrainPhase::StopWorkers);
             }
-            (Step::StopWorkers, _) => self.next(now, Step::StopKeeper),
-            (Step::StopKeeper, _) => {
+            (DrainPhase::StopWorkers, _) => self.next(now, DrainPhase::StopKeeper),
+            (DrainPhase::StopKeeper, _) => {
                 self.effects.push_back(Effect::EndLease);
                 // A handler that could not be dropped may still run, so its lease has to expire.
-                self.next(now, if self.is_blocked { Step::AnnounceLeave } else { Step::Retire });
+                self.next(
+                    now,
+                    if self.is_blocked { DrainPhase::AnnounceLeave } else { DrainPhase::Retire },
+                );
             }
-            (Step::Retire, answer) => {
-                if let Some(Answer::Retired(jobs)) = answer {
+            (DrainPhase::Retire, answer) => {
+                if let Some(PhaseResult::Retired(jobs)) = answer {
                     self.report.released += jobs;
                     self.report.retired = true;
                 }
-                self.next(now, Step::AnnounceLeave);
+                self.next(now, DrainPhase::AnnounceLeave);
             }
-            (Step::AnnounceLeave, _) => self.effects.push_back(Effect::Ended(self.report)),
+            (DrainPhase::AnnounceLeave, _) => self.effects.push_back(Effect::Ended(self.report)),
         }
     }
 
-    fn is_doing(&self, step: Step) -> bool {
-        self.doing.is_some_and(|(doing, _)| doing == step)
+    fn is_doing(&self, phase: DrainPhase) -> bool {
+        self.doing.is_some_and(|(doing, _)| doing == phase)
     }
 }
 
@@ -201,10 +207,10 @@ impl Machine for Drain {
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Begin { deadline } => self.begin(now, deadline),
-            Input::Answered(answer) if self.is_doing(answer.step()) => {
+            Input::Answered(answer) if self.is_doing(answer.phase()) => {
                 self.advance(now, Some(answer));
             }
-            Input::Failed(step) if self.is_doing(step) => self.advance(now, None),
+            Input::Failed(phase) if self.is_doing(phase) => self.advance(now, None),
             Input::Answered(_) | Input::Failed(_) => {}
         }
     }
@@ -230,7 +236,7 @@ mod tests {
     use crate::id::FencingToken;
     use crate::jobs::deque::fixtures::{at_ms, id};
 
-    const LIMIT_MS: u64 = STOP_STEP_LIMIT.as_millis() as u64;
+    const LIMIT_MS: u64 = STOP_PHASE_TIMEOUT.as_millis() as u64;
 
     fn effects(it: &mut Drain) -> Vec<Effect> {
         std::iter::from_fn(|| it.poll_effect()).collect()
@@ -240,7 +246,7 @@ mod tests {
         it.handle(at_ms(ms), Input::Begin { deadline: at_ms(deadline_ms) });
     }
 
-    fn answer(it: &mut Drain, ms: u64, answer: Answer) -> Vec<Effect> {
+    fn answer(it: &mut Drain, ms: u64, answer: PhaseResult) -> Vec<Effect> {
         it.handle(at_ms(ms), Input::Answered(answer));
         effects(it)
     }
@@ -258,31 +264,40 @@ mod tests {
     fn waiting() -> Drain {
         let mut it = Drain::default();
         begin(&mut it, 0, 1_000);
-        assert_eq!(effects(&mut it), [Effect::CloseStealer, Effect::Do(Step::CloseDeque)]);
-        let waits = answer(&mut it, 1, Answer::Closed(Vec::new()));
-        assert_eq!(waits, [Effect::Do(Step::AwaitHandlers)]);
+        assert_eq!(effects(&mut it), [Effect::CloseStealer, Effect::Do(DrainPhase::CloseDeque)]);
+        let waits = answer(&mut it, 1, PhaseResult::Closed(Vec::new()));
+        assert_eq!(waits, [Effect::Do(DrainPhase::AwaitHandlers)]);
         it
     }
 
     #[test]
-    fn each_step_follows_the_answer_to_the_one_before() {
+    fn each_phase_starts_when_the_previous_one_completes() {
         let mut it = Drain::default();
         assert_eq!(it.poll_timeout(), None, "nothing happens before it begins");
         begin(&mut it, 0, 1_000);
-        assert_eq!(effects(&mut it), [Effect::CloseStealer, Effect::Do(Step::CloseDeque)]);
-        let release = answer(&mut it, 1, Answer::Closed(vec![claim()]));
+        assert_eq!(effects(&mut it), [Effect::CloseStealer, Effect::Do(DrainPhase::CloseDeque)]);
+        let release = answer(&mut it, 1, PhaseResult::Closed(vec![claim()]));
         assert_eq!(release, [Effect::CloseExecutor, Effect::Release(vec![claim()])]);
-        assert_eq!(answer(&mut it, 2, Answer::Released(1)), [Effect::Do(Step::AwaitHandlers)]);
+        assert_eq!(
+            answer(&mut it, 2, PhaseResult::Released(1)),
+            [Effect::Do(DrainPhase::AwaitHandlers)]
+        );
         for (done, next) in [
-            (Step::AwaitHandlers, vec![Effect::Do(Step::StopWorkers)]),
-            (Step::StopWorkers, vec![Effect::Do(Step::StopKeeper)]),
-            (Step::StopKeeper, vec![Effect::EndLease, Effect::Do(Step::Retire)]),
+            (DrainPhase::AwaitHandlers, vec![Effect::Do(DrainPhase::StopWorkers)]),
+            (DrainPhase::StopWorkers, vec![Effect::Do(DrainPhase::StopKeeper)]),
+            (DrainPhase::StopKeeper, vec![Effect::EndLease, Effect::Do(DrainPhase::Retire)]),
         ] {
-            assert_eq!(answer(&mut it, 3, Answer::Done(done)), next);
+            assert_eq!(answer(&mut it, 3, PhaseResult::Done(done)), next);
         }
         let report = Report { finished: true, released: 3, retired: true };
-        assert_eq!(answer(&mut it, 4, Answer::Retired(2)), [Effect::Do(Step::AnnounceLeave)]);
-        assert_eq!(answer(&mut it, 4, Answer::Done(Step::AnnounceLeave)), [Effect::Ended(report)]);
+        assert_eq!(
+            answer(&mut it, 4, PhaseResult::Retired(2)),
+            [Effect::Do(DrainPhase::AnnounceLeave)]
+        );
+        assert_eq!(
+            answer(&mut it, 4, PhaseResult::Done(DrainPhase::AnnounceLeave)),
+            [Effect::Ended(report)]
+        );
         assert_eq!(it.poll_timeout(), None);
         begin(&mut it, 5, 9);
         assert_eq!(effects(&mut it), [], "it has ended");
@@ -293,39 +308,43 @@ mod tests {
         let mut it = waiting();
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)));
         assert_eq!(time_out(&mut it, 999), []);
-        assert_eq!(time_out(&mut it, 1_000), [Effect::Do(Step::CancelHandlers)]);
+        assert_eq!(time_out(&mut it, 1_000), [Effect::Do(DrainPhase::CancelHandlers)]);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000 + LIMIT_MS)));
-        assert_eq!(answer(&mut it, 1_001, Answer::Done(Step::AwaitHandlers)), [], "too late");
-        let workers = answer(&mut it, 1_002, Answer::Done(Step::CancelHandlers));
-        assert_eq!(workers, [Effect::Do(Step::StopWorkers)]);
+        assert_eq!(
+            answer(&mut it, 1_001, PhaseResult::Done(DrainPhase::AwaitHandlers)),
+            [],
+            "too late"
+        );
+        let workers = answer(&mut it, 1_002, PhaseResult::Done(DrainPhase::CancelHandlers));
+        assert_eq!(workers, [Effect::Do(DrainPhase::StopWorkers)]);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_002)), "no time is left for them");
-        assert_eq!(time_out(&mut it, 1_002), [Effect::Do(Step::StopKeeper)]);
+        assert_eq!(time_out(&mut it, 1_002), [Effect::Do(DrainPhase::StopKeeper)]);
     }
 
     #[test]
-    fn a_step_that_fails_or_is_not_answered_counts_as_done() {
+    fn failed_or_timed_out_phase_counts_as_done() {
         let mut it = Drain::default();
         begin(&mut it, 0, 1_000);
         effects(&mut it);
-        assert_eq!(time_out(&mut it, LIMIT_MS), [Effect::Do(Step::AwaitHandlers)]);
+        assert_eq!(time_out(&mut it, LIMIT_MS), [Effect::Do(DrainPhase::AwaitHandlers)]);
         let (mut now, mut seen) = (LIMIT_MS, Vec::new());
         while let Some(at) = it.poll_timeout() {
             now = now.max(at.as_micros() / 1_000);
-            let step = it.doing.expect("a step has a time").0;
+            let phase = it.doing.expect("a step has a time").0;
             // Half of the phases fail, and the others time out.
             if seen.len() % 2 == 0 {
-                it.handle(at_ms(now), Input::Failed(step));
+                it.handle(at_ms(now), Input::Failed(phase));
                 seen.extend(effects(&mut it));
             } else {
                 seen.extend(time_out(&mut it, now));
             }
         }
         let all = [
-            Effect::Do(Step::CancelHandlers),
-            Effect::Do(Step::StopWorkers),
-            Effect::Do(Step::StopKeeper),
+            Effect::Do(DrainPhase::CancelHandlers),
+            Effect::Do(DrainPhase::StopWorkers),
+            Effect::Do(DrainPhase::StopKeeper),
             Effect::EndLease,
-            Effect::Do(Step::AnnounceLeave),
+            Effect::Do(DrainPhase::AnnounceLeave),
             // Handlers may still be running, so the lease is left to expire.
             Effect::Ended(Report::default()),
         ];
@@ -333,29 +352,31 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_deadline_counts_also_while_handlers_are_waited_for() {
+    fn earlier_deadline_applies_while_awaiting_handlers() {
         let mut it = waiting();
         begin(&mut it, 10, 5_000);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)), "a later one changes nothing");
         begin(&mut it, 20, 50);
         assert_eq!(it.poll_timeout(), Some(at_ms(50)));
-        assert_eq!(time_out(&mut it, 50), [Effect::Do(Step::CancelHandlers)]);
+        assert_eq!(time_out(&mut it, 50), [Effect::Do(DrainPhase::CancelHandlers)]);
         let mut early = Drain::default();
         begin(&mut early, 0, 1_000);
         begin(&mut early, 1, 30);
-        assert_eq!(effects(&mut early), [Effect::CloseStealer, Effect::Do(Step::CloseDeque)]);
+        assert_eq!(effects(&mut early), [Effect::CloseStealer, Effect::Do(DrainPhase::CloseDeque)]);
         assert_eq!(early.poll_timeout(), Some(at_ms(LIMIT_MS)), "other steps keep their time");
-        answer(&mut early, 2, Answer::Closed(Vec::new()));
+        answer(&mut early, 2, PhaseResult::Closed(Vec::new()));
         assert_eq!(early.poll_timeout(), Some(at_ms(30)));
     }
 
     #[test]
-    fn answers_to_other_steps_change_nothing() {
+    fn replies_to_other_phases_are_ignored() {
         let mut it = waiting();
-        for late in [Answer::Closed(vec![claim()]), Answer::Released(9), Answer::Retired(9)] {
+        for late in
+            [PhaseResult::Closed(vec![claim()]), PhaseResult::Released(9), PhaseResult::Retired(9)]
+        {
             assert_eq!(answer(&mut it, 5, late), []);
         }
-        it.handle(at_ms(5), Input::Failed(Step::Retire));
+        it.handle(at_ms(5), Input::Failed(DrainPhase::Retire));
         assert_eq!(effects(&mut it), []);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)));
     }

@@ -41,24 +41,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::chunks::Chunks;
-pub use self::chunks::{ChunkRule, Seat};
+pub use self::chunks::{ChunkPosition, ChunkRule};
 pub use self::effect::{Effect, FinishOutcome, Input};
 use self::kept::KeptSlots;
-use self::outbox::Outbox;
-pub use self::report::{Assignment, Completions, Left, Receipt, Report, Serial};
+use self::outbox::PendingWrites;
+pub use self::report::{
+    Assignment, CompletionBatch, DepartedJob, ExecutorReport, FinishReceipt, Serial,
+};
 use self::residents::Residents;
 use self::shards::Shards;
-use self::solitude::{First, Solitude};
+use self::solitude::{ExclusiveRuns, FirstWaiting};
 use super::audit::Audit;
 use super::credit::CreditLine;
 use super::nudge::Nudge;
-use crate::fair::HeldUp;
+use crate::fair::BlockedKinds;
 use crate::id::{Generation, HandlerName, JobId, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
-use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
+use crate::limits::{LEASE_EXPIRY_DELAY, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
 use crate::machine::{Machine, take_batch};
 use crate::peers::Peers;
-use crate::store::attempts::Run;
+use crate::store::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
 
 /// The settings of an executor.
@@ -73,7 +75,7 @@ pub struct ExecutorConfig {
 }
 
 #[derive(Debug)]
-struct Held {
+struct TrackedJob {
     job: Arc<ClaimedJob>,
     generation: Generation,
     waited: Duration,
@@ -89,15 +91,15 @@ struct Held {
     /// The other node that should run the retry of this failed attempt.
     retry_on: Option<NodeId>,
     chunk: Option<Serial>,
-    /// See [`Left::charged_to`]. If `None`, the job does not count towards `in_hand`.
+    /// See [`DepartedJob::charged_to`]. If `None`, the job does not count towards `in_hand`.
     charged_to: Option<JobId>,
-    seat: Option<Seat>,
-    run: Run,
-    stage: Stage,
+    chunk_position: Option<ChunkPosition>,
+    run: AttemptDetails,
+    phase: JobPhase,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum JobPhase {
     /// The job's start has not been requested yet.
     Waiting {
         since: Instant,
@@ -133,18 +135,18 @@ enum Stage {
 #[derive(Debug)]
 pub struct Executor {
     config: ExecutorConfig,
-    jobs: BTreeMap<Serial, Held>,
+    jobs: BTreeMap<Serial, TrackedJob>,
     next_serial: u64,
     /// The unstarted jobs, oldest first. The first one is a crash suspect, waits for a suspect, or
     /// is on its last attempt. A chunk is represented by its first job.
     waiting: VecDeque<Serial>,
     /// When the first waiting job is released, if it is on its last attempt and waits for room.
     deferred_until: Option<Instant>,
-    outbox: Outbox,
+    outbox: PendingWrites,
     is_flush_requested: bool,
-    solitude: Solitude,
-    /// The last value of [`Report::Isolating`].
-    is_isolating: bool,
+    exclusive_runs: ExclusiveRuns,
+    /// The last value of [`ExecutorReport::ExclusiveRun`].
+    is_running_exclusively: bool,
     /// See [`Input::Paused`].
     is_paused: bool,
     peers: Option<Arc<Peers>>,
@@ -155,21 +157,21 @@ pub struct Executor {
     residents: Residents,
     shards: Shards,
     /// The blocked kinds of job that were last reported to the dispatcher.
-    held_up: HeldUp,
+    held_up: BlockedKinds,
     /// The number of jobs that hold a slot.
     running: usize,
     /// When a job last got a slot.
     began_at: Instant,
     in_hand: usize,
     credits: CreditLine,
-    left: Vec<Left>,
+    left: Vec<DepartedJob>,
     /// The store requests to retry, and when. The queue is sorted, because the backoff is constant.
     record_again: VecDeque<(Instant, Serial)>,
     /// Whether the executor is draining and starts no more jobs.
     closed: bool,
     idle_awaited: bool,
     effects: VecDeque<Effect>,
-    reports: Vec<Report>,
+    reports: Vec<ExecutorReport>,
 }
 
 impl Executor {
@@ -178,16 +180,16 @@ impl Executor {
         let mut executor = Self {
             credits: CreditLine::new(config.slots),
             shards: Shards::new(config.shards),
-            held_up: HeldUp::new(),
+            held_up: BlockedKinds::new(),
             config,
             jobs: BTreeMap::new(),
             next_serial: 0,
             waiting: VecDeque::new(),
             deferred_until: None,
-            outbox: Outbox::default(),
+            outbox: PendingWrites::default(),
             is_flush_requested: false,
-            solitude: Solitude::default(),
-            is_isolating: false,
+            exclusive_runs: ExclusiveRuns::default(),
+            is_running_exclusively: false,
             is_paused: false,
             peers: None,
             ready: VecDeque::new(),
@@ -222,8 +224,9 @@ impl Executor {
     /// Returns how many of the `in_hand` jobs hold no credit because a blocked shard has stalled
     /// them.
     pub fn held_up(&self) -> usize {
-        let is_in_hand =
-            |held: &&Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
+        let is_in_hand = |held: &&TrackedJob| {
+            !matches!(held.phase, JobPhase::Recording { .. } | JobPhase::Returning)
+        };
         self.jobs
             .values()
             .filter(is_in_hand)
@@ -247,15 +250,15 @@ impl Executor {
     pub fn is_busy(&self) -> bool {
         self.jobs.values().any(|held| {
             matches!(
-                held.stage,
-                Stage::Starting { .. } | Stage::Ready { .. } | Stage::Running { .. }
+                held.phase,
+                JobPhase::Starting { .. } | JobPhase::Ready { .. } | JobPhase::Running { .. }
             )
         })
     }
 
     /// Returns `true` if a suspect keeps other jobs from starting.
-    pub fn is_solitary(&self) -> bool {
-        self.solitude.is_active()
+    pub fn has_exclusive_run(&self) -> bool {
+        self.exclusive_runs.is_active()
     }
 
     /// Removes the claims that this executor holds from an audit, and adds those of running handlers
@@ -263,7 +266,8 @@ impl Executor {
     pub fn audit(&self, audit: &mut Audit) {
         let held: BTreeSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
         audit.confirm(&held, None);
-        let runs = |held: &&Held| matches!(held.stage, Stage::Running { is_disowned: false, .. });
+        let runs =
+            |held: &&TrackedJob| matches!(held.phase, JobPhase::Running { is_disowned: false, .. });
         let running = self.jobs.values().filter(runs).map(|held| held.job.claim());
         audit.disowned = running.filter(|claim| !audit.listed.contains(claim)).collect();
     }
@@ -272,13 +276,16 @@ impl Executor {
 
     fn run(&mut self, now: Instant, assignment: Assignment) {
         let (runs, is_started) = (self.runs(&assignment.job), assignment.job.started_in.is_some());
-        let serial = self.hold(now, assignment, None, true);
+        let serial = self.track(now, assignment, None, true);
         if runs && !is_started {
             self.waiting.push_back(serial);
-        } else if runs && !self.is_paused && self.solitude.leaves_room(now, serial, &self.shards) {
+        } else if runs
+            && !self.is_paused
+            && self.exclusive_runs.leaves_room(now, serial, &self.shards)
+        {
             self.make_ready(now, serial);
         } else {
-            self.give_back([serial]);
+            self.release([serial]);
         }
     }
 
@@ -286,7 +293,7 @@ impl Executor {
         let Some(runs) = jobs.first().map(|first| self.runs(&first.job)) else { return };
         let (chunk, len) = (Serial(self.next_serial), jobs.len());
         for (nth, assignment) in jobs.into_iter().enumerate() {
-            let serial = self.hold(now, assignment, Some(chunk), nth + 1 == len);
+            let serial = self.track(now, assignment, Some(chunk), nth + 1 == len);
             self.chunks.add(chunk, serial);
         }
         if runs {
@@ -304,7 +311,7 @@ impl Executor {
 
     /// Starts tracking a job. `is_bearer` is whether it holds the credit and the slot, as every job
     /// outside a chunk does.
-    fn hold(
+    fn track(
         &mut self,
         now: Instant,
         assignment: Assignment,
@@ -321,7 +328,7 @@ impl Executor {
             self.credits.observe_wait(job.due_for + waited);
         }
         let is_started = job.started_in.is_some();
-        let held = Held {
+        let held = TrackedJob {
             generation: job.started_in.unwrap_or(generation),
             chunk,
             charged_to: is_bearer.then_some(job.spec.id),
@@ -334,15 +341,15 @@ impl Executor {
             is_repaid: !is_bearer,
             is_cancelled: false,
             retry_on: None,
-            seat: None,
-            run: Run {
-                ahead_ms: if is_started { Run::millis(waited) } else { 0 },
-                ..Run::default()
+            chunk_position: None,
+            run: AttemptDetails {
+                ahead_ms: if is_started { AttemptDetails::millis(waited) } else { 0 },
+                ..AttemptDetails::default()
             },
-            stage: if is_started {
-                Stage::Ready { since: now }
+            phase: if is_started {
+                JobPhase::Ready { since: now }
             } else {
-                Stage::Waiting { since: now }
+                JobPhase::Waiting { since: now }
             },
         };
         self.jobs.insert(serial, held);
@@ -352,19 +359,24 @@ impl Executor {
     /// Requests the starts of waiting jobs in order, until one has to keep waiting.
     fn start_waiting(&mut self, now: Instant) {
         self.deferred_until = None;
-        self.solitude.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
+        self.exclusive_runs.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
         if self.is_paused {
             return;
         }
         while let (Some(&serial), Some(&last)) = (self.waiting.front(), self.waiting.back()) {
-            if let Some(Held { job, is_urgent, stage: Stage::Waiting { since }, .. }) =
+            if let Some(TrackedJob { job, is_urgent, phase: JobPhase::Waiting { since }, .. }) =
                 self.jobs.get(&serial)
             {
-                let is_started = |held: &Held| !matches!(held.stage, Stage::Waiting { .. });
+                let is_started =
+                    |held: &TrackedJob| !matches!(held.phase, JobPhase::Waiting { .. });
                 let is_any_here = job.is_suspect && self.jobs.values().any(is_started);
-                let first =
-                    First { serial, since: *since, is_suspect: job.is_suspect, is_any_here };
-                if !self.solitude.admits(now, first, last, &self.shards) {
+                let first = FirstWaiting {
+                    serial,
+                    since: *since,
+                    is_suspect: job.is_suspect,
+                    is_any_started: is_any_here,
+                };
+                if !self.exclusive_runs.admits(now, first, last, &self.shards) {
                     return;
                 }
                 let followers = self.chunks.followers(serial);
@@ -374,27 +386,29 @@ impl Executor {
                     self.deferred_until = Some(*since + self.credits.ahead_wait());
                     return;
                 }
-                self.ask_start(now, serial);
-                followers.into_iter().for_each(|it| self.ask_start(now, it));
+                self.request_start(now, serial);
+                followers.into_iter().for_each(|it| self.request_start(now, it));
             }
             self.waiting.pop_front();
         }
     }
 
     /// During a pause, or while a suspect runs alone, releases the waiting jobs that peers can run.
-    fn review_isolation(&mut self, now: Instant) {
-        if self.is_isolating && self.solitude.is_active() && self.waiting.is_empty() {
+    fn review_exclusive_run(&mut self, now: Instant) {
+        if self.is_running_exclusively && self.exclusive_runs.is_active() && self.waiting.is_empty()
+        {
             // End an exclusive run that has timed out, even though no job is waiting here.
-            self.solitude.leaves_room(now, Serial(self.next_serial - 1), &self.shards);
+            self.exclusive_runs.leaves_room(now, Serial(self.next_serial - 1), &self.shards);
         }
-        let starts_none = self.is_paused || self.solitude.is_active();
+        let starts_none = self.is_paused || self.exclusive_runs.is_active();
         let peers = self.peers.as_ref().filter(|peers| starts_none && !peers.is_empty());
         let peers = peers.filter(|_| !self.closed).cloned();
-        if std::mem::replace(&mut self.is_isolating, peers.is_some()) != peers.is_some() {
-            self.report(Report::Isolating(self.is_isolating));
+        if std::mem::replace(&mut self.is_running_exclusively, peers.is_some()) != peers.is_some() {
+            self.report(ExecutorReport::ExclusiveRun(self.is_running_exclusively));
         }
         let Some(peers) = peers else { return };
-        let is_movable = |held: &Held| !held.job.is_suspect && peers.run(&held.job.spec.handler);
+        let is_movable =
+            |held: &TrackedJob| !held.job.is_suspect && peers.run(&held.job.spec.handler);
         let (movable, waiting): (VecDeque<Serial>, _) =
             self.waiting.iter().partition(|serial| self.jobs.get(serial).is_some_and(is_movable));
         self.waiting = waiting;
@@ -404,7 +418,7 @@ impl Executor {
     /// Releases waiting jobs, each with the rest of its chunk.
     fn release_waiting(&mut self, jobs: impl IntoIterator<Item = Serial>) {
         for first in jobs {
-            self.give_back([first].into_iter().chain(self.chunks.followers(first)));
+            self.release([first].into_iter().chain(self.chunks.followers(first)));
         }
     }
 
@@ -424,22 +438,22 @@ impl Executor {
     }
 
     /// Queues a job's start for the store. The fencing token makes retries safe.
-    fn ask_start(&mut self, now: Instant, serial: Serial) {
+    fn request_start(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let is_again = matches!(held.stage, Stage::Starting { .. });
-        held.stage = Stage::Starting { since: now, is_again };
+        let is_again = matches!(held.phase, JobPhase::Starting { .. });
+        held.phase = JobPhase::Starting { since: now, is_again };
         self.outbox.start(serial);
     }
 
     fn start_answered(&mut self, now: Instant, serial: Serial, may_run: bool) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Starting { since, is_again } = held.stage else { return };
+        let JobPhase::Starting { since, is_again } = held.phase else { return };
         if held.charged_to.is_some() {
             self.credits.observe_start(now.saturating_since(since));
         }
         let chunk = held.chunk;
         if may_run && !held.is_cancelled && !self.closed {
-            held.stage = Stage::Ready { since: now };
+            held.phase = JobPhase::Ready { since: now };
             match chunk {
                 Some(_) => self.ready.push_back(serial),
                 None => self.make_ready(now, serial),
@@ -447,7 +461,7 @@ impl Executor {
         } else if may_run || is_again {
             // A commit whose reply was lost may have started the job, and no other node would undo
             // that.
-            self.give_back([serial]);
+            self.release([serial]);
         } else {
             self.leave(serial, None);
             self.forget(serial);
@@ -459,7 +473,10 @@ impl Executor {
 
     /// Whether the store has answered all starts of a chunk. The last job's answer comes last.
     fn is_chunk_ready(&self, chunk: Serial) -> bool {
-        self.chunks.jobs(chunk).rev().all(|it| matches!(self.jobs[&it].stage, Stage::Ready { .. }))
+        self.chunks
+            .jobs(chunk)
+            .rev()
+            .all(|it| matches!(self.jobs[&it].phase, JobPhase::Ready { .. }))
     }
 
     // Running jobs and recording their results.
@@ -468,7 +485,8 @@ impl Executor {
     fn make_ready(&mut self, now: Instant, serial: Serial) {
         let mut at = self.ready.len();
         if let Some(new) = self.jobs.get(&serial).filter(|new| new.is_urgent) {
-            let is_ahead = |it: &Held| it.is_urgent || it.job.spec.priority > new.job.spec.priority;
+            let is_ahead =
+                |it: &TrackedJob| it.is_urgent || it.job.spec.priority > new.job.spec.priority;
             at = self.ready.iter().take_while(|it| self.jobs.get(it).is_some_and(is_ahead)).count();
             if new.job.permit == Permit::Scarce {
                 self.kept.take();
@@ -479,27 +497,27 @@ impl Executor {
     }
 
     fn fill_slots(&mut self, now: Instant) {
-        let mut passed_by = 0;
+        let mut skipped = 0;
         while self.running + self.kept.len() < self.config.slots {
-            let ready_since = || match self.jobs.get(self.ready.get(passed_by)?)?.stage {
-                Stage::Ready { since } => Some(since),
+            let ready_since = || match self.jobs.get(self.ready.get(skipped)?)?.phase {
+                JobPhase::Ready { since } => Some(since),
                 _ => None,
             };
             if let Some(serial) = self.residents.pop(ready_since) {
                 self.resume(now, serial);
                 continue;
             }
-            let Some(&serial) = self.ready.get(passed_by) else { return };
+            let Some(&serial) = self.ready.get(skipped) else { return };
             let Some(held) = self.jobs.get(&serial) else {
-                self.ready.remove(passed_by);
+                self.ready.remove(skipped);
                 continue;
             };
             let is_ready = |_: &usize| held.chunk.is_none_or(|chunk| self.is_chunk_ready(chunk));
             let Some(shard) = self.shards.choose(&held.job.spec).filter(is_ready) else {
-                passed_by += 1;
+                skipped += 1;
                 continue;
             };
-            self.ready.remove(passed_by);
+            self.ready.remove(skipped);
             if let Some(chunk) = held.chunk {
                 self.ready.retain(|it| self.jobs.get(it).is_none_or(|it| it.chunk != Some(chunk)));
                 self.begin_chunk(now, chunk, shard);
@@ -513,25 +531,34 @@ impl Executor {
         let jobs: Vec<Serial> = self.chunks.jobs(chunk).collect();
         let (chunk, len) = (self.jobs[&jobs[0]].job.claim(), jobs.len());
         for (nth, serial) in jobs.into_iter().enumerate() {
-            self.begin(now, serial, shard, Some(Seat { chunk, nth, len }));
+            self.begin(now, serial, shard, Some(ChunkPosition { chunk, nth, len }));
         }
     }
 
-    fn begin(&mut self, now: Instant, serial: Serial, shard: usize, seat: Option<Seat>) {
+    fn begin(
+        &mut self,
+        now: Instant,
+        serial: Serial,
+        shard: usize,
+        chunk_position: Option<ChunkPosition>,
+    ) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        if let Stage::Ready { since } = held.stage {
-            held.run.ahead_ms =
-                held.run.ahead_ms.saturating_add(Run::millis(now.saturating_since(since)));
+        if let JobPhase::Ready { since } = held.phase {
+            held.run.ahead_ms = held
+                .run
+                .ahead_ms
+                .saturating_add(AttemptDetails::millis(now.saturating_since(since)));
         }
-        let has_slot = seat.is_none_or(|seat| seat.nth + 1 == seat.len);
-        (held.stage, held.seat) =
-            (Stage::Running { since: now, shard, has_slot, is_disowned: false }, seat);
+        let has_slot = chunk_position
+            .is_none_or(|chunk_position| chunk_position.nth + 1 == chunk_position.len);
+        (held.phase, held.chunk_position) =
+            (JobPhase::Running { since: now, shard, has_slot, is_disowned: false }, chunk_position);
         if has_slot {
             self.credits.take_again(usize::from(std::mem::take(&mut held.is_repaid)));
             (self.running, self.began_at) = (self.running + 1, now);
         }
         self.shards.begin(shard);
-        let Held { generation, waited, stolen, .. } = *held;
+        let TrackedJob { generation, waited, stolen, .. } = *held;
         let job = held.job.clone();
         self.effects.push_back(Effect::Begin {
             serial,
@@ -540,17 +567,17 @@ impl Executor {
             waited,
             stolen,
             shard,
-            seat,
+            chunk_position,
         });
     }
 
     /// Frees the slot of a flow that waits, if it may stay in memory.
     fn rest(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Running { since, has_slot, .. } = &mut held.stage else { return };
+        let JobPhase::Running { since, has_slot, .. } = &mut held.phase else { return };
         // A job under a per-node limit cannot be resident, because resuming bypasses those limits.
         let is_granted = *has_slot
-            && !(held.is_limited || self.closed || self.solitude.is_active())
+            && !(held.is_limited || self.closed || self.exclusive_runs.is_active())
             && self.residents.has_room_for(&held.job, self.config.slots);
         self.effects.push_back(Effect::Slot { serial, is_granted });
         if is_granted {
@@ -566,14 +593,14 @@ impl Executor {
     /// Gives a resident flow a slot again.
     fn resume(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Running { since, has_slot, .. } = &mut held.stage else { return };
+        let JobPhase::Running { since, has_slot, .. } = &mut held.phase else { return };
         (*since, *has_slot, held.is_repaid, held.is_urgent) = (now, true, false, false);
         (self.running, self.in_hand, self.began_at) = (self.running + 1, self.in_hand + 1, now);
         let job = held.job.clone();
         self.credits.take_again(1);
         // The dispatcher has to learn first that the flow had left.
         self.grant_credits();
-        self.report(Report::Resumed(job));
+        self.report(ExecutorReport::Resumed(job));
         self.effects.push_back(Effect::Slot { serial, is_granted: true });
     }
 
@@ -597,9 +624,9 @@ impl Executor {
             }));
         }
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Running { since, shard, has_slot, is_disowned } = held.stage else { return };
+        let JobPhase::Running { since, shard, has_slot, is_disowned } = held.phase else { return };
         let ran = now.saturating_since(since);
-        held.run.ran_ms = Run::millis(ran);
+        held.run.ran_ms = AttemptDetails::millis(ran);
         if let Some(AttemptEnd::Renewed(_)) = end {
             Arc::make_mut(&mut held.job).attempt = 1;
         }
@@ -613,17 +640,17 @@ impl Executor {
         let disposition = match end {
             // A failure may be due to the cancellation, but a successful result is kept.
             _ if held.is_cancelled && !has_result => Disposition::Cancelled,
-            _ if is_disowned && !has_result => {
-                spec.cut_off("aborted because its node had lost the claim".to_owned(), LAPSE_PAUSE)
-            }
+            _ if is_disowned && !has_result => spec.cut_off(
+                "aborted because its node had lost the claim".to_owned(),
+                LEASE_EXPIRY_DELAY,
+            ),
             Some(end) => {
                 let of_handler = self.config.policies.get(&spec.handler).copied();
                 held.job.disposition(of_handler.unwrap_or_default(), end)
             }
             // The store ignores this if another node already owns the job.
-            None => {
-                spec.cut_off("aborted because its node's lease expired".to_owned(), LAPSE_PAUSE)
-            }
+            None => spec
+                .cut_off("aborted because its node's lease expired".to_owned(), LEASE_EXPIRY_DELAY),
         };
         let moves = matches!(
             (&disposition, is_unfit),
@@ -640,17 +667,17 @@ impl Executor {
                 self.kept.keep(now, ran);
             }
         }
-        held.stage = Stage::Recording { disposition, ran, is_replaced: false };
+        held.phase = JobPhase::Recording { disposition, ran, is_replaced: false };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
-        let len = held.seat.map_or(1, |seat| seat.len);
+        let len = held.chunk_position.map_or(1, |chunk_position| chunk_position.len);
         if held.charged_to.is_some() && !self.residents.contains(serial) {
             self.credits.observe_chunk(ran, len);
         }
         self.leave(serial, Some(ran));
         if is_recorded {
             self.ended(serial);
-            self.tell_idle();
+            self.notify_if_idle();
         } else if may_wait && (self.outbox.has_ends() || self.in_hand >= self.config.slots) {
             self.outbox.end(serial, now + self.credits.completion_hold());
         } else {
@@ -689,11 +716,11 @@ impl Executor {
         &mut self,
         jobs: impl IntoIterator<Item = Serial>,
         is_handed_over: bool,
-    ) -> Completions {
-        let mut all = Completions { is_handed_over, ..Completions::default() };
+    ) -> CompletionBatch {
+        let mut all = CompletionBatch { is_handed_over, ..CompletionBatch::default() };
         for serial in jobs {
             let Some(held) = self.jobs.get_mut(&serial) else { continue };
-            let Stage::Recording { disposition, .. } = &held.stage else { continue };
+            let JobPhase::Recording { disposition, .. } = &held.phase else { continue };
             held.is_handed_over = is_handed_over;
             all.serials.push(serial);
             all.runs.push(held.run.clone());
@@ -707,8 +734,8 @@ impl Executor {
     /// the job is left to the next audits.
     fn record_rejection(&mut self, serial: Serial, reason: &str) {
         self.jobs.entry(serial).and_modify(|held| held.run.log = None);
-        match self.jobs.get_mut(&serial).map(|held| &mut held.stage) {
-            Some(Stage::Recording { disposition, is_replaced: is_replaced @ false, .. }) => {
+        match self.jobs.get_mut(&serial).map(|held| &mut held.phase) {
+            Some(JobPhase::Recording { disposition, is_replaced: is_replaced @ false, .. }) => {
                 *is_replaced = true;
                 replace_text(disposition, reason);
                 self.finish([serial]);
@@ -720,9 +747,9 @@ impl Executor {
     fn ended(&mut self, serial: Serial) {
         let Some(held) = self.jobs.remove(&serial) else { return };
         let (unblocks, priority) = (held.unblocks(), held.job.spec.priority);
-        let Held { job, stolen, retry_on, is_handed_over, stage, .. } = held;
-        let (disposition, ran) = match stage {
-            Stage::Recording { disposition, ran, .. } => (disposition, ran),
+        let TrackedJob { job, stolen, retry_on, is_handed_over, phase, .. } = held;
+        let (disposition, ran) = match phase {
+            JobPhase::Recording { disposition, ran, .. } => (disposition, ran),
             // The store cancels a job whose start is undone after its cancellation.
             _ => (Disposition::Cancelled, Duration::ZERO),
         };
@@ -732,20 +759,20 @@ impl Executor {
         // so one bad job could look like a broken node.
         let is_repeat = job.spec.pinned && job.attempt > 1;
         if (failed || matches!(recorded, Some(Recorded::Succeeded(_)))) && !is_repeat {
-            self.report(Report::Attempt { job: job.spec.clone(), has_failed: failed });
+            self.report(ExecutorReport::Attempt { job: job.spec.clone(), has_failed: failed });
         }
         match (again_in.map(|due_in| Nudge { priority, due_in }), retry_on) {
             (Some(nudge), Some(node)) => {
                 let is_last = failed && job.attempt.saturating_add(1) >= job.spec.max_attempts;
-                self.report(Report::Moved(node, nudge, is_last.then(|| job.spec.clone())));
+                self.report(ExecutorReport::Moved(node, nudge, is_last.then(|| job.spec.clone())));
             }
-            (Some(nudge), None) => self.report(Report::Requeued(nudge)),
+            (Some(nudge), None) => self.report(ExecutorReport::Requeued(nudge)),
             (None, _) => {}
         }
         if !is_handed_over && unblocks {
-            self.report(Report::Requeued(Nudge::now(priority)));
+            self.report(ExecutorReport::Requeued(Nudge::now(priority)));
         } else if !is_handed_over && job.permit == Permit::Spare {
-            self.report(Report::PlaceFreed);
+            self.report(ExecutorReport::PermitFreed);
         }
         self.effects.push_back(Effect::Ended {
             job,
@@ -764,24 +791,24 @@ impl Executor {
     /// stalled there.
     fn blocked(&mut self, now: Instant, shard: usize, serial: Serial) {
         let Some(blocks) = self.jobs.get(&serial) else { return };
-        let is_there = matches!(blocks.stage, Stage::Running { shard: of, .. } if of == shard);
+        let is_there = matches!(blocks.phase, JobPhase::Running { shard: of, .. } if of == shard);
         if !is_there {
             return;
         }
         if self.shards.block(shard, blocks.job.spec.clone()) {
             // Report the blocked kinds before the freed credits.
-            self.tell_held_up();
+            self.report_blocked_kinds();
             self.make_room_beside(shard, serial);
         }
-        self.give_back_held_up();
+        self.release_blocked();
         self.fill_slots(now);
     }
 
-    fn tell_held_up(&mut self) {
-        let held_up = self.shards.held_up();
+    fn report_blocked_kinds(&mut self) {
+        let held_up = self.shards.blocked_kinds();
         if held_up != self.held_up {
             self.held_up.clone_from(&held_up);
-            self.report(Report::HeldUp(held_up));
+            self.report(ExecutorReport::BlockedKinds(held_up));
         }
     }
 
@@ -793,20 +820,21 @@ impl Executor {
         let mut repaid = 0;
         // Iterate in reverse, because each recalled job goes to the front of the ready queue.
         for (other, held) in self.jobs.iter_mut().rev() {
-            let Stage::Running { shard: of, has_slot, .. } = &mut held.stage else { continue };
+            let JobPhase::Running { shard: of, has_slot, .. } = &mut held.phase else { continue };
             if *other == serial || *of != shard || !std::mem::replace(has_slot, false) {
                 continue;
             }
             self.running -= 1;
             repaid += usize::from(!std::mem::replace(&mut held.is_repaid, true));
-            self.effects.extend(held.seat.is_none().then_some(Effect::Recall { serial: *other }));
+            self.effects
+                .extend(held.chunk_position.is_none().then_some(Effect::Recall { serial: *other }));
         }
         self.take_back_credits(repaid);
     }
 
     /// Releases the ready jobs that wait for a blocked shard. They would otherwise hold the credits
     /// that other jobs need to use the free slots.
-    fn give_back_held_up(&mut self) {
+    fn release_blocked(&mut self) {
         if self.running >= self.config.slots || !self.shards.is_any_free() {
             return;
         }
@@ -816,14 +844,14 @@ impl Executor {
         };
         let (held_up, ready) = self.ready.iter().copied().partition(is_held_up);
         self.ready = ready;
-        self.give_back(held_up);
+        self.release(held_up);
     }
 
     fn unblocked(&mut self, now: Instant, shard: usize) {
         self.shards.unblock(shard);
-        self.tell_held_up();
+        self.report_blocked_kinds();
         for (serial, held) in &mut self.jobs {
-            if let Stage::Running { shard: of, has_slot, .. } = &mut held.stage
+            if let JobPhase::Running { shard: of, has_slot, .. } = &mut held.phase
                 && held.chunk.is_none_or(|chunk| self.chunks.bearer(chunk) == Some(*serial))
                 && *of == shard
                 && !self.residents.contains(*serial)
@@ -838,13 +866,13 @@ impl Executor {
 
     fn recalled(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Stage::Running { shard, has_slot, .. } = held.stage else { return };
-        held.stage = Stage::Ready { since: now };
+        let JobPhase::Running { shard, has_slot, .. } = held.phase else { return };
+        held.phase = JobPhase::Ready { since: now };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
         let is_held_up = self.shards.is_any_free() && self.shards.choose(&held.job.spec).is_none();
         if held.is_cancelled || self.closed || (is_held_up && self.running < self.config.slots) {
-            self.give_back([serial]);
+            self.release([serial]);
         } else {
             self.ready.push_front(serial);
         }
@@ -861,8 +889,8 @@ impl Executor {
         // Urgent jobs go to the front, so the oldest may be the first one after them.
         let ready = || self.ready.iter().filter_map(|serial| self.jobs.get(serial));
         let urgent = ready().take_while(|held| held.is_urgent).count();
-        let since = ready().take(urgent + 1).filter_map(|held| match held.stage {
-            Stage::Ready { since } => Some(since),
+        let since = ready().take(urgent + 1).filter_map(|held| match held.phase {
+            JobPhase::Ready { since } => Some(since),
             _ => None,
         });
         Some(since.min()? + self.credits.ahead_wait())
@@ -882,19 +910,19 @@ impl Executor {
     fn outlasted(&mut self, so_far: Duration) {
         self.credits.observe_running(so_far);
         if self.credits.granted() > self.in_hand {
-            self.report(Report::Outlasted);
+            self.report(ExecutorReport::Outlasted);
         }
     }
 
     /// Releases the jobs that have waited too long for a slot, and updates the duration estimate
     /// from the running jobs.
-    fn give_back_late(&mut self, now: Instant) {
+    fn release_late(&mut self, now: Instant) {
         if self.ahead_until().is_none_or(|until| now < until) {
             return;
         }
         let wait = self.credits.ahead_wait();
-        let ran = self.jobs.values().filter_map(|held| match held.stage {
-            Stage::Running { since, has_slot: true, .. } => Some(now.saturating_since(since)),
+        let ran = self.jobs.values().filter_map(|held| match held.phase {
+            JobPhase::Running { since, has_slot: true, .. } => Some(now.saturating_since(since)),
             _ => None,
         });
         let slots = u32::try_from(self.running).unwrap_or(u32::MAX).max(1);
@@ -902,33 +930,37 @@ impl Executor {
         let jobs = &self.jobs;
         let is_late = |serial: &Serial| {
             let held = jobs.get(serial);
-            held.is_some_and(|held| match held.stage {
-                Stage::Ready { since } => since + wait <= now,
+            held.is_some_and(|held| match held.phase {
+                JobPhase::Ready { since } => since + wait <= now,
                 _ => false,
             })
         };
         let (late, ready): (VecDeque<Serial>, _) = self.ready.iter().copied().partition(is_late);
         self.ready = ready;
-        self.give_back(late);
+        self.release(late);
     }
 
     /// Returns jobs that will not run here to the store, and undoes their starts if they have any.
-    fn give_back(&mut self, jobs: impl IntoIterator<Item = Serial>) {
+    fn release(&mut self, jobs: impl IntoIterator<Item = Serial>) {
         for serial in jobs {
             self.leave(serial, None);
             let Some(held) = self.jobs.get_mut(&serial) else { continue };
-            if let Stage::Waiting { .. } = std::mem::replace(&mut held.stage, Stage::Returning) {
+            if let JobPhase::Waiting { .. } =
+                std::mem::replace(&mut held.phase, JobPhase::Returning)
+            {
                 let (claim, generation) = (held.job.claim(), held.generation);
                 self.effects.push_back(Effect::Release { claim, generation });
                 self.returned(serial);
             } else {
-                self.ask_unstart(serial);
+                self.request_unstart(serial);
             }
         }
     }
 
-    fn ask_unstart(&mut self, serial: Serial) {
-        let Some(Held { job, generation, waited, .. }) = self.jobs.get(&serial) else { return };
+    fn request_unstart(&mut self, serial: Serial) {
+        let Some(TrackedJob { job, generation, waited, .. }) = self.jobs.get(&serial) else {
+            return;
+        };
         let due_for = (job.permit != Permit::None).then(|| job.due_for + *waited);
         let (generation, claim) = (*generation, job.claim());
         self.effects.push_back(Effect::Unstart { serial, generation, claim, due_for });
@@ -936,10 +968,10 @@ impl Executor {
 
     /// Forgets a job that is in the store again, and lets the dispatcher claim it if it can run here.
     fn returned(&mut self, serial: Serial) {
-        if let Some(Held { job, .. }) = self.jobs.get(&serial)
+        if let Some(TrackedJob { job, .. }) = self.jobs.get(&serial)
             && self.config.policies.contains_key(&job.spec.handler)
         {
-            self.report(Report::Requeued(Nudge::now(job.spec.priority)));
+            self.report(ExecutorReport::Requeued(Nudge::now(job.spec.priority)));
         }
         self.forget(serial);
     }
@@ -948,22 +980,22 @@ impl Executor {
 
     /// Cancels the jobs of these claims. Running handlers are notified, and the others never start.
     fn cancel(&mut self, claims: &[Claim]) {
-        let is_new = |held: &Held| !held.is_cancelled && claims.contains(&held.job.claim());
+        let is_new = |held: &TrackedJob| !held.is_cancelled && claims.contains(&held.job.claim());
         let cancelled = self.jobs.iter().filter(|(_, held)| is_new(held));
         for serial in cancelled.map(|(serial, _)| *serial).collect::<Vec<_>>() {
             let Some(held) = self.jobs.get_mut(&serial) else { continue };
             held.is_cancelled = true;
-            match held.stage {
-                Stage::Running { .. } => self.effects.push_back(Effect::Cancel { serial }),
-                Stage::Ready { .. } => {
+            match held.phase {
+                JobPhase::Running { .. } => self.effects.push_back(Effect::Cancel { serial }),
+                JobPhase::Ready { .. } => {
                     self.ready.retain(|ready| *ready != serial);
-                    self.give_back([serial]);
+                    self.release([serial]);
                 }
                 // The handler has not started, or has already returned.
-                Stage::Waiting { .. }
-                | Stage::Starting { .. }
-                | Stage::Recording { .. }
-                | Stage::Returning => {}
+                JobPhase::Waiting { .. }
+                | JobPhase::Starting { .. }
+                | JobPhase::Recording { .. }
+                | JobPhase::Returning => {}
             }
         }
     }
@@ -971,7 +1003,7 @@ impl Executor {
     /// Cancels handlers but not their jobs, which may have other owners.
     fn disown(&mut self, claims: &[Claim]) {
         for (&serial, held) in &mut self.jobs {
-            if let Stage::Running { is_disowned: is_disowned @ false, .. } = &mut held.stage
+            if let JobPhase::Running { is_disowned: is_disowned @ false, .. } = &mut held.phase
                 && claims.contains(&held.job.claim())
             {
                 *is_disowned = true;
@@ -983,12 +1015,15 @@ impl Executor {
     /// Aborts all unfinished jobs. Pending completions are kept, because their fencing tokens
     /// protect them without a lease.
     fn cancel_all(&mut self) {
-        let unfinished =
-            |held: &Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
+        let unfinished = |held: &TrackedJob| {
+            !matches!(held.phase, JobPhase::Recording { .. } | JobPhase::Returning)
+        };
         let cancelled: Vec<Serial> =
             self.jobs.iter().filter(|(_, held)| unfinished(held)).map(|(s, _)| *s).collect();
         for serial in cancelled {
-            if let Some(Held { stage: Stage::Running { shard, .. }, .. }) = self.jobs.get(&serial) {
+            if let Some(TrackedJob { phase: JobPhase::Running { shard, .. }, .. }) =
+                self.jobs.get(&serial)
+            {
                 self.shards.end(*shard);
                 self.effects.push_back(Effect::Abort { serial });
             }
@@ -996,7 +1031,7 @@ impl Executor {
             self.forget(serial);
         }
         self.waiting.clear();
-        self.solitude = Solitude::default();
+        self.exclusive_runs = ExclusiveRuns::default();
         self.ready.clear();
         self.running = 0;
     }
@@ -1011,19 +1046,19 @@ impl Executor {
         }
         self.leave_chunk(serial);
         let Some(held) = self.jobs.get_mut(&serial) else { return };
-        let Held { is_urgent, charged_to, .. } = *held;
+        let TrackedJob { is_urgent, charged_to, .. } = *held;
         let is_owed = !std::mem::replace(&mut held.is_repaid, true);
-        self.left.push(Left { job: held.job.clone(), is_urgent, ran, charged_to });
+        self.left.push(DepartedJob { job: held.job.clone(), is_urgent, ran, charged_to });
         self.in_hand -= usize::from(charged_to.is_some());
         self.take_back_credits(usize::from(is_owed));
     }
 
     fn forget(&mut self, serial: Serial) {
         self.jobs.remove(&serial);
-        self.tell_idle();
+        self.notify_if_idle();
     }
 
-    fn tell_idle(&mut self) {
+    fn notify_if_idle(&mut self) {
         if self.idle_awaited && self.jobs.is_empty() {
             self.idle_awaited = false;
             self.effects.push_back(Effect::Idle);
@@ -1040,12 +1075,12 @@ impl Executor {
         let more = if self.is_paused { 0 } else { self.credits.grant(self.in_hand) };
         if more > 0 || !self.left.is_empty() {
             let (left, pace) = (std::mem::take(&mut self.left), self.credits.pace());
-            self.report(Report::Credit { more, left, pace });
+            self.report(ExecutorReport::Credit { more, left, pace });
         }
     }
 
     /// Sends a report, unless the node is shutting down and takes no more jobs.
-    fn report(&mut self, report: Report) {
+    fn report(&mut self, report: ExecutorReport) {
         if !self.closed {
             self.reports.push(report);
         }
@@ -1089,20 +1124,20 @@ impl Executor {
         let unblocking = held.filter(|held| held.unblocks() && !self.closed);
         if let Some(priority) = unblocking.map(|held| held.job.spec.priority).max() {
             let completions = self.completions(ends, true);
-            self.report(Report::Handover { completions, priority });
+            self.report(ExecutorReport::Handover { completions, priority });
         } else {
             self.finish(ends);
         }
     }
 }
 
-impl Held {
+impl TrackedJob {
     /// Takes over the credit, the charge and the slot of a chunk from its bearer.
     fn inherit(&mut self, from: &mut Self) {
         self.is_repaid = std::mem::replace(&mut from.is_repaid, true);
         self.charged_to = self.charged_to.or_else(|| from.charged_to.take());
-        if let (Stage::Running { has_slot, .. }, Stage::Running { has_slot: had_slot, .. }) =
-            (&mut self.stage, &mut from.stage)
+        if let (JobPhase::Running { has_slot, .. }, JobPhase::Running { has_slot: had_slot, .. }) =
+            (&mut self.phase, &mut from.phase)
         {
             *has_slot = std::mem::take(had_slot);
         }
@@ -1112,8 +1147,8 @@ impl Held {
     fn unblocks(&self) -> bool {
         use Disposition::{GivenUp, RetryAfter, Snoozed};
         let is_retried = matches!(
-            self.stage,
-            Stage::Recording {
+            self.phase,
+            JobPhase::Recording {
                 disposition: RetryAfter { .. } | GivenUp { .. } | Snoozed { .. },
                 ..
             }
@@ -1180,7 +1215,7 @@ impl Machine for Executor {
                 self.residents.resume(now, serial);
                 self.fill_slots(now);
             }
-            Input::LeaseRanOut { serial } => self.left_slot(now, serial, None),
+            Input::LeaseExpired { serial } => self.left_slot(now, serial, None),
             Input::FinishAnswered { serial, outcome } => self.finish_answered(now, serial, outcome),
             Input::Recalled { serial } => self.recalled(now, serial),
             Input::Blocked { shard, serial } => self.blocked(now, shard, serial),
@@ -1196,7 +1231,7 @@ impl Machine for Executor {
                 if self.jobs.get(&serial).is_some_and(|held| held.is_cancelled) =>
             {
                 self.ended(serial);
-                self.tell_idle();
+                self.notify_if_idle();
             }
             Input::Unstarted { serial, .. } => self.returned(serial),
             Input::AwaitIdle => {
@@ -1204,8 +1239,8 @@ impl Machine for Executor {
                 let (waiting, ready) =
                     (std::mem::take(&mut self.waiting), std::mem::take(&mut self.ready));
                 self.release_waiting(waiting);
-                self.give_back(ready);
-                self.tell_idle();
+                self.release(ready);
+                self.notify_if_idle();
             }
             Input::Paused(is_paused) => {
                 if std::mem::replace(&mut self.is_paused, is_paused) && !is_paused {
@@ -1215,29 +1250,35 @@ impl Machine for Executor {
             Input::Flush => self.flush(now),
         }
         self.start_waiting(now);
-        self.review_isolation(now);
+        self.review_exclusive_run(now);
         self.review_outbox(now);
     }
 
     fn handle_timeout(&mut self, now: Instant) {
         while let Some((_, serial)) = self.record_again.pop_front_if(|(at, _)| *at <= now) {
             match self.jobs.get(&serial) {
-                Some(Held { stage: Stage::Starting { .. }, .. }) => self.ask_start(now, serial),
-                Some(Held { stage: Stage::Returning, .. }) => self.ask_unstart(serial),
+                Some(TrackedJob { phase: JobPhase::Starting { .. }, .. }) => {
+                    self.request_start(now, serial)
+                }
+                Some(TrackedJob { phase: JobPhase::Returning, .. }) => self.request_unstart(serial),
                 _ => self.record(serial),
             }
         }
         if self.kept.expire(now) {
             self.fill_slots(now);
         }
-        self.give_back_late(now);
+        self.release_late(now);
         if self.outlasted_at().is_some_and(|at| at <= now) {
             self.outlasted(STARTED_AHEAD_WAIT);
-            self.report(Report::Credit { more: 0, left: Vec::new(), pace: self.credits.pace() });
+            self.report(ExecutorReport::Credit {
+                more: 0,
+                left: Vec::new(),
+                pace: self.credits.pace(),
+            });
         }
         self.release_deferred(now);
         self.start_waiting(now);
-        self.review_isolation(now);
+        self.review_exclusive_run(now);
         if self.outbox.take_refill(now) {
             self.credits.refill();
             self.request_flush();
@@ -1251,8 +1292,9 @@ impl Machine for Executor {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let again = self.record_again.front().map(|(at, _)| *at);
-        let is_awaited = !self.is_paused && (self.is_isolating || !self.waiting.is_empty());
-        let first = self.solitude.poll_timeout(&self.shards).filter(|_| is_awaited);
+        let is_awaited =
+            !self.is_paused && (self.is_running_exclusively || !self.waiting.is_empty());
+        let first = self.exclusive_runs.poll_timeout(&self.shards).filter(|_| is_awaited);
         let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
         let kept = self.kept.poll_timeout();
         [again, first, ends, kept, self.deferred_until, self.ahead_until(), self.outlasted_at()]

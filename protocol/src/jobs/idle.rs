@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::Owner;
-use crate::limits::LAPSE_PAUSE;
+use crate::limits::LEASE_EXPIRY_DELAY;
 use crate::store::Upcoming;
 
 /// The pause between two readings.
@@ -17,7 +17,7 @@ const QUIET_READINGS: u32 = 3;
 
 /// One reading of the store and the node.
 #[derive(Clone, Debug, Default)]
-pub struct Reading {
+pub struct IdleReading {
     /// The leases of other nodes, with their renewals.
     pub leases: BTreeMap<Owner, u64>,
     /// The jobs that wait in the store for this node.
@@ -47,8 +47,8 @@ impl IdleWatch {
     }
 
     /// Takes in a reading, and returns `true` if the node is idle.
-    pub fn observe(&mut self, reading: &Reading) -> bool {
-        let Reading { leases, upcoming, has_claims, activity } = reading;
+    pub fn observe(&mut self, reading: &IdleReading) -> bool {
+        let IdleReading { leases, upcoming, has_claims, activity } = reading;
         let doubted = self.doubted.get_or_insert_with(|| leases.clone());
         // The interrupted jobs of an ended lease become due only after a delay, so take extra
         // readings.
@@ -60,7 +60,7 @@ impl IdleWatch {
             || upcoming.highest.is_some()
             || upcoming.due_in.is_some_and(|due_in| due_in <= self.horizon);
         self.missing = if has_lease_ended {
-            QUIET_READINGS + LAPSE_PAUSE.div_duration_f64(READING_PAUSE) as u32
+            QUIET_READINGS + LEASE_EXPIRY_DELAY.div_duration_f64(READING_PAUSE) as u32
         } else if is_busy {
             self.missing.max(QUIET_READINGS)
         } else {
@@ -76,7 +76,7 @@ mod tests {
     use crate::id::Generation;
 
     /// Returns how often `then` has to follow `first` until the node is idle.
-    fn readings(first: &Reading, then: &Reading) -> Option<u32> {
+    fn readings(first: &IdleReading, then: &IdleReading) -> Option<u32> {
         let mut watch = IdleWatch::new(Duration::from_secs(5));
         assert!(!watch.observe(first));
         (1..100).find(|_| watch.observe(then))
@@ -84,10 +84,10 @@ mod tests {
 
     #[test]
     fn due_and_claimed_jobs_keep_a_node_busy() {
-        let quiet = Reading::default();
+        let quiet = IdleReading::default();
         let waiting = |highest, due_in_s: Option<u64>| {
             let due_in = due_in_s.map(Duration::from_secs);
-            Reading {
+            IdleReading {
                 upcoming: Upcoming { highest, due_in, ..Upcoming::default() },
                 ..quiet.clone()
             }
@@ -96,21 +96,21 @@ mod tests {
             (waiting(None, Some(6)), Some(2)),
             (waiting(None, Some(5)), None),
             (waiting(Some(0), None), None),
-            (Reading { has_claims: true, ..quiet.clone() }, None),
-            (Reading { activity: 1, ..quiet.clone() }, Some(4)),
+            (IdleReading { has_claims: true, ..quiet.clone() }, None),
+            (IdleReading { activity: 1, ..quiet.clone() }, Some(4)),
         ] {
             assert_eq!(readings(&quiet, &then), expected, "{then:?}");
         }
     }
 
     #[test]
-    fn another_lease_has_to_be_renewed_or_to_end() {
+    fn node_is_not_idle_until_other_leases_renew_or_end() {
         let lease = |renewals: u64| {
             let owner = Owner { node: "a".parse().unwrap(), generation: Generation(1) };
-            Reading { leases: [(owner, renewals)].into(), ..Reading::default() }
+            IdleReading { leases: [(owner, renewals)].into(), ..IdleReading::default() }
         };
         assert_eq!(readings(&lease(4), &lease(4)), None);
         assert_eq!(readings(&lease(4), &lease(5)), Some(3));
-        assert_eq!(readings(&lease(4), &Reading::default()), Some(9));
+        assert_eq!(readings(&lease(4), &IdleReading::default()), Some(9));
     }
 }

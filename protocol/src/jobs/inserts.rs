@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_leaves_room_for_others_and_one_batch_may_be_as_large_as_any() {
+    fn flooding_tenant_leaves_room_for_others_and_for_a_maximal_batch() {
         let [a, b, c]: [Tenant; 3] = ["a", "b", "c"].map(|name| name.parse().unwrap());
         let mut it = Inserts::default();
         assert_eq!(flood(&mut it, &a), INSERTS_MAX / 2);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn large_arguments_wait_for_each_other_and_the_largest_batch_for_nobody() {
+    fn byte_limit_applies_unless_nothing_is_in_flight() {
         let tenant = "a".parse().unwrap();
         let mut it = Inserts::default();
         assert!(it.has_room_for(2 * INSERT_BYTES_MAX), "nothing else is there");

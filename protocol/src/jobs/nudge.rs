@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::hint::Hint;
 use crate::id::{JobId, NodeId, Tenant};
 use crate::time::micros;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 /// A wake-up that says the store has jobs for a node, now or after a delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ impl Nudge {
     }
 
     /// Converts the nudge into a datagram body.
-    pub fn to_peer(self) -> Body {
+    pub fn to_peer(self) -> DatagramBody {
         let due_in_ms = u32::try_from(micros(self.due_in).div_ceil(1_000)).unwrap_or(u32::MAX);
-        Body::Nudge { priority: self.priority, due_in_ms }
+        DatagramBody::Nudge { priority: self.priority, due_in_ms }
     }
 
     /// Merges two nudges, keeping the higher priority and the earlier due time.

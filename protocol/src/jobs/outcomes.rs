@@ -25,15 +25,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use early::EarlyLookups;
 use lookups::LookupQueue;
-use pace::Pace;
-use recent::Recent;
+use pace::LookupPacer;
+use recent::OutcomeCache;
 use watches::{OwnWatches, Watchers};
 
 use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
 use crate::limits::{
-    AWAITS_MAX, EARLY_LOOKUP_TICK, FINISHED_IDS_MAX, OUTCOME_POLL, TELL_AFTER, WATCH_TERM,
+    AWAITS_MAX, EARLY_LOOKUP_TICK, FINISHED_IDS_MAX, NOTIFY_ORIGINS_EVERY, OUTCOME_POLL, WATCH_TERM,
 };
 use crate::machine::Machine;
 use crate::store::{Cancelled, JobRow, StoreResult};
@@ -104,7 +104,7 @@ pub enum Effect {
         /// The caller.
         waiter: WaiterId,
         /// The reply.
-        answer: Answer,
+        answer: AwaitReply,
     },
     /// Look these jobs up in the store; [`Input::LookedUp`] is the answer. One is in flight at a time.
     LookUp {
@@ -112,14 +112,14 @@ pub enum Effect {
         jobs: Vec<JobId>,
     },
     /// Notify the node that accepted these jobs that they have finished.
-    Tell {
+    NotifyFinished {
         /// The node.
         node: NodeId,
         /// The jobs, at most [`FINISHED_IDS_MAX`].
         jobs: Vec<JobId>,
     },
     /// Notify a node, possibly this one, that one of its running jobs was cancelled.
-    TellCancelled {
+    NotifyCancelled {
         /// The node.
         node: NodeId,
     },
@@ -131,7 +131,7 @@ pub enum Effect {
 
 /// The reply to a caller that awaits an outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum AwaitReply {
     /// The job's outcome.
     Outcome(Recorded),
     /// The store has no such job.
@@ -144,11 +144,11 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct Outcomes {
     /// The node's id and next poll time. `None` in a process without jobs.
-    node: Option<Node>,
+    node: Option<NodePolling>,
     waiting: HashMap<JobId, Vec<WaiterId>>,
     waiting_count: usize,
-    recent: Recent,
-    pace: Pace,
+    recent: OutcomeCache,
+    pace: LookupPacer,
     to_look_up: LookupQueue,
     early: EarlyLookups,
     has_hints: bool,
@@ -163,16 +163,16 @@ pub struct Outcomes {
     ends_here: bool,
     /// The latest jobs that may have ended before anybody waited for them.
     unawaited: VecDeque<JobId>,
-    looking: bool,
+    is_lookup_in_flight: bool,
     /// The callers that came after the lookup in flight was sent.
     late: HashSet<WaiterId>,
-    to_tell: BTreeMap<NodeId, Vec<JobId>>,
-    tell_at: Option<Instant>,
+    to_notify: BTreeMap<NodeId, Vec<JobId>>,
+    notify_at: Option<Instant>,
     effects: VecDeque<Effect>,
 }
 
 #[derive(Debug)]
-struct Node {
+struct NodePolling {
     me: NodeId,
     next_poll: Instant,
 }
@@ -180,7 +180,7 @@ struct Node {
 impl Outcomes {
     /// Creates the state machine for the node `me`.
     pub fn new(me: NodeId, now: Instant) -> Self {
-        let node = Some(Node { me, next_poll: now + OUTCOME_POLL });
+        let node = Some(NodePolling { me, next_poll: now + OUTCOME_POLL });
         Self { node, ..Self::without_jobs() }
     }
 
@@ -196,8 +196,8 @@ impl Outcomes {
             node: None,
             waiting: HashMap::new(),
             waiting_count: 0,
-            recent: Recent::default(),
-            pace: Pace::default(),
+            recent: OutcomeCache::default(),
+            pace: LookupPacer::default(),
             to_look_up: LookupQueue::default(),
             early: EarlyLookups::default(),
             has_hints: true,
@@ -207,10 +207,10 @@ impl Outcomes {
             watchers: Watchers::default(),
             ends_here: false,
             unawaited: VecDeque::new(),
-            looking: false,
+            is_lookup_in_flight: false,
             late: HashSet::new(),
-            to_tell: BTreeMap::new(),
-            tell_at: None,
+            to_notify: BTreeMap::new(),
+            notify_at: None,
             effects: VecDeque::new(),
         }
     }
@@ -256,11 +256,11 @@ impl Outcomes {
 
     fn wait(&mut self, now: Instant, waiter: WaiterId, job: JobId, is_new: bool) {
         let answer = if let Some(recorded) = self.recent.get(job) {
-            Answer::Outcome(recorded.clone())
+            AwaitReply::Outcome(recorded.clone())
         } else if self.node.is_none() {
-            Answer::NoSuchJob(job)
+            AwaitReply::NoSuchJob(job)
         } else if self.waiting_count >= AWAITS_MAX {
-            Answer::Busy
+            AwaitReply::Busy
         } else {
             if !self.has_hints && !self.waiting.contains_key(&job) {
                 self.early.add(now, job);
@@ -268,12 +268,12 @@ impl Outcomes {
             self.waiting.entry(job).or_default().push(waiter);
             self.waiting_count += 1;
             self.watch(now, job, is_new && self.ends_here);
-            if self.looking {
+            if self.is_lookup_in_flight {
                 self.late.insert(waiter);
             }
             if is_new && !self.unawaited.contains(&job) {
                 self.early.add_once(now, job, self.ends_here);
-                return self.to_look_up.add_turn(job);
+                return self.to_look_up.add_to_rotation(job);
             }
             self.to_look_up.add(job);
             self.look_up();
@@ -291,8 +291,8 @@ impl Outcomes {
         }
         self.waiting.insert(job, vec![waiter]);
         self.waiting_count += 1;
-        self.late.extend(self.looking.then_some(waiter));
-        self.to_look_up.add_turn(job);
+        self.late.extend(self.is_lookup_in_flight.then_some(waiter));
+        self.to_look_up.add_to_rotation(job);
         // Concurrent callers share their lookups, and the pacing of hints would limit their rate.
         let overlaps = self.last_own.replace(job).is_some_and(|it| self.waiting.contains_key(&it));
         self.watch(now, job, overlaps);
@@ -312,16 +312,16 @@ impl Outcomes {
         });
         self.late.retain(|waiter| !gave_up.contains(waiter));
         self.pace.retain(|job| self.waiting.contains_key(job));
-        self.to_look_up.begin_turns(|job| self.waiting.contains_key(job));
+        self.to_look_up.begin_round(|job| self.waiting.contains_key(job));
         self.look_up();
     }
 
     fn ended(&mut self, now: Instant, job: JobId, origin: NodeId, recorded: Recorded) {
         self.notify_watchers(job);
         if self.node.as_ref().is_some_and(|node| node.me != origin) {
-            self.to_tell.entry(origin).or_default().push(job);
-            if self.tell_at.is_none() {
-                self.tell_origins(now);
+            self.to_notify.entry(origin).or_default().push(job);
+            if self.notify_at.is_none() {
+                self.notify_origins(now);
             }
         }
         match recorded {
@@ -337,7 +337,7 @@ impl Outcomes {
     fn may_have_ended(&mut self, jobs: impl IntoIterator<Item = JobId>) {
         for job in jobs {
             if self.waiting.contains_key(&job) {
-                self.to_look_up.mention(job);
+                self.to_look_up.prioritize(job);
             } else {
                 self.unawaited.truncate(FINISHED_IDS_MAX);
                 self.unawaited.push_front(job);
@@ -352,17 +352,17 @@ impl Outcomes {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
         let nodes: BTreeSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
-        let tell = nodes.into_iter().map(|node| Effect::TellCancelled { node });
+        let tell = nodes.into_iter().map(|node| Effect::NotifyCancelled { node });
         self.effects.extend(tell);
     }
 
     fn succeeded(&mut self, now: Instant, job: JobId, recorded: Recorded) {
-        self.answer(job, &Answer::Outcome(recorded.clone()));
+        self.answer(job, &AwaitReply::Outcome(recorded.clone()));
         self.recent.insert(now, job, recorded);
     }
 
     /// Replies to every caller that waits for `job`.
-    fn answer(&mut self, job: JobId, answer: &Answer) {
+    fn answer(&mut self, job: JobId, answer: &AwaitReply) {
         for waiter in self.waiting.remove(&job).unwrap_or_default() {
             self.waiting_count -= 1;
             self.late.remove(&waiter);
@@ -372,7 +372,7 @@ impl Outcomes {
 
     /// Replies to the callers that were waiting for `job` when the lookup was sent. A later caller
     /// may have enqueued or retried the job since it was read, and so waits for the next lookup.
-    fn answer_earlier(&mut self, job: JobId, answer: &Answer) {
+    fn answer_earlier(&mut self, job: JobId, answer: &AwaitReply) {
         let Some(waiters) = self.waiting.get_mut(&job) else { return };
         let late: Vec<_> = waiters.extract_if(.., |waiter| self.late.contains(waiter)).collect();
         self.answer(job, answer);
@@ -382,7 +382,7 @@ impl Outcomes {
     }
 
     fn looked_up(&mut self, now: Instant, asked: Vec<JobId>, answer: StoreResult<Vec<JobRow>>) {
-        self.looking = false;
+        self.is_lookup_in_flight = false;
         let waiting_before = self.waiting_count;
         // After a failed lookup, the periodic rotation looks the jobs up again.
         if let Ok(rows) = answer {
@@ -393,9 +393,9 @@ impl Outcomes {
                     Some(Some(success @ Recorded::Succeeded(_))) => {
                         self.succeeded(now, job, success);
                     }
-                    Some(Some(other)) => self.answer_earlier(job, &Answer::Outcome(other)),
+                    Some(Some(other)) => self.answer_earlier(job, &AwaitReply::Outcome(other)),
                     Some(None) => {}
-                    None => self.answer_earlier(job, &Answer::NoSuchJob(job)),
+                    None => self.answer_earlier(job, &AwaitReply::NoSuchJob(job)),
                 }
             }
         }
@@ -405,21 +405,22 @@ impl Outcomes {
     }
 
     fn look_up(&mut self) {
-        if self.looking || self.node.is_none() {
+        if self.is_lookup_in_flight || self.node.is_none() {
             return;
         }
         let jobs = self.to_look_up.next_batch(|job| self.waiting.contains_key(job));
         if !jobs.is_empty() {
-            self.looking = true;
+            self.is_lookup_in_flight = true;
             self.effects.push_back(Effect::LookUp { jobs });
         }
     }
 
-    fn tell_origins(&mut self, now: Instant) {
-        self.tell_at = (!self.to_tell.is_empty()).then_some(now + TELL_AFTER);
-        for (node, jobs) in std::mem::take(&mut self.to_tell) {
+    fn notify_origins(&mut self, now: Instant) {
+        self.notify_at = (!self.to_notify.is_empty()).then_some(now + NOTIFY_ORIGINS_EVERY);
+        for (node, jobs) in std::mem::take(&mut self.to_notify) {
             for jobs in jobs.chunks(FINISHED_IDS_MAX) {
-                self.effects.push_back(Effect::Tell { node: node.clone(), jobs: jobs.to_vec() });
+                self.effects
+                    .push_back(Effect::NotifyFinished { node: node.clone(), jobs: jobs.to_vec() });
             }
         }
     }
@@ -459,16 +460,16 @@ impl Machine for Outcomes {
 
     fn handle_timeout(&mut self, now: Instant) {
         self.recent.evict(now);
-        if self.tell_at.is_some_and(|at| at <= now) {
-            self.tell_origins(now);
+        if self.notify_at.is_some_and(|at| at <= now) {
+            self.notify_origins(now);
         }
         self.send_watches(now);
         self.watchers.expire(now);
         while let Some(job) = self.pace.pop(now) {
-            self.to_look_up.mention(job);
+            self.to_look_up.prioritize(job);
         }
         for job in self.early.take(now, |job| self.waiting.contains_key(job)) {
-            self.to_look_up.mention(job);
+            self.to_look_up.prioritize(job);
         }
         self.look_up();
         if let Some(node) = self.node.as_mut().filter(|node| node.next_poll <= now) {
@@ -485,7 +486,7 @@ impl Machine for Outcomes {
         let poll = self.node.as_ref().map(|node| node.next_poll);
         let watches = self.watches.as_ref().and_then(OwnWatches::next_deadline);
         let early = self.early.next_deadline().into_iter().chain(watches);
-        poll.into_iter().chain(self.tell_at).chain(early).chain(self.pace.next_deadline()).min()
+        poll.into_iter().chain(self.notify_at).chain(early).chain(self.pace.next_deadline()).min()
     }
 }
 

@@ -6,7 +6,7 @@ use crate::time::micros;
 
 /// How many jobs a node needs in advance to keep its slots busy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pace {
+pub struct ExecutorPace {
     /// The maximum number of concurrent jobs.
     pub slots: usize,
     /// The minimum capacity of the deque. It exceeds the configured one only if jobs are short.
@@ -24,7 +24,7 @@ pub struct Pace {
     pub is_batching: bool,
 }
 
-impl Pace {
+impl ExecutorPace {
     /// Returns how many jobs the slots finish in `time`, or 0 while none has run.
     pub fn jobs_within(&self, time: Duration) -> usize {
         let work_us = (self.slots as u64).saturating_mul(micros(time));

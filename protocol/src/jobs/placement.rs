@@ -16,7 +16,7 @@ use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::JobSpec;
 use crate::jobs::inserts::Inserts;
-use crate::jobs::runners::Runners;
+use crate::jobs::runners::MemberHandlers;
 use crate::limits::{ARGUMENT_BYTES_MAX, INSERTS_MAX, KEY_BYTES_MAX, PREREQUISITES_MAX};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 
@@ -34,7 +34,7 @@ pub type KnownHandlers = BTreeMap<HandlerName, RunsAt>;
 
 /// The reason for rejecting a batch. None of its jobs is stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum EnqueueRefusal {
     /// The node is shutting down.
     #[error("the node is shutting down and no longer accepts jobs")]
     Closed,
@@ -92,7 +92,7 @@ pub enum Refusal {
 
 /// Decides on which node a job belongs, and whether it is accepted.
 #[derive(Debug)]
-pub struct Placement {
+pub struct JobPlacement {
     me: NodeId,
     handlers: KnownHandlers,
     /// The handlers of this node's durable actors.
@@ -100,21 +100,21 @@ pub struct Placement {
     /// The tenants whose messages to durable actors wait too long, each with its current delay.
     late_messages: BTreeMap<Tenant, Duration>,
     ring: Arc<HashRing>,
-    runners: Runners,
+    runners: MemberHandlers,
     rng: fastrand::Rng,
     inserts: Inserts,
     /// Whether this node is shutting down and starts no more jobs.
     is_leaving: bool,
 }
 
-impl Placement {
+impl JobPlacement {
     /// Creates the placement of node `me`, which runs the handlers `here` and accepts jobs of
     /// `handlers`. It knows no peers yet. `seed` decides which members get the jobs that this node
     /// cannot run.
     pub fn new(me: NodeId, here: HandlerSet, handlers: KnownHandlers, seed: u64) -> Self {
         Self {
             ring: Arc::new(HashRing::new(VIRTUAL_NODES)),
-            runners: Runners::new(me.clone(), here),
+            runners: MemberHandlers::new(me.clone(), here),
             me,
             handlers,
             hosted: BTreeSet::new(),
@@ -152,12 +152,12 @@ impl Placement {
     }
 
     /// Returns the table of each member's handlers.
-    pub fn runners(&self) -> &Runners {
+    pub fn runners(&self) -> &MemberHandlers {
         &self.runners
     }
 
     /// Returns the table of each member's handlers, for updating.
-    pub fn runners_mut(&mut self) -> &mut Runners {
+    pub fn runners_mut(&mut self) -> &mut MemberHandlers {
         &mut self.runners
     }
 
@@ -177,22 +177,22 @@ impl Placement {
         &mut self,
         jobs: impl ExactSizeIterator<Item = JobSpec>,
         overload: impl Fn(&Tenant) -> Option<Duration>,
-    ) -> Result<Vec<Arc<JobSpec>>, Refusal> {
+    ) -> Result<Vec<Arc<JobSpec>>, EnqueueRefusal> {
         let n = jobs.len();
         if n > INSERTS_MAX {
-            return Err(Refusal::BatchTooLarge(n));
+            return Err(EnqueueRefusal::BatchTooLarge(n));
         }
         if !self.inserts.has_room(n) {
-            return Err(Refusal::Busy(self.inserts.total()));
+            return Err(EnqueueRefusal::Busy(self.inserts.total()));
         }
         let specs: Vec<Arc<JobSpec>> =
             jobs.map(|job| self.check(job).map(Arc::new)).collect::<Result<_, _>>()?;
         let prerequisites = specs.iter().map(|spec| spec.terms.prerequisites().len()).sum();
         if prerequisites > PREREQUISITES_MAX {
-            return Err(Refusal::TooManyPrerequisites(prerequisites));
+            return Err(EnqueueRefusal::TooManyPrerequisites(prerequisites));
         }
         if !self.inserts.has_room_for(specs.iter().map(|spec| bytes(spec)).sum()) {
-            return Err(Refusal::Busy(self.inserts.total()));
+            return Err(EnqueueRefusal::Busy(self.inserts.total()));
         }
         let mut by_tenant = BTreeMap::<&Tenant, (usize, bool)>::new();
         for spec in &specs {
@@ -203,24 +203,24 @@ impl Placement {
             } else if !self.is_leaving
                 && let Some(&waited) = self.late_messages.get(&spec.tenant)
             {
-                return Err(Refusal::Overloaded { tenant: spec.tenant.clone(), waited });
+                return Err(EnqueueRefusal::Overloaded { tenant: spec.tenant.clone(), waited });
             }
         }
         for (tenant, (jobs, needs_slot)) in by_tenant {
             if needs_slot && let Some(waited) = overload(tenant) {
-                return Err(Refusal::Overloaded { tenant: tenant.clone(), waited });
+                return Err(EnqueueRefusal::Overloaded { tenant: tenant.clone(), waited });
             }
             if let Some(waiting) = self.inserts.excess(tenant, jobs) {
-                return Err(Refusal::TenantBusy { tenant: tenant.clone(), waiting });
+                return Err(EnqueueRefusal::TenantBusy { tenant: tenant.clone(), waiting });
             }
         }
         specs.iter().for_each(|spec| self.inserts.begin(&spec.tenant, bytes(spec)));
         Ok(specs)
     }
 
-    fn check(&self, job: JobSpec) -> Result<JobSpec, Refusal> {
+    fn check(&self, job: JobSpec) -> Result<JobSpec, EnqueueRefusal> {
         if !self.handlers.contains_key(&job.handler) {
-            return Err(Refusal::UnknownHandler(job.handler));
+            return Err(EnqueueRefusal::UnknownHandler(job.handler));
         }
         check_job(job)
     }
@@ -264,14 +264,16 @@ impl Placement {
 /// # Errors
 ///
 /// Returns the first limit that the job exceeds.
-pub fn check_job(job: JobSpec) -> Result<JobSpec, Refusal> {
+pub fn check_job(job: JobSpec) -> Result<JobSpec, EnqueueRefusal> {
     let keys = [&job.key, &job.terms.unique, &job.terms.serial].into_iter().flatten();
     let longest = keys.map(|key| key.len()).max().unwrap_or_default();
     match job.arguments.len() {
-        bytes if bytes > ARGUMENT_BYTES_MAX => Err(Refusal::ArgumentsTooLarge(bytes)),
-        _ if longest > KEY_BYTES_MAX => Err(Refusal::KeyTooLong(longest)),
-        _ if job.max_attempts == 0 => Err(Refusal::NoAttempts),
-        _ if job.overrides.timeout.is_some_and(|limit| limit.is_zero()) => Err(Refusal::NoTime),
+        bytes if bytes > ARGUMENT_BYTES_MAX => Err(EnqueueRefusal::ArgumentsTooLarge(bytes)),
+        _ if longest > KEY_BYTES_MAX => Err(EnqueueRefusal::KeyTooLong(longest)),
+        _ if job.max_attempts == 0 => Err(EnqueueRefusal::NoAttempts),
+        _ if job.overrides.timeout.is_some_and(|limit| limit.is_zero()) => {
+            Err(EnqueueRefusal::NoTime)
+        }
         _ => Ok(job),
     }
 }
@@ -290,13 +292,13 @@ mod tests {
 
     /// Creates the placement of node "a", which runs "digest" and knows that "archive" runs
     /// elsewhere.
-    fn placement(seed: u64) -> Placement {
+    fn placement(seed: u64) -> JobPlacement {
         let known = [("digest", RunsAt::Here), ("archive", RunsAt::Elsewhere)];
         let known = known.map(|(name, at)| (handler(name), at));
-        Placement::new(node("a"), handlers(&["digest"]), known.into(), seed)
+        JobPlacement::new(node("a"), handlers(&["digest"]), known.into(), seed)
     }
 
-    fn tell(it: &mut Placement, others: &[(&str, &[&str])]) {
+    fn set_peers(it: &mut JobPlacement, others: &[(&str, &[&str])]) {
         let sets = others.iter().map(|(name, names)| (node(name), handlers(names)));
         let sets: Vec<_> = sets.collect();
         let digests = sets.iter().map(|(node, set)| (node.clone(), set.digest()));
@@ -311,14 +313,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_belongs_to_its_owner_among_those_that_run_it_and_a_job_without_one_to_its_acceptor() {
+    fn keyed_job_goes_to_a_capable_owner_and_unkeyed_job_stays_local() {
         let mut it = placement(1);
         assert_eq!(it.place(&keyed("k")), node("a"), "nobody is on the ring");
         assert!(!it.owns(&keyed("k")) && it.owns(&spec(1)));
         let ring = Arc::new(HashRing::from_members(["a", "b", "c", "d"].map(node), 8));
         it.set_ring(Arc::clone(&ring));
         let both: &[&str] = &["digest", "archive"];
-        tell(&mut it, &[("b", both), ("c", &["digest"]), ("d", &["archive"])]);
+        set_peers(&mut it, &[("b", both), ("c", &["digest"]), ("d", &["archive"])]);
         let (mut of_digest, mut of_archive) = (BTreeSet::new(), BTreeSet::new());
         for key in (0..50).map(|n| n.to_string()) {
             let owner = ring.owner_among(&key, |id| *id != node("d")).unwrap().clone();
@@ -336,30 +338,30 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_this_node_cannot_run_is_for_a_member_that_can_by_the_seed() {
+    fn job_without_a_local_handler_goes_to_a_random_capable_member() {
         let mut it = placement(7);
         let archive = JobSpec { handler: handler("archive"), ..spec(1) };
         assert_eq!(it.place(&archive), node("a"), "there is nobody else");
         let others: &[(&str, &[&str])] =
             &[("b", &["archive"]), ("c", &["archive", "x"]), ("d", &["digest"])];
-        tell(&mut it, others);
+        set_peers(&mut it, others);
         let places: Vec<NodeId> = (0..20).map(|_| it.place(&archive)).collect();
         assert_eq!(places.iter().collect::<BTreeSet<_>>(), [&node("b"), &node("c")].into());
         let mut again = placement(7);
         assert_eq!(again.place(&archive), node("a"));
-        tell(&mut again, others);
+        set_peers(&mut again, others);
         assert_eq!((0..20).map(|_| again.place(&archive)).collect::<Vec<_>>(), places);
         assert!(!it.owns(&archive), "it is never kept for this node");
     }
 
     #[test]
-    fn the_jobs_of_a_node_that_leaves_are_for_others_where_any_can_run_them() {
+    fn leaving_node_places_jobs_on_capable_peers() {
         let mut it = placement(1);
         it.set_ring(Arc::new(HashRing::from_members(["a", "b"].map(node), 8)));
         it.leave();
         let jobs = || (0..20).map(|n| keyed(&n.to_string())).chain([spec(1)]);
         assert!(jobs().all(|job| it.place(&job) == node("a")), "there is nobody else");
-        tell(&mut it, &[("b", &["digest"])]);
+        set_peers(&mut it, &[("b", &["digest"])]);
         assert!(jobs().all(|job| it.place(&job) == node("b")));
     }
 
@@ -367,27 +369,27 @@ mod tests {
     fn all_jobs_of_a_batch_are_admitted_or_none() {
         let mut it = placement(1);
         let unknown = JobSpec { handler: handler("nobody"), ..spec(2) };
-        let refused = it.admit([spec(1), unknown].into_iter(), calm);
-        assert_eq!(refused, Err(Refusal::UnknownHandler(handler("nobody"))));
+        let refused = it.admit([spec(1), unknown].into_iter(), no_overload);
+        assert_eq!(refused, Err(EnqueueRefusal::UnknownHandler(handler("nobody"))));
         let arguments = "x".repeat(ARGUMENT_BYTES_MAX + 1).into();
-        let refused = it.admit([JobSpec { arguments, ..spec(1) }].into_iter(), calm);
-        assert_eq!(refused, Err(Refusal::ArgumentsTooLarge(ARGUMENT_BYTES_MAX + 1)));
-        let refused = it.admit([keyed(&"k".repeat(KEY_BYTES_MAX + 1))].into_iter(), calm);
-        assert_eq!(refused, Err(Refusal::KeyTooLong(KEY_BYTES_MAX + 1)));
-        let refused = it.admit([JobSpec { max_attempts: 0, ..spec(1) }].into_iter(), calm);
-        assert_eq!(refused, Err(Refusal::NoAttempts));
+        let refused = it.admit([JobSpec { arguments, ..spec(1) }].into_iter(), no_overload);
+        assert_eq!(refused, Err(EnqueueRefusal::ArgumentsTooLarge(ARGUMENT_BYTES_MAX + 1)));
+        let refused = it.admit([keyed(&"k".repeat(KEY_BYTES_MAX + 1))].into_iter(), no_overload);
+        assert_eq!(refused, Err(EnqueueRefusal::KeyTooLong(KEY_BYTES_MAX + 1)));
+        let refused = it.admit([JobSpec { max_attempts: 0, ..spec(1) }].into_iter(), no_overload);
+        assert_eq!(refused, Err(EnqueueRefusal::NoAttempts));
         let overrides = Overrides { retry: None, timeout: Some(Duration::ZERO) };
-        let refused = it.admit([JobSpec { overrides, ..spec(1) }].into_iter(), calm);
-        assert_eq!(refused, Err(Refusal::NoTime));
+        let refused = it.admit([JobSpec { overrides, ..spec(1) }].into_iter(), no_overload);
+        assert_eq!(refused, Err(EnqueueRefusal::NoTime));
         assert_eq!(it.in_flight(), 0);
         let archive = JobSpec { handler: handler("archive"), ..spec(2) };
-        let admitted = it.admit([spec(1), archive.clone()].into_iter(), calm);
+        let admitted = it.admit([spec(1), archive.clone()].into_iter(), no_overload);
         assert_eq!(admitted, Ok(vec![Arc::new(spec(1)), Arc::new(archive)]));
         assert_eq!(it.in_flight(), 2);
     }
 
     #[test]
-    fn overload_of_jobs_refuses_no_message_to_an_actor() {
+    fn job_overload_does_not_reject_actor_messages() {
         let overload = |_: &Tenant| Some(Duration::from_secs(2));
         for (name, is_hosted, is_admitted) in
             [("digest", true, true), ("archive", false, true), ("digest", false, false)]
@@ -402,44 +404,48 @@ mod tests {
     }
 
     /// An overload check that never reports overload.
-    fn calm(_: &Tenant) -> Option<Duration> {
+    fn no_overload(_: &Tenant) -> Option<Duration> {
         None
     }
 
     #[test]
-    fn jobs_that_wait_for_the_store_are_bounded_and_a_refused_batch_is_never_built() {
+    fn inserts_in_flight_are_bounded_and_refused_batch_is_never_built() {
         let mut it = placement(1);
         let unbuilt = |n: usize| (0..n).map(|_| -> JobSpec { panic!("a refused job was built") });
-        let refused = it.admit(unbuilt(INSERTS_MAX + 1), calm);
-        assert_eq!(refused, Err(Refusal::BatchTooLarge(INSERTS_MAX + 1)));
+        let refused = it.admit(unbuilt(INSERTS_MAX + 1), no_overload);
+        assert_eq!(refused, Err(EnqueueRefusal::BatchTooLarge(INSERTS_MAX + 1)));
         let of = |name: &str, n| {
             let tenant: Tenant = name.parse().unwrap();
             (0..n).map(move |_| JobSpec { tenant: tenant.clone(), ..spec(1) })
         };
-        it.admit(of("loud", INSERTS_MAX), calm).unwrap();
-        let busy = Refusal::TenantBusy { tenant: "loud".parse().unwrap(), waiting: INSERTS_MAX };
-        assert_eq!(it.admit(of("loud", 1), calm), Err(busy));
-        let too_many = it.admit(of("quiet", INSERTS_MAX), calm);
-        assert!(matches!(too_many, Err(Refusal::TenantBusy { waiting: 0, .. })), "{too_many:?}");
+        it.admit(of("loud", INSERTS_MAX), no_overload).unwrap();
+        let busy =
+            EnqueueRefusal::TenantBusy { tenant: "loud".parse().unwrap(), waiting: INSERTS_MAX };
+        assert_eq!(it.admit(of("loud", 1), no_overload), Err(busy));
+        let too_many = it.admit(of("quiet", INSERTS_MAX), no_overload);
+        assert!(
+            matches!(too_many, Err(EnqueueRefusal::TenantBusy { waiting: 0, .. })),
+            "{too_many:?}"
+        );
         let most = INSERTS_TOTAL_MAX - INSERTS_MAX - INSERTS_KEPT;
-        it.admit(of("quiet", most), calm).unwrap();
+        it.admit(of("quiet", most), no_overload).unwrap();
         for n in 0..16 {
-            it.admit(of(&format!("t{n}"), INSERTS_SHARE_MIN), calm).unwrap();
+            it.admit(of(&format!("t{n}"), INSERTS_SHARE_MIN), no_overload).unwrap();
         }
-        assert_eq!(it.admit(unbuilt(1), calm), Err(Refusal::Busy(INSERTS_TOTAL_MAX)));
+        assert_eq!(it.admit(unbuilt(1), no_overload), Err(EnqueueRefusal::Busy(INSERTS_TOTAL_MAX)));
         of("loud", 1).for_each(|job| it.answered(&job));
         assert_eq!(it.in_flight(), INSERTS_TOTAL_MAX - 1);
-        it.admit(of("other", 1), calm).unwrap();
+        it.admit(of("other", 1), no_overload).unwrap();
     }
 
     #[test]
-    fn a_batch_with_a_job_of_a_tenant_that_is_overloaded_is_refused() {
+    fn batch_containing_an_overloaded_tenants_job_is_refused() {
         let mut it = placement(1);
         let (loud, waited): (Tenant, _) = ("loud".parse().unwrap(), Duration::from_secs(2));
         let overload = |tenant: &Tenant| (*tenant == loud).then_some(waited);
         let job = JobSpec { tenant: loud.clone(), ..spec(2) };
         let refused = it.admit([spec(1), job].into_iter(), overload);
-        assert_eq!(refused, Err(Refusal::Overloaded { tenant: loud.clone(), waited }));
+        assert_eq!(refused, Err(EnqueueRefusal::Overloaded { tenant: loud.clone(), waited }));
         assert_eq!((it.in_flight(), it.admit([spec(1)].into_iter(), overload).is_ok()), (0, true));
     }
 }

@@ -1,6 +1,6 @@
 //! Decides when a node asks the store for jobs.
 //!
-//! The `Poller` knows only the notifications and replies that the node has received about the
+//! The `ClaimPoller` knows only the notifications and replies that the node has received about the
 //! store. It holds no deque space and no jobs: the dispatcher asks it whether a claim is due, and
 //! sizes the claim itself.
 //!
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::wakes::Wakes;
+use self::wakes::WakeLimiter;
 use super::nudge::{Notice, Nudge};
 use super::roles::Roles;
 use crate::backoff::backoff;
@@ -43,7 +43,7 @@ use crate::time::Instant;
 
 /// The number of polls for which the result of a due check is cached. Jobs that are scheduled in
 /// the meantime cause a nudge.
-const LOOKS_KEPT: u32 = 10;
+const DUE_CHECK_CACHED_POLLS: u32 = 10;
 
 /// The settings of polling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub fn poll_jitter(id: &NodeId, period: Duration) -> Duration {
 
 /// The reasons for a claim that have accumulated since the last one.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct ClaimTrigger {
     /// The highest priority that was reported. Queued jobs below it make room.
     pub(crate) priority: Option<i16>,
     /// Whether a due job was reported, which some member of the group has to take.
@@ -93,7 +93,7 @@ pub(crate) enum Fill {
 
 /// The state of a node's due checks.
 #[derive(Clone, Copy, Debug, Default)]
-struct Looks {
+struct DueChecks {
     /// When the store last answered a claim, or a check was sent.
     checked_at: Option<Instant>,
     /// Whether to check without waiting for the poll interval.
@@ -110,14 +110,14 @@ struct Looks {
 
 /// Schedules a node's claims and due checks.
 #[derive(Debug, Default)]
-pub(crate) struct Poller {
+pub(crate) struct ClaimPoller {
     /// The poll interval with this node's jitter.
     interval: Duration,
-    wakes: Wakes,
+    wakes: WakeLimiter,
     is_unannounced: bool,
     /// The end of the window in which this node polls quickly.
     window: Option<Instant>,
-    news: Option<News>,
+    trigger: Option<ClaimTrigger>,
     /// When reported jobs become due, and their highest priority.
     expected: Option<(Instant, i16)>,
     /// When the store was found empty, and when its next job is due as far as is known.
@@ -126,8 +126,8 @@ pub(crate) struct Poller {
     /// When to claim, if nothing happens before.
     claim_at: Option<Instant>,
     /// Whether the node has no room for jobs, so that it sends due checks instead of claims.
-    is_content: bool,
-    looks: Looks,
+    is_saturated: bool,
+    checks: DueChecks,
     failures: u32,
     /// Until when no claim is sent, because the last one failed or the peers go first.
     blocked_until: Instant,
@@ -135,7 +135,7 @@ pub(crate) struct Poller {
     retries_until: Instant,
 }
 
-impl Poller {
+impl ClaimPoller {
     /// Creates a poller whose first claim is due at once.
     pub(crate) fn new(id: &NodeId, config: PollConfig) -> Self {
         let interval = config.poll_interval.saturating_add(poll_jitter(id, config.protocol_period));
@@ -148,14 +148,14 @@ impl Poller {
     /// and has requeued this node's earlier jobs.
     pub(crate) fn restart(&mut self) {
         (self.failures, self.blocked_until, self.empty) = (0, Instant::ZERO, None);
-        self.forget_look();
+        self.invalidate_check();
     }
 
     /// Records that the store may have jobs again, without waking other members.
-    pub(crate) fn changed(&mut self, priority: Option<i16>) -> &mut News {
-        let news = self.news.get_or_insert_default();
-        news.priority = news.priority.max(priority);
-        news
+    pub(crate) fn changed(&mut self, priority: Option<i16>) -> &mut ClaimTrigger {
+        let trigger = self.trigger.get_or_insert_default();
+        trigger.priority = trigger.priority.max(priority);
+        trigger
     }
 
     pub(crate) fn nudged(&mut self, now: Instant, nudge: Nudge, roles: &Roles) {
@@ -174,7 +174,7 @@ impl Poller {
             return;
         }
         // Only the first due time is remembered, so the store must be asked for the next one.
-        self.forget_look();
+        self.invalidate_check();
         let (at, highest) = self.expected.unwrap_or((Instant::FAR_FUTURE, priority));
         self.expected = Some((at.min(now + due_in), highest.max(priority)));
     }
@@ -183,7 +183,7 @@ impl Poller {
         match notice {
             Notice::Nudge(nudge) | Notice::For(_, nudge) => {
                 // Jobs whose prerequisites have finished may still have a delay.
-                self.forget_look();
+                self.invalidate_check();
                 self.reported(now, nudge);
             }
             Notice::Announced { node, nudge, ticket } => {
@@ -208,20 +208,20 @@ impl Poller {
     }
 
     /// Handles the reply to a due check. Returns `true` if the check was a poll and has found jobs.
-    pub(crate) fn looked(&mut self, now: Instant, upcoming: &Upcoming, roles: &Roles) -> bool {
-        let has_found = std::mem::take(&mut self.looks.is_poll) && !upcoming.tenants.is_empty();
+    pub(crate) fn due_checked(&mut self, now: Instant, upcoming: &Upcoming, roles: &Roles) -> bool {
+        let has_found = std::mem::take(&mut self.checks.is_poll) && !upcoming.tenants.is_empty();
         let is_moved = |due_in| now + due_in < self.retries_until + RETRY_HEAD_START;
         let due_in =
             upcoming.due_in.map(|it| if is_moved(it) { it + RETRY_HEAD_START } else { it });
-        if std::mem::take(&mut self.looks.is_fresh) {
-            let kept = self.period(roles).max(self.interval).saturating_mul(LOOKS_KEPT);
-            self.looks.quiet_until = now + due_in.unwrap_or(Duration::MAX).min(kept);
+        if std::mem::take(&mut self.checks.is_fresh) {
+            let kept = self.period(roles).max(self.interval).saturating_mul(DUE_CHECK_CACHED_POLLS);
+            self.checks.quiet_until = now + due_in.unwrap_or(Duration::MAX).min(kept);
         }
         self.empty = self.empty.filter(|_| !has_found);
         if let Some(((_, due_at), due_in)) = self.empty.as_mut().zip(due_in) {
             *due_at = (now + due_in).min(*due_at);
         }
-        if self.is_content {
+        if self.is_saturated {
             // The upcoming job's priority is unknown, so assume the highest for one claim.
             if let Some(due_in) = due_in.filter(|due_in| *due_in < self.interval) {
                 self.reported(now, Nudge { priority: i16::MAX, due_in });
@@ -248,46 +248,46 @@ impl Poller {
     }
 
     fn due_at(&self, period: Duration) -> Instant {
-        let empty = self.empty.filter(|_| self.news.is_none());
+        let empty = self.empty.filter(|_| self.trigger.is_none());
         let until = empty.map_or(Instant::ZERO, |(at, due_at)| due_at.min(at + period));
         until.max(self.blocked_until)
     }
 
     /// Takes the accumulated reasons for the next claim.
-    pub(crate) fn take_news(&mut self) -> News {
-        self.empty = self.empty.filter(|_| self.news.is_none());
-        self.news.take().unwrap_or_default()
+    pub(crate) fn take_trigger(&mut self) -> ClaimTrigger {
+        self.empty = self.empty.filter(|_| self.trigger.is_none());
+        self.trigger.take().unwrap_or_default()
     }
 
     /// Keeps the report of a due job for the next claim, or for a wake if the node has no room.
-    pub(crate) fn keep_report(&mut self, news: News) {
-        if news.has_job {
+    pub(crate) fn keep_report(&mut self, trigger: ClaimTrigger) {
+        if trigger.has_job {
             self.changed(None).has_job = true;
         }
     }
 
     /// Records that a claim is due but the node has no room.
-    pub(crate) fn decline(&mut self, now: Instant, news: News, roles: &Roles) {
-        if news.has_job || news.is_probe || self.window.is_some() {
+    pub(crate) fn decline(&mut self, now: Instant, trigger: ClaimTrigger, roles: &Roles) {
+        if trigger.has_job || trigger.is_probe || self.window.is_some() {
             self.wakes.request();
         }
         // The group's poller may be leaving jobs to its peers, so they must check for waiting
         // tenants themselves.
-        let is_stale = self.looks.checked_at.is_some_and(|at| at + self.interval <= now);
-        self.looks.is_due |=
-            news.priority.is_some() && is_stale && !roles.is_poller() && self.window.is_none();
+        let is_stale = self.checks.checked_at.is_some_and(|at| at + self.interval <= now);
+        self.checks.is_due |=
+            trigger.priority.is_some() && is_stale && !roles.is_poller() && self.window.is_none();
     }
 
     /// Sets the timers of a node that has no claim in flight.
     pub(crate) fn wait(&mut self, now: Instant, is_low: bool, roles: &Roles) {
         let due_at = self.due_at(self.period(roles));
-        self.is_content = due_at <= now || !(is_low || self.news.is_some());
+        self.is_saturated = due_at <= now || !(is_low || self.trigger.is_some());
         self.claim_at = match self.window {
             Some(_) if due_at <= now => Some(now + FAST_POLL),
-            None if self.is_content => None,
+            None if self.is_saturated => None,
             _ => Some(due_at),
         };
-        self.looks.checked_at.get_or_insert(now);
+        self.checks.checked_at.get_or_insert(now);
     }
 
     /// Sends no claim before `until`, and then one for a job of this priority.
@@ -298,7 +298,7 @@ impl Poller {
 
     /// Records that a claim was sent.
     pub(crate) fn begin_claim(&mut self) {
-        (self.empty, self.claim_at, self.is_content) = (None, None, false);
+        (self.empty, self.claim_at, self.is_saturated) = (None, None, false);
     }
 
     pub(crate) fn failed(&mut self, now: Instant) {
@@ -311,39 +311,40 @@ impl Poller {
     pub(crate) fn claimed(
         &mut self,
         now: Instant,
-        news: News,
+        trigger: ClaimTrigger,
         (jobs, fill): (&[ClaimedJob], Fill),
         roles: &Roles,
     ) -> bool {
-        let is_empty = fill == Fill::Short && self.news.is_none();
-        (self.failures, self.looks.checked_at) = (0, Some(now));
+        let is_empty = fill == Fill::Short && self.trigger.is_none();
+        (self.failures, self.checks.checked_at) = (0, Some(now));
         if !jobs.is_empty() && self.is_unannounced && roles.finds_unannounced() {
             self.window = Some(now + FAST_POLL_WINDOW);
         }
         // Only a due check reveals a reported job's delay, or when a rate limit admits the next
         // jobs.
-        if (jobs.is_empty() && news.has_job) || jobs.iter().any(|job| job.permit != Permit::None) {
-            self.forget_look();
+        if (jobs.is_empty() && trigger.has_job) || jobs.iter().any(|job| job.permit != Permit::None)
+        {
+            self.invalidate_check();
         }
         let priorities = || jobs.iter().map(|job| job.spec.priority);
         // Either another node has the reported job, or this claim began at the lowest priority. One
         // due check determines which. `MAX` stands for any priority.
-        let missed = priorities().max().zip(news.priority);
+        let missed = priorities().max().zip(trigger.priority);
         let has_missed = missed.is_some_and(|(got, above)| got < above && above < i16::MAX);
-        self.looks.is_due = has_missed && !self.looks.has_missed;
-        self.looks.has_missed = has_missed;
+        self.checks.is_due = has_missed && !self.checks.has_missed;
+        self.checks.has_missed = has_missed;
         match (fill, std::mem::replace(&mut self.was_full, fill != Fill::Short)) {
             (Fill::Short, _) => {}
             (Fill::Share, false) => self.changed(None).is_probe = true,
             _ => self.wakes.found_backlog(now, self.interval),
         }
         if is_empty {
-            let is_quiet = now < self.looks.quiet_until;
-            let due_at = if is_quiet { self.looks.quiet_until } else { Instant::FAR_FUTURE };
+            let is_quiet = now < self.checks.quiet_until;
+            let due_at = if is_quiet { self.checks.quiet_until } else { Instant::FAR_FUTURE };
             self.empty = Some((now, due_at));
-        } else if news.priority.is_some() && priorities().min() >= news.priority {
+        } else if trigger.priority.is_some() && priorities().min() >= trigger.priority {
             // More jobs of the reported priority may wait.
-            self.changed(news.priority);
+            self.changed(trigger.priority);
         }
         is_empty
     }
@@ -353,7 +354,7 @@ impl Poller {
     pub(crate) fn wake_for_excluded(
         &mut self,
         now: Instant,
-        (news, got): (News, usize),
+        (trigger, got): (ClaimTrigger, usize),
         (has_exclusions, leaves_jobs): (bool, bool),
         roles: &Roles,
     ) {
@@ -361,7 +362,7 @@ impl Poller {
             self.wakes.found_empty();
         }
         let is_regular_poll = got == 0 && roles.is_poller() && self.period(roles) == self.interval;
-        let is_first_to_know = news.has_job || is_regular_poll;
+        let is_first_to_know = trigger.has_job || is_regular_poll;
         if (leaves_jobs && is_first_to_know) || (has_exclusions && self.window.is_some()) {
             self.wakes.request();
         } else if has_exclusions {
@@ -401,43 +402,48 @@ impl Poller {
 
     /// Returns `true` if a due check has to follow a short claim, to learn when the next job is
     /// due.
-    pub(crate) fn look_after_claim(&mut self, now: Instant) -> bool {
-        let looks = now >= self.looks.quiet_until && self.window.is_none();
-        self.looks.is_fresh |= looks;
-        looks
+    pub(crate) fn check_after_claim(&mut self, now: Instant) -> bool {
+        let checks = now >= self.checks.quiet_until && self.window.is_none();
+        self.checks.is_fresh |= checks;
+        checks
     }
 
-    fn forget_look(&mut self) {
-        (self.looks.quiet_until, self.looks.is_fresh) = (Instant::ZERO, false);
+    fn invalidate_check(&mut self) {
+        (self.checks.quiet_until, self.checks.is_fresh) = (Instant::ZERO, false);
     }
 
     /// Returns when a node without room sends its next due check.
-    fn look_at(&self, roles: &Roles) -> Option<Instant> {
+    fn next_check_at(&self, roles: &Roles) -> Option<Instant> {
         let period = match self.window {
-            _ if self.looks.is_due => Duration::ZERO,
+            _ if self.checks.is_due => Duration::ZERO,
             // A steady stream of announcements keeps the window open indefinitely.
             Some(_) => self.interval.max(FAST_POLL_WINDOW),
             None => self.period(roles),
         };
-        self.looks.checked_at.filter(|_| self.is_content).map(|at| at + period)
+        self.checks.checked_at.filter(|_| self.is_saturated).map(|at| at + period)
     }
 
     /// Handles the deadlines that have passed. Returns `true` if the node has to send a due check.
     pub(crate) fn handle_timeout(&mut self, now: Instant, roles: &Roles) -> bool {
         self.claim_at.take_if(|at| *at <= now);
         if let Some((_, priority)) = self.expected.take_if(|(at, _)| *at <= now) {
-            self.forget_look();
+            self.invalidate_check();
             self.reported(now, Nudge::now(priority));
         }
         // Unannounced jobs may have a delay, which only a due check reveals.
         let has_window_ended = self.window.take_if(|end| *end <= now).is_some();
-        let looks = has_window_ended || self.look_at(roles).is_some_and(|at| at <= now);
-        if looks {
+        let checks = has_window_ended || self.next_check_at(roles).is_some_and(|at| at <= now);
+        if checks {
             let checked_at = Some(now);
-            self.looks =
-                Looks { checked_at, is_due: false, is_fresh: true, is_poll: true, ..self.looks };
+            self.checks = DueChecks {
+                checked_at,
+                is_due: false,
+                is_fresh: true,
+                is_poll: true,
+                ..self.checks
+            };
         }
-        looks
+        checks
     }
 
     /// Returns `true` if the group must be woken now.
@@ -447,7 +453,7 @@ impl Poller {
 
     pub(crate) fn poll_timeout(&self, roles: &Roles) -> Option<Instant> {
         let expected = self.expected.map(|(at, _)| at);
-        let deadlines = [self.claim_at, self.look_at(roles), self.window, expected];
+        let deadlines = [self.claim_at, self.next_check_at(roles), self.window, expected];
         deadlines.into_iter().chain([self.wakes.poll_timeout()]).flatten().min()
     }
 }

@@ -31,9 +31,9 @@ use crate::limits::{
     TRIAL_ASK_BACKOFF_MAX, TRIAL_COOLDOWN, TRIAL_EVIDENCE_AGE_MAX, TRIAL_FAILURES, TRIAL_PEERS,
     TRIAL_PROBES, TRIAL_REPORT_AGE_MAX, TRIAL_SUCCESSES, TRIAL_WINDOW, TRIALS_MAX,
 };
-use crate::obstacle::Excluded;
+use crate::obstacle::ExcludedJobs;
 use crate::peers::Peers;
-use crate::survey::{JobScope, Survey, Tally};
+use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;
 
 /// The beginning or end of a quarantine, which operators should learn of.
@@ -44,9 +44,9 @@ pub enum QuarantineChange {
         /// The jobs that the node leaves to its peers.
         scope: JobScope,
         /// The node's own attempts since the failures began.
-        own: Tally,
+        own: AttemptTally,
         /// The attempts that the peers reported.
-        peers: Tally,
+        peers: AttemptTally,
     },
     /// The node takes these jobs again.
     Ended(JobScope),
@@ -57,7 +57,7 @@ pub enum QuarantineChange {
 pub enum Effect {
     /// Send a datagram to a peer.
     Send(NodeId, Survey),
-    /// Release the queued jobs that [`Quarantine::holds`].
+    /// Release the queued jobs that [`Quarantine::diverts`].
     Hold,
     /// Claim again, because some excluded jobs are now allowed.
     Open,
@@ -66,7 +66,7 @@ pub enum Effect {
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct AttemptSample {
     at: Instant,
     tenant: Tenant,
     has_failed: bool,
@@ -78,17 +78,17 @@ struct Attempt {
 struct Trial {
     /// The time of the first failure that led to the trial.
     since: Instant,
-    own: Tally,
+    own: AttemptTally,
     last_failure: Instant,
     consecutive_successes: u32,
-    reports: BTreeMap<NodeId, (Instant, Tally)>,
+    reports: BTreeMap<NodeId, (Instant, AttemptTally)>,
     asks: u32,
     ask_at: Instant,
-    hold: Option<Hold>,
+    diversion: Option<Diversion>,
 }
 
 #[derive(Debug)]
-struct Hold {
+struct Diversion {
     /// When the next probe is admitted. `None` means now.
     closed_until: Option<Instant>,
     /// The probes since the last success.
@@ -101,7 +101,7 @@ struct Hold {
 #[derive(Debug, Default)]
 pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
-    history: BTreeMap<HandlerName, VecDeque<Attempt>>,
+    history: BTreeMap<HandlerName, VecDeque<AttemptSample>>,
     trials: BTreeMap<JobScope, Trial>,
     /// Until when a scope that failed comparably on the peers is not tried again.
     cooldowns: BTreeMap<JobScope, Instant>,
@@ -119,7 +119,7 @@ impl Quarantine {
                 history.pop_front();
             }
             let tenant = job.tenant.clone();
-            history.push_back(Attempt { at: now, tenant, has_failed, is_settled: false });
+            history.push_back(AttemptSample { at: now, tenant, has_failed, is_settled: false });
         }
         if !has_failed && self.trials.is_empty() {
             return;
@@ -153,8 +153,8 @@ impl Quarantine {
     }
 
     /// Returns `true` if any scope is diverted to the peers.
-    pub fn is_holding(&self) -> bool {
-        self.holds_by_scope().next().is_some()
+    pub fn is_diverting(&self) -> bool {
+        self.diversions().next().is_some()
     }
 
     /// Returns `true` if any scope is diverted and has no probe due.
@@ -163,8 +163,8 @@ impl Quarantine {
     }
 
     /// Returns `true` if the job is left to the peers, unless it is admitted as a probe.
-    pub fn holds(&self, job: &JobSpec) -> bool {
-        self.holds_by_scope().any(|(scope, _)| scope.contains(job))
+    pub fn diverts(&self, job: &JobSpec) -> bool {
+        self.diversions().any(|(scope, _)| scope.contains(job))
     }
 
     /// Returns `true` if the job is diverted, and no probe is due.
@@ -173,10 +173,10 @@ impl Quarantine {
     }
 
     /// Lists the jobs that this node [excludes](Self::excludes).
-    pub fn excluded(&self) -> impl Iterator<Item = Excluded> {
+    pub fn excluded(&self) -> impl Iterator<Item = ExcludedJobs> {
         self.closed().cloned().map(|JobScope { handler, tenant }| match tenant {
-            Some(tenant) => Excluded::Kind(tenant, handler),
-            None => Excluded::Handler(handler),
+            Some(tenant) => ExcludedJobs::Kind(tenant, handler),
+            None => ExcludedJobs::Handler(handler),
         })
     }
 
@@ -188,9 +188,10 @@ impl Quarantine {
         }
         let mut is_probe = false;
         for (_, trial) in self.trials.iter_mut().filter(|(scope, _)| scope.contains(&job.spec)) {
-            let Some(hold) = &mut trial.hold else { continue };
-            hold.closed_until = Some(now + backoff(PROBE_BACKOFF, hold.probes, PROBE_BACKOFF_MAX));
-            hold.probes = hold.probes.saturating_add(1);
+            let Some(diversion) = &mut trial.diversion else { continue };
+            diversion.closed_until =
+                Some(now + backoff(PROBE_BACKOFF, diversion.probes, PROBE_BACKOFF_MAX));
+            diversion.probes = diversion.probes.saturating_add(1);
             is_probe = true;
         }
         !is_probe || job.attempt == 1 || job.attempt < job.spec.max_attempts
@@ -198,7 +199,7 @@ impl Quarantine {
 
     /// Returns the scopes for which this node has reported a quarantine.
     pub fn reported(&self) -> Vec<JobScope> {
-        let reported = self.holds_by_scope().filter(|(_, hold)| hold.is_reported);
+        let reported = self.diversions().filter(|(_, diversion)| diversion.is_reported);
         reported.map(|(scope, _)| scope.clone()).collect()
     }
 
@@ -206,7 +207,8 @@ impl Quarantine {
     pub fn handle_timeout(&mut self, now: Instant, peers: &Peers) {
         let mut due = Vec::new();
         for (scope, trial) in &mut self.trials {
-            let closed_until = trial.hold.as_mut().map(|hold| &mut hold.closed_until);
+            let closed_until =
+                trial.diversion.as_mut().map(|diversion| &mut diversion.closed_until);
             if closed_until.and_then(|until| until.take_if(|until| *until <= now)).is_some() {
                 self.effects.push_back(Effect::Open);
             }
@@ -221,7 +223,7 @@ impl Quarantine {
 
     /// Returns when [`Self::handle_timeout`] is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let probes = self.holds_by_scope().filter_map(|(_, hold)| hold.closed_until);
+        let probes = self.diversions().filter_map(|(_, diversion)| diversion.closed_until);
         self.trials.values().map(|trial| trial.ask_at).chain(probes).min()
     }
 
@@ -230,12 +232,12 @@ impl Quarantine {
         self.effects.pop_front()
     }
 
-    fn holds_by_scope(&self) -> impl Iterator<Item = (&JobScope, &Hold)> {
-        self.trials.iter().filter_map(|(scope, trial)| Some((scope, trial.hold.as_ref()?)))
+    fn diversions(&self) -> impl Iterator<Item = (&JobScope, &Diversion)> {
+        self.trials.iter().filter_map(|(scope, trial)| Some((scope, trial.diversion.as_ref()?)))
     }
 
     fn closed(&self) -> impl Iterator<Item = &JobScope> {
-        let closed = self.holds_by_scope().filter(|(_, hold)| hold.closed_until.is_some());
+        let closed = self.diversions().filter(|(_, diversion)| diversion.closed_until.is_some());
         closed.map(|(scope, _)| scope)
     }
 
@@ -244,17 +246,17 @@ impl Quarantine {
         &'a self,
         scope: &'a JobScope,
         since: Instant,
-    ) -> impl Iterator<Item = &'a Attempt> {
+    ) -> impl Iterator<Item = &'a AttemptSample> {
         let history = self.history.get(&scope.handler).into_iter().flatten().rev();
         history.take_while(move |it| it.at >= since).filter(|it| scope.has_tenant(&it.tenant))
     }
 
-    fn tally(&self, scope: &JobScope, since: Instant) -> Tally {
+    fn tally(&self, scope: &JobScope, since: Instant) -> AttemptTally {
         // Other tenants' attempts may have displaced those of a diverted scope from the history.
         if let Some(trial) = self.trials.get(scope) {
             return trial.own;
         }
-        let mut tally = Tally::default();
+        let mut tally = AttemptTally::default();
         self.attempts(scope, since).for_each(|attempt| tally.add(attempt.has_failed));
         tally
     }
@@ -264,7 +266,8 @@ impl Quarantine {
             return;
         }
         let window = self.attempts(&scope, Instant::ZERO).take(TRIAL_WINDOW);
-        let failures: Vec<&Attempt> = window.filter(|it| it.has_failed && !it.is_settled).collect();
+        let failures: Vec<&AttemptSample> =
+            window.filter(|it| it.has_failed && !it.is_settled).collect();
         let count = match scope.tenant {
             Some(_) => failures.len(),
             None => failures.iter().map(|it| &it.tenant).collect::<BTreeSet<_>>().len(),
@@ -278,7 +281,7 @@ impl Quarantine {
             reports: BTreeMap::new(),
             asks: 0,
             ask_at: now,
-            hold: None,
+            diversion: None,
         };
         self.trials.insert(scope, trial);
     }
@@ -294,11 +297,14 @@ impl Quarantine {
         if trial.consecutive_successes >= TRIAL_SUCCESSES {
             return self.end_trial(now, scope);
         }
-        match &mut trial.hold {
-            Some(hold) if has_failed => {
-                hold.failed_probes = hold.probes.min(hold.failed_probes + 1);
+        match &mut trial.diversion {
+            Some(diversion) if has_failed => {
+                diversion.failed_probes = diversion.probes.min(diversion.failed_probes + 1);
             }
-            Some(hold) => (hold.closed_until, hold.probes, hold.failed_probes) = (Some(now), 0, 0),
+            Some(diversion) => {
+                (diversion.closed_until, diversion.probes, diversion.failed_probes) =
+                    (Some(now), 0, 0)
+            }
             None => {}
         }
     }
@@ -326,7 +332,7 @@ impl Quarantine {
     /// Compares this node with the peers that have answered.
     fn judge(&mut self, scope: &JobScope) {
         let Some(trial) = self.trials.get_mut(scope) else { return };
-        let (mut failing, mut healthy, mut peers) = (0, 0, Tally::default());
+        let (mut failing, mut healthy, mut peers) = (0, 0, AttemptTally::default());
         for &(_, tally) in trial.reports.values() {
             if tally.is_comparable_to(trial.own) {
                 failing += 1;
@@ -338,16 +344,16 @@ impl Quarantine {
         }
         // A peer without results counts as not failing: it may be running these jobs successfully.
         if trial.reports.is_empty() || 2 * failing > trial.reports.len() {
-            let hold = trial.hold.take();
-            return self.lift(scope, hold);
+            let diversion = trial.diversion.take();
+            return self.lift(scope, diversion);
         }
-        let hold = trial.hold.get_or_insert_with(|| {
+        let diversion = trial.diversion.get_or_insert_with(|| {
             self.effects.push_back(Effect::Hold);
-            Hold { closed_until: None, probes: 0, failed_probes: 0, is_reported: false }
+            Diversion { closed_until: None, probes: 0, failed_probes: 0, is_reported: false }
         });
-        let is_confirmed = hold.failed_probes >= TRIAL_PROBES;
+        let is_confirmed = diversion.failed_probes >= TRIAL_PROBES;
         let peers_succeed = healthy >= failing && peers.succeeded >= TRIAL_SUCCESSES;
-        if is_confirmed && peers_succeed && !std::mem::replace(&mut hold.is_reported, true) {
+        if is_confirmed && peers_succeed && !std::mem::replace(&mut diversion.is_reported, true) {
             let began = QuarantineChange::Began { scope: scope.clone(), own: trial.own, peers };
             self.effects.push_back(Effect::Changed(began));
         }
@@ -356,18 +362,18 @@ impl Quarantine {
     fn end_trial(&mut self, now: Instant, scope: &JobScope) {
         let history = self.history.get_mut(&scope.handler).into_iter().flatten();
         history.filter(|it| scope.has_tenant(&it.tenant)).for_each(|it| it.is_settled = true);
-        let hold = self.trials.remove(scope).and_then(|trial| trial.hold);
+        let diversion = self.trials.remove(scope).and_then(|trial| trial.diversion);
         self.cooldowns.retain(|_, until| now < *until);
-        if hold.is_none() && self.cooldowns.len() < TRIALS_MAX {
+        if diversion.is_none() && self.cooldowns.len() < TRIALS_MAX {
             self.cooldowns.insert(scope.clone(), now + TRIAL_COOLDOWN);
         }
-        self.lift(scope, hold);
+        self.lift(scope, diversion);
     }
 
-    fn lift(&mut self, scope: &JobScope, hold: Option<Hold>) {
-        let Some(hold) = hold else { return };
+    fn lift(&mut self, scope: &JobScope, diversion: Option<Diversion>) {
+        let Some(diversion) = diversion else { return };
         self.effects.push_back(Effect::Open);
-        if hold.is_reported {
+        if diversion.is_reported {
             self.effects.push_back(Effect::Changed(QuarantineChange::Ended(scope.clone())));
         }
     }

@@ -23,7 +23,7 @@ use crate::member::{Member, MemberState};
 
 /// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Colleague {
+pub struct PeerProfile {
     /// The digest of the peer's handlers and queues.
     pub handlers: HandlersDigest,
     /// Whether the peer is suspected of having crashed.
@@ -32,7 +32,7 @@ pub struct Colleague {
     pub is_linked: bool,
 }
 
-impl Colleague {
+impl PeerProfile {
     /// Lists the present `members` other than `me`, and the unlinked nodes.
     pub fn all<'a>(
         me: &NodeId,
@@ -40,12 +40,12 @@ impl Colleague {
         links: &Links,
     ) -> BTreeMap<NodeId, Self> {
         let others = members.into_iter().filter(|it| it.id != *me && it.is_present());
-        let colleague = |it: &Member| Self {
+        let peer = |it: &Member| Self {
             handlers: it.handlers,
             is_suspect: it.state == MemberState::Suspect,
             is_linked: true,
         };
-        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), colleague(it))).collect();
+        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect();
         for (node, it) in links.unlinked() {
             all.insert(
                 node.clone(),
@@ -72,12 +72,12 @@ pub struct Roles {
 
 impl Roles {
     /// Returns the roles of the node `me`, which runs the handlers `here`.
-    pub fn new(me: NodeId, here: &HandlerSet, others: &BTreeMap<NodeId, Colleague>) -> Self {
+    pub fn new(me: NodeId, here: &HandlerSet, others: &BTreeMap<NodeId, PeerProfile>) -> Self {
         let mut groups = BTreeMap::<_, Vec<NodeId>>::new();
-        for (node, colleague) in others {
-            groups.entry(colleague.handlers).or_default().push(node.clone());
+        for (node, peer) in others {
+            groups.entry(peer.handlers).or_default().push(node.clone());
         }
-        let mut before = others.range(..me.clone()).map(|(_, colleague)| colleague).peekable();
+        let mut before = others.range(..me.clone()).map(|(_, peer)| peer).peekable();
         let unlinked = others.iter().filter(|(_, it)| !it.is_linked);
         Self {
             is_first: before.peek().is_none(),
@@ -147,7 +147,7 @@ impl Roles {
     }
 
     /// Returns the member that reruns the group's crash suspects, or `None` if that is this node.
-    pub fn isolator(&self) -> Option<&NodeId> {
+    pub fn suspect_runner(&self) -> Option<&NodeId> {
         self.group().last().filter(|node| **node > self.me)
     }
 
@@ -167,12 +167,12 @@ mod tests {
         let set = |name| handlers(&[if ["a", "e"].contains(&name) { "other" } else { "digest" }]);
         ["b", "c", "d"].map(|me| {
             let others = ["a", "b", "c", "d", "e"].into_iter().filter(|name| *name != me);
-            let colleague = |name| Colleague {
+            let peer = |name| PeerProfile {
                 handlers: set(name).digest(),
                 is_suspect: name == suspect,
                 is_linked: true,
             };
-            Roles::new(node(me), &set(me), &others.map(|it| (node(it), colleague(it))).collect())
+            Roles::new(node(me), &set(me), &others.map(|it| (node(it), peer(it))).collect())
         })
     }
 
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(views("").map(|it| it.is_poller()), [true, false, false]);
         assert_eq!(views("b").map(|it| it.is_poller()), [true, true, false]);
         let last = Some(node("d"));
-        assert_eq!(views("").map(|it| it.isolator().cloned()), [last.clone(), last, None]);
+        assert_eq!(views("").map(|it| it.suspect_runner().cloned()), [last.clone(), last, None]);
         assert_eq!(views("").map(|it| it.watches_unserved()), [false; 3]);
         for (named, ticket, picked) in [(None, 4, 1), (Some("d"), 4, 2), (Some("a"), 9, 0)] {
             let is_picked = views("").map(|it| it.is_picked(named.map(node).as_ref(), ticket));

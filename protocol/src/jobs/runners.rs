@@ -17,7 +17,7 @@ use crate::time::Instant;
 
 /// The handlers of this node and of the other present members.
 #[derive(Debug)]
-pub struct Runners {
+pub struct MemberHandlers {
     me: NodeId,
     here: HandlerSet,
     others: BTreeMap<NodeId, HandlersDigest>,
@@ -26,7 +26,7 @@ pub struct Runners {
     reads: BTreeMap<HandlersDigest, Option<Instant>>,
 }
 
-impl Runners {
+impl MemberHandlers {
     /// Creates a table that contains only the node `me`, with the handlers `here`.
     pub fn new(me: NodeId, here: HandlerSet) -> Self {
         let sets = [HandlerSet::default(), here.clone()];
@@ -127,8 +127,8 @@ mod tests {
     }
 
     #[test]
-    fn a_member_runs_what_its_digest_names_once_that_is_read() {
-        let mut it = Runners::new(node("a"), handlers(&["x"]));
+    fn member_handlers_are_known_once_their_digest_is_read() {
+        let mut it = MemberHandlers::new(node("a"), handlers(&["x"]));
         assert!(it.runs(&node("a"), &job("x")) && !it.runs(&node("b"), &job("x")));
         let (xy, y) = (handlers(&["x", "y"]), handlers(&["y"]));
         let digests = [("b", &xy), ("c", &y), ("d", &xy), ("e", &handlers(&[]))];

@@ -15,14 +15,14 @@ use crate::router::Router;
 
 /// A node's view of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mesh {
+pub struct MeshView {
     /// The ring, and the handlers of each member.
     pub router: Arc<Router>,
     /// The members' roles.
     pub roles: Roles,
 }
 
-impl Mesh {
+impl MeshView {
     /// Returns the view of a node that knows no other member.
     pub fn alone(me: &NodeId, here: &HandlerSet) -> Self {
         let peers = Peers::new(me.clone(), here.clone(), []);
@@ -33,9 +33,9 @@ impl Mesh {
 
 /// An event that the dispatcher forwards to the host of durable actors.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Tidings {
+pub enum HostEvent {
     /// The members or the ring have changed.
-    Mesh(Mesh),
+    Mesh(MeshView),
     /// The store may have jobs for this node, of any handler.
     Nudge(Nudge),
     /// The store has sent a notification.

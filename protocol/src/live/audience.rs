@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::effect::{Effect, Effects};
-use super::frame::{Frame, Payload, Position};
+use super::frame::{HubFrame, LivePayload, MessagePosition};
 use super::limits::{
     FRAME_ITEMS_MAX, PROBE_BYTES, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
 };
@@ -13,13 +13,13 @@ use crate::time::Instant;
 use crate::wire::codec;
 
 #[derive(Debug)]
-struct Registration {
-    next: Position,
+struct PeerSubscription {
+    next: MessagePosition,
     until: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Peer {
+struct PeerWindow {
     registrations: usize,
     sent_bytes: u64,
     probed_bytes: u64,
@@ -31,7 +31,7 @@ struct Peer {
     unconfirmed_bytes: BTreeMap<Option<Tenant>, u64>,
 }
 
-impl Peer {
+impl PeerWindow {
     /// Counts a frame as sent. Returns `false` instead if the tenant's unconfirmed bytes have
     /// reached the free space in the window.
     fn admit(&mut self, tenant: Option<Tenant>, bytes: u64) -> bool {
@@ -56,9 +56,9 @@ impl Peer {
 }
 
 #[derive(Debug)]
-pub(super) struct Audience {
-    subjects: BTreeMap<Subject, BTreeMap<NodeId, Registration>>,
-    peers: BTreeMap<NodeId, Peer>,
+pub(super) struct RemoteSubscribers {
+    subjects: BTreeMap<Subject, BTreeMap<NodeId, PeerSubscription>>,
+    peers: BTreeMap<NodeId, PeerWindow>,
     last_registration: u64,
     sweep_at: Instant,
     /// The hashes of the topics on which this process has published.
@@ -68,7 +68,7 @@ pub(super) struct Audience {
     pub(super) dropped: usize,
 }
 
-impl Audience {
+impl RemoteSubscribers {
     pub(super) fn new(random: u64) -> Self {
         Self {
             subjects: BTreeMap::new(),
@@ -108,22 +108,23 @@ impl Audience {
             peer.registrations += 1;
             self.last_registration = self.last_registration.wrapping_add(1);
             let is_used = subject.topic_hash().is_none_or(|hash| self.used.contains(&hash));
-            let next = Position { registration: self.last_registration, count: u64::from(is_used) };
+            let next =
+                MessagePosition { registration: self.last_registration, count: u64::from(is_used) };
             let registrations = self.subjects.entry(subject.clone()).or_default();
             if registrations.is_empty() {
                 effects.push_back(Effect::Wanted(subject.clone(), true));
             }
-            registrations.insert(node.clone(), Registration { next, until: now + TERM });
+            registrations.insert(node.clone(), PeerSubscription { next, until: now + TERM });
             positions.push((subject, next));
         }
         effects.push_back(Effect::Send(node.clone(), self.frame_of(positions)));
     }
 
-    fn frame_of(&self, positions: Vec<(Subject, Position)>) -> Frame {
+    fn frame_of(&self, positions: Vec<(Subject, MessagePosition)>) -> HubFrame {
         if self.is_closing() {
-            Frame::LastPositions(positions)
+            HubFrame::LastPositions(positions)
         } else {
-            Frame::Positions(positions)
+            HubFrame::Positions(positions)
         }
     }
 
@@ -148,7 +149,7 @@ impl Audience {
         self.closing = Some(awaited.clone());
         for (node, bytes) in awaited {
             self.send_positions(&node, effects);
-            effects.push_back(Effect::Send(node, Frame::Probe(bytes)));
+            effects.push_back(Effect::Send(node, HubFrame::Probe(bytes)));
         }
     }
 
@@ -177,7 +178,7 @@ impl Audience {
     pub(super) fn publish(
         &mut self,
         subject: &Subject,
-        messages: &[Payload],
+        messages: &[LivePayload],
         effects: &mut Effects,
     ) {
         if let Some(hash) = subject.topic_hash()
@@ -187,7 +188,7 @@ impl Audience {
         }
         let Some(registrations) = self.subjects.get_mut(subject) else { return };
         let bytes =
-            codec::encoded_len(subject) + messages.iter().map(Payload::weight).sum::<usize>();
+            codec::encoded_len(subject) + messages.iter().map(LivePayload::weight).sum::<usize>();
         for (node, registration) in registrations {
             let Some(peer) = self.peers.get_mut(node) else { continue };
             let first = registration.next;
@@ -197,11 +198,11 @@ impl Audience {
                 peer.is_behind = true;
                 continue;
             }
-            let frame = Frame::Messages(subject.clone(), first, messages.to_vec());
+            let frame = HubFrame::Messages(subject.clone(), first, messages.to_vec());
             effects.push_back(Effect::Send(node.clone(), frame));
             if peer.sent_bytes - peer.probed_bytes >= PROBE_BYTES {
                 peer.probed_bytes = peer.sent_bytes;
-                effects.push_back(Effect::Send(node.clone(), Frame::Probe(peer.sent_bytes)));
+                effects.push_back(Effect::Send(node.clone(), HubFrame::Probe(peer.sent_bytes)));
             }
         }
     }
@@ -250,7 +251,7 @@ impl Audience {
         }
         self.peers.retain(|_, peer| peer.registrations > 0);
         for (node, peer) in self.peers.iter().filter(|(_, peer)| peer.is_behind) {
-            effects.push_back(Effect::Send(node.clone(), Frame::Probe(peer.sent_bytes)));
+            effects.push_back(Effect::Send(node.clone(), HubFrame::Probe(peer.sent_bytes)));
         }
     }
 }

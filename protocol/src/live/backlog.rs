@@ -1,26 +1,26 @@
 //! The updates of one subject that some subscriber of this process has not read yet.
 //!
-//! Subscribers share one copy of the updates, and each has only a [`Cursor`]. A subscriber that
+//! Subscribers share one copy of the updates, and each has only a [`BacklogCursor`]. A subscriber that
 //! falls too far behind skips to the end.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::effect::Update;
-use super::frame::Payload;
+use super::effect::SubjectUpdate;
+use super::frame::LivePayload;
 use super::limits::BACKLOG_BYTES;
 use super::subject::Subject;
 
-struct Entry<M> {
-    update: Update<Arc<[M]>>,
+struct BacklogEntry<M> {
+    update: SubjectUpdate<Arc<[M]>>,
     bytes: usize,
     /// The number of events up to and including this entry, counting missed events.
     events: u64,
     unread_by: usize,
 }
 
-/// A subscriber's position in a [`Backlog`].
-pub struct Cursor<M> {
+/// A subscriber's position in a [`SubjectBacklog`].
+pub struct BacklogCursor<M> {
     /// The first snapshot, if the subject had one when the subscriber joined.
     snapshot: Option<Arc<[M]>>,
     next: u64,
@@ -28,8 +28,8 @@ pub struct Cursor<M> {
 }
 
 /// A bounded log of updates, whose messages are kept as `M`.
-pub struct Backlog<M> {
-    entries: VecDeque<Entry<M>>,
+pub struct SubjectBacklog<M> {
+    entries: VecDeque<BacklogEntry<M>>,
     /// The number of removed entries.
     first: u64,
     bytes: usize,
@@ -39,7 +39,7 @@ pub struct Backlog<M> {
     events_are_states: bool,
 }
 
-impl<M: From<Payload>> Backlog<M> {
+impl<M: From<LivePayload>> SubjectBacklog<M> {
     /// Creates the empty backlog of `subject`.
     pub fn new(subject: &Subject) -> Self {
         Self {
@@ -64,14 +64,14 @@ impl<M: From<Payload>> Backlog<M> {
     }
 
     /// Adds a subscriber, whose first update is a reset.
-    pub fn join(&mut self) -> Cursor<M> {
+    pub fn join(&mut self) -> BacklogCursor<M> {
         self.subscribers += 1;
         let next = self.first + self.entries.len() as u64;
-        Cursor { snapshot: self.snapshot.clone(), next, events: self.events }
+        BacklogCursor { snapshot: self.snapshot.clone(), next, events: self.events }
     }
 
     /// Removes a subscriber. Its cursor must not be used again.
-    pub fn leave(&mut self, cursor: &Cursor<M>) {
+    pub fn leave(&mut self, cursor: &BacklogCursor<M>) {
         self.subscribers -= 1;
         let read = cursor.next.saturating_sub(self.first) as usize;
         self.entries.iter_mut().skip(read).for_each(|entry| entry.unread_by -= 1);
@@ -79,12 +79,12 @@ impl<M: From<Payload>> Backlog<M> {
     }
 
     /// Appends an update, and drops the oldest ones if there is no room.
-    pub fn push(&mut self, update: Update) {
+    pub fn push(&mut self, update: SubjectUpdate) {
         let (missed, messages) = match update {
-            Update::Reset(missed, messages) => (Some(missed), messages),
-            Update::Events(messages) => (None, messages),
+            SubjectUpdate::Reset(missed, messages) => (Some(missed), messages),
+            SubjectUpdate::Events(messages) => (None, messages),
         };
-        let bytes: usize = messages.iter().map(Payload::weight).sum();
+        let bytes: usize = messages.iter().map(LivePayload::weight).sum();
         let messages: Arc<[M]> = messages.into_iter().map(M::from).collect();
         if missed.is_some() || self.events_are_states {
             self.snapshot = Some(messages.clone());
@@ -92,10 +92,10 @@ impl<M: From<Payload>> Backlog<M> {
         self.bytes += bytes;
         self.events = self.events.wrapping_add(missed.unwrap_or(messages.len() as u64));
         let update = match missed {
-            Some(missed) => Update::Reset(missed, messages),
-            None => Update::Events(messages),
+            Some(missed) => SubjectUpdate::Reset(missed, messages),
+            None => SubjectUpdate::Events(messages),
         };
-        self.entries.push_back(Entry {
+        self.entries.push_back(BacklogEntry {
             update,
             bytes,
             events: self.events,
@@ -105,15 +105,15 @@ impl<M: From<Payload>> Backlog<M> {
     }
 
     /// Returns a subscriber's next update.
-    pub fn read(&mut self, cursor: &mut Cursor<M>) -> Option<Update<Arc<[M]>>> {
+    pub fn read(&mut self, cursor: &mut BacklogCursor<M>) -> Option<SubjectUpdate<Arc<[M]>>> {
         if let Some(snapshot) = cursor.snapshot.take() {
-            return Some(Update::Reset(0, snapshot));
+            return Some(SubjectUpdate::Reset(0, snapshot));
         }
         let Some(at) = cursor.next.checked_sub(self.first) else {
             let missed = self.events.wrapping_sub(cursor.events);
             self.leave(cursor);
             *cursor = self.join();
-            return Some(Update::Reset(missed, cursor.snapshot.take()?));
+            return Some(SubjectUpdate::Reset(missed, cursor.snapshot.take()?));
         };
         let entry = self.entries.get_mut(at as usize)?;
         entry.unread_by -= 1;

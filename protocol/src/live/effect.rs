@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
-use super::frame::{Frame, Payload};
+use super::frame::{HubFrame, LivePayload};
 use super::subject::Subject;
 use crate::id::NodeId;
 use crate::store::turns::StateKey;
 
 /// The next deliveries for the subscribers of a subject. `L` is a list of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Update<L = Vec<Payload>> {
+pub enum SubjectUpdate<L = Vec<LivePayload>> {
     /// The start of the subscription, or a gap of at least this many events. The list ends with the
     /// snapshot, which is the record for an actor and empty for other subjects.
     Reset(u64, L),
@@ -21,9 +21,9 @@ pub enum Update<L = Vec<Payload>> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send a frame to another process.
-    Send(NodeId, Frame),
+    Send(NodeId, HubFrame),
     /// Append to the backlog of this process's subscribers.
-    Deliver(Subject, Update),
+    Deliver(Subject, SubjectUpdate),
     /// Record whether other processes now subscribe to the subject.
     Wanted(Subject, bool),
     /// From now on, publishers may discard messages on topics with this [hash](Subject::topic_hash)

@@ -7,21 +7,21 @@
 
 use std::collections::VecDeque;
 
-use super::effect::Update;
-use super::frame::{Change, Payload};
+use super::effect::SubjectUpdate;
+use super::frame::{ActorStateChange, LivePayload};
 use super::limits::{BACKLOG_BYTES, OVERTAKEN_WAIT, PENDING_CHANGES_MAX};
 use crate::store::turns::State;
 use crate::time::Instant;
 
 #[derive(Debug)]
-struct Pending {
-    change: Change,
+struct PendingChange {
+    change: ActorStateChange,
     /// Whether the change arrived before the last read started. If so, that read includes it.
     is_covered: bool,
 }
 
 #[derive(Debug, Default)]
-enum Phase {
+enum FollowerPhase {
     #[default]
     Following,
     /// A read is in flight. Lists the versions replaced since it started, because it may return one
@@ -36,8 +36,8 @@ enum Phase {
 pub(super) struct Follower {
     /// The version that the subscribers have.
     version: Option<i64>,
-    phase: Phase,
-    pending: VecDeque<Pending>,
+    phase: FollowerPhase,
+    pending: VecDeque<PendingChange>,
     /// Whether announcements may have been lost since the last read began.
     pub(super) is_in_doubt: bool,
 }
@@ -46,21 +46,21 @@ fn record(state: &State) -> &str {
     state.record.as_deref().unwrap_or_default()
 }
 
-fn messages(state: &State) -> Vec<Payload> {
-    vec![Payload(record(state).as_bytes().to_vec())]
+fn messages(state: &State) -> Vec<LivePayload> {
+    vec![LivePayload(record(state).as_bytes().to_vec())]
 }
 
 impl Follower {
     pub(super) fn is_following(&self) -> bool {
-        matches!(self.phase, Phase::Following)
+        matches!(self.phase, FollowerPhase::Following)
     }
 
     pub(super) fn needs_read(&self) -> bool {
         self.is_following() && (self.is_in_doubt || !self.pending.is_empty())
     }
 
-    pub(super) fn push(&mut self, change: Change) {
-        self.pending.push_back(Pending { change, is_covered: false });
+    pub(super) fn push(&mut self, change: ActorStateChange) {
+        self.pending.push_back(PendingChange { change, is_covered: false });
         let mut bytes: usize = self.pending.iter().map(|it| record(&it.change.to).len()).sum();
         while bytes > BACKLOG_BYTES || self.pending.len() > PENDING_CHANGES_MAX {
             bytes -= self.pending.pop_front().map_or(0, |it| record(&it.change.to).len());
@@ -69,60 +69,62 @@ impl Follower {
     }
 
     pub(super) fn begin_read(&mut self) {
-        (self.phase, self.is_in_doubt) = (Phase::Reading(Vec::new()), false);
+        (self.phase, self.is_in_doubt) = (FollowerPhase::Reading(Vec::new()), false);
         self.pending.iter_mut().for_each(|it| it.is_covered = true);
     }
 
     pub(super) fn end_read(&mut self, now: Instant, state: Option<State>) {
         // The read may belong to an earlier subscription.
-        let Phase::Reading(replaced) = &self.phase else { return };
+        let FollowerPhase::Reading(replaced) = &self.phase else { return };
         self.is_in_doubt |= state.is_none();
         self.phase = match state {
             Some(state) if replaced.contains(&state.version) => {
                 self.pending.retain(|it| !it.is_covered);
-                Phase::Following
+                FollowerPhase::Following
             }
-            Some(state) => Phase::CatchingUp(state, now + OVERTAKEN_WAIT),
-            None => Phase::Following,
+            Some(state) => FollowerPhase::CatchingUp(state, now + OVERTAKEN_WAIT),
+            None => FollowerPhase::Following,
         };
     }
 
     /// Returns the next update for the subscribers.
-    pub(super) fn poll(&mut self, now: Instant) -> Option<Update> {
+    pub(super) fn poll(&mut self, now: Instant) -> Option<SubjectUpdate> {
         let (read, until) = match &self.phase {
-            Phase::Reading(replaced) if replaced.len() >= PENDING_CHANGES_MAX => return None,
-            Phase::Reading(_) | Phase::Following => return self.step(0),
-            Phase::CatchingUp(read, until) => (read.clone(), *until),
+            FollowerPhase::Reading(replaced) if replaced.len() >= PENDING_CHANGES_MAX => {
+                return None;
+            }
+            FollowerPhase::Reading(_) | FollowerPhase::Following => return self.next_change(0),
+            FollowerPhase::CatchingUp(read, until) => (read.clone(), *until),
         };
         let has_arrived = self.version == Some(read.version);
         if !has_arrived && self.version.is_some() {
-            let update = self.step(read.version);
+            let update = self.next_change(read.version);
             if update.is_some() || now < until {
                 return update;
             }
         }
         let came_and_went = read.version == 0 && self.pending.iter().any(|it| it.is_covered);
         self.pending.retain(|it| !it.is_covered);
-        (self.phase, self.version) = (Phase::Following, Some(read.version));
+        (self.phase, self.version) = (FollowerPhase::Following, Some(read.version));
         if has_arrived && !came_and_went {
-            self.step(0)
+            self.next_change(0)
         } else {
-            Some(Update::Reset(0, messages(&read)))
+            Some(SubjectUpdate::Reset(0, messages(&read)))
         }
     }
 
     /// Takes the change that follows the subscribers' version. `read` is a later version, or 0.
-    fn step(&mut self, read: i64) -> Option<Update> {
+    fn next_change(&mut self, read: i64) -> Option<SubjectUpdate> {
         let at = match self.version? {
             0 => self.creation_of(read)?,
             version => self.pending.iter().position(|it| it.change.from == version)?,
         };
-        let Change { from, to: state } = self.pending.remove(at)?.change;
-        if let Phase::Reading(replaced) = &mut self.phase {
+        let ActorStateChange { from, to: state } = self.pending.remove(at)?.change;
+        if let FollowerPhase::Reading(replaced) = &mut self.phase {
             replaced.push(from);
         }
         self.version = Some(state.version);
-        Some(Update::Events(messages(&state)))
+        Some(SubjectUpdate::Events(messages(&state)))
     }
 
     /// Traces `version` back through the pending changes to the one that created the state.

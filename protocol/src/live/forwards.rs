@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::effect::{Effect, Effects};
-use super::frame::{Frame, Payload};
+use super::frame::{HubFrame, LivePayload};
 use super::limits::FORWARD_WAIT;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
@@ -12,7 +12,7 @@ use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
-    unsent: Vec<(u64, Subject, Payload)>,
+    unsent: Vec<(u64, Subject, LivePayload)>,
     deadlines: BTreeMap<u64, Instant>,
     /// The node that gets all messages until it fails. Using one node keeps the messages in order.
     via: Option<NodeId>,
@@ -28,7 +28,7 @@ impl Forwards {
         self.unsent.is_empty() && self.deadlines.is_empty()
     }
 
-    pub(super) fn push(&mut self, number: u64, subject: Subject, message: Payload) {
+    pub(super) fn push(&mut self, number: u64, subject: Subject, message: LivePayload) {
         self.unsent.push((number, subject, message));
     }
 
@@ -51,7 +51,7 @@ impl Forwards {
                 self.deadlines.insert(number, now + FORWARD_WAIT);
                 effects.push_back(Effect::Send(
                     node.clone(),
-                    Frame::Forward(number, subject, message),
+                    HubFrame::Forward(number, subject, message),
                 ));
             } else {
                 effects.push_back(Effect::Forwarded(number, false));

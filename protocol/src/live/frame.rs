@@ -10,9 +10,9 @@ use crate::wire::codec;
 
 /// An encoded message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Payload(#[serde(with = "codec::bytes")] pub Vec<u8>);
+pub struct LivePayload(#[serde(with = "codec::bytes")] pub Vec<u8>);
 
-impl Payload {
+impl LivePayload {
     /// Returns the size that the message counts towards a queue's limit, in bytes.
     pub fn weight(&self) -> usize {
         self.0.len() + MESSAGE_OVERHEAD
@@ -21,7 +21,7 @@ impl Payload {
 
 /// A position in the sequence of messages that one node publishes on one subject for one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct MessagePosition {
     /// Identifies the registration. Each process counts up from a random number.
     pub registration: u64,
     /// The number of earlier messages, including those that were not sent. It starts at 1 if the
@@ -31,38 +31,38 @@ pub struct Position {
 
 /// A message between two hubs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Frame {
-    /// Registers or renews the sender's subscriptions. The answer is [`Frame::Positions`].
+pub enum HubFrame {
+    /// Registers or renews the sender's subscriptions. The answer is [`HubFrame::Positions`].
     Subscribe(#[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")] Vec<Subject>),
     /// Ends a registration.
     Unsubscribe(Subject),
     /// The positions of the sender's next messages.
     Positions(
         #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")]
-        Vec<(Subject, Position)>,
+        Vec<(Subject, MessagePosition)>,
     ),
     /// Messages, with the position of the first.
     Messages(
         Subject,
-        Position,
-        #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")] Vec<Payload>,
+        MessagePosition,
+        #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")] Vec<LivePayload>,
     ),
-    /// The number of bytes sent so far, which the receiver returns as [`Frame::Echo`].
+    /// The number of bytes sent so far, which the receiver returns as [`HubFrame::Echo`].
     Probe(u64),
     /// Confirms a probe: this many bytes are no longer in transit.
     Echo(u64),
     /// A client's numbered message, for the receiver to publish.
-    Forward(u64, Subject, Payload),
+    Forward(u64, Subject, LivePayload),
     /// The client's message with this number is published.
     Forwarded(u64),
     /// The final positions of a stopping node, which no longer publishes on any topic.
     LastPositions(
         #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")]
-        Vec<(Subject, Position)>,
+        Vec<(Subject, MessagePosition)>,
     ),
 }
 
-impl Frame {
+impl HubFrame {
     /// Decodes a frame, unless it is malformed or of a newer version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         codec::decode::<Self, PARCEL_BYTES_MAX>(bytes).ok()
@@ -71,15 +71,15 @@ impl Frame {
 
 /// The message that announces a commit of an actor's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct ActorStateChange {
     /// The version that the commit has replaced.
     pub from: i64,
     /// The committed state.
     pub to: State,
 }
 
-impl Change {
-    pub(super) fn decode(payload: &Payload) -> Option<Self> {
+impl ActorStateChange {
+    pub(super) fn decode(payload: &LivePayload) -> Option<Self> {
         codec::decode::<Self, PARCEL_BYTES_MAX>(&payload.0).ok()
     }
 }

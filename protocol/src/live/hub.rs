@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::audience::Audience;
+use super::audience::RemoteSubscribers;
 use super::effect::{Effect, Effects};
 use super::forwards::Forwards;
-use super::frame::{Frame, Payload};
+use super::frame::{HubFrame, LivePayload};
 use super::interests::Interests;
 use super::limits::{FRAME_BYTES, FRAME_ITEMS_MAX, TICK};
-use super::states::States;
+use super::states::WatchedActors;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::machine::Machine;
@@ -23,11 +23,11 @@ pub enum Input {
     /// The subject has lost its last subscriber in this process.
     Unsubscribe(Subject),
     /// Publish these messages of this node.
-    Publish(Subject, Vec<Payload>),
+    Publish(Subject, Vec<LivePayload>),
     /// Let a node publish this numbered message of a client.
-    Forward(u64, Subject, Payload),
+    Forward(u64, Subject, LivePayload),
     /// Another process has sent a frame.
-    Frame(NodeId, Frame),
+    Frame(NodeId, HubFrame),
     /// Frames to or from that process may be lost.
     Lost(NodeId),
     /// The answer to [`Effect::FindPeers`].
@@ -41,9 +41,9 @@ pub enum Input {
 /// The subscriptions of one node or client, and those that its peers have registered with it.
 #[derive(Debug)]
 pub struct Hub {
-    audience: Audience,
+    remote_subscribers: RemoteSubscribers,
     interests: Interests,
-    states: States,
+    states: WatchedActors,
     forwards: Forwards,
     is_finding_peers: bool,
     tick_at: Option<Instant>,
@@ -54,9 +54,9 @@ impl Hub {
     /// Creates a hub. `random` distinguishes its registrations from those of an earlier process.
     pub fn new(random: u64) -> Self {
         Self {
-            audience: Audience::new(random),
+            remote_subscribers: RemoteSubscribers::new(random),
             interests: Interests::default(),
-            states: States::default(),
+            states: WatchedActors::default(),
             forwards: Forwards::new(random),
             is_finding_peers: false,
             tick_at: None,
@@ -66,7 +66,7 @@ impl Hub {
 
     /// Returns the number of messages dropped since the last call because a peer's window was full.
     pub fn take_dropped(&mut self) -> usize {
-        std::mem::take(&mut self.audience.dropped)
+        std::mem::take(&mut self.remote_subscribers.dropped)
     }
 
     fn needs_peers(&self) -> bool {
@@ -79,7 +79,7 @@ impl Hub {
         }
     }
 
-    fn publish(&mut self, subject: &Subject, mut messages: Vec<Payload>) {
+    fn publish(&mut self, subject: &Subject, mut messages: Vec<LivePayload>) {
         while !messages.is_empty() {
             let (mut count, mut bytes) = (0, 0);
             while count < messages.len().min(FRAME_ITEMS_MAX) && bytes < FRAME_BYTES {
@@ -87,42 +87,46 @@ impl Hub {
                 count += 1;
             }
             let rest = messages.split_off(count);
-            self.audience.publish(subject, &messages, &mut self.effects);
+            self.remote_subscribers.publish(subject, &messages, &mut self.effects);
             self.interests.deliver(subject.clone(), messages);
             messages = rest;
         }
     }
 
-    fn receive(&mut self, now: Instant, from: NodeId, frame: Frame) {
+    fn receive(&mut self, now: Instant, from: NodeId, frame: HubFrame) {
         let effects = &mut self.effects;
         match frame {
-            Frame::Subscribe(subjects) => self.audience.register(now, &from, subjects, effects),
-            Frame::Unsubscribe(subject) => self.audience.remove(&from, subject, effects),
-            Frame::Positions(positions) => {
+            HubFrame::Subscribe(subjects) => {
+                self.remote_subscribers.register(now, &from, subjects, effects)
+            }
+            HubFrame::Unsubscribe(subject) => {
+                self.remote_subscribers.remove(&from, subject, effects)
+            }
+            HubFrame::Positions(positions) => {
                 for (subject, at) in positions {
                     self.interests.receive(now, &from, subject, at, Vec::new());
                 }
             }
-            Frame::LastPositions(positions) => {
+            HubFrame::LastPositions(positions) => {
                 for (subject, at) in positions {
                     self.interests.receive_last(now, &from, &subject, at);
                 }
             }
-            Frame::Messages(subject, at, messages) => {
+            HubFrame::Messages(subject, at, messages) => {
                 self.interests.receive(now, &from, subject, at, messages);
             }
-            Frame::Probe(bytes) => effects.push_back(Effect::Send(from, Frame::Echo(bytes))),
-            Frame::Echo(bytes) => self.audience.confirm(&from, bytes, effects),
-            Frame::Forward(number, subject @ Subject::Topic(..), message)
-                if !self.audience.is_closing() =>
+            HubFrame::Probe(bytes) => effects.push_back(Effect::Send(from, HubFrame::Echo(bytes))),
+            HubFrame::Echo(bytes) => self.remote_subscribers.confirm(&from, bytes, effects),
+            HubFrame::Forward(number, subject @ Subject::Topic(..), message)
+                if !self.remote_subscribers.is_closing() =>
             {
                 self.publish(&subject, vec![message]);
-                self.effects.push_back(Effect::Send(from, Frame::Forwarded(number)));
+                self.effects.push_back(Effect::Send(from, HubFrame::Forwarded(number)));
             }
             // Ignore the frame: commits are announced only by the node that made them, and a
             // stopping node publishes nothing.
-            Frame::Forward(..) => {}
-            Frame::Forwarded(number) => self.forwards.confirm(number, effects),
+            HubFrame::Forward(..) => {}
+            HubFrame::Forwarded(number) => self.forwards.confirm(number, effects),
         }
     }
 
@@ -134,7 +138,7 @@ impl Hub {
             }
         }
         self.states.begin_read(&mut self.effects);
-        let is_active = self.needs_peers() || !self.audience.is_empty();
+        let is_active = self.needs_peers() || !self.remote_subscribers.is_empty();
         self.tick_at = is_active.then_some(self.tick_at.unwrap_or(now + TICK));
     }
 }
@@ -162,7 +166,7 @@ impl Machine for Hub {
             }
             Input::Frame(from, frame) => self.receive(now, from, frame),
             Input::Lost(node) => {
-                self.audience.lost(&node, &mut self.effects);
+                self.remote_subscribers.lost(&node, &mut self.effects);
                 self.interests.lost(now, &node);
                 self.forwards.lost(&node, &mut self.effects);
             }
@@ -171,7 +175,7 @@ impl Machine for Hub {
                 self.interests.set_peers(now, &live, &mut self.effects);
                 self.forwards.send(now, &live, &mut self.effects);
             }
-            Input::Close => self.audience.close(&mut self.effects),
+            Input::Close => self.remote_subscribers.close(&mut self.effects),
             Input::Read(states) => self.states.end_read(now, states, &mut self.effects),
         }
         self.settle(now);
@@ -179,7 +183,7 @@ impl Machine for Hub {
 
     fn handle_timeout(&mut self, now: Instant) {
         if self.tick_at.take_if(|at| *at <= now).is_some() {
-            self.audience.tick(now, &mut self.effects);
+            self.remote_subscribers.tick(now, &mut self.effects);
             self.states.tick(now, &mut self.effects);
             self.find_peers();
             self.settle(now);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::effect::{Effect, Effects, Update};
-use super::frame::{Frame, Payload, Position};
+use super::effect::{Effect, Effects, SubjectUpdate};
+use super::frame::{HubFrame, LivePayload, MessagePosition};
 use super::limits::{CONFIRM_WAIT, FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
@@ -11,8 +11,8 @@ use crate::time::Instant;
 
 /// The receive state for one node and one subject.
 #[derive(Debug)]
-struct Progress {
-    next: Position,
+struct ReceiveState {
+    next: MessagePosition,
     heard_at: Instant,
     /// Whether the node has declared that no message follows.
     is_last: bool,
@@ -28,19 +28,19 @@ struct Starting {
 
 #[derive(Debug, Default)]
 pub(super) struct Interests {
-    subjects: BTreeMap<Subject, BTreeMap<NodeId, Progress>>,
+    subjects: BTreeMap<Subject, BTreeMap<NodeId, ReceiveState>>,
     starting: BTreeMap<Subject, Starting>,
     /// The generation of each live node, and when to renew the subscriptions with it.
     peers: BTreeMap<NodeId, (Generation, Instant)>,
-    pub(super) updates: VecDeque<(Subject, Update)>,
+    pub(super) updates: VecDeque<(Subject, SubjectUpdate)>,
 }
 
-fn reset(subject: &Subject, missed: u64) -> (Subject, Update) {
-    (subject.clone(), Update::Reset(missed, vec![Payload::default()]))
+fn reset(subject: &Subject, missed: u64) -> (Subject, SubjectUpdate) {
+    (subject.clone(), SubjectUpdate::Reset(missed, vec![LivePayload::default()]))
 }
 
 /// Returns whether a later frame has overtaken the one at `at`, as can happen when the route changes.
-fn is_overtaken(at: Position, next: Position) -> bool {
+fn is_overtaken(at: MessagePosition, next: MessagePosition) -> bool {
     match next.registration.wrapping_sub(at.registration) {
         0 => at.count < next.count,
         // The registration numbers of different processes are far apart.
@@ -64,7 +64,8 @@ impl Interests {
         self.subjects.remove(subject);
         if self.starting.remove(subject).is_none_or(|it| it.awaited.is_some()) {
             for node in self.peers.keys() {
-                effects.push_back(Effect::Send(node.clone(), Frame::Unsubscribe(subject.clone())));
+                effects
+                    .push_back(Effect::Send(node.clone(), HubFrame::Unsubscribe(subject.clone())));
             }
         }
     }
@@ -100,7 +101,7 @@ impl Interests {
                 new.clone()
             };
             for chunk in subjects.chunks(FRAME_ITEMS_MAX) {
-                effects.push_back(Effect::Send(node.clone(), Frame::Subscribe(chunk.to_vec())));
+                effects.push_back(Effect::Send(node.clone(), HubFrame::Subscribe(chunk.to_vec())));
             }
         }
         self.begin(now);
@@ -126,7 +127,7 @@ impl Interests {
         now: Instant,
         node: &NodeId,
         subject: &Subject,
-        at: Position,
+        at: MessagePosition,
     ) {
         self.receive(now, node, subject.clone(), at, Vec::new());
         if let Some(progress) = self.subjects.get_mut(subject).and_then(|it| it.get_mut(node)) {
@@ -177,16 +178,16 @@ impl Interests {
         now: Instant,
         node: &NodeId,
         subject: Subject,
-        at: Position,
-        messages: Vec<Payload>,
+        at: MessagePosition,
+        messages: Vec<LivePayload>,
     ) {
         let Some(nodes) = self.subjects.get_mut(&subject) else { return };
         let expected = nodes.get(node).map(|it| it.next);
         if !self.peers.contains_key(node) || expected.is_some_and(|next| is_overtaken(at, next)) {
             return;
         }
-        let next = Position { count: at.count.saturating_add(messages.len() as u64), ..at };
-        nodes.insert(node.clone(), Progress { next, heard_at: now, is_last: false });
+        let next = MessagePosition { count: at.count.saturating_add(messages.len() as u64), ..at };
+        nodes.insert(node.clone(), ReceiveState { next, heard_at: now, is_last: false });
         if let Some(starting) = self.starting.get_mut(&subject) {
             // Messages may still be arriving for an earlier subscription, so they confirm nothing.
             let awaited = starting.awaited.as_mut().filter(|_| messages.is_empty());
@@ -204,11 +205,11 @@ impl Interests {
     }
 
     /// Delivers messages, if the subject has subscribers and they have received their snapshot.
-    pub(super) fn deliver(&mut self, subject: Subject, messages: Vec<Payload>) {
+    pub(super) fn deliver(&mut self, subject: Subject, messages: Vec<LivePayload>) {
         let has_begun =
             self.subjects.contains_key(&subject) && !self.starting.contains_key(&subject);
         if has_begun && !messages.is_empty() {
-            self.updates.push_back((subject, Update::Events(messages)));
+            self.updates.push_back((subject, SubjectUpdate::Events(messages)));
         }
     }
 }

@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::effect::{Effect, Effects, Update};
+use super::effect::{Effect, Effects, SubjectUpdate};
 use super::follower::Follower;
-use super::frame::Change;
+use super::frame::ActorStateChange;
 use super::limits::{STATE_POLL_EVERY, STATE_READ_MAX};
 use super::subject::Subject;
 use crate::store::turns::{State, StateKey};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct States {
+pub(super) struct WatchedActors {
     followers: BTreeMap<StateKey, Follower>,
     /// The actors that need a read.
     due: BTreeSet<StateKey>,
@@ -31,20 +31,23 @@ fn after(key: Option<StateKey>) -> (Bound<StateKey>, Bound<StateKey>) {
     (key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
-impl States {
+impl WatchedActors {
     /// Handles an update from an actor's announcements. The first update starts watching the actor.
     pub(super) fn update(
         &mut self,
         now: Instant,
         key: &StateKey,
-        update: Update,
+        update: SubjectUpdate,
         effects: &mut Effects,
     ) {
         let follower = self.followers.entry(key.clone()).or_default();
         match update {
-            Update::Reset(..) => follower.is_in_doubt = true,
-            Update::Events(changes) => {
-                changes.iter().filter_map(Change::decode).for_each(|it| follower.push(it));
+            SubjectUpdate::Reset(..) => follower.is_in_doubt = true,
+            SubjectUpdate::Events(changes) => {
+                changes
+                    .iter()
+                    .filter_map(ActorStateChange::decode)
+                    .for_each(|it| follower.push(it));
             }
         }
         self.advance(now, key, effects);
@@ -73,8 +76,8 @@ impl States {
         if self.due.is_empty() || self.is_paused || !self.reading.is_empty() {
             return;
         }
-        let in_turn = self.due.range(after(self.last_read.clone())).chain(&self.due);
-        self.reading = in_turn.take(STATE_READ_MAX.min(self.due.len())).cloned().collect();
+        let rotation = self.due.range(after(self.last_read.clone())).chain(&self.due);
+        self.reading = rotation.take(STATE_READ_MAX.min(self.due.len())).cloned().collect();
         for key in &self.reading {
             self.due.remove(key);
             if let Some(follower) = self.followers.get_mut(key) {
@@ -105,8 +108,8 @@ impl States {
             return;
         }
         (self.poll_at, self.is_paused) = (Some(now + STATE_POLL_EVERY), false);
-        let in_turn = self.followers.range(after(self.last_polled.take())).chain(&self.followers);
-        for (key, follower) in in_turn.take(STATE_READ_MAX.min(self.followers.len())) {
+        let rotation = self.followers.range(after(self.last_polled.take())).chain(&self.followers);
+        for (key, follower) in rotation.take(STATE_READ_MAX.min(self.followers.len())) {
             self.last_polled = Some(key.clone());
             if follower.is_following() {
                 self.due.insert(key.clone());

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_a_bad_setting_is_named() {
+    fn defaults_are_valid_and_errors_name_the_invalid_setting() {
         assert_eq!(SwimConfig::default().validate(), Ok(()));
         let bad = SwimConfig { indirect_ping_count: 17, ..SwimConfig::default() };
         assert_eq!(

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::id::{Generation, NodeId, Owner};
-use crate::limits::STRANGER_REPLIES_MAX;
+use crate::limits::UNKNOWN_PEER_REPLIES_MAX;
 use crate::load::LoadReport;
 use crate::machine::Machine;
 use crate::member::{Member, MemberState};
@@ -23,9 +23,9 @@ use crate::membership::parts::Parts;
 use crate::membership::records::Records;
 use crate::membership::round_trip::RoundTrips;
 use crate::membership::suspicion::{self, Suspicions, Timing};
-use crate::membership::{Changed, Heard, SwimConfig, Verdict};
+use crate::membership::{ChangedRecords, ProbeVerdict, ReceivedGossip, SwimConfig};
 use crate::time::Instant;
-use crate::wire::datagram::{Addressee, Body, Datagram, Sender};
+use crate::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
 
 mod composer;
 mod effect;
@@ -39,15 +39,15 @@ mod silence;
 #[cfg(test)]
 mod tests;
 
-pub use effect::{Counters, Effect, Input};
+pub use effect::{DetectorCounters, Effect, Input};
 
 use composer::{Composer, Outgoing, Piggyback};
 use isolation::Isolation;
-use others::Others;
-use probes::{Probe, Probes};
-use relay::{Asker, Relays};
-use round::Round;
-use silence::Silence;
+use others::PeerRecords;
+use probes::{PendingProbe, Probes};
+use relay::{IndirectProbes, Requester};
+use round::ProbeOrder;
+use silence::MissedPings;
 
 /// The number of members notified of a departure, immediately and again in each period until the
 /// node stops.
@@ -62,10 +62,10 @@ const KNOWN_PERIODS: u32 = 10;
 const FIRST_ANSWER_PERIODS: u32 = 2;
 
 /// The number of gossip rounds per period while updates are pending.
-const TELLS_PER_PERIOD: u32 = 5;
+const GOSSIP_ROUNDS_PER_PERIOD: u32 = 5;
 
 /// The number of members that each gossip round sends to.
-const TOLD_AT_ONCE: usize = 3;
+const GOSSIP_FANOUT: usize = 3;
 
 /// The maximum number of remembered senders of an accusation against this node. They receive its
 /// refutation, along with some random members.
@@ -80,7 +80,7 @@ const ACCUSED_MAX: usize = 8;
 
 /// The number of members pinged to test this node's connectivity, after a probe during which no
 /// member replied.
-const PINGED_AT_ONCE: usize = 3;
+const ISOLATION_CHECK_FANOUT: usize = 3;
 
 /// The failure detector of one node.
 ///
@@ -91,11 +91,11 @@ pub struct Detector {
     composer: Composer,
     rng: fastrand::Rng,
     /// The other members, as last reported by the member table.
-    peers: Others,
-    round: Round,
+    peers: PeerRecords,
+    round: ProbeOrder,
     probes: Probes,
     round_trips: RoundTrips,
-    relays: Relays,
+    relays: IndirectProbes,
     suspicions: Suspicions,
     /// The current suspects that failed this node's own probes.
     accused: BTreeSet<NodeId>,
@@ -103,15 +103,15 @@ pub struct Detector {
     informants: BTreeMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
-    silence: Silence,
+    silence: MissedPings,
     parts: Parts,
     period_at: Option<Instant>,
     /// The time of the next gossip round for pending updates.
-    news_at: Option<Instant>,
-    stranger_replies: u32,
+    gossip_at: Option<Instant>,
+    unknown_peer_replies: u32,
     seq: u32,
     stream_id: u64,
-    counters: Counters,
+    counters: DetectorCounters,
     effects: VecDeque<Effect>,
 }
 
@@ -125,24 +125,24 @@ impl Detector {
             config,
             composer: Composer::new(me),
             rng,
-            peers: Others::default(),
-            round: Round::default(),
+            peers: PeerRecords::default(),
+            round: ProbeOrder::default(),
             probes: Probes::default(),
             round_trips: RoundTrips::default(),
-            relays: Relays::default(),
+            relays: IndirectProbes::default(),
             suspicions: Suspicions::default(),
             accused: BTreeSet::new(),
             informants: BTreeMap::new(),
             health: Health::default(),
             isolation: Isolation::default(),
-            silence: Silence::default(),
+            silence: MissedPings::default(),
             parts: Parts::default(),
             period_at: None,
-            news_at: None,
-            stranger_replies: 0,
+            gossip_at: None,
+            unknown_peer_replies: 0,
             seq,
             stream_id: 0,
-            counters: Counters::default(),
+            counters: DetectorCounters::default(),
             effects: VecDeque::new(),
         }
     }
@@ -170,7 +170,7 @@ impl Detector {
     }
 
     /// Returns the detector's counters.
-    pub fn counters(&self) -> &Counters {
+    pub fn counters(&self) -> &DetectorCounters {
         &self.counters
     }
 
@@ -210,11 +210,11 @@ impl Detector {
         self.composer.set_me(self.me().clone(), self.known_at(now));
         let phase = self.rng.u64(0..=crate::time::micros(self.config.protocol_period));
         self.period_at = Some(now + Duration::from_micros(phase));
-        self.want_to_tell(now);
+        self.schedule_gossip(now);
     }
 
-    fn handle_changed(&mut self, now: Instant, changed: Changed) {
-        self.notice_lateness(now);
+    fn handle_changed(&mut self, now: Instant, changed: ChangedRecords) {
+        self.check_for_stall(now);
         for id in &changed.forgotten {
             self.remove(id);
         }
@@ -228,23 +228,26 @@ impl Detector {
     }
 
     fn handle_datagram(&mut self, now: Instant, from: SocketAddr, datagram: Datagram) {
-        self.notice_lateness(now);
+        self.check_for_stall(now);
         let Datagram { from: sender, body, updates, loads } = datagram;
         if sender.node == self.me().id && sender.generation == self.me().generation {
             self.counters.echoes += 1;
             return;
         }
         self.note_informant(&sender, from, &updates);
-        self.hear(now, &sender, updates, loads);
-        if matches!(body, Body::Ack { .. } | Body::AckRelay { .. } | Body::Nack { .. }) {
+        self.forward_gossip(now, &sender, updates, loads);
+        if matches!(
+            body,
+            DatagramBody::Ack { .. } | DatagramBody::AckRelay { .. } | DatagramBody::Nack { .. }
+        ) {
             self.note_contact(now);
         }
         match body {
-            Body::Ping { seq, to } => self.answer_ping(now, from, &sender, seq, &to),
-            Body::Ack { seq } => self.take_ack(now, seq, &sender),
-            Body::AckRelay { seq, target } => self.take_answer(seq, &target),
-            Body::Nack { seq } => self.take_nack(now, seq),
-            Body::PingReq { seq, target, addr } => {
+            DatagramBody::Ping { seq, to } => self.answer_ping(now, from, &sender, seq, &to),
+            DatagramBody::Ack { seq } => self.take_ack(now, seq, &sender),
+            DatagramBody::AckRelay { seq, target } => self.take_answer(seq, &target),
+            DatagramBody::Nack { seq } => self.take_nack(now, seq),
+            DatagramBody::PingReq { seq, target, addr } => {
                 self.begin_relay(now, from, sender, seq, &target, addr);
             }
             _ => {}
@@ -252,7 +255,7 @@ impl Detector {
     }
 
     fn handle_stream_pinged(&mut self, now: Instant, id: u64, by: Option<Sender>) {
-        self.notice_lateness(now);
+        self.check_for_stall(now);
         // A connection that loops back to this node proves nothing about its peers.
         let Some(by) = by.filter(|by| by.node != self.me().id) else {
             self.probes.stream_failed(now, id);
@@ -320,7 +323,7 @@ impl Detector {
         let is_for_all = is_to_spread || member.state == MemberState::Suspect;
         if is_for_all && !(is_accused && self.isolation.is_isolated()) {
             self.composer.queue.push(member);
-            self.want_to_tell(now);
+            self.schedule_gossip(now);
         } else {
             self.composer.queue.forget(&id);
         }
@@ -357,7 +360,7 @@ impl Detector {
     // Received datagrams.
 
     /// Forwards new records and load reports to the member table.
-    fn hear(
+    fn forward_gossip(
         &mut self,
         now: Instant,
         from: &Sender,
@@ -390,7 +393,7 @@ impl Detector {
         });
         if !updates.is_empty() || !loads.is_empty() {
             let from = from.node.clone();
-            self.effects.push_back(Effect::Heard(Heard { from, updates, loads }));
+            self.effects.push_back(Effect::Heard(ReceivedGossip { from, updates, loads }));
         }
     }
 
@@ -406,22 +409,29 @@ impl Detector {
             self.counters.pings_misaddressed += 1;
             return;
         }
-        let stranger = !self.peers.is_present(&sender.node);
-        if stranger {
-            if self.stranger_replies == STRANGER_REPLIES_MAX {
+        let is_unknown = !self.peers.is_present(&sender.node);
+        if is_unknown {
+            if self.unknown_peer_replies == UNKNOWN_PEER_REPLIES_MAX {
                 self.counters.stranger_replies_withheld += 1;
                 return;
             }
-            self.stranger_replies += 1;
+            self.unknown_peer_replies += 1;
         }
-        let news = if stranger { Piggyback::None } else { Piggyback::All };
-        self.transmit(now, from, &sender.node, Some(sender.generation), Body::Ack { seq }, news);
+        let piggyback = if is_unknown { Piggyback::None } else { Piggyback::All };
+        self.transmit(
+            now,
+            from,
+            &sender.node,
+            Some(sender.generation),
+            DatagramBody::Ack { seq },
+            piggyback,
+        );
     }
 
     fn take_ack(&mut self, now: Instant, seq: u32, sender: &Sender) {
         self.silence.forget(&sender.node);
         if let Some(asker) = self.relays.answered(seq, &sender.node) {
-            let body = Body::AckRelay { seq: asker.seq, target: sender.clone() };
+            let body = DatagramBody::AckRelay { seq: asker.seq, target: sender.clone() };
             self.transmit(now, asker.addr, &asker.id, None, body, Piggyback::All);
             return;
         }
@@ -465,7 +475,7 @@ impl Detector {
     ) {
         let is_member = self.peers.is_present(&asker.node);
         let own_seq = self.next_seq();
-        let asker = Asker { id: asker.node, addr: from, seq };
+        let asker = Requester { id: asker.node, addr: from, seq };
         let answers = self.round_trips.timeout(target).unwrap_or_default();
         let times = [self.config.protocol_period, answers];
         if !is_member
@@ -475,14 +485,14 @@ impl Detector {
             self.counters.relays_refused += 1;
             return;
         }
-        let body = Body::Ping { seq: own_seq, to: target.clone() };
+        let body = DatagramBody::Ping { seq: own_seq, to: target.clone() };
         self.transmit(now, addr, target, None, body, Piggyback::All);
     }
 
     // Timers and probes.
 
     /// Returns the next deadline among the timers that are checked for lateness.
-    fn next_duty(&self) -> Option<Instant> {
+    fn next_probe_deadline(&self) -> Option<Instant> {
         let (relays, suspicions) = (self.relays.next_at(), self.suspicions.next_deadline());
         [self.period_at, self.probes.next_at(), relays, suspicions].into_iter().flatten().min()
     }
@@ -491,8 +501,10 @@ impl Detector {
     ///
     /// A stalled node receives nothing, so its probes in flight are discarded. Suspicions are
     /// extended by the stall, plus one period to read any refutations waiting in the socket.
-    fn notice_lateness(&mut self, now: Instant) {
-        let Some(due) = self.next_duty().filter(|_| self.parts.local_health) else { return };
+    fn check_for_stall(&mut self, now: Instant) {
+        let Some(due) = self.next_probe_deadline().filter(|_| self.parts.local_health) else {
+            return;
+        };
         let lateness = now.saturating_since(due);
         if !is_late(lateness, self.config.protocol_period) {
             return;
@@ -512,14 +524,14 @@ impl Detector {
     }
 
     fn send_nacks(&mut self, now: Instant) {
-        for asker in self.relays.silent(now) {
-            let body = Body::Nack { seq: asker.seq };
+        for asker in self.relays.take_due_nacks(now) {
+            let body = DatagramBody::Nack { seq: asker.seq };
             self.transmit(now, asker.addr, &asker.id, None, body, Piggyback::All);
         }
     }
 
-    fn turn_period(&mut self, now: Instant) {
-        self.stranger_replies = 0;
+    fn start_period(&mut self, now: Instant) {
+        self.unknown_peer_replies = 0;
         let period = self.own_period();
         self.period_at = Some(now + period);
         if self.me().state == MemberState::Left {
@@ -532,7 +544,14 @@ impl Detector {
         for id in self.accused.clone() {
             let seq = self.next_seq();
             let addr = self.peers[&id].gossip;
-            self.transmit(now, addr, &id, None, Body::Ping { seq, to: id.clone() }, Piggyback::All);
+            self.transmit(
+                now,
+                addr,
+                &id,
+                None,
+                DatagramBody::Ping { seq, to: id.clone() },
+                Piggyback::All,
+            );
         }
     }
 
@@ -542,7 +561,7 @@ impl Detector {
     /// are detected quickly.
     fn own_period(&self) -> Duration {
         let period = self.config.protocol_period;
-        if self.isolation.is_doubtful() { period } else { self.health.stretched(period) }
+        if self.isolation.may_be_isolated() { period } else { self.health.stretched(period) }
     }
 
     fn begin_probe(&mut self, now: Instant, target: &NodeId, period: Duration) {
@@ -552,11 +571,11 @@ impl Detector {
         let answers = self.round_trips.timeout(target).unwrap_or(FIRST_ANSWER_PERIODS * period);
         self.probes.begin(now, seq, member, period, answers);
         self.counters.probes += 1;
-        let body = Body::Ping { seq, to: target.clone() };
+        let body = DatagramBody::Ping { seq, to: target.clone() };
         self.transmit(now, addr, target, None, body, Piggyback::All);
     }
 
-    fn probe_indirectly(&mut self, now: Instant, seq: u32, probe: &Probe) {
+    fn probe_indirectly(&mut self, now: Instant, seq: u32, probe: &PendingProbe) {
         let (target, addr) = (&probe.target, probe.process.gossip);
         self.silence.missed(target, probe.process.generation);
         let helpers =
@@ -568,7 +587,7 @@ impl Detector {
             probe.stream = Some(stream);
         }
         for (id, helper) in helpers {
-            let body = Body::PingReq { seq, target: target.clone(), addr };
+            let body = DatagramBody::PingReq { seq, target: target.clone(), addr };
             self.transmit(now, helper, &id, None, body, Piggyback::All);
         }
         let target = target.clone();
@@ -583,7 +602,7 @@ impl Detector {
             if self.parts.local_health {
                 self.health.probe_failed(probe.helpers - probe.nacks);
             }
-            if !self.testifies(now, &probe) {
+            if !self.implicates_target(now, &probe) {
                 self.counters.accusations_withheld += 1;
                 continue;
             }
@@ -591,7 +610,7 @@ impl Detector {
             if self.accused.len() < ACCUSED_MAX {
                 self.accused.insert(probe.target.clone());
             }
-            self.effects.push_back(Effect::Verdict(Verdict {
+            self.effects.push_back(Effect::Verdict(ProbeVerdict {
                 id: probe.target,
                 generation: probe.process.generation,
                 incarnation: probe.incarnation,
@@ -602,7 +621,7 @@ impl Detector {
 
     /// Returns whether a failed probe is evidence against its target, and not just a sign that this
     /// node is isolated.
-    fn testifies(&mut self, now: Instant, probe: &Probe) -> bool {
+    fn implicates_target(&mut self, now: Instant, probe: &PendingProbe) -> bool {
         if !self.isolation.is_silent_since(probe.began) || !self.parts.own_verdicts {
             return true;
         }
@@ -610,9 +629,11 @@ impl Detector {
             self.effects.push_back(Effect::Isolated(true));
         }
         // Ping more members, because the ones tried so far may really be dead.
-        for (id, addr) in self.peers.choose(&mut self.rng, PINGED_AT_ONCE, Some(&probe.target)) {
+        for (id, addr) in
+            self.peers.choose(&mut self.rng, ISOLATION_CHECK_FANOUT, Some(&probe.target))
+        {
             let seq = self.next_seq();
-            let body = Body::Ping { seq, to: id.clone() };
+            let body = DatagramBody::Ping { seq, to: id.clone() };
             self.transmit(now, addr, &id, None, body, Piggyback::All);
         }
         // Without indirect probers, the target's silence is the only available evidence.
@@ -629,7 +650,7 @@ impl Detector {
         for suspect in self.peers.suspects().cloned().collect::<Vec<_>>() {
             self.composer.queue.push(suspect);
         }
-        self.want_to_tell(now);
+        self.schedule_gossip(now);
     }
 
     /// Returns the current suspicion timeouts. They allow several pings to a suspect, even if poor
@@ -655,7 +676,7 @@ impl Detector {
     fn end_suspicions(&mut self, now: Instant) {
         let timing = self.suspicion_timing();
         while let Some((id, suspicion)) = self.suspicions.pop_ended(now, &timing) {
-            self.effects.push_back(Effect::Verdict(Verdict {
+            self.effects.push_back(Effect::Verdict(ProbeVerdict {
                 id,
                 generation: suspicion.generation,
                 incarnation: suspicion.incarnation,
@@ -672,26 +693,26 @@ impl Detector {
     // updates sends no extra traffic.
 
     /// Schedules a gossip round, unless this node has not started or has left.
-    fn want_to_tell(&mut self, now: Instant) {
+    fn schedule_gossip(&mut self, now: Instant) {
         if self.period_at.is_some() && self.me().state != MemberState::Left {
-            let pause = self.config.protocol_period / TELLS_PER_PERIOD;
-            self.news_at.get_or_insert(now + pause);
+            let pause = self.config.protocol_period / GOSSIP_ROUNDS_PER_PERIOD;
+            self.gossip_at.get_or_insert(now + pause);
         }
     }
 
     /// Sends a gossip round, if one is due and updates are pending.
-    fn tell_news(&mut self, now: Instant) {
+    fn send_gossip(&mut self, now: Instant) {
         // In a mesh of two, there is no third member to gossip about.
         let has_readers = !self.composer.queue.is_empty() && self.members() > 2;
-        if self.news_at.take_if(|at| *at <= now).is_none() || !has_readers {
+        if self.gossip_at.take_if(|at| *at <= now).is_none() || !has_readers {
             return;
         }
-        for _ in 0..TOLD_AT_ONCE {
+        for _ in 0..GOSSIP_FANOUT {
             let Some(id) = self.round.any(&mut self.rng) else { return };
             let addr = self.peers[&id].gossip;
-            self.transmit(now, addr, &id, None, Body::Updates, Piggyback::All);
+            self.transmit(now, addr, &id, None, DatagramBody::Updates, Piggyback::All);
         }
-        self.want_to_tell(now);
+        self.schedule_gossip(now);
     }
 
     /// Sends this node's current record to the members that relayed an accusation, and to some
@@ -703,7 +724,7 @@ impl Detector {
         }
         for (id, addr) in told {
             let seq = self.next_seq();
-            let body = Body::Ping { seq, to: id.clone() };
+            let body = DatagramBody::Ping { seq, to: id.clone() };
             self.transmit(now, addr, &id, None, body, Piggyback::All);
         }
     }
@@ -711,7 +732,7 @@ impl Detector {
     fn announce_leave(&mut self, now: Instant) {
         self.probes.clear();
         for (id, addr) in self.peers.choose(&mut self.rng, LEAVE_FANOUT, None) {
-            self.transmit(now, addr, &id, None, Body::Leave, Piggyback::All);
+            self.transmit(now, addr, &id, None, DatagramBody::Leave, Piggyback::All);
         }
     }
 
@@ -741,7 +762,7 @@ impl Detector {
             })
         };
         for update in updates.iter().filter(is_known) {
-            self.composer.queue.heard(&update.id, limit);
+            self.composer.queue.count_as_sent(&update.id, limit);
         }
     }
 
@@ -763,10 +784,10 @@ impl Detector {
         to: SocketAddr,
         receiver: &NodeId,
         receiver_generation: Option<Generation>,
-        body: Body,
-        news: Piggyback,
+        body: DatagramBody,
+        piggyback: Piggyback,
     ) {
-        let outgoing = Outgoing { receiver, receiver_generation, body, news };
+        let outgoing = Outgoing { receiver, receiver_generation, body, piggyback };
         let message = self.composer.compose(now, outgoing, self.send_limit(), &self.peers);
         let generation = receiver_generation.max(self.peers.get(receiver).map(|it| it.generation));
         let addressee =
@@ -791,17 +812,17 @@ impl Machine for Detector {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        self.notice_lateness(now);
+        self.check_for_stall(now);
         self.send_nacks(now);
         self.end_suspicions(now);
         self.end_probes(now);
         if self.period_at.is_some_and(|at| at <= now) {
-            self.turn_period(now);
+            self.start_period(now);
         }
         while let Some((seq, probe)) = self.probes.take_indirect(now) {
             self.probe_indirectly(now, seq, &probe);
         }
-        self.tell_news(now);
+        self.send_gossip(now);
     }
 
     fn poll_effect(&mut self) -> Option<Effect> {
@@ -809,6 +830,6 @@ impl Machine for Detector {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        [self.next_duty(), self.news_at].into_iter().flatten().min()
+        [self.next_probe_deadline(), self.gossip_at].into_iter().flatten().min()
     }
 }

@@ -24,17 +24,18 @@ impl Discovery {
         rng: &mut fastrand::Rng,
         config: &SwimConfig,
         own: SocketAddr,
-        mut strangers: Vec<(Owner, SocketAddr)>,
+        mut unknown_peers: Vec<(Owner, SocketAddr)>,
     ) -> Vec<SocketAddr> {
         // A link needs both directions, and no other machine reaches a loopback address.
-        strangers.retain(|(_, at)| *at != own && at.ip().is_loopback() == own.ip().is_loopback());
-        rng.shuffle(&mut strangers);
-        strangers.truncate(LEASES_MAX);
+        unknown_peers
+            .retain(|(_, at)| *at != own && at.ip().is_loopback() == own.ip().is_loopback());
+        rng.shuffle(&mut unknown_peers);
+        unknown_peers.truncate(LEASES_MAX);
         let before = std::mem::take(&mut self.0);
         let state = |owner: &Owner| before.get(owner).copied().unwrap_or((now, 0));
-        strangers.sort_by_key(|(owner, _)| state(owner).1);
+        unknown_peers.sort_by_key(|(owner, _)| state(owner).1);
         let mut due = Vec::new();
-        for (owner, address) in strangers {
+        for (owner, address) in unknown_peers {
             let (mut at, mut dials) = state(&owner);
             if at <= now && due.len() < DISCOVERY_DIALS_MAX {
                 due.push(address);

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::NodeId;
 use crate::member::Member;
 use crate::wire::codec;
-use crate::wire::datagram::Writer;
+use crate::wire::datagram::DatagramWriter;
 
 /// A datagram counts as full after this many records have failed to fit.
-const MISFITS_MAX: usize = 4;
+const SKIPPED_MAX: usize = 4;
 
 /// Returns how many times an update is sent in a mesh of `members`:
 /// `multiplier x log2(members + 1)`.
@@ -25,21 +25,21 @@ pub fn send_limit(multiplier: u32, members: usize) -> u32 {
 /// The updates waiting to be gossiped. Each member has at most one, because a newer record replaces
 /// an older one.
 #[derive(Debug, Default)]
-pub struct Queue {
-    items: BTreeMap<NodeId, Item>,
-    order: BTreeSet<Rank>,
+pub struct GossipQueue {
+    items: BTreeMap<NodeId, QueuedUpdate>,
+    order: BTreeSet<SendOrder>,
     stamp: u64,
 }
 
 #[derive(Debug)]
-struct Item {
+struct QueuedUpdate {
     member: Member,
-    rank: Rank,
+    rank: SendOrder,
 }
 
 /// The sort key that determines the order in which updates are sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct SendOrder {
     class: Class,
     sends: u32,
     stamp: Reverse<u64>,
@@ -52,16 +52,16 @@ enum Class {
     Present,
 }
 
-impl Queue {
+impl GossipQueue {
     /// Queues an update, replacing any older update about the same member.
     pub fn push(&mut self, member: Member) {
         self.forget(&member.id);
         self.stamp += 1;
         let class = if member.is_present() { Class::Present } else { Class::Gone };
         let id = member.id.clone();
-        let rank = Rank { class, sends: 0, stamp: Reverse(self.stamp), id: id.clone() };
+        let rank = SendOrder { class, sends: 0, stamp: Reverse(self.stamp), id: id.clone() };
         self.order.insert(rank.clone());
-        self.items.insert(id, Item { member, rank });
+        self.items.insert(id, QueuedUpdate { member, rank });
     }
 
     /// Removes the queued update about `id`.
@@ -72,7 +72,7 @@ impl Queue {
     }
 
     /// Counts the update about `id` as sent once, because a peer has shown that it already has it.
-    pub fn heard(&mut self, id: &NodeId, limit: u32) {
+    pub fn count_as_sent(&mut self, id: &NodeId, limit: u32) {
         if let Some(item) = self.items.get(id) {
             let rank = item.rank.clone();
             self.count(rank, limit);
@@ -80,9 +80,9 @@ impl Queue {
     }
 
     /// Counts one more send of an update, and drops the update after `limit` sends.
-    fn count(&mut self, rank: Rank, limit: u32) {
+    fn count(&mut self, rank: SendOrder, limit: u32) {
         self.order.remove(&rank);
-        let rank = Rank { sends: rank.sends + 1, ..rank };
+        let rank = SendOrder { sends: rank.sends + 1, ..rank };
         if rank.sends >= limit {
             self.items.remove(&rank.id);
         } else if let Some(item) = self.items.get_mut(&rank.id) {
@@ -103,10 +103,10 @@ impl Queue {
 
     /// Fills `writer` with updates, skipping any about `receiver`. Each written update counts as
     /// sent once, and is dropped after `limit` sends.
-    pub fn fill(&mut self, writer: &mut Writer, receiver: Option<&NodeId>, limit: u32) {
+    pub fn fill(&mut self, writer: &mut DatagramWriter, receiver: Option<&NodeId>, limit: u32) {
         let left = writer.left();
         let living = self.order.iter().find(|rank| rank.class == Class::Present);
-        let living = living.map_or(0, |rank| told_len(&self.items[&rank.id].member));
+        let living = living.map_or(0, |rank| gossip_len(&self.items[&rank.id].member));
         // Reserve space for a refutation however many members have died, unless it would need more
         // than two thirds of the space.
         let reserved = if living > 2 * left / 3 { left / 3 } else { living.max(left / 3) };
@@ -122,24 +122,24 @@ impl Queue {
     /// Writes as many updates of one class as fit, leaving `reserved` bytes free.
     fn pick(
         &self,
-        writer: &mut Writer,
+        writer: &mut DatagramWriter,
         receiver: Option<&NodeId>,
         class: Class,
         reserved: usize,
-        sent: &mut Vec<Rank>,
+        sent: &mut Vec<SendOrder>,
     ) {
-        let mut misfits = 0;
+        let mut skipped = 0;
         for rank in self.order.iter().filter(|r| r.class == class) {
             if Some(&rank.id) == receiver || sent.contains(rank) {
                 continue;
             }
             let member = &self.items[&rank.id].member;
-            let fits = told_len(member) + reserved <= writer.left();
+            let fits = gossip_len(member) + reserved <= writer.left();
             if fits && writer.update(member) {
                 sent.push(rank.clone());
             } else {
-                misfits += 1;
-                if misfits == MISFITS_MAX {
+                skipped += 1;
+                if skipped == SKIPPED_MAX {
                     return;
                 }
             }
@@ -148,8 +148,8 @@ impl Queue {
 }
 
 /// Returns the encoded size of a record in a datagram.
-fn told_len(member: &Member) -> usize {
-    codec::encoded_len(&*member.as_told())
+fn gossip_len(member: &Member) -> usize {
+    codec::encoded_len(&*member.for_datagram())
 }
 
 #[cfg(test)]
@@ -165,7 +165,7 @@ mod tests {
     use crate::load::{Load, LoadReport};
     use crate::member::MemberState;
     use crate::tags::Tags;
-    use crate::wire::datagram::{Body, Datagram, Sender};
+    use crate::wire::datagram::{Datagram, DatagramBody, Sender};
 
     fn member(name: &str, state: MemberState) -> Member {
         Member {
@@ -181,10 +181,16 @@ mod tests {
         }
     }
 
-    fn datagram(queue: &mut Queue, receiver: Option<&str>, limit: u32) -> (usize, Vec<String>) {
+    fn datagram(
+        queue: &mut GossipQueue,
+        receiver: Option<&str>,
+        limit: u32,
+    ) -> (usize, Vec<String>) {
         let node = NodeId::new("me").unwrap();
-        let mut writer =
-            Writer::new(Sender { node, generation: Generation(1) }, Body::Ack { seq: 1 });
+        let mut writer = DatagramWriter::new(
+            Sender { node, generation: Generation(1) },
+            DatagramBody::Ack { seq: 1 },
+        );
         let receiver = receiver.map(|r| NodeId::new(r).unwrap());
         queue.fill(&mut writer, receiver.as_ref(), limit);
         let bytes = writer.finish();
@@ -193,8 +199,8 @@ mod tests {
     }
 
     #[test]
-    fn deaths_first_then_least_sent_then_newest() {
-        let mut queue = Queue::default();
+    fn updates_are_ordered_by_death_then_fewest_sends_then_newest() {
+        let mut queue = GossipQueue::default();
         queue.push(member("alive-1", MemberState::Alive));
         assert_eq!(datagram(&mut queue, None, 9).1, ["alive-1"]);
         queue.push(member("alive-2", MemberState::Alive));
@@ -208,8 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_sent_as_often_as_the_limit_says_and_never_to_its_own_subject() {
-        let mut queue = Queue::default();
+    fn update_is_sent_up_to_limit_and_never_to_its_subject() {
+        let mut queue = GossipQueue::default();
         queue.push(member("a", MemberState::Alive));
         assert_eq!(datagram(&mut queue, Some("a"), 3).1, [""; 0]);
         assert_eq!(datagram(&mut queue, Some("b"), 3).1, ["a"]);
@@ -221,8 +227,8 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_record_takes_the_place_of_the_older() {
-        let mut queue = Queue::default();
+    fn newer_record_replaces_queued_one() {
+        let mut queue = GossipQueue::default();
         queue.push(member("a", MemberState::Alive));
         queue.push(member("a", MemberState::Dead));
         assert_eq!(queue.len(), 1);
@@ -231,8 +237,8 @@ mod tests {
     }
 
     #[test]
-    fn a_mass_death_leaves_room_for_the_living_and_every_datagram_fits() {
-        let mut queue = Queue::default();
+    fn mass_failure_leaves_datagram_space_for_refutations() {
+        let mut queue = GossipQueue::default();
         let long = |i: usize| format!("{i:0>width$}", width = NAME_BYTES_MAX);
         for i in 0..100 {
             queue.push(member(&long(i), MemberState::Dead));
@@ -261,12 +267,12 @@ mod tests {
         fn each_class_has_its_share_of_every_datagram(
             members in prop::collection::vec(any_member(), 0..40)
         ) {
-            let mut queue = Queue::default();
+            let mut queue = GossipQueue::default();
             members.iter().for_each(|member| queue.push(member.clone()));
             let queued: Vec<Member> = queue.items.values().map(|item| item.member.clone()).collect();
             let node = NodeId::new("me").unwrap();
             let mut writer =
-                Writer::new(Sender { node, generation: Generation(1) }, Body::Ack { seq: 1 });
+                DatagramWriter::new(Sender { node, generation: Generation(1) }, DatagramBody::Ack { seq: 1 });
             let (node, load) = (NodeId::new("me").unwrap(), Load::default());
             let report = LoadReport { node, generation: Generation(1), load, age_ms: 0 };
             prop_assert!(writer.load(&report));

@@ -220,11 +220,11 @@ impl HashRing {
     /// [`members`](Self::members).
     pub fn shares(&self) -> Vec<f64> {
         let mut shares = vec![0.0; self.members.len()];
-        let place = |hash: &u64| *hash as f64 / u64::MAX as f64;
-        let mut before = self.points.hashes.last().map_or(0.0, place) - 1.0;
+        let position = |hash: &u64| *hash as f64 / u64::MAX as f64;
+        let mut before = self.points.hashes.last().map_or(0.0, position) - 1.0;
         for (hash, owner) in self.points.hashes.iter().zip(&self.points.owners) {
-            shares[usize::from(*owner)] += place(hash) - before;
-            before = place(hash);
+            shares[usize::from(*owner)] += position(hash) - before;
+            before = position(hash);
         }
         shares
     }
@@ -280,7 +280,7 @@ impl Points {
     }
 
     /// Returns the position at which the point (`hash`, `owner`) is or would be inserted.
-    fn place_of(&self, hash: u64, owner: MemberIndex) -> usize {
+    fn position_of(&self, hash: u64, owner: MemberIndex) -> usize {
         let mut at = self.at_or_after(hash);
         while self.hashes.get(at) == Some(&hash) && self.owners[at] < owner {
             at += 1;
@@ -296,7 +296,7 @@ impl Points {
         let renumber = |&o: &MemberIndex| o + MemberIndex::from(o >= owner);
         let mut copied = 0;
         for &hash in own {
-            let end = self.place_of(hash, owner);
+            let end = self.position_of(hash, owner);
             hashes.extend_from_slice(&self.hashes[copied..end]);
             hashes.push(hash);
             owners.extend(self.owners[copied..end].iter().map(renumber));
@@ -317,7 +317,7 @@ impl Points {
         let mut copied = 0;
         for &hash in own {
             // If the member's own points collide, remove each of them once.
-            let end = self.place_of(hash, owner).max(copied);
+            let end = self.position_of(hash, owner).max(copied);
             hashes.extend_from_slice(&self.hashes[copied..end]);
             owners.extend(self.owners[copied..end].iter().map(renumber));
             copied = end + 1;
@@ -425,7 +425,7 @@ mod tests {
 
     /// Looks up an owner with a reference implementation, which walks a sorted set of points
     /// clockwise.
-    fn owner_by_the_rule(ids: &[NodeId], virtual_nodes: u32, hash: u64) -> Option<NodeId> {
+    fn reference_owner(ids: &[NodeId], virtual_nodes: u32, hash: u64) -> Option<NodeId> {
         let points: BTreeSet<(u64, &NodeId)> = ids
             .iter()
             .flat_map(|id| {
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_those_of_the_keys() {
+    fn shares_match_fraction_of_owned_keys() {
         let ring = HashRing::from_members(["a", "b", "c"].map(|id| NodeId::new(id).unwrap()), 2);
         for (member, share) in ring.members().iter().zip(ring.shares()) {
             let owned =
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_or_goes_changes_the_hash_ring() {
+    fn join_death_and_departure_change_the_ring() {
         let ring = |ids: &[&str]| HashRing::from_members(ids.iter().map(|text| id(text)), 7);
         let ab = ring(&["a", "b"]);
         assert_eq!(ab.apply(&event(Change::Joined, "c")), Some(ring(&["a", "b", "c"])));
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_the_members_as_they_are_leaves_the_hash_ring() {
+    fn events_that_keep_the_member_set_do_not_change_the_ring() {
         let ab = HashRing::from_members([id("a"), id("b")], 7);
         for (change, of) in [
             (Change::Joined, "a"),
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn points_of_one_index_entry_are_told_apart() {
+    fn lookup_distinguishes_points_in_one_index_entry() {
         let hashes: Vec<u64> = (0..1_000).map(|i| i << 32).collect();
         let points = Points::new(hashes.clone(), vec![0; 1_000]);
         assert_eq!(points.first[..2], [0, 1_000]);
@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn a_corrected_index_is_that_of_a_new_hash_ring() {
+    fn incrementally_updated_index_equals_rebuilt_index() {
         let ids = workers(20);
         let rings: Vec<HashRing> =
             (0..=ids.len()).map(|n| HashRing::from_members(ids[..n].to_vec(), 50)).collect();
@@ -583,7 +583,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn lookups_follow_the_rule(
+        fn lookups_match_reference_implementation(
             ids in node_ids(0..8),
             virtual_nodes in 1_u32..20,
             hashes in prop::collection::vec(any::<u64>(), 50),
@@ -591,7 +591,7 @@ mod tests {
             let ring = HashRing::from_members(ids.clone(), virtual_nodes);
             let edges = ring.points.hashes.iter().flat_map(|&p| [p.wrapping_sub(1), p, p.wrapping_add(1)]);
             for hash in hashes.into_iter().chain(edges).chain([0, u64::MAX]) {
-                let expected = owner_by_the_rule(&ids, virtual_nodes, hash);
+                let expected = reference_owner(&ids, virtual_nodes, hash);
                 prop_assert_eq!(ring.owner_of_hash(hash), expected.as_ref());
             }
         }
@@ -614,7 +614,7 @@ mod tests {
         }
 
         #[test]
-        fn a_removal_moves_only_the_keys_of_the_removed(ids in node_ids(2..12), at: prop::sample::Index) {
+        fn removal_moves_only_keys_of_removed_member(ids in node_ids(2..12), at: prop::sample::Index) {
             let gone = at.get(&ids).clone();
             let before = HashRing::from_members(ids.clone(), VIRTUAL_NODES);
             let after = before.without_member(&gone);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_of_helpers_counts_against_oneself_and_answers_mend_it() {
+    fn missing_nacks_worsen_health_and_acks_restore_it() {
         let mut health = Health::default();
         health.probe_failed(0);
         assert_eq!(health.score(), 0, "three helpers saw the same: the target is gone, not I");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quarter_of_a_period_is_late() {
+    fn timer_is_late_after_a_quarter_period() {
         let period = Duration::from_millis(100);
         assert!(!is_late(Duration::from_millis(25), period));
         assert!(is_late(Duration::from_millis(26), period));

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::id::{Generation, Incarnation, NodeId, Owner};
 use crate::limits::{
-    ADMISSION_WAIT, ADMISSIONS_MAX, ADMITTER_MEMBERS_MAX, CONNECT_TIMEOUT, GENERATION_HEARD_MAX,
+    ADMISSION_WAIT, ADMISSIONS_MAX, ADMITTER_MEMBERS_MAX, CONNECT_TIMEOUT, GENERATION_ACCEPTED_MAX,
     MEMBERS_MAX, RESPONSE_TIMEOUT, SEEDS_MAX, SYNC_DIALS_MAX,
 };
 use crate::load::LoadTable;
@@ -30,18 +30,20 @@ use crate::membership::discovery::Discovery;
 use crate::membership::parts::Parts;
 use crate::membership::records::Records;
 use crate::membership::sync::{Redials, Seeds, Syncs, spread_max};
-use crate::membership::table::Table;
-use crate::membership::{Changed, Heard, MembershipSnapshot, SwimConfig, Verdict};
+use crate::membership::table::RecordTable;
+use crate::membership::{
+    ChangedRecords, MembershipSnapshot, ProbeVerdict, ReceivedGossip, SwimConfig,
+};
 use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
-use crate::wire::stream::{Request, Response, StreamError};
+use crate::wire::stream::{GossipResponse, Request, StreamError};
 
 mod effect;
 #[cfg(test)]
 mod tests;
 
-pub use effect::{Counters, DialError, Effect, Input, Target};
+pub use effect::{DialError, Effect, Input, MemberCounters, Target};
 
 /// The timeout of a dial. It covers connecting and the response, with a margin for a slow driver.
 const DIAL_EXPIRY: Duration = Duration::from_secs(10);
@@ -56,10 +58,10 @@ pub const DIALS_MAX: usize = SEEDS_MAX + 1 + ADMISSIONS_MAX + SYNC_DIALS_MAX;
 pub struct Members {
     config: SwimConfig,
     me: NodeId,
-    phase: Phase,
+    phase: JoinPhase,
     /// The generation that this node requested after becoming a member, and has not received yet.
     asked: Option<Generation>,
-    table: Table,
+    table: RecordTable,
     parts: Parts,
     loads: LoadTable,
     rng: fastrand::Rng,
@@ -69,16 +71,16 @@ pub struct Members {
     /// The member that admitted this node, kept until the first state exchange.
     admitted_by: Option<NodeId>,
     redials: Redials,
-    dials: BTreeMap<u64, Dial>,
+    dials: BTreeMap<u64, PendingDial>,
     next_dial: u64,
-    changed: Changed,
-    counters: Counters,
+    changed: ChangedRecords,
+    counters: MemberCounters,
     effects: VecDeque<Effect>,
 }
 
 /// The phase of this node's own membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum JoinPhase {
     /// The node has not been admitted yet, so records with its name may describe an earlier
     /// process. `asked` is the generation that it has requested and not received yet.
     Joining { asked: Option<Generation> },
@@ -91,13 +93,13 @@ enum Phase {
 }
 
 #[derive(Debug)]
-struct Dial {
-    purpose: Purpose,
+struct PendingDial {
+    purpose: DialPurpose,
     expires: Instant,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Purpose {
+enum DialPurpose {
     /// A dial to the seed at `index`. `join` is set if it requests admission.
     Seed { index: usize, join: bool },
     /// A request for admission, sent to a member because there are no seeds.
@@ -112,7 +114,7 @@ enum Purpose {
     Admission { request: u64, newcomer: Box<Member>, holder: Box<Member> },
 }
 
-impl Purpose {
+impl DialPurpose {
     /// Returns whether the dial requests this node's admission.
     fn joins(&self) -> bool {
         matches!(self, Self::Seed { join: true, .. } | Self::Join)
@@ -121,7 +123,7 @@ impl Purpose {
 
 /// Where a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum RecordSource {
     /// Gossip about a recent change.
     Datagram,
     /// A full table, whose tombstones may be old.
@@ -134,9 +136,9 @@ impl Members {
     pub fn new(config: SwimConfig, me: Member, seeds: Vec<String>, seed: u64) -> Self {
         let mut members = Self {
             me: me.id.clone(),
-            phase: Phase::Joining { asked: None },
+            phase: JoinPhase::Joining { asked: None },
             asked: None,
-            table: Table::default(),
+            table: RecordTable::default(),
             parts: Parts::default(),
             loads: LoadTable::default(),
             rng: fastrand::Rng::with_seed(seed),
@@ -147,8 +149,8 @@ impl Members {
             redials: Redials::new(&config),
             dials: BTreeMap::new(),
             next_dial: 0,
-            changed: Changed::default(),
-            counters: Counters::default(),
+            changed: ChangedRecords::default(),
+            counters: MemberCounters::default(),
             effects: VecDeque::new(),
             config,
         };
@@ -211,7 +213,7 @@ impl Members {
     }
 
     /// Returns the cumulative counters.
-    pub fn counters(&self) -> &Counters {
+    pub fn counters(&self) -> &MemberCounters {
         &self.counters
     }
 
@@ -243,16 +245,16 @@ impl Members {
             owner.node != self.me && known.is_none_or(|it| it.generation < owner.generation)
         });
         for address in discovery.take_due(now, &mut self.rng, &self.config, own, leases) {
-            self.sync_with(now, Purpose::Sync, address);
+            self.sync_with(now, DialPurpose::Sync, address);
         }
     }
 
-    fn handle_heard(&mut self, now: Instant, heard: Heard) {
+    fn handle_heard(&mut self, now: Instant, heard: ReceivedGossip) {
         if self.is_over() {
             return;
         }
         for member in heard.updates {
-            self.merge(now, member, Source::Datagram);
+            self.merge(now, member, RecordSource::Datagram);
         }
         for report in heard.loads {
             let is_present = self.table.get(&report.node).is_some_and(Member::is_present);
@@ -261,13 +263,13 @@ impl Members {
             }
         }
         let alone = self.seeds.is_empty() && self.table.present().nth(1).is_some();
-        if alone && self.phase == (Phase::Joining { asked: None }) {
-            self.phase = Phase::Member;
+        if alone && self.phase == (JoinPhase::Joining { asked: None }) {
+            self.phase = JoinPhase::Member;
         }
         self.flush();
     }
 
-    fn handle_verdict(&mut self, now: Instant, verdict: &Verdict) {
+    fn handle_verdict(&mut self, now: Instant, verdict: &ProbeVerdict) {
         if self.is_over() || verdict.id == self.me {
             return;
         }
@@ -276,12 +278,12 @@ impl Members {
             return;
         }
         let mut member = Member { state: verdict.state, ..known.clone() };
-        let is_news = match verdict.state {
+        let is_changed = match verdict.state {
             // If the member is already suspected, this node becomes one more accuser.
             MemberState::Suspect => known.is_present() && member.accusers.add(&self.me),
             state => known.state < state,
         };
-        if is_news {
+        if is_changed {
             self.put(now, member);
             self.flush();
         }
@@ -293,9 +295,9 @@ impl Members {
             return;
         }
         match request {
-            Request::Ping => self.respond(id, Response::Pong),
+            Request::Ping => self.respond(id, GossipResponse::Pong),
             Request::Sync { digest } if digest == self.table.digest() => {
-                self.respond(id, Response::Pong);
+                self.respond(id, GossipResponse::Pong);
             }
             Request::Sync { .. } => {
                 let highest = self.table.get(&from.node).map(|known| known.generation);
@@ -303,7 +305,7 @@ impl Members {
             }
             Request::Tell { members } => {
                 self.merge_state(now, members);
-                self.respond(id, Response::Pong);
+                self.respond(id, GossipResponse::Pong);
             }
             Request::Join { me: newcomer } => {
                 if (&newcomer.id, newcomer.generation) == (&from.node, from.generation)
@@ -321,7 +323,7 @@ impl Members {
         &mut self,
         now: Instant,
         id: u64,
-        result: Result<(Sender, Response), DialError>,
+        result: Result<(Sender, GossipResponse), DialError>,
     ) {
         let Some(dial) = self.dials.remove(&id) else { return };
         self.finish_dial(now, dial.purpose, result);
@@ -331,7 +333,7 @@ impl Members {
         if self.is_over() {
             return;
         }
-        self.phase = Phase::Left;
+        self.phase = JoinPhase::Left;
         let me = Member { state: MemberState::Left, ..self.me().clone() };
         self.put(now, me);
         self.flush();
@@ -346,9 +348,10 @@ impl Members {
             return;
         }
         let me = Member { generation, incarnation: Incarnation(0), ..self.me().clone() };
-        (self.phase, self.asked) = (Phase::Joining { asked: None }, None);
+        (self.phase, self.asked) = (JoinPhase::Joining { asked: None }, None);
         // Responses to joins under the old generation do not apply to the new one.
-        self.dials.retain(|_, d| !matches!(d.purpose, Purpose::Seed { .. } | Purpose::Join));
+        self.dials
+            .retain(|_, d| !matches!(d.purpose, DialPurpose::Seed { .. } | DialPurpose::Join));
         self.put(now, me);
         self.flush();
         self.syncs.restart(now, &mut self.rng);
@@ -358,7 +361,7 @@ impl Members {
             && let Some(member) = self.random_other()
         {
             let request = Request::Join { me: self.me().clone() };
-            self.dial(now, Purpose::Join, Target::Addr(member.gossip), request, DIAL_EXPIRY);
+            self.dial(now, DialPurpose::Join, Target::Addr(member.gossip), request, DIAL_EXPIRY);
         }
     }
 
@@ -376,27 +379,27 @@ impl Members {
             return;
         }
         let me = self.me();
-        let (generation, is_last) = (me.generation, me.incarnation.0 >= GENERATION_HEARD_MAX);
+        let (generation, is_last) = (me.generation, me.incarnation.0 >= GENERATION_ACCEPTED_MAX);
         let incarnation = if is_last { me.incarnation } else { me.incarnation.next() };
         self.put(now, Member { incarnation, tags, ..me.clone() });
         self.flush();
         if is_last {
             // Peers would reject a higher incarnation, so request a new generation.
-            self.outranked(generation);
+            self.request_generation_above(generation);
         }
     }
 
     /// Handles a peer's record of this node. Refutes an accusation with a higher incarnation. If
     /// the record has a newer generation, requests a still higher one from the store.
-    fn hear_of_myself(&mut self, now: Instant, said: &Member) {
+    fn handle_own_record(&mut self, now: Instant, said: &Member) {
         let me = self.me();
         if said.generation > me.generation {
-            self.outranked(said.generation);
+            self.request_generation_above(said.generation);
         } else if said.generation_at() == me.generation_at() && said.precedence() > me.precedence()
         {
-            if said.incarnation.0 == GENERATION_HEARD_MAX {
+            if said.incarnation.0 == GENERATION_ACCEPTED_MAX {
                 // Peers would reject a higher incarnation, so request a new generation.
-                return self.outranked(me.generation);
+                return self.request_generation_above(me.generation);
             }
             let me = Member { incarnation: said.incarnation.next(), ..me.clone() };
             self.counters.refutations += 1;
@@ -408,15 +411,15 @@ impl Members {
     ///
     /// That may be an earlier run of this node under a store that was lost, or another live
     /// process. The store's response to the request decides which.
-    fn outranked(&mut self, by: Generation) {
+    fn request_generation_above(&mut self, by: Generation) {
         // The upper half of the accepted range is headroom for future generations.
-        if by.0 > GENERATION_HEARD_MAX / 2 {
+        if by.0 > GENERATION_ACCEPTED_MAX / 2 {
             return;
         }
         let asked = match &mut self.phase {
-            Phase::Joining { asked } => asked,
-            Phase::Member => &mut self.asked,
-            Phase::Left | Phase::Stopped => return,
+            JoinPhase::Joining { asked } => asked,
+            JoinPhase::Member => &mut self.asked,
+            JoinPhase::Left | JoinPhase::Stopped => return,
         };
         let at_least = by.next();
         if asked.is_none_or(|asked| asked < at_least) {
@@ -426,7 +429,7 @@ impl Members {
     }
 
     fn is_over(&self) -> bool {
-        matches!(self.phase, Phase::Left | Phase::Stopped)
+        matches!(self.phase, JoinPhase::Left | JoinPhase::Stopped)
     }
 
     // Admission of joining nodes, and name conflicts.
@@ -442,17 +445,17 @@ impl Members {
             let itself =
                 newcomer.generation_at() == me.generation_at() && newcomer.gossip == me.gossip;
             let response = if itself {
-                Response::State { members: Vec::new(), highest: None }
+                GossipResponse::State { members: Vec::new(), highest: None }
             } else {
                 self.counters.newcomers_refused += 1;
-                Response::Refused { holder: self.me().gossip }
+                GossipResponse::Refused { holder: self.me().gossip }
             };
             self.respond(id, response);
             return;
         }
         match self.table.get(&newcomer.id) {
             Some(holder) if holder.is_present() && holder.gossip != newcomer.gossip => {
-                self.ask_holder(now, id, newcomer, holder.clone());
+                self.ping_name_holder(now, id, newcomer, holder.clone());
             }
             _ => self.admit(now, id, newcomer),
         }
@@ -460,16 +463,19 @@ impl Members {
 
     /// Pings the present member that holds the newcomer's name at another address. If it answers,
     /// it keeps the name.
-    fn ask_holder(&mut self, now: Instant, request: u64, newcomer: Member, holder: Member) {
-        let pending =
-            self.dials.values().filter(|d| matches!(d.purpose, Purpose::Admission { .. })).count();
+    fn ping_name_holder(&mut self, now: Instant, request: u64, newcomer: Member, holder: Member) {
+        let pending = self
+            .dials
+            .values()
+            .filter(|d| matches!(d.purpose, DialPurpose::Admission { .. }))
+            .count();
         if pending >= ADMISSIONS_MAX {
             self.effects.push_back(Effect::Decline { id: request });
             return;
         }
         let to = Target::Addr(holder.gossip);
         let (newcomer, holder) = (newcomer.into(), holder.into());
-        let purpose = Purpose::Admission { request, newcomer, holder };
+        let purpose = DialPurpose::Admission { request, newcomer, holder };
         self.dial(now, purpose, to, Request::Ping, ADMISSION_WAIT);
     }
 
@@ -482,17 +488,17 @@ impl Members {
         };
         let highest = known.filter(|k| !same_process(k)).map(|known| known.generation);
         if highest.is_some_and(|highest| highest >= newcomer.generation) {
-            self.respond(id, Response::State { members: Vec::new(), highest });
+            self.respond(id, GossipResponse::State { members: Vec::new(), highest });
             return;
         }
         let name = newcomer.id.clone();
-        self.merge(now, newcomer, Source::State);
+        self.merge(now, newcomer, RecordSource::State);
         if self.table.get(&name).is_none() {
             self.effects.push_back(Effect::Decline { id });
             return;
         }
-        if self.phase == (Phase::Joining { asked: None }) && self.seeds.is_empty() {
-            self.phase = Phase::Member;
+        if self.phase == (JoinPhase::Joining { asked: None }) && self.seeds.is_empty() {
+            self.phase = JoinPhase::Member;
         }
         self.flush();
         self.respond_with_state(id, highest);
@@ -504,7 +510,7 @@ impl Members {
         request: u64,
         newcomer: Member,
         holder: &Member,
-        result: Result<(Sender, Response), DialError>,
+        result: Result<(Sender, GossipResponse), DialError>,
     ) {
         if self.is_over() {
             self.effects.push_back(Effect::Decline { id: request });
@@ -514,14 +520,14 @@ impl Members {
             // The process that answers at the old address may be the newcomer itself, in its newer
             // generation.
             let itself = by.generation == newcomer.generation && by.generation > holder.generation;
-            response == Response::Pong
+            response == GossipResponse::Pong
                 && by.node == holder.id
                 && by.generation >= holder.generation
                 && !itself
         });
         if held {
             self.counters.newcomers_refused += 1;
-            self.respond(request, Response::Refused { holder: holder.gossip });
+            self.respond(request, GossipResponse::Refused { holder: holder.gossip });
         } else {
             self.admit(now, request, newcomer);
         }
@@ -547,7 +553,7 @@ impl Members {
         first.cloned().or_else(|| self.random_other())
     }
 
-    fn sync_with(&mut self, now: Instant, purpose: Purpose, addr: SocketAddr) {
+    fn sync_with(&mut self, now: Instant, purpose: DialPurpose, addr: SocketAddr) {
         let request = self.sync_request();
         self.dial_within_bound(now, purpose, addr, request);
     }
@@ -555,12 +561,13 @@ impl Members {
     fn dial_within_bound(
         &mut self,
         now: Instant,
-        purpose: Purpose,
+        purpose: DialPurpose,
         addr: SocketAddr,
         request: Request,
     ) {
-        let is_exchange =
-            |d: &&Dial| matches!(d.purpose, Purpose::Sync | Purpose::Tell | Purpose::Redial(_));
+        let is_exchange = |d: &&PendingDial| {
+            matches!(d.purpose, DialPurpose::Sync | DialPurpose::Tell | DialPurpose::Redial(_))
+        };
         if self.dials.values().filter(is_exchange).count() >= SYNC_DIALS_MAX {
             self.dial_failed(now, purpose, DialError::TimedOut);
             return;
@@ -574,13 +581,13 @@ impl Members {
 
     fn respond_with_state(&mut self, id: u64, highest: Option<Generation>) {
         let members = self.table.iter().cloned().collect();
-        self.respond(id, Response::State { members, highest });
+        self.respond(id, GossipResponse::State { members, highest });
     }
 
     fn take_state(
         &mut self,
         now: Instant,
-        purpose: &Purpose,
+        purpose: &DialPurpose,
         by: &Sender,
         members: Vec<Member>,
         highest: Option<Generation>,
@@ -589,24 +596,24 @@ impl Members {
         let mine = self.me().generation;
         if purpose.joins() {
             if let Some(highest) = highest.filter(|highest| *highest >= mine) {
-                self.outranked(highest);
-            } else if self.phase == (Phase::Joining { asked: None }) {
-                self.phase = Phase::Member;
+                self.request_generation_above(highest);
+            } else if self.phase == (JoinPhase::Joining { asked: None }) {
+                self.phase = JoinPhase::Member;
                 self.admitted_by = Some(by.node.clone());
                 self.effects.push_back(Effect::Joined);
                 self.syncs.joined(now, &mut self.rng);
             }
         } else if let Some(highest) = highest.filter(|highest| *highest > mine) {
-            self.outranked(highest);
+            self.request_generation_above(highest);
         }
-        let lacks = if purpose.joins() { Vec::new() } else { self.table.beyond(&members) };
+        let lacks = if purpose.joins() { Vec::new() } else { self.table.newer_than(&members) };
         self.merge_state(now, members);
         if let Some(addr) = self.table.get(&by.node).map(|by| by.gossip)
             && !lacks.is_empty()
             && !self.is_over()
         {
             let request = Request::Tell { members: lacks };
-            self.dial_within_bound(now, Purpose::Tell, addr, request);
+            self.dial_within_bound(now, DialPurpose::Tell, addr, request);
         }
     }
 
@@ -614,11 +621,11 @@ impl Members {
     fn merge_state(&mut self, now: Instant, members: Vec<Member>) {
         self.flush();
         for member in members {
-            self.merge(now, member, Source::State);
+            self.merge(now, member, RecordSource::State);
         }
         if self.changed.members.len() > spread_max(self.table.len()) {
             self.changed.by_exchange = true;
-            self.syncs.hurry(now, &mut self.rng);
+            self.syncs.accelerate(now, &mut self.rng);
         }
         self.flush();
     }
@@ -633,10 +640,10 @@ impl Members {
             let (me, table) = (&self.me, &self.table);
             let present = |id: &NodeId| id == me || table.get(id).is_some_and(Member::is_present);
             let Some((index, seed)) = self.seeds.take_due(now, present) else { return };
-            let join = matches!(self.phase, Phase::Joining { .. });
+            let join = matches!(self.phase, JoinPhase::Joining { .. });
             let request =
                 if join { Request::Join { me: self.me().clone() } } else { self.sync_request() };
-            let purpose = Purpose::Seed { index, join };
+            let purpose = DialPurpose::Seed { index, join };
             self.dial(now, purpose, Target::Seed(seed), request, DIAL_EXPIRY);
         }
     }
@@ -644,24 +651,24 @@ impl Members {
     fn dial(
         &mut self,
         now: Instant,
-        purpose: Purpose,
+        purpose: DialPurpose,
         to: Target,
         request: Request,
         within: Duration,
     ) {
         self.next_dial += 1;
         let id = self.next_dial;
-        self.dials.insert(id, Dial { purpose, expires: now + within });
+        self.dials.insert(id, PendingDial { purpose, expires: now + within });
         self.effects.push_back(Effect::Dial { id, to, request });
     }
 
     fn finish_dial(
         &mut self,
         now: Instant,
-        purpose: Purpose,
-        result: Result<(Sender, Response), DialError>,
+        purpose: DialPurpose,
+        result: Result<(Sender, GossipResponse), DialError>,
     ) {
-        if let Purpose::Admission { request, newcomer, holder } = purpose {
+        if let DialPurpose::Admission { request, newcomer, holder } = purpose {
             self.decide_admission(now, request, *newcomer, &holder, result);
             return;
         }
@@ -669,22 +676,22 @@ impl Members {
             return;
         }
         match result {
-            Ok((by, Response::State { members, highest })) => {
+            Ok((by, GossipResponse::State { members, highest })) => {
                 let myself = by.node == self.me && by.generation == self.me().generation;
                 if !myself {
                     self.take_state(now, &purpose, &by, members, highest);
                 }
                 self.dial_answered(now, purpose, by);
             }
-            Ok((by, Response::Pong)) if !purpose.joins() => {
-                self.counters.syncs += u64::from(purpose != Purpose::Tell);
+            Ok((by, GossipResponse::Pong)) if !purpose.joins() => {
+                self.counters.syncs += u64::from(purpose != DialPurpose::Tell);
                 self.dial_answered(now, purpose, by);
             }
-            Ok((_, Response::Refused { holder })) => {
-                self.phase = Phase::Stopped;
+            Ok((_, GossipResponse::Refused { holder })) => {
+                self.phase = JoinPhase::Stopped;
                 self.effects.push_back(Effect::Refused { holder });
             }
-            Ok((_, Response::Pong)) => {
+            Ok((_, GossipResponse::Pong)) => {
                 let error = StreamError::Unexpected(
                     "the peer replied with a pong, but the request was not a ping",
                 );
@@ -694,36 +701,36 @@ impl Members {
         }
     }
 
-    fn dial_answered(&mut self, now: Instant, purpose: Purpose, by: Sender) {
+    fn dial_answered(&mut self, now: Instant, purpose: DialPurpose, by: Sender) {
         match purpose {
-            Purpose::Seed { index, .. } if by.node == self.me => {
+            DialPurpose::Seed { index, .. } if by.node == self.me => {
                 let was_alone = self.seeds.are_all_self();
                 self.seeds.echoed(now, &mut self.rng, index);
                 if !was_alone && self.seeds.are_all_self() {
                     self.effects.push_back(Effect::OwnSeed);
                 }
             }
-            Purpose::Seed { index, .. } => {
+            DialPurpose::Seed { index, .. } => {
                 self.seeds.answered(now, &mut self.rng, index, by.node);
             }
-            Purpose::Redial(id) => self.redials.failed(now, &mut self.rng, &id),
+            DialPurpose::Redial(id) => self.redials.failed(now, &mut self.rng, &id),
             _ => {}
         }
     }
 
-    fn dial_failed(&mut self, now: Instant, purpose: Purpose, error: DialError) {
+    fn dial_failed(&mut self, now: Instant, purpose: DialPurpose, error: DialError) {
         match purpose {
-            Purpose::Seed { index, .. } => {
+            DialPurpose::Seed { index, .. } => {
                 if let Some(seed) = self.seeds.failed(now, &mut self.rng, index) {
                     self.effects.push_back(Effect::SeedUnreachable { seed, error });
                 }
             }
-            Purpose::Redial(id) => self.redials.failed(now, &mut self.rng, &id),
+            DialPurpose::Redial(id) => self.redials.failed(now, &mut self.rng, &id),
             _ => {}
         }
     }
 
-    fn respond(&mut self, id: u64, response: Response) {
+    fn respond(&mut self, id: u64, response: GossipResponse) {
         self.effects.push_back(Effect::Respond { id, response });
     }
 
@@ -736,16 +743,16 @@ impl Members {
     // Writing to the table.
 
     /// Merges a record into the table, according to precedence.
-    fn merge(&mut self, now: Instant, mut member: Member, source: Source) {
+    fn merge(&mut self, now: Instant, mut member: Member, source: RecordSource) {
         let ip = member.gossip.ip();
-        let is_forged = member.generation.0 > GENERATION_HEARD_MAX
-            || member.incarnation.0 > GENERATION_HEARD_MAX;
+        let is_forged = member.generation.0 > GENERATION_ACCEPTED_MAX
+            || member.incarnation.0 > GENERATION_ACCEPTED_MAX;
         if member.gossip.port() == 0 || ip.is_unspecified() || ip.is_multicast() || is_forged {
             self.counters.records_unusable += 1;
             return;
         }
         if member.id == self.me {
-            self.hear_of_myself(now, &member);
+            self.handle_own_record(now, &member);
             return;
         }
         if member.state == MemberState::Alive {
@@ -756,7 +763,10 @@ impl Members {
         match self.table.get(&member.id) {
             // Ignore unknown tombstones, which would otherwise circulate forever. A recently joined
             // node keeps them, so that it rejects a stale record of a long-dead member.
-            None if !member.is_present() && source == Source::State && !self.syncs.is_young() => {
+            None if !member.is_present()
+                && source == RecordSource::State
+                && !self.syncs.is_young() =>
+            {
                 return;
             }
             Some(known) if !self.parts.own_verdicts && known.precedence() < member.precedence() => {
@@ -813,7 +823,7 @@ impl Members {
         if !changed.forgotten.is_empty() {
             changed.members.retain(|member| self.table.get(&member.id).is_some());
         }
-        if changed != Changed::default() {
+        if changed != ChangedRecords::default() {
             self.effects.push_back(Effect::Changed(changed));
         }
     }
@@ -855,11 +865,11 @@ impl Machine for Members {
         if self.syncs.take_due(now, &mut self.rng)
             && let Some(member) = self.sync_partner()
         {
-            self.sync_with(now, Purpose::Sync, member.gossip);
+            self.sync_with(now, DialPurpose::Sync, member.gossip);
         }
         while let Some(id) = self.redials.take_due(now) {
             match self.table.get(&id).map(|member| member.gossip) {
-                Some(addr) => self.sync_with(now, Purpose::Redial(id), addr),
+                Some(addr) => self.sync_with(now, DialPurpose::Redial(id), addr),
                 None => self.redials.remove(&id),
             }
         }

@@ -6,7 +6,7 @@ use crate::member::{Member, MemberState};
 
 /// The records and load reports of a datagram, sent from the detector to the member table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReceivedGossip {
     /// The datagram's sender.
     pub from: NodeId,
     /// Records, as received.
@@ -18,7 +18,7 @@ pub struct Heard {
 /// The outcome of a failed probe or an expired suspicion, sent from the detector to the member
 /// table. It applies only to the exact record that was probed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct ProbeVerdict {
     /// The member that was probed.
     pub id: NodeId,
     /// The generation that was probed.
@@ -32,7 +32,7 @@ pub struct Verdict {
 /// Changed records, sent from the member table to the detector, which derives its probe targets
 /// from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changed {
+pub struct ChangedRecords {
     /// The new records, which may include this node's own.
     pub members: Vec<Member>,
     /// Whether the records arrived in bulk through a state exchange. If so, further exchanges

@@ -4,7 +4,7 @@
 //! only what it needs to choose a target. [`Members`] owns the member table and handles precedence,
 //! refutation, joins and state exchange.
 //!
-//! Neither calls the other. Their messages ([`Heard`], [`Verdict`], [`Changed`]) are queued and may
+//! Neither calls the other. Their messages ([`ReceivedGossip`], [`ProbeVerdict`], [`ChangedRecords`]) are queued and may
 //! be delayed. In production each machine runs in its own actor, and the simulator connects them in
 //! the same way.
 //!
@@ -33,4 +33,4 @@ pub use detector::Detector;
 pub use event::{Change, MembershipEvent, MembershipSnapshot};
 pub use health::LocalHealth;
 pub use members::Members;
-pub use messages::{Changed, Heard, Verdict};
+pub use messages::{ChangedRecords, ProbeVerdict, ReceivedGossip};

@@ -22,7 +22,7 @@ impl Records {
     }
 
     /// Returns the interned copy of `member`.
-    pub(crate) fn keep(&self, member: Member) -> Arc<Member> {
+    pub(crate) fn intern(&self, member: Member) -> Arc<Member> {
         let Some(shared) = &self.0 else { return member.into() };
         let mut newest = shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(same) = newest.get(&member.id).filter(|kept| ***kept == member) {

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timeout_is_the_smoothed_round_trip_and_four_variations() {
+    fn timeout_is_smoothed_round_trip_plus_four_times_variation() {
         let ms = Duration::from_millis;
         let mut of = RoundTrip::new(ms(80));
         assert_eq!(of.timeout(), ms(80 + 4 * 40));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn who_never_was_asked_is_taken_to_be_as_far_as_the_others() {
+    fn unmeasured_member_uses_combined_estimate() {
         let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let mut trips = RoundTrips::default();
         assert_eq!(trips.timeout(&a), None);

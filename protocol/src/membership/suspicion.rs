@@ -180,14 +180,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timeout_grows_with_the_logarithm_of_the_mesh() {
+    fn timeout_grows_logarithmically_with_mesh_size() {
         let period = Duration::from_millis(500);
         let ms = |n| timeout(4, n, period).as_millis();
         assert_eq!([ms(1), ms(5), ms(64), ms(1_000)], [1_386, 3_583, 8_348, 13_817]);
     }
 
     #[test]
-    fn lifeguards_golden_values() {
+    fn shrinking_timeout_matches_lifeguard_reference_values() {
         let (min, max) = (Duration::from_secs(2), Duration::from_secs(30));
         let at = |c| (shrunk(min, max, c, 3).as_secs_f64() * 100.0).round() / 100.0;
         assert_eq!([at(0), at(1), at(2), at(3), at(4)], [30.0, 16.0, 7.81, 2.0, 2.0]);

@@ -35,19 +35,19 @@ pub(crate) struct Syncs {
     interval: Duration,
     done: usize,
     /// The number of exchanges since the schedule was last restarted or accelerated.
-    calm: usize,
+    since_accelerated: usize,
     at: Option<Instant>,
 }
 
 impl Syncs {
     pub(crate) fn new(config: &SwimConfig) -> Self {
         let (period, interval) = (config.protocol_period, config.sync_interval);
-        Self { period, interval, done: 0, calm: 0, at: None }
+        Self { period, interval, done: 0, since_accelerated: 0, at: None }
     }
 
     /// Restarts the schedule, as for a newly joined node.
     pub(crate) fn restart(&mut self, now: Instant, rng: &mut fastrand::Rng) {
-        (self.done, self.calm) = (0, 0);
+        (self.done, self.since_accelerated) = (0, 0);
         self.schedule(now, rng);
     }
 
@@ -55,19 +55,19 @@ impl Syncs {
     /// nodes that joined concurrently.
     pub(crate) fn joined(&mut self, now: Instant, rng: &mut fastrand::Rng) {
         self.restart(now, rng);
-        self.hurry(now, rng);
+        self.accelerate(now, rng);
     }
 
     /// Brings the next exchange forward after one that yielded many changes. Other peers may have
     /// more changes, or lack these.
-    pub(crate) fn hurry(&mut self, now: Instant, rng: &mut fastrand::Rng) {
-        self.calm = 0;
+    pub(crate) fn accelerate(&mut self, now: Instant, rng: &mut fastrand::Rng) {
+        self.since_accelerated = 0;
         let soon = now + jittered(rng, self.period / SYNCS_PER_PERIOD);
         self.at = Some(self.at.map_or(soon, |at| at.min(soon)));
     }
 
     fn schedule(&mut self, now: Instant, rng: &mut fastrand::Rng) {
-        let pause = match YOUNG_SYNCS.get(self.calm) {
+        let pause = match YOUNG_SYNCS.get(self.since_accelerated) {
             Some(periods) => (self.period * *periods).min(self.interval),
             None => self.interval,
         };
@@ -88,7 +88,7 @@ impl Syncs {
             return false;
         }
         self.done = self.done.saturating_add(1);
-        self.calm = self.calm.saturating_add(1);
+        self.since_accelerated = self.since_accelerated.saturating_add(1);
         self.schedule(now, rng);
         true
     }
@@ -100,11 +100,11 @@ pub(crate) struct Seeds {
     period: Duration,
     idle: Duration,
     backoff_max: Duration,
-    seeds: Vec<Seed>,
+    seeds: Vec<SeedState>,
 }
 
 #[derive(Debug)]
-struct Seed {
+struct SeedState {
     name: String,
     /// The time of the next dial, or `None` while one is in flight.
     at: Option<Instant>,
@@ -116,7 +116,7 @@ struct Seed {
     answered: Option<NodeId>,
 }
 
-impl Seed {
+impl SeedState {
     /// Returns whether the seed is a host name, which may resolve to a changing set of nodes.
     fn is_name(&self) -> bool {
         self.name.parse::<SocketAddr>().is_err()
@@ -143,7 +143,7 @@ impl Seeds {
             if self.seeds.len() == SEEDS_MAX {
                 refused += 1;
             } else {
-                self.seeds.push(Seed {
+                self.seeds.push(SeedState {
                     name,
                     at: Some(now),
                     failures: 0,
@@ -255,7 +255,7 @@ impl Seeds {
 #[derive(Debug)]
 pub(crate) struct Redials {
     period: Duration,
-    pause_max: Duration,
+    backoff_max: Duration,
     by_id: BTreeMap<NodeId, (Option<Instant>, u32)>,
     by_time: BTreeSet<(Instant, NodeId)>,
     /// The earliest time of the next redial. There is at most one per period, however many members
@@ -267,7 +267,7 @@ impl Redials {
     pub(crate) fn new(config: &SwimConfig) -> Self {
         Self {
             period: config.protocol_period,
-            pause_max: config.redial_interval_max,
+            backoff_max: config.redial_interval_max,
             by_id: BTreeMap::new(),
             by_time: BTreeSet::new(),
             free_at: Instant::ZERO,
@@ -280,8 +280,8 @@ impl Redials {
         if self.by_id.contains_key(id) {
             return;
         }
-        let pause = (self.period * FIRST_REDIAL).min(self.pause_max);
-        let pause = if stale { self.pause_max } else { pause };
+        let pause = (self.period * FIRST_REDIAL).min(self.backoff_max);
+        let pause = if stale { self.backoff_max } else { pause };
         self.set(id.clone(), Some(now + jittered(rng, pause)), 0);
     }
 
@@ -318,7 +318,7 @@ impl Redials {
     /// Schedules the next attempt after a redial that failed or did not revive the member.
     pub(crate) fn failed(&mut self, now: Instant, rng: &mut fastrand::Rng, id: &NodeId) {
         if let Some((None, failures)) = self.by_id.get(id).copied() {
-            let pause = backoff(self.period * FIRST_REDIAL, failures + 1, self.pause_max);
+            let pause = backoff(self.period * FIRST_REDIAL, failures + 1, self.backoff_max);
             let at = now + jittered(rng, pause);
             self.set(id.clone(), Some(at), failures.saturating_add(1));
         }

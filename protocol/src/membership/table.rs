@@ -24,9 +24,9 @@ use crate::time::Instant;
 use crate::wire::codec;
 
 #[derive(Debug, Default)]
-pub(crate) struct Table {
+pub(crate) struct RecordTable {
     pub(crate) records: Records,
-    rows: BTreeMap<NodeId, Row>,
+    rows: BTreeMap<NodeId, MemberRow>,
     /// Dead and departed members, ordered by when they died or left.
     tombstones: BTreeSet<(Instant, NodeId)>,
     epoch: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Table {
 }
 
 #[derive(Debug)]
-struct Row {
+struct MemberRow {
     member: Arc<Member>,
     since: Instant,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Put {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
-impl Table {
+impl RecordTable {
     pub(crate) fn get(&self, id: &NodeId) -> Option<&Member> {
         self.rows.get(id).map(|row| &*row.member)
     }
@@ -98,16 +98,16 @@ impl Table {
 
     /// Returns the records that supersede those in `theirs`, and the present members missing from
     /// it. `theirs` must be sorted by id.
-    pub(crate) fn beyond(&self, theirs: &[Member]) -> Vec<Member> {
+    pub(crate) fn newer_than(&self, theirs: &[Member]) -> Vec<Member> {
         let mut theirs = theirs.iter().peekable();
-        let is_news = |mine: &&Member| {
+        let is_newer = |mine: &&Member| {
             while theirs.next_if(|other| other.id < mine.id).is_some() {}
             match theirs.peek().filter(|other| other.id == mine.id) {
                 Some(other) => other.precedence() < mine.precedence(),
                 None => mine.is_present(),
             }
         };
-        self.iter().filter(is_news).cloned().collect()
+        self.iter().filter(is_newer).cloned().collect()
     }
 
     /// Inserts or replaces a record. The caller must have checked its precedence.
@@ -133,7 +133,8 @@ impl Table {
         let before = old.as_ref().map_or(0, |(known, _)| hash(known));
         self.digest = self.digest.wrapping_sub(before).wrapping_add(hash(&member));
         let event = self.event(old.as_ref().map(|(known, _)| &**known), &member);
-        self.rows.insert(member.id.clone(), Row { member: self.records.keep(member), since });
+        self.rows
+            .insert(member.id.clone(), MemberRow { member: self.records.intern(member), since });
         Ok(Put { event, evicted })
     }
 
@@ -141,14 +142,14 @@ impl Table {
     /// subscribers.
     fn event(&mut self, old: Option<&Member>, new: &Member) -> Option<MembershipEvent> {
         use MemberState::{Alive, Dead, Left, Suspect};
-        let place = |member: &Member| (member.generation_at(), member.steal);
+        let location = |member: &Member| (member.generation_at(), member.steal);
         let old = old.filter(|old| old.is_present());
         let change = match (old, new.state) {
             (None, Alive | Suspect) => Change::Joined,
             (None, Dead | Left) => return None,
             (Some(_), Dead) => Change::Died,
             (Some(_), Left) => Change::Left,
-            (Some(old), _) if place(old) != place(new) => Change::Updated,
+            (Some(old), _) if location(old) != location(new) => Change::Updated,
             (Some(old), Suspect) if old.state == Alive => Change::Suspected,
             (Some(old), Alive) if old.state == Suspect => Change::Recovered,
             (Some(old), _) if old.tags != new.tags => Change::Updated,
@@ -207,7 +208,7 @@ mod tests {
     #[test]
     fn each_change_has_its_event_and_epochs_grow_by_one() {
         use MemberState::{Alive, Dead, Left, Suspect};
-        let mut table = Table::default();
+        let mut table = RecordTable::default();
         let steps = [
             (member("a", 1, 0, Alive), "joined"),
             (member("a", 1, 0, Suspect), "suspected"),
@@ -237,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_full_table_drops_its_oldest_tombstone_and_never_a_present_member() {
-        let mut table = Table::default();
+        let mut table = RecordTable::default();
         for i in 0..MEMBERS_MAX as u64 {
             let state = if i % 2 == 0 { MemberState::Dead } else { MemberState::Alive };
             let now = Instant::from_micros(MEMBERS_MAX as u64 - i);
@@ -255,8 +256,8 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_keeps_its_age_when_its_record_grows() {
-        let mut table = Table::default();
+    fn tombstone_keeps_its_age_when_updated() {
+        let mut table = RecordTable::default();
         let hour = Duration::from_secs(3_600);
         table.put(Instant::ZERO, member("a", 1, 0, MemberState::Dead)).unwrap();
         table.put(Instant::ZERO + hour, member("a", 2, 0, MemberState::Dead)).unwrap();

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-pub use self::value::Kind;
+pub use self::value::OptionKind;
 use self::value::Value;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
 use crate::job::{Due, JobSpec, Overrides, Prerequisite, Terms};
@@ -26,7 +26,7 @@ pub struct JobOption {
     /// The documentation, which is also the help text of the flag.
     pub help: &'static str,
     /// The type of the value.
-    pub kind: Kind,
+    pub kind: OptionKind,
     /// The name of the parameter of `meshwork.enqueue`, and of the column of the view of jobs.
     pub sql: &'static str,
     /// The option that cannot be given together with this one.
@@ -38,7 +38,7 @@ pub struct JobOption {
 }
 
 impl JobOption {
-    const fn new(name: &'static str, help: &'static str, kind: Kind) -> Self {
+    const fn new(name: &'static str, help: &'static str, kind: OptionKind) -> Self {
         let (excludes, identifies_job, suits_schedule) = (None, false, true);
         Self { name, help, kind, sql: name, excludes, identifies_job, suits_schedule }
     }
@@ -135,7 +135,7 @@ options! {
     /// Expire the job if it has not started by this time.
     expires_at: SystemTime { excludes: Some("expires_in"), suits_schedule: false }
     /// Maximum number of attempts before the job fails permanently. Defaults to the handler's limit.
-    max_attempts: u32 { kind: Kind::Integer { min: 1, max: u32::MAX as i64 } }
+    max_attempts: u32 { kind: OptionKind::Integer { min: 1, max: u32::MAX as i64 } }
     /// Timeout for each attempt. Defaults to the handler's timeout.
     timeout: Duration { sql: "timeout_ms" }
     /// Delay after the first failed attempt, which doubles after each further one. Requires a maximum

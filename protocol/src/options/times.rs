@@ -19,8 +19,8 @@ const BILLION: u128 = 1_000_000_000;
 pub(super) fn parse_duration(text: &str) -> Option<u64> {
     let text = text.strip_prefix('+').unwrap_or(text);
     let parts = match text.strip_prefix(['P', 'p']) {
-        Some(rest) => iso_parts(Text(&rest.to_ascii_uppercase()))?,
-        None => parts(Text(&text.replace('\u{b5}', "u")))?,
+        Some(rest) => iso_parts(TextCursor(&rest.to_ascii_uppercase()))?,
+        None => parts(TextCursor(&text.replace('\u{b5}', "u")))?,
     };
     let mut parts = parts.into_iter().map(|(billionths, unit_ns)| billionths.checked_mul(unit_ns));
     let first = parts.next()??;
@@ -30,7 +30,7 @@ pub(super) fn parse_duration(text: &str) -> Option<u64> {
 
 /// Splits a duration into its components. Each is a number in billionths, and the length of its
 /// unit in nanoseconds.
-fn parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
+fn parts(mut text: TextCursor<'_>) -> Option<Vec<(u128, u128)>> {
     let mut parts = Vec::new();
     loop {
         let number = text.number()?;
@@ -51,11 +51,11 @@ fn parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
 }
 
 /// Like [`parts`], but parses an ISO 8601 duration after its leading `P`.
-fn iso_parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
+fn iso_parts(mut text: TextCursor<'_>) -> Option<Vec<(u128, u128)>> {
     let mut parts = Vec::new();
-    let mut read = |text: &mut Text<'_>, units: &[(&str, &str)]| {
+    let mut read = |text: &mut TextCursor<'_>, units: &[(&str, &str)]| {
         for (letter, unit) in units {
-            let mut rest = Text(text.0);
+            let mut rest = TextCursor(text.0);
             if let Some(number) = rest.number().filter(|_| rest.skip(letter)) {
                 parts.extend(unit_ns(unit).map(|ns| (number, ns)));
                 *text = rest;
@@ -97,7 +97,7 @@ pub(super) fn write_duration(ms: u64) -> String {
 
 /// Parses an ISO 8601 timestamp with a UTC offset into milliseconds since the Unix epoch.
 pub(super) fn parse_time(text: &str) -> Option<u64> {
-    let mut text = Text(text.strip_prefix("+00").unwrap_or(text));
+    let mut text = TextCursor(text.strip_prefix("+00").unwrap_or(text));
     let year = text.field("", 19, 99)? * 100 + text.field("", 0, 99)?;
     let month = text.field("-", 1, 12)?;
     let day = text.field("-", 1, days_of(year, month))?;
@@ -148,9 +148,9 @@ fn days_of(year: u64, month: u64) -> u64 {
 }
 
 /// The part of a text that has not been read yet.
-struct Text<'a>(&'a str);
+struct TextCursor<'a>(&'a str);
 
-impl<'a> Text<'a> {
+impl<'a> TextCursor<'a> {
     fn skip(&mut self, prefix: &str) -> bool {
         self.0.strip_prefix(prefix).map(|rest| self.0 = rest).is_some()
     }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn values_beyond_the_range_are_written_as_its_end() {
+    fn out_of_range_values_are_clamped_when_written() {
         assert_eq!(write_duration(u64::MAX), "9223372036854ms");
         assert_eq!(write_time(u64::MAX), "9999-12-31T23:59:59.999Z");
         assert_eq!([0, 90_000, DAY_MS].map(write_duration), ["0ms", "90s", "1d"]);

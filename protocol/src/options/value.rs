@@ -13,7 +13,7 @@ use crate::store::mesh_limits::excerpt;
 /// The type of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the implementations of `Value` below define each kind")]
-pub enum Kind {
+pub enum OptionKind {
     Id,
     Name,
     Text,
@@ -26,7 +26,7 @@ pub enum Kind {
 }
 
 pub(super) trait Value: Sized {
-    const KIND: Kind;
+    const KIND: OptionKind;
     type Json;
 
     fn read(json: Self::Json) -> Result<Self, String>;
@@ -37,7 +37,7 @@ pub(super) trait Value: Sized {
 macro_rules! plain {
     ($($type:ty: $kind:expr,)*) => {
         $(impl Value for $type {
-            const KIND: Kind = $kind;
+            const KIND: OptionKind = $kind;
             type Json = Self;
 
             fn read(json: Self) -> Result<Self, String> {
@@ -52,18 +52,18 @@ macro_rules! plain {
 }
 
 plain! {
-    JobId: Kind::Id,
-    Tenant: Kind::Name,
-    QueueName: Kind::Name,
-    String: Kind::Text,
-    i16: Kind::Integer { min: i16::MIN as i64, max: i16::MAX as i64 },
-    u32: Kind::Integer { min: 0, max: u32::MAX as i64 },
-    bool: Kind::Switch,
-    Metadata: Kind::Map,
+    JobId: OptionKind::Id,
+    Tenant: OptionKind::Name,
+    QueueName: OptionKind::Name,
+    String: OptionKind::Text,
+    i16: OptionKind::Integer { min: i16::MIN as i64, max: i16::MAX as i64 },
+    u32: OptionKind::Integer { min: 0, max: u32::MAX as i64 },
+    bool: OptionKind::Switch,
+    Metadata: OptionKind::Map,
 }
 
 impl Value for Duration {
-    const KIND: Kind = Kind::Duration;
+    const KIND: OptionKind = OptionKind::Duration;
     type Json = String;
 
     fn read(text: String) -> Result<Self, String> {
@@ -77,7 +77,7 @@ impl Value for Duration {
 }
 
 impl Value for SystemTime {
-    const KIND: Kind = Kind::Time;
+    const KIND: OptionKind = OptionKind::Time;
     type Json = String;
 
     fn read(text: String) -> Result<Self, String> {
@@ -106,7 +106,7 @@ fn invalid(expected: &str, text: &str) -> String {
 /// An item of `after`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "after: expected a job's id, or {\"end_of\": ID}")]
-pub(super) enum After {
+pub(super) enum PrerequisiteJson {
     Success(JobId),
     End(End),
 }
@@ -120,21 +120,21 @@ pub(super) enum End {
 }
 
 impl Value for Vec<Prerequisite> {
-    const KIND: Kind = Kind::Jobs;
-    type Json = Vec<After>;
+    const KIND: OptionKind = OptionKind::Jobs;
+    type Json = Vec<PrerequisiteJson>;
 
-    fn read(items: Vec<After>) -> Result<Self, String> {
+    fn read(items: Vec<PrerequisiteJson>) -> Result<Self, String> {
         let read = |item| match item {
-            After::Success(job) => Prerequisite { job, must_succeed: true },
-            After::End(End::Of(job)) => Prerequisite { job, must_succeed: false },
+            PrerequisiteJson::Success(job) => Prerequisite { job, must_succeed: true },
+            PrerequisiteJson::End(End::Of(job)) => Prerequisite { job, must_succeed: false },
         };
         Ok(items.into_iter().map(read).collect())
     }
 
-    fn write(&self) -> Vec<After> {
+    fn write(&self) -> Vec<PrerequisiteJson> {
         let write = |&Prerequisite { job, must_succeed }| match must_succeed {
-            true => After::Success(job),
-            false => After::End(End::Of(job)),
+            true => PrerequisiteJson::Success(job),
+            false => PrerequisiteJson::End(End::Of(job)),
         };
         self.iter().map(write).collect()
     }

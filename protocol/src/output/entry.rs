@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::redaction::{Part, Redactor};
+use crate::redaction::{DataKind, Redactor};
 use crate::store::{StoreError, StoreResult};
 
 /// An item that a handler has emitted.
@@ -50,7 +50,7 @@ impl Redactor<'_> {
     /// Redacts an item of a job's output.
     pub fn item(&mut self, item: &mut RawItem, owner: &str) {
         let OutputItem { offset: _, run: _, attempt: _, step: _, value } = item;
-        self.raw(value, owner, Part::Output);
+        self.raw(value, owner, DataKind::Output);
     }
 }
 
@@ -63,14 +63,14 @@ pub fn with_value<T>(item: RawItem, value: T) -> OutputItem<T> {
 /// One entry of a job's output.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Entry {
+pub enum OutputEntry {
     /// An item.
     Item(RawItem),
     /// A reset.
     Reset(Reset),
 }
 
-impl Entry {
+impl OutputEntry {
     /// Returns the position.
     pub fn offset(&self) -> u64 {
         match self {
@@ -82,16 +82,16 @@ impl Entry {
 
 /// The contents of a chunk, which stores do not interpret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Body {
+pub struct ChunkBody {
     /// The run that wrote the chunk.
     pub run: u32,
     /// The offset and the size of the output when the flow last continued.
     pub base: (u64, u64),
     /// Consecutive entries.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<OutputEntry>,
 }
 
-impl Body {
+impl ChunkBody {
     /// Parses the JSON of a chunk.
     ///
     /// # Errors
@@ -104,12 +104,12 @@ impl Body {
 }
 
 /// Returns the items that no reset has replaced.
-pub fn current(entries: impl IntoIterator<Item = Entry>) -> Vec<RawItem> {
+pub fn current(entries: impl IntoIterator<Item = OutputEntry>) -> Vec<RawItem> {
     let mut items = Vec::new();
     for entry in entries {
         match entry {
-            Entry::Item(item) => items.push(item),
-            Entry::Reset(reset) => items.retain(|item| !reset.replaces(item)),
+            OutputEntry::Item(item) => items.push(item),
+            OutputEntry::Reset(reset) => items.retain(|item| !reset.replaces(item)),
         }
     }
     items

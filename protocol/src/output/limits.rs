@@ -24,7 +24,7 @@ pub const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub const POLLED_JOBS_MAX: usize = 128;
 /// The minimum and maximum interval between polls of active jobs. Idle jobs are checked at the
 /// maximum interval.
-pub const POLL_PAUSES: (Duration, Duration) =
+pub const POLL_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// How long a job stays active after a change. It spans a few writes of its progress.
 pub const ACTIVE_FOR: Duration = Duration::from_secs(3);

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::limits::{ACTIVE_FOR, CHECKED_JOBS_MAX, POLL_PAUSES, POLLED_JOBS_MAX};
+use super::limits::{ACTIVE_FOR, CHECKED_JOBS_MAX, POLL_INTERVALS, POLLED_JOBS_MAX};
 use crate::id::JobId;
 use crate::store::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
 /// The result of an idle job's last check.
 #[derive(Debug, Default)]
-struct Checked {
+struct LastCheck {
     revision: Option<i64>,
     writes: Option<i64>,
 }
@@ -25,7 +25,7 @@ pub struct PollSchedule {
     active_until: BTreeMap<JobId, Instant>,
     polled_at: Instant,
     pause: Duration,
-    idle: BTreeMap<JobId, Checked>,
+    idle: BTreeMap<JobId, LastCheck>,
     checked_at: Instant,
 }
 
@@ -39,7 +39,7 @@ impl PollSchedule {
     /// Activates a job and resets the poll interval, for a follower that is new or behind and so
     /// may get no announcements.
     pub fn hurry(&mut self, now: Instant, job: JobId) {
-        self.pause = POLL_PAUSES.0;
+        self.pause = POLL_INTERVALS.0;
         self.activate(now, job);
     }
 
@@ -56,11 +56,11 @@ impl PollSchedule {
 
     fn poll_due(&self) -> Option<Instant> {
         let polls = self.active_until.len().div_ceil(POLLED_JOBS_MAX) as u32;
-        (polls > 0).then(|| self.polled_at + (self.pause * polls).min(POLL_PAUSES.1))
+        (polls > 0).then(|| self.polled_at + (self.pause * polls).min(POLL_INTERVALS.1))
     }
 
     fn check_due(&self) -> Option<Instant> {
-        (!self.idle.is_empty()).then(|| self.checked_at + POLL_PAUSES.1)
+        (!self.idle.is_empty()).then(|| self.checked_at + POLL_INTERVALS.1)
     }
 
     /// Returns the active jobs if their poll is due.
@@ -68,14 +68,15 @@ impl PollSchedule {
         if self.poll_due().is_none_or(|due| due > now) {
             return Vec::new();
         }
-        (self.polled_at, self.pause) = (now, (self.pause * 2).clamp(POLL_PAUSES.0, POLL_PAUSES.1));
+        (self.polled_at, self.pause) =
+            (now, (self.pause * 2).clamp(POLL_INTERVALS.0, POLL_INTERVALS.1));
         if self.idle.is_empty() {
             self.checked_at = now;
         }
         let jobs = self.active_until.keys().copied().collect();
         self.active_until.retain(|job, until| {
             if *until <= now {
-                self.idle.insert(*job, Checked::default());
+                self.idle.insert(*job, LastCheck::default());
             }
             *until > now
         });
@@ -84,7 +85,7 @@ impl PollSchedule {
 
     /// Makes the next intervals start at `now` for the polls and checks that started at `began`.
     /// Otherwise a slow store would serve them back to back, and delay the readers' pages.
-    pub fn end_turn(&mut self, began: Instant, now: Instant) {
+    pub fn end_iteration(&mut self, began: Instant, now: Instant) {
         for taken_at in [&mut self.polled_at, &mut self.checked_at] {
             if *taken_at == began {
                 *taken_at = now;
@@ -170,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn idle_jobs_are_read_only_after_a_write_and_a_change_is_polled_within_one_pause() {
+    fn idle_jobs_are_read_only_after_a_write_and_within_one_interval() {
         for jobs in [1, 2, 129, 1_000, 3_000] {
             let mut world = World::idle(jobs);
             assert_eq!(world.run(ACTIVE_FOR), (vec![], 0));
             world.revisions.insert(job(jobs - 1), 2);
             world.writes += 1;
-            assert_eq!(world.run(POLL_PAUSES.1), (vec![job(jobs - 1)], jobs));
+            assert_eq!(world.run(POLL_INTERVALS.1), (vec![job(jobs - 1)], jobs));
             world.schedule.retain(|_| false);
             assert_eq!(world.schedule.due(), None);
         }
@@ -190,21 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_follows_a_slow_turn() {
+    fn poll_interval_starts_when_a_slow_iteration_ends() {
         let World { mut schedule, now, .. } = World::idle(5_000);
-        let began = now + POLL_PAUSES.1;
+        let began = now + POLL_INTERVALS.1;
         (0..4_000).for_each(|n| schedule.activate(began, job(n)));
         assert_eq!(schedule.take_checks(began).len(), 1);
         assert_eq!(schedule.take_polls(began).len(), 4_000);
-        schedule.end_turn(began, began + ACTIVE_FOR);
-        assert_eq!(schedule.due(), Some(began + ACTIVE_FOR + POLL_PAUSES.1));
+        schedule.end_iteration(began, began + ACTIVE_FOR);
+        assert_eq!(schedule.due(), Some(began + ACTIVE_FOR + POLL_INTERVALS.1));
     }
 
     #[test]
-    fn any_number_of_active_jobs_is_polled_within_one_pause() {
+    fn all_active_jobs_are_polled_within_one_interval() {
         let mut world = World::idle(1_000);
         (0..1_000).for_each(|n| world.schedule.activate(world.now, job(n)));
-        world.run(POLL_PAUSES.1);
-        assert_eq!(world.run(POLL_PAUSES.1).0, Vec::from_iter((0..1_000).map(job)));
+        world.run(POLL_INTERVALS.1);
+        assert_eq!(world.run(POLL_INTERVALS.1).0, Vec::from_iter((0..1_000).map(job)));
     }
 }

@@ -5,19 +5,19 @@ use std::task::{Context, Poll, Waker};
 
 use serde_json::value::to_raw_value;
 
-use super::entry::{Body, Entry};
+use super::entry::{ChunkBody, OutputEntry};
 use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX};
-use super::writer::{TooLarge, Writer};
+use super::writer::{OutputWriter, TooLarge};
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StepRecord;
-use crate::store::output::{Chunk, ReadOutput};
+use crate::store::output::{OutputChunk, ReadOutput};
 use crate::store::runs::StoredFlow;
 
-fn resume(log: &[Chunk], (run, fresh_run): (u32, u32), steps: &str) -> Writer {
+fn resume(log: &[OutputChunk], (run, fresh_run): (u32, u32), steps: &str) -> OutputWriter {
     let step = |name: &str| StepRecord::new(name.into(), 1, 0, Some("0".into()), None);
     let steps = steps.split_whitespace().map(step).collect();
-    let mut writer = Writer::new(run, 1);
+    let mut writer = OutputWriter::new(run, 1);
     {
         let read = async |request: ReadOutput| Ok(request.wanted.select(log));
         let load = pin!(writer.load(JobId::from_bytes([1; 16]), fresh_run, read));
@@ -27,7 +27,7 @@ fn resume(log: &[Chunk], (run, fresh_run): (u32, u32), steps: &str) -> Writer {
     writer
 }
 
-fn flush(writer: &mut Writer, log: &mut Vec<Chunk>) {
+fn flush(writer: &mut OutputWriter, log: &mut Vec<OutputChunk>) {
     while let Some(chunk) = writer.chunk() {
         writer.confirm(chunk.next);
         log.push(chunk);
@@ -36,7 +36,7 @@ fn flush(writer: &mut Writer, log: &mut Vec<Chunk>) {
 
 /// Runs one attempt from a script, and returns the new entries. In the script, `a` starts step `a`,
 /// `a:1` emits 1 in that step, `:1` emits 1 outside steps, and `.` succeeds.
-fn attempt(log: &mut Vec<Chunk>, runs: (u32, u32), steps: &str, script: &str) -> String {
+fn attempt(log: &mut Vec<OutputChunk>, runs: (u32, u32), steps: &str, script: &str) -> String {
     let (mut writer, before) = (resume(log, runs, steps), log.len());
     for word in script.split(' ') {
         match word.split_once(':') {
@@ -49,16 +49,16 @@ fn attempt(log: &mut Vec<Chunk>, runs: (u32, u32), steps: &str, script: &str) ->
         }
         flush(&mut writer, log);
     }
-    let entries = log[before..].iter().flat_map(|it| Body::parse(&it.body).unwrap().entries);
+    let entries = log[before..].iter().flat_map(|it| ChunkBody::parse(&it.body).unwrap().entries);
     let words = entries.map(|entry| match entry {
-        Entry::Item(it) => format!("{}:{}", it.step.unwrap_or_default(), it.value),
-        Entry::Reset(it) => format!("{}<{}", it.step.unwrap_or_default(), it.from),
+        OutputEntry::Item(it) => format!("{}:{}", it.step.unwrap_or_default(), it.value),
+        OutputEntry::Reset(it) => format!("{}<{}", it.step.unwrap_or_default(), it.from),
     });
     words.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_later_attempt_replaces_only_what_runs_again() {
+fn later_attempt_replaces_only_the_items_of_code_that_reruns() {
     for (runs, steps, script, appended) in [
         ((1, 1), "a b", ":0 :3 :5 :6 .", ":6"),
         ((1, 1), "a", ":0 :3 b b:7 b b:8", "b<4 b:7 b<7 b:8"),
@@ -77,7 +77,7 @@ fn a_later_attempt_replaces_only_what_runs_again() {
 }
 
 #[test]
-fn an_unfinished_step_loses_its_items_whatever_the_next_attempt_does() {
+fn next_attempt_always_resets_the_items_of_an_unfinished_step() {
     for (script, appended) in [
         (":0 :3 b b:7 .", "b<2 b:7"),
         (":0 :3 c c:7 .", "b<2 c:7"),
@@ -92,7 +92,7 @@ fn an_unfinished_step_loses_its_items_whatever_the_next_attempt_does() {
 
 #[test]
 fn an_unconfirmed_chunk_is_repeated_unchanged() {
-    let mut writer = Writer::new(1, 1);
+    let mut writer = OutputWriter::new(1, 1);
     writer.emit(None, to_raw_value(&1).unwrap()).unwrap();
     let first = writer.chunk();
     writer.emit(None, to_raw_value(&2).unwrap()).unwrap();
@@ -102,9 +102,9 @@ fn an_unconfirmed_chunk_is_repeated_unchanged() {
 }
 
 #[test]
-fn the_limit_lasts_until_the_flow_continues() {
+fn output_limit_resets_only_when_the_flow_continues() {
     let item = |bytes: usize| to_raw_value(&"x".repeat(bytes - 2)).unwrap();
-    let (mut writer, mut log) = (Writer::new(1, 1), Vec::new());
+    let (mut writer, mut log) = (OutputWriter::new(1, 1), Vec::new());
     assert_eq!(
         writer.emit(None, item(ITEM_BYTES_MAX + 1)),
         Err(TooLarge::Item(ITEM_BYTES_MAX + 1))

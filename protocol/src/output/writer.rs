@@ -10,12 +10,12 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entry::{Body, Entry, OutputItem, Reset};
+use super::entry::{ChunkBody, OutputEntry, OutputItem, Reset};
 use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX};
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StoreResult;
-use crate::store::output::{Chunk, ReadOutput, Wanted};
+use crate::store::output::{ChunkSelection, OutputChunk, ReadOutput};
 
 /// The limit that an item exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,8 +34,8 @@ pub enum TooLarge {
 }
 
 #[derive(Debug)]
-struct Unsent {
-    entry: Entry,
+struct UnsentEntry {
+    entry: OutputEntry,
     /// The size of the output up to and including this entry.
     bytes: u64,
     is_outline: bool,
@@ -43,7 +43,7 @@ struct Unsent {
 
 /// The output of one attempt.
 #[derive(Debug, Default)]
-pub struct Writer {
+pub struct OutputWriter {
     run: u32,
     attempt: u32,
     next: u64,
@@ -55,9 +55,9 @@ pub struct Writer {
     steps: BTreeMap<Arc<str>, u64>,
     /// The offsets and digests of the stored loose items that this attempt has not repeated.
     unrepeated: VecDeque<(u64, u64)>,
-    unsent: VecDeque<Unsent>,
+    unsent: VecDeque<UnsentEntry>,
     /// The chunk in flight. It is resent unchanged until the store confirms it.
-    in_flight: Option<Chunk>,
+    in_flight: Option<OutputChunk>,
     /// The offset and the size up to which the output is stored.
     stored: (u64, u64),
 }
@@ -66,7 +66,7 @@ fn digest(value: &RawValue) -> u64 {
     xxh3_64(value.get().as_bytes())
 }
 
-impl Writer {
+impl OutputWriter {
     /// Creates the writer of a job that has no output.
     pub fn new(run: u32, attempt: u32) -> Self {
         Self { run, attempt, ..Self::default() }
@@ -81,34 +81,39 @@ impl Writer {
         &mut self,
         job: JobId,
         fresh_run: u32,
-        mut read: impl AsyncFnMut(ReadOutput) -> StoreResult<Vec<Chunk>>,
+        mut read: impl AsyncFnMut(ReadOutput) -> StoreResult<Vec<OutputChunk>>,
     ) -> StoreResult<()> {
-        let Some(last) = read(ReadOutput { job, wanted: Wanted::Last }).await?.pop() else {
+        let Some(last) = read(ReadOutput { job, wanted: ChunkSelection::Last }).await?.pop() else {
             return Ok(());
         };
-        let body = Body::parse(&last.body)?;
+        let body = ChunkBody::parse(&last.body)?;
         (self.next, self.bytes, self.last_run) = (last.next, last.bytes, body.run);
         self.stored = (last.next, last.bytes);
         self.base = if body.run < fresh_run { self.stored } else { body.base };
         let mut from = self.base.0;
         while from < self.next {
-            let page = read(ReadOutput { job, wanted: Wanted::Outline(from) }).await?;
+            let page = read(ReadOutput { job, wanted: ChunkSelection::Outline(from) }).await?;
             from = page.last().map_or(self.next, |chunk| chunk.next);
             for chunk in page {
-                Body::parse(&chunk.body)?.entries.into_iter().for_each(|entry| self.recall(entry));
+                ChunkBody::parse(&chunk.body)?
+                    .entries
+                    .into_iter()
+                    .for_each(|entry| self.recall(entry));
             }
         }
         Ok(())
     }
 
-    fn recall(&mut self, entry: Entry) {
+    fn recall(&mut self, entry: OutputEntry) {
         match entry {
-            Entry::Item(OutputItem { step: Some(step), offset, .. }) => {
+            OutputEntry::Item(OutputItem { step: Some(step), offset, .. }) => {
                 self.steps.entry(step).or_insert(offset);
             }
-            Entry::Item(item) => self.unrepeated.push_back((item.offset, digest(&item.value))),
-            Entry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
-            Entry::Reset(reset) => self.unrepeated.retain(|it| it.0 < reset.from),
+            OutputEntry::Item(item) => {
+                self.unrepeated.push_back((item.offset, digest(&item.value)))
+            }
+            OutputEntry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
+            OutputEntry::Reset(reset) => self.unrepeated.retain(|it| it.0 < reset.from),
         }
     }
 
@@ -129,7 +134,10 @@ impl Writer {
     /// Notes that the work of a step begins, which replaces the items of its earlier runs.
     pub fn begin_step(&mut self, name: &str) {
         if let Some((step, from)) = self.steps.remove_entry(name) {
-            self.push(Entry::Reset(Reset { offset: self.next, step: Some(step), from }), true);
+            self.push(
+                OutputEntry::Reset(Reset { offset: self.next, step: Some(step), from }),
+                true,
+            );
         }
     }
 
@@ -142,7 +150,7 @@ impl Writer {
         let kept = self.unrepeated.partition_point(|it| it.0 < from);
         if let Some(&(from, _)) = self.unrepeated.get(kept) {
             self.unrepeated.truncate(kept);
-            self.push(Entry::Reset(Reset { offset: self.next, step: None, from }), true);
+            self.push(OutputEntry::Reset(Reset { offset: self.next, step: None, from }), true);
         }
     }
 
@@ -174,12 +182,12 @@ impl Writer {
         self.bytes = bytes;
         let item =
             OutputItem { offset: self.next, run: self.run, attempt: self.attempt, step, value };
-        self.push(Entry::Item(item), is_outline);
+        self.push(OutputEntry::Item(item), is_outline);
         Ok(())
     }
 
-    fn push(&mut self, entry: Entry, is_outline: bool) {
-        self.unsent.push_back(Unsent { entry, bytes: self.bytes, is_outline });
+    fn push(&mut self, entry: OutputEntry, is_outline: bool) {
+        self.unsent.push_back(UnsentEntry { entry, bytes: self.bytes, is_outline });
         self.next += 1;
     }
 
@@ -194,7 +202,7 @@ impl Writer {
     }
 
     /// Returns the chunk to write. It stays the same until it is [confirmed](Self::confirm).
-    pub fn chunk(&mut self) -> Option<Chunk> {
+    pub fn chunk(&mut self) -> Option<OutputChunk> {
         if self.in_flight.is_none() && !self.unsent.is_empty() {
             let (mut entries, mut bytes, mut is_outline) = (Vec::new(), self.stored.1, false);
             while bytes - self.stored.1 < CHUNK_BYTES
@@ -205,9 +213,10 @@ impl Writer {
                 entries.push(unsent.entry);
             }
             let next = self.stored.0 + entries.len() as u64;
-            let body = serde_json::to_string(&Body { run: self.run, base: self.base, entries });
+            let body =
+                serde_json::to_string(&ChunkBody { run: self.run, base: self.base, entries });
             let body = body.expect("names, numbers and JSON values are JSON").into();
-            self.in_flight = Some(Chunk { next, bytes, is_outline, body });
+            self.in_flight = Some(OutputChunk { next, bytes, is_outline, body });
         }
         self.in_flight.clone()
     }

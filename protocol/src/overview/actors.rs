@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
-use super::count::Findings;
+use super::count::CensusFindings;
 use super::limits::ABSENT_AFTER_MS;
 use super::words::{counted, span};
 use crate::durable::{Holder, type_of};
 use crate::store::LeaseRow;
-use crate::store::stuck::Suspect;
+use crate::store::stuck::StuckCandidate;
 
 /// Adds one item per actor type for the actors whose first queued message failed on an unreadable
 /// actor state.
-pub fn add_unreadable(findings: &mut Findings, suspects: &[Suspect]) {
+pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]) {
     let errors: BTreeMap<_, _> = suspects
         .iter()
         .filter(|it| it.stop.is_none())
@@ -38,7 +38,7 @@ pub fn add_unreadable(findings: &mut Findings, suspects: &[Suspect]) {
 
 /// Adds one item for each of the singletons that is halted or keeps failing, and notes the absent ones.
 pub fn add_singletons(
-    findings: &mut Findings,
+    findings: &mut CensusFindings,
     singletons: &[(String, Holder)],
     leases: &[LeaseRow],
 ) {
@@ -55,7 +55,7 @@ pub fn add_singletons(
 }
 
 /// Reports the singletons that were absent in the `previous` census too, and have not started since.
-pub fn add_absent(findings: &mut Findings, previous: &BTreeMap<String, (u64, u64)>) {
+pub fn add_absent(findings: &mut CensusFindings, previous: &BTreeMap<String, (u64, u64)>) {
     for (name, (token, since_ms)) in &mut findings.absent {
         let Some(earlier) = previous.get(name).filter(|it| it.0 == *token) else { continue };
         *since_ms = earlier.1.min(*since_ms);

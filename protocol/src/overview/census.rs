@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::attention::Attention;
-use super::count::Findings;
+use super::count::CensusFindings;
 use super::figures::{QueueOverview, Workload};
-use crate::history::{Rollup, Table};
+use crate::history::{HandlerTable, Rollup};
 use crate::id::{JobId, QueueName};
 use crate::store::census::{CensusRow, ClaimCensus};
 
@@ -94,7 +94,7 @@ pub struct Census {
     /// The age of the oldest snapshot.
     pub oldest_snapshot_ms: Option<u64>,
     /// The due jobs by handler and queue. An older node does not count them.
-    pub due: Option<Table<u64>>,
+    pub due: Option<HandlerTable<u64>>,
     /// When each attention item was first seen. Each census inherits these times from the previous
     /// one.
     #[serde(default)]
@@ -127,8 +127,8 @@ fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
 
 impl Census {
     /// Creates a census from the findings of a count. `took` is the duration of the count.
-    pub fn new(findings: Findings, took: Duration, previous_labels: &[QueueName]) -> Self {
-        let Findings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
+    pub fn new(findings: CensusFindings, took: Duration, previous_labels: &[QueueName]) -> Self {
+        let CensusFindings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
         let has_old_snapshot = findings.oldest_snapshot_ms >= Some(SNAPSHOT_COSTLY_MS);
         let cost = if has_old_snapshot { took } else { took.min(cost_max) };
         let prompt = if has_old_snapshot {

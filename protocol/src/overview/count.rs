@@ -1,6 +1,6 @@
 //! Plans the requests of one census, and adds up their responses.
 //!
-//! A *range* is one [`Part`] of one lane. All ranges are first read to a small depth. Those that
+//! A *range* is one [`CensusPart`] of one lane. All ranges are first read to a small depth. Those that
 //! have more jobs are read again, deeper, for as long as the budget lasts. A small queue is
 //! therefore counted exactly, however large the others are. The ranges that remain incomplete are
 //! estimated from a [sample](super::sample).
@@ -10,25 +10,25 @@ use std::time::Duration;
 
 use super::attention::Attention;
 use super::figures::{QueueOverview, Workload};
-use super::holds::Holds;
+use super::holds::Blockers;
 use super::sample::{Cells, RATE_WINDOW_MS, cells};
-use super::sum::{Evidence, Sum};
+use super::sum::{Evidence, JobEstimate};
 use crate::handlers::HandlerSet;
-use crate::history::Table;
+use crate::history::HandlerTable;
 use crate::id::QueueName;
 use crate::store::JobStatus;
-use crate::store::census::{Basis, LANES_MAX, Lane, Part, ScanJobs, Tally};
+use crate::store::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
 use crate::store::mesh_limits::LimitScope;
 
 /// The depth to which every range is read first.
 const FIRST_DEPTH: usize = 16;
 
-/// The maximum number of [`Part::Fronts`] lookups, both per census and per request.
+/// The maximum number of [`CensusPart::Fronts`] lookups, both per census and per request.
 const FRONTS_MAX: usize = 2 * LANES_MAX;
 
 /// How much a census may read.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
+pub struct CensusBudget {
     /// The maximum number of jobs read from one range, and by one request.
     pub range: usize,
     /// The maximum number of jobs read from all ranges, not counting the first few of each.
@@ -39,7 +39,7 @@ pub struct Budget {
     pub arrivals: usize,
 }
 
-impl Default for Budget {
+impl Default for CensusBudget {
     /// Keeps a request to about 10 ms, and the error of a large queue's estimate to a few percent.
     fn default() -> Self {
         Self { range: 5_000, total: 40_000, samples: 3_000, arrivals: 600 }
@@ -47,15 +47,15 @@ impl Default for Budget {
 }
 
 /// A part, and the id of a lane if the part has lanes.
-type RangeId = (Part, Option<i64>);
+type RangeId = (CensusPart, Option<i64>);
 
-fn range_of(part: Part, lane: i64) -> RangeId {
+fn range_of(part: CensusPart, lane: i64) -> RangeId {
     (part, part.has_lanes().then_some(lane))
 }
 
 /// The results of a census.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Findings {
+pub struct CensusFindings {
     /// When the count began, by the store's wall clock.
     pub counted_ms: u64,
     /// All queues in the store, sorted by name. Their attempt rates are filled in later.
@@ -63,7 +63,7 @@ pub struct Findings {
     /// The sum of all queues.
     pub totals: Workload,
     /// The due jobs by handler and queue.
-    pub due: Table<u64>,
+    pub due: HandlerTable<u64>,
     /// The halted flows, the jobs that no node can run, and the limits that hold jobs back.
     pub attention: Vec<Attention>,
     /// The number of actors that were found with an unreadable state.
@@ -81,19 +81,19 @@ pub struct Findings {
 /// A census in progress.
 #[derive(Debug)]
 pub struct Count {
-    budget: Budget,
-    basis: Basis,
+    budget: CensusBudget,
+    basis: CensusBasis,
     by_tenant: bool,
     lanes: BTreeMap<i64, Lane>,
     /// The latest reading of each range.
-    read: BTreeMap<RangeId, Vec<Tally>>,
+    read: BTreeMap<RangeId, Vec<JobTally>>,
     /// The ranges that have not been read to their end.
     open: BTreeSet<RangeId>,
     /// The depth of the current round, or `None` after the last.
     depth: Option<usize>,
     round: VecDeque<ScanJobs>,
-    fronts: Vec<Tally>,
-    sampled: Vec<Tally>,
+    fronts: Vec<JobTally>,
+    sampled: Vec<JobTally>,
     arrivals: BTreeMap<QueueName, u64>,
     rows: usize,
     lookups: usize,
@@ -101,12 +101,13 @@ pub struct Count {
 
 impl Count {
     /// Begins a census of `lanes`.
-    pub fn new(budget: Budget, basis: Basis, lanes: Vec<Lane>) -> Self {
-        let mut open = BTreeSet::from([(Part::Held, None), (Part::Dead, None)]);
+    pub fn new(budget: CensusBudget, basis: CensusBasis, lanes: Vec<Lane>) -> Self {
+        let mut open = BTreeSet::from([(CensusPart::Held, None), (CensusPart::Dead, None)]);
         for lane in &lanes {
-            let later = [Part::Overdue, Part::Parked, Part::Distant, Part::Later];
+            let later =
+                [CensusPart::Overdue, CensusPart::Parked, CensusPart::Distant, CensusPart::Later];
             let later = later.map(|it| (it, lane.has_later));
-            let parts = later.into_iter().chain([(Part::Queued, lane.has_queued)]);
+            let parts = later.into_iter().chain([(CensusPart::Queued, lane.has_queued)]);
             open.extend(parts.filter(|(_, has)| *has).map(|(part, _)| (part, Some(lane.id))));
         }
         Self {
@@ -135,7 +136,7 @@ impl Count {
     }
 
     fn plan_round(&mut self, previous: usize) {
-        let Budget { range, total, .. } = self.budget;
+        let CensusBudget { range, total, .. } = self.budget;
         let share = total.saturating_sub(self.rows) / self.open.len();
         // While many ranges compete, a shallow round lets the small ones drop out cheaply.
         let depth = match previous {
@@ -147,38 +148,49 @@ impl Count {
         let is_deeper = depth > previous && (depth == range || depth >= 2 * previous);
         self.depth = is_deeper.then_some(depth);
         if is_deeper {
-            for part in [Part::Queued, Part::Overdue, Part::Parked, Part::Distant, Part::Later] {
+            for part in [
+                CensusPart::Queued,
+                CensusPart::Overdue,
+                CensusPart::Parked,
+                CensusPart::Distant,
+                CensusPart::Later,
+            ] {
                 self.plan(part, &self.open_lanes(part), depth, range);
             }
             // These two ranges span all queues, so read them to the full depth in the first round.
-            for part in [Part::Held, Part::Dead].into_iter().filter(|_| previous == 0) {
-                let by_tenant = self.by_tenant && part == Part::Held;
+            for part in [CensusPart::Held, CensusPart::Dead].into_iter().filter(|_| previous == 0) {
+                let by_tenant = self.by_tenant && part == CensusPart::Held;
                 self.round.push_back(ScanJobs { part, lanes: Vec::new(), max: range, by_tenant });
             }
         }
         if self.round.is_empty() {
             // The index is ordered by priority and tenant, so the oldest job may not have been read.
             self.depth = None;
-            let lanes = self.open_lanes(Part::Queued);
-            self.plan(Part::Fronts, &lanes, (FRONTS_MAX / lanes.len().max(1)).max(1), FRONTS_MAX);
+            let lanes = self.open_lanes(CensusPart::Queued);
+            self.plan(
+                CensusPart::Fronts,
+                &lanes,
+                (FRONTS_MAX / lanes.len().max(1)).max(1),
+                FRONTS_MAX,
+            );
         }
     }
 
-    fn open_lanes(&self, part: Part) -> Vec<Lane> {
+    fn open_lanes(&self, part: CensusPart) -> Vec<Lane> {
         let ids = self.open.iter().filter(|(of, _)| *of == part).filter_map(|(_, id)| *id);
         ids.map(|id| self.lanes[&id].clone()).collect()
     }
 
-    fn plan(&mut self, part: Part, lanes: &[Lane], max: usize, per_request: usize) {
-        let by_tenant = self.by_tenant && !matches!(part, Part::Distant | Part::Later);
+    fn plan(&mut self, part: CensusPart, lanes: &[Lane], max: usize, per_request: usize) {
+        let by_tenant = self.by_tenant && !matches!(part, CensusPart::Distant | CensusPart::Later);
         for lanes in lanes.chunks((per_request / max).clamp(1, LANES_MAX)) {
             self.round.push_back(ScanJobs { part, lanes: lanes.to_vec(), max, by_tenant });
         }
     }
 
     /// Records the response to a request from [`next_scan`](Self::next_scan).
-    pub fn scanned(&mut self, scan: &ScanJobs, tallies: Vec<Tally>) {
-        if scan.part == Part::Fronts {
+    pub fn scanned(&mut self, scan: &ScanJobs, tallies: Vec<JobTally>) {
+        if scan.part == CensusPart::Fronts {
             self.lookups += tallies.len();
             self.fronts.extend(tallies);
             return;
@@ -212,11 +224,11 @@ impl Count {
     }
 
     /// Records the jobs that were found in `cells`.
-    pub fn sampled(&mut self, cells: &Cells, found: Vec<(u64, Tally)>) {
+    pub fn sampled(&mut self, cells: &Cells, found: Vec<(u64, JobTally)>) {
         self.lookups += cells.len();
         for (seq, tally) in found {
             if self.open.contains(&range_of(tally.part, tally.lane)) {
-                self.sampled.extend(cells.get(&seq).map(|&jobs| Tally { jobs, ..tally }));
+                self.sampled.extend(cells.get(&seq).map(|&jobs| JobTally { jobs, ..tally }));
             }
         }
     }
@@ -236,7 +248,7 @@ impl Count {
         }
     }
 
-    fn evidence(&self) -> impl Iterator<Item = (Evidence, &Tally)> {
+    fn evidence(&self) -> impl Iterator<Item = (Evidence, &JobTally)> {
         let read = self.read.iter().flat_map(|(range, tallies)| {
             let is_open = self.open.contains(range);
             let evidence = if is_open { Evidence::Partial } else { Evidence::Exact };
@@ -249,9 +261,11 @@ impl Count {
     fn mark_estimates(&self, queues: &mut BTreeMap<QueueName, QueueOverview>) {
         for (part, lane) in &self.open {
             let statuses: &[JobStatus] = match part {
-                Part::Distant | Part::Later => &[JobStatus::Scheduled, JobStatus::Retrying],
-                Part::Held => &[JobStatus::Due, JobStatus::Running],
-                Part::Dead => &[JobStatus::Dead],
+                CensusPart::Distant | CensusPart::Later => {
+                    &[JobStatus::Scheduled, JobStatus::Retrying]
+                }
+                CensusPart::Held => &[JobStatus::Due, JobStatus::Running],
+                CensusPart::Dead => &[JobStatus::Dead],
                 _ => &[JobStatus::Due],
             };
             let mark = |row: &mut QueueOverview| {
@@ -271,16 +285,16 @@ impl Count {
         sets: &[HandlerSet],
         paused: &[(QueueName, u64)],
         known: &[QueueName],
-    ) -> Findings {
-        let mut holds = Holds::new(&self.basis.rules, sets, paused);
-        let mut sums = BTreeMap::<(&QueueName, JobStatus), Sum>::new();
-        let mut halted = BTreeMap::<&QueueName, Sum>::new();
+    ) -> CensusFindings {
+        let mut blockers = Blockers::new(&self.basis.rules, sets, paused);
+        let mut sums = BTreeMap::<(&QueueName, JobStatus), JobEstimate>::new();
+        let mut halted = BTreeMap::<&QueueName, JobEstimate>::new();
         for (evidence, tally) in self.evidence() {
             if tally.is_halted() {
                 halted.entry(&tally.queue).or_default().add(evidence, tally.jobs);
             }
             sums.entry((&tally.queue, tally.status)).or_default().add(evidence, tally.jobs);
-            holds.add(evidence, tally);
+            blockers.add(evidence, tally);
         }
 
         let default = QueueName::default_queue();
@@ -312,12 +326,12 @@ impl Count {
             row.paused_ms = paused.get(name).copied();
         }
         totals.enqueued_per_s = per_s(self.arrivals.values().sum());
-        Findings {
+        CensusFindings {
             counted_ms: self.basis.now_ms,
             queues: queues.into_values().collect(),
             totals,
             due: self.due_by_handler(),
-            attention: holds.attention(),
+            attention: blockers.attention(),
             unreadable_actors: 0,
             absent: BTreeMap::new(),
             size_bytes: self.basis.size_bytes,
@@ -326,8 +340,8 @@ impl Count {
         }
     }
 
-    fn due_by_handler(&self) -> Table<u64> {
-        let (mut sums, mut table) = (BTreeMap::<_, Sum>::new(), Table::default());
+    fn due_by_handler(&self) -> HandlerTable<u64> {
+        let (mut sums, mut table) = (BTreeMap::<_, JobEstimate>::new(), HandlerTable::default());
         for (evidence, it) in self.evidence().filter(|(_, it)| it.status == JobStatus::Due) {
             let handler = it.handler.as_ref().map_or(crate::activity::OTHER, |name| name.as_str());
             sums.entry((handler, it.queue.as_str())).or_default().add(evidence, it.jobs);

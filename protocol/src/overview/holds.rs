@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::attention::{Attention, AttentionKind, HALT_REMEDY, ITEMS_MAX, Urgency};
-use super::sum::{Evidence, Sum};
+use super::sum::{Evidence, JobEstimate};
 use super::words::{counted, number, period};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, QueueName};
 use crate::store::JobStatus;
-use crate::store::census::{Part, Tally};
+use crate::store::census::{CensusPart, JobTally};
 use crate::store::gates::{Names, Rules};
 use crate::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
 use crate::store::queues::{HandlerQueue, unless_default};
@@ -19,13 +19,13 @@ const RATE_DELAY_MS: u128 = 10_000;
 
 /// The jobs of one limit key, tenant, queue or handler.
 #[derive(Clone, Copy, Debug, Default)]
-struct Gate {
-    running: Sum,
-    waiting: Sum,
+struct GateBacklog {
+    running: JobEstimate,
+    waiting: JobEstimate,
     has_parked: bool,
 }
 
-impl Gate {
+impl GateBacklog {
     /// Describes the concurrency or rate of `limit`, if either blocks the waiting jobs.
     fn reached(&self, limit: Limit) -> Option<String> {
         let (running, waiting) = (self.running.certain_jobs(), self.waiting.certain_jobs());
@@ -45,18 +45,18 @@ impl Gate {
 }
 
 /// Finds the blockers of waiting jobs in the tallies of a census.
-pub(super) struct Holds<'a> {
+pub(super) struct Blockers<'a> {
     rules: Rules,
     sets: &'a [HandlerSet],
     paused: BTreeSet<&'a QueueName>,
     is_served: BTreeMap<(&'a HandlerName, &'a QueueName), bool>,
     /// The waiting jobs, and whether any is due.
-    unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (Sum, bool)>,
-    halted: BTreeMap<(&'a HandlerName, &'a QueueName), Sum>,
-    gates: BTreeMap<(LimitScope, &'a str), (Limit, Gate)>,
+    unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
+    halted: BTreeMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
+    gates: BTreeMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
 }
 
-impl<'a> Holds<'a> {
+impl<'a> Blockers<'a> {
     pub(super) fn new(
         stored: &[SetLimit],
         sets: &'a [HandlerSet],
@@ -71,10 +71,10 @@ impl<'a> Holds<'a> {
         Self { rules, sets, paused, is_served, unserved, halted, gates }
     }
 
-    pub(super) fn add(&mut self, evidence: Evidence, tally: &'a Tally) {
+    pub(super) fn add(&mut self, evidence: Evidence, tally: &'a JobTally) {
         let (Some(handler), queue) = (&tally.handler, &tally.queue) else { return };
-        let is_held = tally.part == Part::Held;
-        if tally.part == Part::Dead {
+        let is_held = tally.part == CensusPart::Held;
+        if tally.part == CensusPart::Dead {
             return;
         }
         if tally.is_halted() {
@@ -90,12 +90,13 @@ impl<'a> Holds<'a> {
             jobs.add(evidence, tally.jobs);
             *has_due |= tally.status == JobStatus::Due;
         } else if is_held || tally.status == JobStatus::Due && !self.paused.contains(queue) {
-            let is_parked = tally.part == Part::Parked;
+            let is_parked = tally.part == CensusPart::Parked;
             let key = tally.limit_key.as_deref().filter(|_| is_held || is_parked);
             let names =
                 [key, tally.tenant.as_deref(), Some(queue.as_str()), Some(handler.as_str())];
             for (scope, name, limit) in self.rules.gates(Names(names)) {
-                let (_, gate) = self.gates.entry((scope, name)).or_insert((limit, Gate::default()));
+                let (_, gate) =
+                    self.gates.entry((scope, name)).or_insert((limit, GateBacklog::default()));
                 if tally.status == JobStatus::Running {
                     gate.running.add(evidence, tally.jobs);
                 } else if !is_held && is_parked == (scope == LimitScope::Key) {
@@ -163,7 +164,7 @@ impl<'a> Holds<'a> {
                 reached.entry(target).or_default().push((gate.waiting, name, what));
             }
         }
-        let item = |(target, gates): (&LimitTarget, Vec<(Sum, &str, String)>)| {
+        let item = |(target, gates): (&LimitTarget, Vec<(JobEstimate, &str, String)>)| {
             let (sum, name, what) =
                 gates.iter().min_by_key(|(sum, ..)| Reverse(sum.certain_jobs()))?;
             let (scope, jobs) = (target.scope.name(), sum.certain_jobs());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, Urgency};
-use super::count::{Budget, Findings};
+use super::count::{CensusBudget, CensusFindings};
 use super::limits::{
     BLOCKER_SEEN_MS, BUDGET_PER_STUCK_ROW, COMPENSATIONS_READ_MAX, FAILING_READ_MAX, KEYS_READ_MAX,
     QUOTED_BYTES_MAX, STOPPED_READ_MAX, STUCK_AFTER_MS, STUCK_DEPTH_MIN, STUCK_FAILURES,
@@ -17,12 +17,12 @@ use crate::durable::{UNREADABLE, type_of};
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
 use crate::store::census::{LANES_MAX, Lane};
-use crate::store::stuck::{FindStuck, Stop, Suspect};
-use crate::store::waits::Wait;
+use crate::store::stuck::{FindStuck, StuckCandidate, StuckReason};
+use crate::store::waits::WaitReason;
 use crate::store::{FoundJob, JobRecord, JobStatus};
 
 /// Returns the requests that list the suspects.
-pub fn requests(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
+pub fn requests(budget: CensusBudget, lanes: &[Lane]) -> Vec<FindStuck> {
     let rows = budget.total / BUDGET_PER_STUCK_ROW;
     let lanes: Vec<_> = lanes.iter().filter(|it| it.has_queued || it.has_later).cloned().collect();
     let depth = (rows / 2 / lanes.len().max(1)).max(STUCK_DEPTH_MIN);
@@ -39,12 +39,12 @@ pub fn requests(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
 }
 
 /// Returns up to `max` of `jobs`, taken round-robin from their lanes.
-fn evenly<'a>(jobs: impl Iterator<Item = &'a Suspect>, max: usize) -> Vec<JobId> {
-    let (mut turns, mut ranked) = (BTreeMap::<i64, usize>::new(), Vec::new());
+fn evenly<'a>(jobs: impl Iterator<Item = &'a StuckCandidate>, max: usize) -> Vec<JobId> {
+    let (mut lane_counts, mut ranked) = (BTreeMap::<i64, usize>::new(), Vec::new());
     for it in jobs {
-        let turn = turns.entry(it.lane).or_default();
-        *turn += 1;
-        ranked.push((*turn, it.job));
+        let rank = lane_counts.entry(it.lane).or_default();
+        *rank += 1;
+        ranked.push((*rank, it.job));
     }
     ranked.sort_unstable();
     ranked.into_iter().take(max).map(|(_, job)| job).collect()
@@ -52,8 +52,8 @@ fn evenly<'a>(jobs: impl Iterator<Item = &'a Suspect>, max: usize) -> Vec<JobId>
 
 /// Chooses up to two jobs per lane for [`add_failing`]: the job with the most attempts, and the
 /// oldest job with the fewest. The latter matters because some failures do not use up an attempt.
-pub fn failing(suspects: &[Suspect]) -> Vec<JobId> {
-    let mut lanes = BTreeMap::<i64, Vec<&Suspect>>::new();
+pub fn failing(suspects: &[StuckCandidate]) -> Vec<JobId> {
+    let mut lanes = BTreeMap::<i64, Vec<&StuckCandidate>>::new();
     for it in suspects.iter().filter(|it| !it.is_behind && it.stop.is_none() && it.error.is_none())
     {
         lanes.entry(it.lane).or_default().push(it);
@@ -67,9 +67,9 @@ pub fn failing(suspects: &[Suspect]) -> Vec<JobId> {
 }
 
 /// Chooses the jobs for [`add_stopped`]: a halted flow and a dead compensation of each lane.
-pub fn stopped(suspects: &[Suspect]) -> Vec<(JobId, Stop)> {
+pub fn stopped(suspects: &[StuckCandidate]) -> Vec<(JobId, StuckReason)> {
     let mut chosen = Vec::new();
-    for stop in [Stop::Halted, Stop::DeadCompensation] {
+    for stop in [StuckReason::Halted, StuckReason::DeadCompensation] {
         let mut lanes = BTreeMap::<i64, JobId>::new();
         for it in suspects.iter().filter(|it| it.stop == Some(stop)) {
             let newest = lanes.entry(it.lane).or_insert(it.job);
@@ -81,21 +81,22 @@ pub fn stopped(suspects: &[Suspect]) -> Vec<(JobId, Stop)> {
 }
 
 /// Chooses one waiting job of each serial key.
-pub fn behind(suspects: &[Suspect]) -> Vec<JobId> {
+pub fn behind(suspects: &[StuckCandidate]) -> Vec<JobId> {
     let mut keys = BTreeSet::new();
     evenly(suspects.iter().filter(|it| it.is_behind && keys.insert(it.key.clone())), KEYS_READ_MAX)
 }
 
 /// Returns the first job of each serial key, for [`add_blocking`]. `waits` lists the reasons why
 /// the jobs chosen by [`behind`] are waiting.
-pub fn fronts(waits: Vec<(JobId, Vec<Wait>)>) -> Vec<JobId> {
-    let front = |wait: Wait| if let Wait::SerialKey { job } = wait { Some(job) } else { None };
+pub fn fronts(waits: Vec<(JobId, Vec<WaitReason>)>) -> Vec<JobId> {
+    let front =
+        |wait: WaitReason| if let WaitReason::SerialKey { job } = wait { Some(job) } else { None };
     let fronts: BTreeSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
     fronts.into_iter().collect()
 }
 
 /// Adds an item, unless one with the same kind, handler and queue already exists.
-fn add(findings: &mut Findings, item: Attention) {
+fn add(findings: &mut CensusFindings, item: Attention) {
     let is_same = |it: &Attention| {
         it.kind == item.kind && it.handler == item.handler && it.queue == item.queue
     };
@@ -105,7 +106,7 @@ fn add(findings: &mut Findings, item: Attention) {
 }
 
 /// Reports a job if its latest attempts have all failed.
-pub fn add_failing(findings: &mut Findings, record: &JobRecord) {
+pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
     let JobRecord { summary: job, spec, errors, .. } = record;
     findings.cost_max += Duration::from_micros(500);
     // A flow keeps its old errors after it makes progress, so check that the last one is current.
@@ -147,7 +148,7 @@ pub fn add_failing(findings: &mut Findings, record: &JobRecord) {
 }
 
 /// Reports a dead compensation, or adds the error of a halted flow to the item that counts it.
-pub fn add_stopped(findings: &mut Findings, record: &JobRecord, stop: Stop) {
+pub fn add_stopped(findings: &mut CensusFindings, record: &JobRecord, stop: StuckReason) {
     let JobRecord { summary: job, spec, .. } = record;
     findings.cost_max += Duration::from_micros(500);
     let (id, handler) = (job.id, &job.handler);
@@ -155,7 +156,7 @@ pub fn add_stopped(findings: &mut Findings, record: &JobRecord, stop: Stop) {
     // The error comes last, because redaction cuts it off.
     let error = job.error.as_deref().unwrap_or("none");
     let error = &error[..error.floor_char_boundary(QUOTED_BYTES_MAX)];
-    if stop == Stop::DeadCompensation && job.state == JobState::Dead {
+    if stop == StuckReason::DeadCompensation && job.state == JobState::Dead {
         let message = format!(
             "Compensation {id} of handler {handler} is dead in queue {queue}, so a step of its flow has not \
              been undone. Fix the cause and retry it, or undo the step yourself and delete the job; see \
@@ -166,7 +167,7 @@ pub fn add_stopped(findings: &mut Findings, record: &JobRecord, stop: Stop) {
             findings,
             Attention { queue: Some(queue), handler: Some(handler.clone()), job: Some(id), ..item },
         );
-    } else if stop == Stop::Halted && job.is_halted() {
+    } else if stop == StuckReason::Halted && job.is_halted() {
         let counted = findings.attention.iter_mut().find(|it| {
             it.kind == AttentionKind::HaltedFlow
                 && it.handler.as_ref() == Some(handler)
@@ -183,7 +184,10 @@ pub fn add_stopped(findings: &mut Findings, record: &JobRecord, stop: Stop) {
 /// blocking for [`BLOCKER_SEEN_MS`]. Returns the current blockers.
 ///
 /// A busy serial key may always have a waiting flow at its front, but a different flow each time.
-pub fn confirm_blockers(findings: &mut Findings, previous: &[(JobId, u64)]) -> Vec<(JobId, u64)> {
+pub fn confirm_blockers(
+    findings: &mut CensusFindings,
+    previous: &[(JobId, u64)],
+) -> Vec<(JobId, u64)> {
     let (now_ms, mut blockers) = (findings.counted_ms, Vec::new());
     findings.attention.retain(|item| {
         let (AttentionKind::BlockedKey, Some(job)) = (item.kind, item.job) else { return true };
@@ -196,7 +200,7 @@ pub fn confirm_blockers(findings: &mut Findings, previous: &[(JobId, u64)]) -> V
 
 /// Reports `front`, the first job of a serial key whose later jobs have waited a long time. Does
 /// nothing if the job is running or about to run.
-pub fn add_blocking(findings: &mut Findings, front: FoundJob) {
+pub fn add_blocking(findings: &mut CensusFindings, front: FoundJob) {
     let FoundJob { id, queue, handler, status, halted, due_ms, .. } = front;
     findings.cost_max += Duration::from_micros(200);
     let cause = match status {

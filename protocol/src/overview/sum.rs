@@ -13,14 +13,14 @@ pub(super) enum Evidence {
 
 /// The number of jobs of some kind.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Sum {
+pub(super) struct JobEstimate {
     exact: u64,
     partial: u64,
     sampled: u64,
     hits: u32,
 }
 
-impl Sum {
+impl JobEstimate {
     pub(super) fn add(&mut self, evidence: Evidence, jobs: u64) {
         match evidence {
             Evidence::Exact => self.exact += jobs,

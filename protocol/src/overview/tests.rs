@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::attention::{Ticks, missed_schedule};
 use super::census::{CLAIM_MS, Census, FORCED_BURST, ForcedCounts, LABELS_MAX, QUEUES_MAX, claim};
 use super::compose::{Facts, Viewpoint, compose};
-use super::count::{Budget, Count, Findings};
+use super::count::{CensusBudget, CensusFindings, Count};
 use super::sample::{cells, landmarks, recent};
 use super::words::{number, period, span};
 use super::*;
 use crate::id::{Generation, JobId, QueueName};
 use crate::member::MemberState;
 use crate::store::JobStatus;
-use crate::store::census::{Basis, CensusRow, Lane, Part, Tally};
+use crate::store::census::{CensusBasis, CensusPart, CensusRow, JobTally, Lane};
 use crate::store::nodes::{NodeState, NodeStatus, QueueRates};
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -74,7 +74,7 @@ fn warning(message: &str) -> (Urgency, String) {
 }
 
 #[test]
-fn figures_are_written_for_people() {
+fn numbers_and_durations_are_formatted_readably() {
     let numbers = [(0, false), (1_009, false), (1_234_567, true), (9_960, true), (7, true)];
     let numbers = numbers.map(|(n, is_estimate)| number(n, is_estimate));
     assert_eq!(numbers, ["0", "1,009", "about 1,200,000", "about 10,000", "about 7"]);
@@ -96,7 +96,7 @@ fn cells_cover_every_sequence_number_once() {
 
 #[test]
 fn estimates_among_ten_million_jobs_are_close() {
-    let (all, max) = (1..=10_000_000, Budget::default().samples);
+    let (all, max) = (1..=10_000_000, CensusBudget::default().samples);
     // The first job, the number of jobs, and the distance between them.
     for (first, jobs, step) in [
         (1, 10_000_000, 1),
@@ -127,19 +127,19 @@ fn landmarks_bound_the_recent_jobs_tightly() {
 }
 
 /// Plans a count of lanes with these numbers of due jobs. Returns the rows read, and the findings.
-fn count(sizes: &[u64]) -> (u64, Findings) {
+fn count(sizes: &[u64]) -> (u64, CensusFindings) {
     let name = |id: i64| QueueName::new(format!("q{id:04}")).unwrap();
     let lane =
         |id| Lane { id, handler: None, queue: Some(name(id)), has_queued: true, has_later: false };
-    let budget = Budget::default();
+    let budget = CensusBudget::default();
     let mut count =
-        Count::new(budget, Basis::default(), (0..sizes.len() as i64).map(lane).collect());
+        Count::new(budget, CensusBasis::default(), (0..sizes.len() as i64).map(lane).collect());
     let mut rows = 0;
     while let Some(scan) = count.next_scan() {
         assert!(scan.max * scan.lanes.len().max(1) <= budget.range);
-        let tally = |lane: &Lane| Tally {
+        let tally = |lane: &Lane| JobTally {
             lane: lane.id,
-            part: Part::Queued,
+            part: CensusPart::Queued,
             status: JobStatus::Due,
             handler: None,
             queue: name(lane.id),
@@ -161,7 +161,7 @@ fn a_count_keeps_to_its_budget_and_counts_small_queues_exactly() {
     let mixed = [vec![10_000_000, 4_999], vec![3; 990]].concat();
     for sizes in [vec![10_000_000], vec![10_000; 1_000], vec![500_000; 20], mixed] {
         let (rows, found) = count(&sizes);
-        assert!(rows <= Budget::default().total as u64 + 1_000, "{rows}");
+        assert!(rows <= CensusBudget::default().total as u64 + 1_000, "{rows}");
         for (row, size) in found.queues[1..].iter().zip(&sizes) {
             assert_eq!(row.jobs.estimated.is_empty(), *size < 5_000, "{row:?}");
             assert!(row.jobs.due == *size || *size >= 5_000, "{row:?}");
@@ -172,8 +172,10 @@ fn a_count_keeps_to_its_budget_and_counts_small_queues_exactly() {
 #[test]
 fn a_census_lasts_in_proportion_to_its_cost() {
     let lifetime = |took_ms, cost_max_ms| {
-        let findings =
-            Findings { cost_max: Duration::from_millis(cost_max_ms), ..Findings::default() };
+        let findings = CensusFindings {
+            cost_max: Duration::from_millis(cost_max_ms),
+            ..CensusFindings::default()
+        };
         Census::new(findings, Duration::from_millis(took_ms), &[]).expires_ms - took_ms
     };
     assert_eq!(
@@ -183,12 +185,13 @@ fn a_census_lasts_in_proportion_to_its_cost() {
     assert_eq!(lifetime(800, 800), 20_000, "a large store shows a problem within a minute");
     assert_eq!(lifetime(5_000, 1), 2_000, "a stall is not a cost");
 
-    let held_back = Findings { oldest_snapshot_ms: Some(MINUTE_MS), ..Findings::default() };
+    let held_back =
+        CensusFindings { oldest_snapshot_ms: Some(MINUTE_MS), ..CensusFindings::default() };
     assert_eq!(Census::new(held_back, Duration::from_millis(500), &[]).expires_ms, 75_500);
 }
 
 #[test]
-fn constant_changes_force_few_counts() {
+fn forced_counts_are_rate_limited() {
     let mut forced = ForcedCounts::default();
     // One change per second, for a minute. Returns the seconds at which a count was forced.
     let mut minute = |from_ms: u64, lifetime_ms| {
@@ -202,7 +205,7 @@ fn constant_changes_force_few_counts() {
 }
 
 #[test]
-fn a_burst_of_forced_counts_does_not_depend_on_how_long_each_took() {
+fn forced_count_burst_is_independent_of_census_lifetime() {
     for seed in 0..200 {
         let (mut rng, mut forced) = (fastrand::Rng::with_seed(seed), ForcedCounts::default());
         let admitted = (0..30).filter(|step| {
@@ -234,7 +237,11 @@ fn labels_are_bounded_and_stay_with_their_queues() {
         let mut queues: Vec<_> = (0..1_100).map(|n| queue(&format!("q{n:04}"), due(n))).collect();
         queues[500].paused_ms = Some(NOW_MS);
         queues.push(queue("other", 1_000_000));
-        Census::new(Findings { queues, ..Findings::default() }, Duration::ZERO, previous)
+        Census::new(
+            CensusFindings { queues, ..CensusFindings::default() },
+            Duration::ZERO,
+            previous,
+        )
     };
     let first = census(&|n| n + 1, &[]);
     assert_eq!(
@@ -255,7 +262,7 @@ fn labels_are_bounded_and_stay_with_their_queues() {
 }
 
 #[test]
-fn a_pause_needs_attention_only_with_a_backlog() {
+fn paused_queue_needs_attention_only_with_a_backlog() {
     let paused = |minutes: u64, due| {
         let paused = vec![("mail".parse().unwrap(), NOW_MS - minutes * MINUTE_MS)];
         messages(&Facts { paused, ..facts(vec![node("a", 1.0, 0.0)], due) })
@@ -339,7 +346,7 @@ fn a_quarantine_quotes_only_an_error_of_its_handlers() {
 }
 
 #[test]
-fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
+fn crashed_node_stays_listed_for_a_while_after_its_lease_ends() {
     let states = [("a", MemberState::Suspect), ("b", MemberState::Dead), ("c", MemberState::Left)];
     let members = states.map(|(name, state)| (name.parse().unwrap(), (state, None))).into();
     let (view, mut facts) =
@@ -463,7 +470,7 @@ fn unlinked_nodes_are_named_on_both_sides_and_need_no_attention() {
 }
 
 #[test]
-fn a_queue_that_stands_still_is_reported_with_its_cause() {
+fn stalled_queue_is_reported_with_its_cause() {
     let shown = |age_ms: u64, node: NodeStatus, is_paused: bool| {
         let mut facts = facts(vec![node], 1);
         let census = Arc::make_mut(facts.census.as_mut().unwrap());
@@ -506,20 +513,20 @@ fn a_queue_that_was_just_resumed_is_not_stalled() {
 }
 
 #[test]
-fn a_key_whose_front_changes_is_not_blocked() {
+fn serial_key_is_not_blocked_while_its_first_job_changes() {
     let mut blockers = Vec::new();
     for (counted_ms, front, items) in [(0, 1, 0), (30_000, 2, 0), (49_999, 2, 0), (50_000, 2, 1)] {
         let item = Attention::new(AttentionKind::BlockedKey, Urgency::Warning, String::new());
         let attention = vec![Attention { job: Some(JobId::from_bytes([front; 16])), ..item }];
-        let mut findings = Findings { counted_ms, attention, ..Findings::default() };
+        let mut findings = CensusFindings { counted_ms, attention, ..CensusFindings::default() };
         blockers = stuck::confirm_blockers(&mut findings, &blockers);
         assert_eq!(findings.attention.len(), items, "at {counted_ms}");
     }
 }
 
 #[test]
-fn the_census_of_an_older_node_hides_no_stuck_work() {
-    let own = Census::new(Findings::default(), Duration::ZERO, &[]);
+fn census_from_an_older_version_does_not_replace_a_current_one() {
+    let own = Census::new(CensusFindings::default(), Duration::ZERO, &[]);
     let older = Census { backlogs: None, ..own.clone() };
     assert!(own.replaces(&older, NOW_MS) && !older.replaces(&own, NOW_MS));
 }

@@ -15,22 +15,22 @@ pub const NO_BEAT: u64 = 0;
 
 /// One watchdog's last observations of the heartbeat table.
 #[derive(Clone, Debug)]
-pub struct Beats {
+pub struct HeartbeatMonitor {
     grace_us: u64,
-    seen: Vec<Seen>,
+    seen: Vec<LastBeat>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct LastBeat {
     beat: u64,
     since_us: u64,
 }
 
-impl Beats {
+impl HeartbeatMonitor {
     /// Creates a monitor for `rows` rows, which suspects a row whose heartbeat has stalled for
     /// `grace`.
     pub fn new(rows: usize, grace: Duration) -> Self {
-        Self { grace_us: micros(grace), seen: vec![Seen::default(); rows] }
+        Self { grace_us: micros(grace), seen: vec![LastBeat::default(); rows] }
     }
 
     /// Checks every row once, and calls `suspect` for each stalled one. A row that stays stalled is
@@ -48,7 +48,7 @@ impl Beats {
             if beat == NO_BEAT {
                 seen.beat = NO_BEAT;
             } else if beat != seen.beat {
-                *seen = Seen { beat, since_us: now_us };
+                *seen = LastBeat { beat, since_us: now_us };
             } else if now_us.saturating_sub(seen.since_us) >= self.grace_us {
                 seen.since_us = now_us;
                 suspect(index);
@@ -63,16 +63,16 @@ mod tests {
 
     use super::*;
 
-    fn suspects(beats: &mut Beats, at_ms: u64, rows: &[AtomicU64]) -> Vec<usize> {
+    fn suspects(beats: &mut HeartbeatMonitor, at_ms: u64, rows: &[AtomicU64]) -> Vec<usize> {
         let mut found = Vec::new();
         beats.scan(Instant::from_micros(at_ms * 1_000), rows, |row| found.push(row));
         found
     }
 
     #[test]
-    fn a_row_that_stands_still_is_suspected_and_one_that_beats_is_not() {
+    fn only_stalled_rows_are_suspected() {
         let rows = [AtomicU64::new(1), AtomicU64::new(1), AtomicU64::new(NO_BEAT)];
-        let mut beats = Beats::new(3, Duration::from_millis(300));
+        let mut beats = HeartbeatMonitor::new(3, Duration::from_millis(300));
         assert_eq!(suspects(&mut beats, 1_000, &rows), [0_usize; 0]);
         rows[1].store(2, Relaxed);
         assert_eq!(suspects(&mut beats, 1_200, &rows), [0_usize; 0]);
@@ -81,9 +81,9 @@ mod tests {
     }
 
     #[test]
-    fn a_suspicion_comes_again_after_another_grace() {
+    fn stalled_row_is_suspected_again_after_each_grace_period() {
         let rows = [AtomicU64::new(7)];
-        let mut beats = Beats::new(1, Duration::from_millis(300));
+        let mut beats = HeartbeatMonitor::new(1, Duration::from_millis(300));
         assert_eq!(suspects(&mut beats, 0, &rows), [0_usize; 0]);
         assert_eq!(suspects(&mut beats, 300, &rows), [0]);
         assert_eq!(suspects(&mut beats, 500, &rows), [0_usize; 0]);
@@ -91,9 +91,9 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_changes_hands_starts_again() {
+    fn new_holder_restarts_grace_period() {
         let rows = [AtomicU64::new(7)];
-        let mut beats = Beats::new(1, Duration::from_millis(300));
+        let mut beats = HeartbeatMonitor::new(1, Duration::from_millis(300));
         assert_eq!(suspects(&mut beats, 0, &rows), [0_usize; 0]);
         rows[0].store(NO_BEAT, Relaxed);
         assert_eq!(suspects(&mut beats, 400, &rows), [0_usize; 0]);

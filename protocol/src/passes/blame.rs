@@ -13,17 +13,17 @@
 //! starts again, and its outcome says whether it was the only suspect.
 
 use super::deadline::Deadline;
-use super::frame::Status;
+use super::frame::ReplyStatus;
 use super::slot::SlotWord;
 use crate::limits::PASS_EXTRA_STARTS;
 
 /// The circumstances of a worker's death.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum WorkerDeath {
     /// No other worker of the process was running a pass.
     Alone,
     /// Another worker of the process was running a pass too.
-    InCompany,
+    WithOtherPasses,
     /// The process was killed because this worker's pass exceeded its deadline.
     Killed,
     /// The pass had exceeded its deadline earlier, in a process that is not disposable. Its client
@@ -31,16 +31,16 @@ pub enum Death {
     Abandoned,
 }
 
-impl Death {
+impl WorkerDeath {
     /// Classifies a death by the deadline in the worker's row, and by whether the worker's process
     /// was running other passes.
-    pub fn of(deadline: Deadline, had_company: bool) -> Self {
+    pub fn of(deadline: Deadline, ran_several_passes: bool) -> Self {
         if deadline.is_fatal() {
             Self::Killed
         } else if deadline.is_abandoned() {
             Self::Abandoned
-        } else if had_company {
-            Self::InCompany
+        } else if ran_several_passes {
+            Self::WithOtherPasses
         } else {
             Self::Alone
         }
@@ -49,28 +49,30 @@ impl Death {
 
 /// The next step for a pass whose worker died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RetryDecision {
     /// The pass is requeued with this READY word.
     Retry(SlotWord),
     /// The pass finishes with this status.
-    GiveUp(Status),
+    GiveUp(ReplyStatus),
 }
 
 /// Decides the next step for the pass with the word `claimed`, which is limited to `attempts`.
-pub fn verdict(claimed: SlotWord, attempts: u8, death: Death) -> Verdict {
+pub fn verdict(claimed: SlotWord, attempts: u8, death: WorkerDeath) -> RetryDecision {
     let (word, status) = match death {
-        Death::Abandoned => return Verdict::GiveUp(Status::TimedOut),
-        Death::Killed => (claimed, Status::TimedOut),
-        Death::InCompany => (claimed.spared(), Status::Interrupted),
-        Death::Alone => (claimed, Status::Poisoned),
+        WorkerDeath::Abandoned => return RetryDecision::GiveUp(ReplyStatus::TimedOut),
+        WorkerDeath::Killed => (claimed, ReplyStatus::TimedOut),
+        WorkerDeath::WithOtherPasses => (claimed.spared(), ReplyStatus::Interrupted),
+        WorkerDeath::Alone => (claimed, ReplyStatus::Poisoned),
     };
     let may_retry = match death {
-        Death::InCompany => word.attempt() + 1 < attempts.saturating_add(PASS_EXTRA_STARTS),
+        WorkerDeath::WithOtherPasses => {
+            word.attempt() + 1 < attempts.saturating_add(PASS_EXTRA_STARTS)
+        }
         _ => word.charged() < attempts,
     };
     match word.requeued() {
-        Some(ready) if attempts > 1 && may_retry => Verdict::Retry(ready),
-        _ => Verdict::GiveUp(status),
+        Some(ready) if attempts > 1 && may_retry => RetryDecision::Retry(ready),
+        _ => RetryDecision::GiveUp(status),
     }
 }
 
@@ -81,40 +83,55 @@ mod tests {
     use crate::passes::WorkerIndex;
 
     /// Returns how often a pass starts if every attempt ends in `death`, and its final status.
-    fn starts(free: SlotWord, attempts: u8, death: Death) -> (u8, Status) {
+    fn starts(free: SlotWord, attempts: u8, death: WorkerDeath) -> (u8, ReplyStatus) {
         let mut ready = free.ready().unwrap();
         loop {
             match verdict(ready.claimed(WorkerIndex(5)).unwrap(), attempts, death) {
-                Verdict::Retry(next) => {
+                RetryDecision::Retry(next) => {
                     assert!(next.runs_alone());
                     assert_eq!(next.attempt(), ready.attempt() + 1);
                     ready = next;
                 }
-                Verdict::GiveUp(status) => return (ready.attempt() + 1, status),
+                RetryDecision::GiveUp(status) => return (ready.attempt() + 1, status),
             }
         }
     }
 
     #[test]
-    fn a_death_in_company_never_poisons() {
+    fn death_while_running_other_passes_never_poisons() {
         let (free, alone) = (SlotWord::UNUSED, SlotWord::UNUSED.alone());
         for attempts in 2..=PASS_ATTEMPTS_MAX {
-            assert_eq!(starts(free, attempts, Death::Alone), (attempts, Status::Poisoned));
+            assert_eq!(
+                starts(free, attempts, WorkerDeath::Alone),
+                (attempts, ReplyStatus::Poisoned)
+            );
             let most = (attempts + PASS_EXTRA_STARTS).min(PASS_ATTEMPTS_MAX + 1);
-            assert_eq!(starts(free, attempts, Death::InCompany), (most, Status::Interrupted));
-            assert_eq!(starts(alone, attempts, Death::InCompany), (most, Status::Interrupted));
-            assert_eq!(starts(free, attempts, Death::Killed), (attempts, Status::TimedOut));
-            assert_eq!(starts(free, attempts, Death::Abandoned), (1, Status::TimedOut));
+            assert_eq!(
+                starts(free, attempts, WorkerDeath::WithOtherPasses),
+                (most, ReplyStatus::Interrupted)
+            );
+            assert_eq!(
+                starts(alone, attempts, WorkerDeath::WithOtherPasses),
+                (most, ReplyStatus::Interrupted)
+            );
+            assert_eq!(
+                starts(free, attempts, WorkerDeath::Killed),
+                (attempts, ReplyStatus::TimedOut)
+            );
+            assert_eq!(starts(free, attempts, WorkerDeath::Abandoned), (1, ReplyStatus::TimedOut));
         }
     }
 
     #[test]
     fn a_pass_with_one_attempt_never_starts_twice() {
         let free = SlotWord::UNUSED;
-        assert_eq!(starts(free, 1, Death::Alone), (1, Status::Poisoned));
-        assert_eq!(starts(free, 1, Death::InCompany), (1, Status::Interrupted));
-        assert_eq!(starts(free.alone(), 1, Death::InCompany), (1, Status::Interrupted));
-        assert_eq!(starts(free, 1, Death::Killed), (1, Status::TimedOut));
+        assert_eq!(starts(free, 1, WorkerDeath::Alone), (1, ReplyStatus::Poisoned));
+        assert_eq!(starts(free, 1, WorkerDeath::WithOtherPasses), (1, ReplyStatus::Interrupted));
+        assert_eq!(
+            starts(free.alone(), 1, WorkerDeath::WithOtherPasses),
+            (1, ReplyStatus::Interrupted)
+        );
+        assert_eq!(starts(free, 1, WorkerDeath::Killed), (1, ReplyStatus::TimedOut));
     }
 
     #[test]

@@ -31,18 +31,21 @@
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 
 use super::atomic::AtomicWord;
-use super::blame::{Death, Verdict, verdict};
-use super::frame::{Call, Status};
+use super::blame::{RetryDecision, WorkerDeath, verdict};
+use super::frame::{CallDescriptor, ReplyStatus};
 use super::ids::{ClosureId, PassId, Priority, WorkerIndex};
 use super::layout::WORD_SLOTS;
-use super::ring::{Claim, Cursor, HintRing, Slots, Taken, Waiting, claim_slot, hinted_generation};
+use super::ring::{
+    ClaimResult, HintRing, PassSlots, RingCursor, SlotClaim, WaitingPass, claim_slot,
+    hinted_generation,
+};
 use super::slot::{SlotState, SlotWord};
 
 /// Once in this many claims, a worker checks the low-priority ring first, to prevent starvation.
-pub const LOW_TURN: u32 = 8;
+pub const LOW_PRIORITY_EVERY: u32 = 8;
 
 /// The shared state of a board: slots, hint rings and the bitmap of sleeping workers.
-pub trait Memory: Slots {
+pub trait Memory: PassSlots {
     /// Returns the hint ring for `priority`.
     fn hints(&self, priority: Priority) -> HintRing<'_, Self::Word>;
     /// Returns the bitmap of sleeping workers.
@@ -67,8 +70,8 @@ impl<S> Copy for Board<'_, S> {}
 /// One worker's cursors into the hint rings, and its position in the rotation between priorities.
 #[derive(Clone, Debug, Default)]
 pub struct Walker {
-    cursors: [Cursor; 2],
-    turn: u32,
+    cursors: [RingCursor; 2],
+    rotation: u32,
 }
 
 impl Walker {
@@ -112,7 +115,7 @@ impl<S: Memory> Board<'_, S> {
                 // Skip the prefetch for the first slot of a word. Its pass may be the only one in
                 // flight, and the worker would then take the cache line back before it is used.
                 if !slot.is_multiple_of(WORD_SLOTS) {
-                    ring.expect_line(self.memory, next);
+                    ring.prefetch_ahead(self.memory, next);
                 }
                 next
             }
@@ -132,13 +135,13 @@ impl<S: Memory> Board<'_, S> {
         for _ in 0..ring.cells() {
             let Some((other, generation)) = ring.pop_before(end) else { break };
             if self.waits(other, generation) && ring.enqueue(0, other, generation).is_none() {
-                self.show(other);
+                self.publish_unhinted(other);
             }
         }
         match ring.enqueue(0, slot, ready.generation()) {
             Some(next) => next,
             None => {
-                self.show(slot);
+                self.publish_unhinted(slot);
                 0
             }
         }
@@ -152,7 +155,7 @@ impl<S: Memory> Board<'_, S> {
     }
 
     /// Makes the state word of a slot without a hint visible to a worker that is about to sleep.
-    fn show(&self, slot: u32) {
+    fn publish_unhinted(&self, slot: u32) {
         // Part of the `sleepers` total order (`SeqCst`).
         self.memory.word(slot).fetch_or(0, SeqCst);
     }
@@ -215,7 +218,7 @@ impl<S: Memory> Board<'_, S> {
         walker: &mut Walker,
         worker: WorkerIndex,
         can_run: impl Fn(ClosureId) -> bool + Copy,
-    ) -> Option<Claim> {
+    ) -> Option<SlotClaim> {
         self.claim_if(walker, worker, move |pass| can_run(pass.closure))
     }
 
@@ -226,15 +229,15 @@ impl<S: Memory> Board<'_, S> {
         &self,
         walker: &mut Walker,
         worker: WorkerIndex,
-        accepts: impl Fn(Waiting) -> bool + Copy,
-    ) -> Option<Claim> {
-        let is_low_turn = walker.turn == LOW_TURN - 1;
-        for is_low in [is_low_turn, !is_low_turn] {
+        accepts: impl Fn(WaitingPass) -> bool + Copy,
+    ) -> Option<SlotClaim> {
+        let is_low_first = walker.rotation == LOW_PRIORITY_EVERY - 1;
+        for is_low in [is_low_first, !is_low_first] {
             let priority = if is_low { Priority::Low } else { Priority::High };
             let (ring, cursor) =
                 (self.memory.hints(priority), &mut walker.cursors[priority as usize]);
             if let Some(claim) = ring.claim(cursor, self.memory, worker, accepts) {
-                walker.turn = (walker.turn + 1) % LOW_TURN;
+                walker.rotation = (walker.rotation + 1) % LOW_PRIORITY_EVERY;
                 return Some(claim);
             }
         }
@@ -251,7 +254,7 @@ impl<S: Memory> Board<'_, S> {
         walker: &mut Walker,
         worker: WorkerIndex,
         can_run: impl Fn(ClosureId) -> bool + Copy,
-    ) -> Option<Claim> {
+    ) -> Option<SlotClaim> {
         self.scan_if(slots, walker, worker, move |pass| can_run(pass.closure))
     }
 
@@ -261,20 +264,22 @@ impl<S: Memory> Board<'_, S> {
         slots: std::ops::Range<u32>,
         walker: &mut Walker,
         worker: WorkerIndex,
-        mut accepts: impl Fn(Waiting) -> bool + Copy,
-    ) -> Option<Claim> {
+        mut accepts: impl Fn(WaitingPass) -> bool + Copy,
+    ) -> Option<SlotClaim> {
         for slot in slots.start..slots.end.min(self.memory.count()) {
             // Acquire side of pair `ready`, and part of the `sleepers` total order.
             let word = SlotWord::from_bits(self.memory.word(slot).load(SeqCst));
-            let closure = || Call::from_bits(self.memory.call(slot).load(Relaxed)).closure;
-            if !word.is_ready() || !accepts(Waiting { slot, word, closure: closure() }) {
+            let closure =
+                || CallDescriptor::from_bits(self.memory.call(slot).load(Relaxed)).closure;
+            if !word.is_ready() || !accepts(WaitingPass { slot, word, closure: closure() }) {
                 continue;
             }
             let hinted = self.claim_if(walker, worker, accepts);
             if hinted.is_some() {
                 return hinted;
             }
-            if let Taken::Claimed(claim) = claim_slot(self.memory, slot, word, worker, &mut accepts)
+            if let ClaimResult::Claimed(claim) =
+                claim_slot(self.memory, slot, word, worker, &mut accepts)
             {
                 return Some(claim);
             }
@@ -285,7 +290,7 @@ impl<S: Memory> Board<'_, S> {
     /// Marks a slot as DONE after its reply is written, which returns it to its client. Returns
     /// `false` if the worker has lost the claim because it was considered dead.
     #[inline(always)]
-    pub fn complete(&self, claim: Claim) -> bool {
+    pub fn complete(&self, claim: SlotClaim) -> bool {
         let Some(done) = claim.word.done() else { return false };
         let word = self.memory.word(claim.slot);
         // No compare-and-set is needed, because only the worker writes a CLAIMED word while it is
@@ -335,7 +340,7 @@ impl<S: Memory> Board<'_, S> {
 
     /// Withdraws an unclaimed call, and returns the new state word. Returns `None` if it is too
     /// late.
-    pub fn take_back(&self, slot: u32, ready: SlotWord) -> Option<SlotWord> {
+    pub fn withdraw(&self, slot: u32, ready: SlotWord) -> Option<SlotWord> {
         if !ready.is_ready() {
             return None;
         }
@@ -363,8 +368,8 @@ impl<S: Memory> Board<'_, S> {
     pub fn recover(
         &self,
         dead: WorkerIndex,
-        death: Death,
-        mut poison: impl FnMut(u32, Status),
+        death: WorkerDeath,
+        mut poison: impl FnMut(u32, ReplyStatus),
         mut announce: impl FnMut(u32),
     ) -> Recovered {
         self.wake_up(dead);
@@ -377,19 +382,19 @@ impl<S: Memory> Board<'_, S> {
             let pass = PassId { slot, generation: found.generation() };
             match found.state() {
                 Some(SlotState::Claimed) => {
-                    let call = Call::from_bits(self.memory.call(slot).load(Relaxed));
+                    let call = CallDescriptor::from_bits(self.memory.call(slot).load(Relaxed));
                     match verdict(found, call.attempts, death) {
-                        Verdict::Retry(ready) => {
+                        RetryDecision::Retry(ready) => {
                             if self.replace(slot, found, ready) {
                                 self.hint(slot, ready, call.priority, 0);
                                 recovered.requeued.push(pass);
                             }
                         }
-                        Verdict::GiveUp(status) => {
+                        RetryDecision::GiveUp(status) => {
                             poison(slot, status);
                             if found.done().is_some_and(|done| self.replace(slot, found, done)) {
                                 announce(slot);
-                                if status != Status::Interrupted {
+                                if status != ReplyStatus::Interrupted {
                                     recovered.poisoned.push(pass);
                                 }
                             }
@@ -436,7 +441,7 @@ impl<S: Memory> Board<'_, S> {
         let mut rehinted = 0;
         for (slot, word) in waiting {
             if self.memory.word(slot).load(Acquire) == word.bits() {
-                let call = Call::from_bits(self.memory.call(slot).load(Relaxed));
+                let call = CallDescriptor::from_bits(self.memory.call(slot).load(Relaxed));
                 self.hint(slot, word, call.priority, 0);
                 rehinted += 1;
             }

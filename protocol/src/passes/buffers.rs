@@ -14,9 +14,9 @@ const _: () = assert!(PASS_PAYLOAD_BYTES_END / PAGE_BYTES < u8::MAX as usize);
 
 /// The memory that a client allocates for a slot. A greater reservation covers a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reservation(pub u8);
+pub struct BufferReservation(pub u8);
 
-impl Reservation {
+impl BufferReservation {
     /// The reservation of a slot that has no memory.
     pub const NONE: Self = Self(0);
 
@@ -40,17 +40,17 @@ impl Reservation {
 /// Finds the slots of one client that have been free and unused for [`PASS_RELEASE_AFTER`].
 #[derive(Debug, Default)]
 pub struct IdleSlots {
-    next_look: Instant,
+    next_check: Instant,
     words: Vec<SlotWord>,
 }
 
 impl IdleSlots {
     /// Returns the positions in `words` of the idle slots. Reads `words` only if a check is due.
-    pub fn look(&mut self, now: Instant, words: impl Iterator<Item = SlotWord>) -> Vec<u32> {
-        if now < self.next_look {
+    pub fn check(&mut self, now: Instant, words: impl Iterator<Item = SlotWord>) -> Vec<u32> {
+        if now < self.next_check {
             return Vec::new();
         }
-        self.next_look = now + PASS_RELEASE_AFTER;
+        self.next_check = now + PASS_RELEASE_AFTER;
         let before = std::mem::replace(&mut self.words, words.collect());
         (0..)
             .zip(before.iter().zip(&self.words))
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn memory_grows_with_the_arguments() {
         let pages = |bytes| {
-            let reservation = Reservation::for_arguments(bytes);
+            let reservation = BufferReservation::for_arguments(bytes);
             (reservation.argument_bytes() / PAGE_BYTES, reservation.result_bytes() / PAGE_BYTES)
         };
         let expected = [(0, 1), (0, 1), (1, 1), (1, 1), (2, 2), (127, 127)];
@@ -75,11 +75,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slot_that_stayed_free_between_two_looks_is_idle() {
+    fn slot_is_idle_only_if_it_stayed_free_between_two_checks() {
         let (free, ready) = (SlotWord::UNUSED, SlotWord::UNUSED.ready().unwrap());
         let (mut idle, later) = (IdleSlots::default(), [ready, ready.freed().unwrap(), free]);
-        assert!(idle.look(Instant::ZERO, [ready, free, free].into_iter()).is_empty());
-        assert!(idle.look(Instant::from_micros(1), later.into_iter()).is_empty());
-        assert_eq!(idle.look(Instant::ZERO + PASS_RELEASE_AFTER, later.into_iter()), [2]);
+        assert!(idle.check(Instant::ZERO, [ready, free, free].into_iter()).is_empty());
+        assert!(idle.check(Instant::from_micros(1), later.into_iter()).is_empty());
+        assert_eq!(idle.check(Instant::ZERO + PASS_RELEASE_AFTER, later.into_iter()), [2]);
     }
 }

@@ -1,7 +1,7 @@
 //! Completion bitmaps, which tell a client which of its slots are done. Each slot has one bit, 64
 //! to a word, which the worker sets after DONE.
 //!
-//! Invariant: when [`gather`] finds a reply, it also finds every reply that the same worker
+//! Invariant: when [`take_announced`] finds a reply, it also finds every reply that the same worker
 //! announced earlier. Once sorted by submission, one worker's replies are therefore delivered in
 //! the order in which it ran them.
 //!
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 use super::atomic::AtomicWord;
 
 /// The completion bitmap of one client.
-pub trait Completions {
+pub trait CompletionBitmap {
     /// The atomic type of the bitmap's words.
     type Word: AtomicWord;
     /// Returns the word at `index`.
@@ -30,7 +30,7 @@ pub trait Completions {
 /// Moves the set bits of `completions` into `found`, which must have the same number of words. Only
 /// a new bit extends the loop, so it terminates whatever other processes write.
 #[inline]
-pub fn gather(completions: &impl Completions, found: &mut [u64]) {
+pub fn take_announced(completions: &impl CompletionBitmap, found: &mut [u64]) {
     let (mut index, mut unread) = (0, found.len());
     while unread > 0 {
         unread -= 1;

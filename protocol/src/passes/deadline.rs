@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_does_not_count_wherever_it_falls() {
+    fn process_pause_never_counts_against_the_deadline() {
         let rounds = [50, 30_000, 30_050, 30_100, 30_150, 30_200];
         assert_eq!(overdue_at(10, 10, &rounds), Some(30_100));
         assert_eq!(overdue_at(60, 60, &rounds), Some(30_150));

@@ -18,10 +18,10 @@ const WORKER_BYTES: u64 = 0;
 const CLIENT_BYTES: u64 = 1 << 20;
 
 /// The byte of the lock file that is locked while a pass file is created.
-pub const MAKING_BYTE: u64 = 1 << 40;
+pub const CREATION_BYTE: u64 = 1 << 40;
 
 const _: () = assert!(WORKER_BYTES + PASS_WORKERS_MAX as u64 <= CLIENT_BYTES);
-const _: () = assert!(CLIENT_BYTES + PASS_CLIENTS_MAX as u64 <= MAKING_BYTE);
+const _: () = assert!(CLIENT_BYTES + PASS_CLIENTS_MAX as u64 <= CREATION_BYTE);
 
 impl WorkerIndex {
     /// Returns the offset of the byte that this worker locks in the lock file.

@@ -26,7 +26,7 @@ pub const POLLED: u64 = 1 << 62;
 /// A call's descriptor:
 /// `spare:1 | polled:1 | traced:1 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct CallDescriptor {
     /// The closure to run.
     pub closure: ClosureId,
     /// The length of the arguments.
@@ -42,7 +42,7 @@ pub struct Call {
     pub traced: bool,
 }
 
-impl Call {
+impl CallDescriptor {
     /// Encodes the descriptor.
     #[inline(always)]
     pub const fn to_bits(self) -> u64 {
@@ -54,7 +54,7 @@ impl Call {
             | (self.traced as u64) << 61
     }
 
-    /// Decodes a descriptor. This accepts any bits, so validate the length with [`Call::fits`].
+    /// Decodes a descriptor. This accepts any bits, so validate the length with [`CallDescriptor::fits`].
     #[inline(always)]
     pub const fn from_bits(bits: u64) -> Self {
         Self {
@@ -77,7 +77,7 @@ impl Call {
 /// The outcome of a pass, as stored in its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Status {
+pub enum ReplyStatus {
     /// The closure returned: the bytes are its result.
     Returned = 0,
     /// The closure returned an error: the bytes are its text.
@@ -101,16 +101,16 @@ pub enum Status {
 
 /// A reply's descriptor: `status:8 | cut:1 | .. | bytes:32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reply {
+pub struct ReplyDescriptor {
     /// The outcome of the pass.
-    pub status: Status,
+    pub status: ReplyStatus,
     /// The length of the payload.
     pub bytes: u32,
     /// Whether an error message was truncated. Results are never truncated.
     pub cut: bool,
 }
 
-impl Reply {
+impl ReplyDescriptor {
     /// Encodes the descriptor.
     #[inline(always)]
     pub const fn to_bits(self) -> u64 {
@@ -125,15 +125,15 @@ impl Reply {
     #[inline]
     pub const fn from_bits(bits: u64, payload_bytes: u32) -> Result<Self, FrameError> {
         let status = match bits >> 56 {
-            0 => Status::Returned,
-            1 => Status::Failed,
-            2 => Status::Panicked,
-            3 => Status::Poisoned,
-            4 => Status::TooLong,
-            5 => Status::Unreadable,
-            6 => Status::TimedOut,
-            7 => Status::Interrupted,
-            8 => Status::NoSpace,
+            0 => ReplyStatus::Returned,
+            1 => ReplyStatus::Failed,
+            2 => ReplyStatus::Panicked,
+            3 => ReplyStatus::Poisoned,
+            4 => ReplyStatus::TooLong,
+            5 => ReplyStatus::Unreadable,
+            6 => ReplyStatus::TimedOut,
+            7 => ReplyStatus::Interrupted,
+            8 => ReplyStatus::NoSpace,
             other => return Err(FrameError::Status(other as u8)),
         };
         let bytes = bits as u32;
@@ -167,8 +167,8 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_call_lies_where_the_table_says() {
-        let call = Call {
+    fn call_descriptor_has_documented_bit_layout() {
+        let call = CallDescriptor {
             closure: ClosureId(0x1234),
             bytes: 48,
             attempts: 3,
@@ -177,33 +177,36 @@ mod tests {
             traced: true,
         };
         assert_eq!(call.to_bits(), 0x1234 | 48 << 32 | 3 << 52 | 1 << 58 | 1 << 59 | 1 << 61);
-        assert_eq!(Call::from_bits(call.to_bits()), call);
+        assert_eq!(CallDescriptor::from_bits(call.to_bits()), call);
     }
 
     #[test]
-    fn a_length_beyond_the_layout_is_an_error() {
-        let call = Call::from_bits(0xfffff << 32);
+    fn length_above_payload_size_does_not_fit() {
+        let call = CallDescriptor::from_bits(0xfffff << 32);
         assert!(!call.fits(65_536));
-        let inline = Call::from_bits(48 << 32);
+        let inline = CallDescriptor::from_bits(48 << 32);
         assert!(inline.fits(0));
     }
 
     #[test]
     fn a_reply_with_an_unknown_status_is_an_error() {
-        assert_eq!(Reply::from_bits(9 << 56, 64), Err(FrameError::Status(9)));
-        assert_eq!(Reply::from_bits(65, 64), Err(FrameError::TooLong { bytes: 65, limit: 64 }));
+        assert_eq!(ReplyDescriptor::from_bits(9 << 56, 64), Err(FrameError::Status(9)));
+        assert_eq!(
+            ReplyDescriptor::from_bits(65, 64),
+            Err(FrameError::TooLong { bytes: 65, limit: 64 })
+        );
     }
 
     proptest! {
         #[test]
-        fn any_word_is_read_without_harm(bits: u64, payload in 0u32..1 << 19) {
-            let call = Call::from_bits(bits);
-            prop_assert_eq!(Call::from_bits(call.to_bits()), call);
+        fn arbitrary_descriptors_decode_safely_and_round_trip(bits: u64, payload in 0u32..1 << 19) {
+            let call = CallDescriptor::from_bits(bits);
+            prop_assert_eq!(CallDescriptor::from_bits(call.to_bits()), call);
             if call.fits(payload) {
                 prop_assert!(call.bytes <= payload.max(INLINE_BYTES as u32));
             }
-            if let Ok(reply) = Reply::from_bits(bits, payload) {
-                prop_assert_eq!(Reply::from_bits(reply.to_bits(), payload), Ok(reply));
+            if let Ok(reply) = ReplyDescriptor::from_bits(bits, payload) {
+                prop_assert_eq!(ReplyDescriptor::from_bits(reply.to_bits(), payload), Ok(reply));
             }
         }
     }

@@ -88,7 +88,7 @@ pub enum Priority {
     High,
     /// The pass runs when no high-priority pass is waiting. To prevent starvation, a worker prefers
     /// a low-priority pass every eighth time it takes a pass
-    /// ([`LOW_TURN`](super::board::LOW_TURN)).
+    /// ([`LOW_PRIORITY_EVERY`](super::board::LOW_PRIORITY_EVERY)).
     Low,
 }
 
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fencing_token_grows_with_the_attempt_and_is_nobody_elses() {
+    fn fencing_token_is_unique_and_grows_with_the_attempt() {
         let pass = PassId { slot: 3, generation: 9 };
         assert_eq!(pass.fencing_token(0), (3 << 46) | (9 << 6));
         assert_eq!(pass.fencing_token(5), (3 << 46) | (9 << 6) | 5);

@@ -9,7 +9,7 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::frame::{Call, DISOWNED, INLINE_BYTES, Reply, Status};
+use super::frame::{CallDescriptor, DISOWNED, INLINE_BYTES, ReplyDescriptor, ReplyStatus};
 use super::ids::{ClosureId, Priority, WorkerIndex};
 use super::slot::{SlotWord, WORKER_BITS};
 use crate::limits::{
@@ -48,7 +48,7 @@ const _: () = assert!(PASS_CLIENT_SLOTS_MIN.is_multiple_of(WORD_SLOTS), "a range
 
 /// The process that writes a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writer {
+pub enum FieldWriter {
     /// The process that creates the file, before others can open it.
     Creator,
     /// The worker that holds the row.
@@ -63,7 +63,7 @@ pub enum Writer {
 
 /// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Field {
+pub struct LayoutField {
     /// The name of the record that contains the field.
     pub record: &'static str,
     /// The field's name.
@@ -73,7 +73,7 @@ pub struct Field {
     /// The field's size in bytes.
     pub bytes: usize,
     /// The process that writes the field.
-    pub writer: Writer,
+    pub writer: FieldWriter,
     /// A description of when the field is written.
     pub when: &'static str,
 }
@@ -83,53 +83,81 @@ const fn field(
     name: &'static str,
     offset: usize,
     bytes: usize,
-    writer: Writer,
+    writer: FieldWriter,
     when: &'static str,
-) -> Field {
-    Field { record, name, offset, bytes, writer, when }
+) -> LayoutField {
+    LayoutField { record, name, offset, bytes, writer, when }
 }
 
 /// The fields of all records.
 ///
 /// A process that locks a dead holder's row writes on that holder's behalf, to free the row or to
 /// record when the death was detected.
-pub const FIELDS: &[Field] = &[
-    field("header", "magic", 0, 8, Writer::Creator, "last, once the file is complete"),
-    field("header", "version", 8, 4, Writer::Creator, "at creation"),
-    field("header", "clients", 12, 4, Writer::Creator, "at creation"),
-    field("header", "struct_hash", 16, 8, Writer::Creator, "at creation"),
-    field("header", "file_bytes", 24, 8, Writer::Creator, "at creation"),
-    field("header", "boot_id", 32, 16, Writer::Creator, "at creation"),
-    field("header", "instance_id", 48, 16, Writer::Creator, "at creation"),
-    field("header", "slots_per_client", 64, 4, Writer::Creator, "at creation"),
-    field("header", "workers", 68, 4, Writer::Creator, "at creation"),
-    field("header", "payload_bytes", 72, 4, Writer::Creator, "at creation"),
-    field("header", "roster", 128, 8, Writer::Anyone, "when a worker or client joins or leaves"),
-    field("header", "requeued", 136, 8, Writer::Anyone, "when a dead worker's passes are requeued"),
-    field("header", "poisoned", 144, 8, Writer::Anyone, "when a pass runs out of attempts"),
-    field("header", "adopted", 152, 8, Writer::Anyone, "when a client inherits replies"),
-    field("header", "orphaned", 160, 8, Writer::Anyone, "when an uncollected reply is dropped"),
+pub const FIELDS: &[LayoutField] = &[
+    field("header", "magic", 0, 8, FieldWriter::Creator, "last, once the file is complete"),
+    field("header", "version", 8, 4, FieldWriter::Creator, "at creation"),
+    field("header", "clients", 12, 4, FieldWriter::Creator, "at creation"),
+    field("header", "struct_hash", 16, 8, FieldWriter::Creator, "at creation"),
+    field("header", "file_bytes", 24, 8, FieldWriter::Creator, "at creation"),
+    field("header", "boot_id", 32, 16, FieldWriter::Creator, "at creation"),
+    field("header", "instance_id", 48, 16, FieldWriter::Creator, "at creation"),
+    field("header", "slots_per_client", 64, 4, FieldWriter::Creator, "at creation"),
+    field("header", "workers", 68, 4, FieldWriter::Creator, "at creation"),
+    field("header", "payload_bytes", 72, 4, FieldWriter::Creator, "at creation"),
+    field(
+        "header",
+        "roster",
+        128,
+        8,
+        FieldWriter::Anyone,
+        "when a worker or client joins or leaves",
+    ),
+    field(
+        "header",
+        "requeued",
+        136,
+        8,
+        FieldWriter::Anyone,
+        "when a dead worker's passes are requeued",
+    ),
+    field("header", "poisoned", 144, 8, FieldWriter::Anyone, "when a pass runs out of attempts"),
+    field("header", "adopted", 152, 8, FieldWriter::Anyone, "when a client inherits replies"),
+    field(
+        "header",
+        "orphaned",
+        160,
+        8,
+        FieldWriter::Anyone,
+        "when an uncollected reply is dropped",
+    ),
     field(
         "header",
         "losses",
         168,
         8 * PASS_LOSSES_MAX,
-        Writer::Anyone,
+        FieldWriter::Anyone,
         "when a named client's replies are dropped, and when it returns",
     ),
-    field("worker", "epoch", 0, 8, Writer::Worker, "on joining and leaving; odd while in use"),
-    field("worker", "pid", 8, 4, Writer::Worker, "on joining"),
-    field("worker", "pid_start", 16, 8, Writer::Worker, "on joining"),
-    field("worker", "pid_namespace", 24, 8, Writer::Worker, "on joining"),
-    field("worker", "joined_us", 32, 8, Writer::Worker, "on joining"),
-    field("worker", "wake", 64, 4, Writer::Anyone, "to wake the worker"),
-    field("worker", "runs", 72, 32, Writer::Worker, "when the worker's set of closures changes"),
+    field("worker", "epoch", 0, 8, FieldWriter::Worker, "on joining and leaving; odd while in use"),
+    field("worker", "pid", 8, 4, FieldWriter::Worker, "on joining"),
+    field("worker", "pid_start", 16, 8, FieldWriter::Worker, "on joining"),
+    field("worker", "pid_namespace", 24, 8, FieldWriter::Worker, "on joining"),
+    field("worker", "joined_us", 32, 8, FieldWriter::Worker, "on joining"),
+    field("worker", "wake", 64, 4, FieldWriter::Anyone, "to wake the worker"),
+    field(
+        "worker",
+        "runs",
+        72,
+        32,
+        FieldWriter::Worker,
+        "when the worker's set of closures changes",
+    ),
     field(
         "worker",
         "current",
         128,
         8,
-        Writer::Worker,
+        FieldWriter::Worker,
         "when a pass with a deadline starts or ends",
     ),
     field(
@@ -137,102 +165,130 @@ pub const FIELDS: &[Field] = &[
         "deadline_us",
         136,
         8,
-        Writer::Worker,
+        FieldWriter::Worker,
         "when a pass with a deadline starts, is paused, becomes overdue or ends",
     ),
-    field("worker", "finished", 144, 8, Writer::Worker, "when a pass finishes"),
+    field("worker", "finished", 144, 8, FieldWriter::Worker, "when a pass finishes"),
     field(
         "worker",
         "crowded",
         152,
         8,
-        Writer::Anyone,
+        FieldWriter::Anyone,
         "when the process has died with several passes; holds the row's epoch",
     ),
-    field("worker", "name_bytes", 192, 8, Writer::Worker, "on joining"),
-    field("worker", "name", 200, 48, Writer::Worker, "on joining"),
+    field("worker", "name_bytes", 192, 8, FieldWriter::Worker, "on joining"),
+    field("worker", "name", 200, 48, FieldWriter::Worker, "on joining"),
     field(
         "worker",
         "progress_version",
         256,
         8,
-        Writer::Worker,
+        FieldWriter::Worker,
         "before and after a progress report; odd during the write",
     ),
-    field("worker", "progress_slot", 264, 8, Writer::Worker, "on a progress report"),
+    field("worker", "progress_slot", 264, 8, FieldWriter::Worker, "on a progress report"),
     field(
         "worker",
         "progress_claim",
         272,
         8,
-        Writer::Worker,
+        FieldWriter::Worker,
         "on a progress report; a copy of the slot's state word",
     ),
-    field("worker", "progress_done", 280, 8, Writer::Worker, "on a progress report"),
-    field("worker", "progress_total", 288, 8, Writer::Worker, "on a progress report"),
-    field("worker", "progress_note_bytes", 296, 8, Writer::Worker, "on a progress report"),
-    field("worker", "progress_note", 304, 256, Writer::Worker, "on a progress report"),
-    field("client", "epoch", 0, 8, Writer::Client, "on joining and leaving; odd while in use"),
-    field("client", "pid", 8, 4, Writer::Client, "on joining"),
-    field("client", "pid_start", 16, 8, Writer::Client, "on joining"),
-    field("client", "pid_namespace", 24, 8, Writer::Client, "on joining"),
-    field("client", "joined_us", 32, 8, Writer::Client, "on joining"),
-    field("client", "wake", 64, 4, Writer::Anyone, "to wake the client"),
-    field("client", "sleeping", 72, 8, Writer::Anyone, "when the client sleeps or is woken"),
-    field("client", "collected", 128, 8, Writer::Client, "when the client collects replies"),
-    field("client", "left_us", 136, 8, Writer::Anyone, "when the client's death is first noticed"),
+    field("worker", "progress_done", 280, 8, FieldWriter::Worker, "on a progress report"),
+    field("worker", "progress_total", 288, 8, FieldWriter::Worker, "on a progress report"),
+    field("worker", "progress_note_bytes", 296, 8, FieldWriter::Worker, "on a progress report"),
+    field("worker", "progress_note", 304, 256, FieldWriter::Worker, "on a progress report"),
+    field("client", "epoch", 0, 8, FieldWriter::Client, "on joining and leaving; odd while in use"),
+    field("client", "pid", 8, 4, FieldWriter::Client, "on joining"),
+    field("client", "pid_start", 16, 8, FieldWriter::Client, "on joining"),
+    field("client", "pid_namespace", 24, 8, FieldWriter::Client, "on joining"),
+    field("client", "joined_us", 32, 8, FieldWriter::Client, "on joining"),
+    field("client", "wake", 64, 4, FieldWriter::Anyone, "to wake the client"),
+    field("client", "sleeping", 72, 8, FieldWriter::Anyone, "when the client sleeps or is woken"),
+    field("client", "collected", 128, 8, FieldWriter::Client, "when the client collects replies"),
+    field(
+        "client",
+        "left_us",
+        136,
+        8,
+        FieldWriter::Anyone,
+        "when the client's death is first noticed",
+    ),
     field(
         "client",
         "retention_us",
         144,
         8,
-        Writer::Client,
+        FieldWriter::Client,
         "after joining; 0 if the client sets none",
     ),
-    field("client", "name_bytes", 192, 8, Writer::Client, "on joining"),
-    field("client", "name", 200, 48, Writer::Client, "on joining"),
+    field("client", "name_bytes", 192, 8, FieldWriter::Client, "on joining"),
+    field("client", "name", 200, 48, FieldWriter::Client, "on joining"),
     field(
         "closure",
         "id",
         0,
         8,
-        Writer::Anyone,
+        FieldWriter::Anyone,
         "once, on first registration; holds the id with bit 32 set",
     ),
-    field("closure", "name_bytes", 8, 8, Writer::Anyone, "on first registration, after `name`"),
-    field("closure", "name", 16, 48, Writer::Anyone, "on first registration, after `id`"),
-    field("beat", "count", 0, 8, Writer::Owner, "on each heartbeat; 0 while the row is unused"),
-    field("sleepers", "bits", 0, 8, Writer::Anyone, "when a worker sleeps or is woken"),
-    field("completions", "bits", 0, 8, Writer::Anyone, "when a reply is ready or is collected"),
-    field("cell", "hint", 0, 8, Writer::Anyone, "when a hint is pushed or removed"),
-    field("ring", "tail", 0, 8, Writer::Anyone, "after hints are pushed"),
-    field("ring", "head", 128, 8, Writer::Anyone, "after hints are removed"),
-    field("slot", "word", 0, 8, Writer::Owner, "on each change of the slot's state"),
+    field(
+        "closure",
+        "name_bytes",
+        8,
+        8,
+        FieldWriter::Anyone,
+        "on first registration, after `name`",
+    ),
+    field("closure", "name", 16, 48, FieldWriter::Anyone, "on first registration, after `id`"),
+    field(
+        "beat",
+        "count",
+        0,
+        8,
+        FieldWriter::Owner,
+        "on each heartbeat; 0 while the row is unused",
+    ),
+    field("sleepers", "bits", 0, 8, FieldWriter::Anyone, "when a worker sleeps or is woken"),
+    field(
+        "completions",
+        "bits",
+        0,
+        8,
+        FieldWriter::Anyone,
+        "when a reply is ready or is collected",
+    ),
+    field("cell", "hint", 0, 8, FieldWriter::Anyone, "when a hint is pushed or removed"),
+    field("ring", "tail", 0, 8, FieldWriter::Anyone, "after hints are pushed"),
+    field("ring", "head", 128, 8, FieldWriter::Anyone, "after hints are removed"),
+    field("slot", "word", 0, 8, FieldWriter::Owner, "on each change of the slot's state"),
     field(
         "slot",
         "call",
         8,
         8,
-        Writer::Owner,
+        FieldWriter::Owner,
         "by the client while FREE; a client with another name that takes over the slot marks the call as disowned, as does a client that stops waiting at the deadline",
     ),
-    field("slot", "tag", 16, 8, Writer::Owner, "by the client while FREE"),
-    field("slot", "arguments", 24, 48, Writer::Owner, "by the client while FREE"),
+    field("slot", "tag", 16, 8, FieldWriter::Owner, "by the client while FREE"),
+    field("slot", "arguments", 24, 48, FieldWriter::Owner, "by the client while FREE"),
     field(
         "slot",
         "reply",
         72,
         8,
-        Writer::Owner,
+        FieldWriter::Owner,
         "by the worker while CLAIMED, or by recovery if the worker died on the last attempt",
     ),
-    field("slot", "result", 80, 48, Writer::Owner, "by the worker while CLAIMED"),
+    field("slot", "result", 80, 48, FieldWriter::Owner, "by the worker while CLAIMED"),
     field(
         "extras",
         "deadline_us",
         0,
         8,
-        Writer::Owner,
+        FieldWriter::Owner,
         "by the client while FREE, if the pass has a deadline",
     ),
     field(
@@ -240,7 +296,7 @@ pub const FIELDS: &[Field] = &[
         "trace_bytes",
         8,
         8,
-        Writer::Owner,
+        FieldWriter::Owner,
         "by the client while FREE, if the pass is traced",
     ),
     field(
@@ -248,7 +304,7 @@ pub const FIELDS: &[Field] = &[
         "trace",
         16,
         112,
-        Writer::Owner,
+        FieldWriter::Owner,
         "by the client while FREE, if the pass is traced",
     ),
     field(
@@ -256,7 +312,7 @@ pub const FIELDS: &[Field] = &[
         "result_bytes",
         0,
         8,
-        Writer::Owner,
+        FieldWriter::Owner,
         "when memory for the slot's result is allocated or released",
     ),
 ];
@@ -533,7 +589,7 @@ pub fn struct_hash() -> u64 {
 }
 
 fn specimens() -> [u64; 5] {
-    let call = Call {
+    let call = CallDescriptor {
         closure: ClosureId(0x0102_0304),
         bytes: 5,
         attempts: 6,
@@ -541,7 +597,7 @@ fn specimens() -> [u64; 5] {
         timed: true,
         traced: true,
     };
-    let reply = Reply { status: Status::Unreadable, bytes: 7, cut: true };
+    let reply = ReplyDescriptor { status: ReplyStatus::Unreadable, bytes: 7, cut: true };
     let word = SlotWord::UNUSED.alone().ready().and_then(|ready| ready.claimed(WorkerIndex(3)));
     let word = word.and_then(SlotWord::requeued).map_or(0, SlotWord::bits);
     [call.to_bits(), DISOWNED, reply.to_bits(), word, super::ring::hint_bits(8, 9, 10)]
@@ -674,7 +730,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_file_is_laid_out_so() {
+    fn default_layout_has_expected_offsets() {
         let layout = Layout::new(Geometry::default()).unwrap();
         let Layout { workers, clients, closures, beats, sleepers, .. } = layout;
         assert_eq!(
@@ -692,18 +748,18 @@ mod tests {
     }
 
     #[test]
-    fn the_struct_hash_is_of_this_layout() {
+    fn struct_hash_matches_recorded_value() {
         assert_eq!(struct_hash(), 0x30f6a5606a186f71);
     }
 
     #[test]
-    fn a_header_is_read_as_it_was_written() {
+    fn header_round_trips() {
         let (header, layout, bytes) = file();
         assert_eq!(Header::from_bytes(&bytes, layout.file_bytes as u64), Ok((header, layout)));
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_named() {
+    fn header_errors_name_the_problem() {
         let (_, layout, good) = file();
         let size = layout.file_bytes as u64;
         let read = |change: &dyn Fn(&mut Vec<u8>), size: u64| {

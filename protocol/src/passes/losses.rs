@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_learns_its_own_total_once() {
+    fn take_returns_each_names_total_once() {
         let table: [AtomicU64; 2] = Default::default();
         for (name, count) in [("a", 1), ("", 5), ("b", u64::MAX), ("a", 2), ("c", 0)] {
             record(&table, name, count);

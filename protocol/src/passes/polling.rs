@@ -20,35 +20,35 @@ use crate::time::Instant;
 const WAKE: Duration = Duration::from_micros(50);
 
 /// The number of polls between two clock reads.
-const LOOKS: u32 = 64;
+const POLLS_PER_CLOCK_READ: u32 = 64;
 
 /// After a streak of this many claims, a worker's next empty poll waits for `WORKER_PAUSES` pause
 /// instructions (about 40 ns each), so that a batch accumulates.
 ///
-/// `ROW_ENDS` empty polls end a streak. A client that awaits each reply takes longer than that to
+/// `STREAK_END_POLLS` empty polls end a streak. A client that awaits each reply takes longer than that to
 /// submit its next pass, so it is not delayed.
-const GATHER_FINDS: u32 = 4;
+const BATCH_AFTER_CLAIMS: u32 = 4;
 const WORKER_PAUSES: u32 = 20;
-const ROW_ENDS: u32 = 3;
+const STREAK_END_POLLS: u32 = 3;
 
 /// The number of pause instructions per claim in a longer streak. The worker thus pauses about as
 /// long as the streak took, up to a few microseconds.
 ///
 /// A worker that is faster than its client would otherwise follow closely, and take each cache line
 /// while the client is writing it.
-const PAUSES_A_FIND: u32 = 2;
+const PAUSES_PER_CLAIM: u32 = 2;
 const PAUSES_MAX: u32 = 256;
-const ROW_MAX: u32 = 512;
+const STREAK_MAX: u32 = 512;
 
 /// With at least this many passes in flight, a waiting client lets replies accumulate. It pauses
-/// once per `IN_FLIGHT_A_PAUSE` passes, which is a small fraction of their minimum run time.
-const GATHER_IN_FLIGHT: u32 = 64;
-const IN_FLIGHT_A_PAUSE: u32 = 5;
+/// once per `IN_FLIGHT_PER_PAUSE` passes, which is a small fraction of their minimum run time.
+const BATCH_IN_FLIGHT: u32 = 64;
+const IN_FLIGHT_PER_PAUSE: u32 = 5;
 
 /// With at least this many passes in flight, a client that submits between polls checks for replies
-/// only every `LOOK_AGAIN_US` microseconds.
+/// only every `RECHECK_US` microseconds.
 const SKIP_IN_FLIGHT: u32 = 2;
-const LOOK_AGAIN_US: u64 = 2;
+const RECHECK_US: u64 = 2;
 
 /// The cap on each sample of the expected wait, so that a long idle period does not slow down the
 /// next busy one.
@@ -79,9 +79,9 @@ pub enum Spin {
 
 /// The action to take after an empty poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum IdleAction {
     /// Pause briefly and poll again.
-    Look {
+    Poll {
         /// The number of CPU pause instructions, at least 1.
         pauses: u32,
     },
@@ -93,13 +93,13 @@ pub enum Next {
 #[derive(Debug)]
 pub struct AdaptiveSpin {
     spin: Spin,
-    looks: u32,
+    polls: u32,
     /// The number of successful polls in the current streak, which survives a few empty polls.
     finds: u32,
     /// The length of the last streak. It is halved at each empty poll rather than reset, which
     /// gives the next burst a head start.
-    row: u32,
-    row_max: u32,
+    streak: u32,
+    streak_max: u32,
     since: Option<Instant>,
     /// A moving average of recent waits.
     expected: Duration,
@@ -110,10 +110,10 @@ impl AdaptiveSpin {
     pub fn new(spin: Spin) -> Self {
         Self {
             spin,
-            looks: 0,
+            polls: 0,
             finds: 0,
-            row: 0,
-            row_max: GATHER_FINDS,
+            streak: 0,
+            streak_max: BATCH_AFTER_CLAIMS,
             since: None,
             expected: Duration::ZERO,
         }
@@ -123,7 +123,7 @@ impl AdaptiveSpin {
     #[inline(always)]
     pub fn found(&mut self, now: impl FnOnce() -> Instant) {
         self.finds = self.finds.saturating_add(1);
-        if self.looks > 0 {
+        if self.polls > 0 {
             self.end_of_wait(now);
         }
     }
@@ -133,7 +133,7 @@ impl AdaptiveSpin {
         let waited =
             self.since.take().map_or(Duration::ZERO, |since| now().saturating_since(since));
         self.expected = ewma(self.expected, waited.min(WAIT_MAX));
-        self.looks = 0;
+        self.polls = 0;
     }
 
     /// Sets whether the last pass's client polls for its reply. Only then do pauses grow with the
@@ -141,27 +141,29 @@ impl AdaptiveSpin {
     /// a quarter.
     #[inline(always)]
     pub fn set_polled(&mut self, is_polled: bool) {
-        self.row_max = if is_polled { ROW_MAX } else { GATHER_FINDS };
+        self.streak_max = if is_polled { STREAK_MAX } else { BATCH_AFTER_CLAIMS };
     }
 
     /// Records an empty poll, and returns the next action.
     #[inline(always)]
-    pub fn nothing(&mut self, now: impl FnOnce() -> Instant) -> Next {
-        self.looks = self.looks.wrapping_add(1).max(1);
+    pub fn found_nothing(&mut self, now: impl FnOnce() -> Instant) -> IdleAction {
+        self.polls = self.polls.wrapping_add(1).max(1);
         let mut pauses = 1;
-        self.row = self.finds.max(self.row / 2).min(self.row_max);
-        if self.row >= GATHER_FINDS {
-            pauses = (self.row * PAUSES_A_FIND).clamp(WORKER_PAUSES, PAUSES_MAX);
+        self.streak = self.finds.max(self.streak / 2).min(self.streak_max);
+        if self.streak >= BATCH_AFTER_CLAIMS {
+            pauses = (self.streak * PAUSES_PER_CLAIM).clamp(WORKER_PAUSES, PAUSES_MAX);
             self.finds = 0;
-        } else if self.looks >= ROW_ENDS {
+        } else if self.polls >= STREAK_END_POLLS {
             self.finds = 0;
         }
-        let looks = match self.spin {
+        let polls = match self.spin {
             Spin::Never => false,
             Spin::Always => true,
-            Spin::Adaptive => !self.looks.is_multiple_of(LOOKS) || self.is_worth_it(now),
+            Spin::Adaptive => {
+                !self.polls.is_multiple_of(POLLS_PER_CLOCK_READ) || self.is_worth_it(now)
+            }
         };
-        if looks { Next::Look { pauses } } else { Next::Sleep }
+        if polls { IdleAction::Poll { pauses } } else { IdleAction::Sleep }
     }
 
     #[cold]
@@ -190,7 +192,7 @@ pub enum Poll {
 pub struct LastPoll {
     in_flight: u16,
     /// The time of the last check that followed a submission.
-    looked: Instant,
+    checked_at: Instant,
 }
 
 impl LastPoll {
@@ -201,12 +203,12 @@ impl LastPoll {
         self.in_flight = in_flight as u16;
         if has_submitted && in_flight >= SKIP_IN_FLIGHT {
             let now = now();
-            if now.as_micros().saturating_sub(self.looked.as_micros()) < LOOK_AGAIN_US {
+            if now.as_micros().saturating_sub(self.checked_at.as_micros()) < RECHECK_US {
                 return Poll::Skip;
             }
-            self.looked = now;
-        } else if in_flight >= GATHER_IN_FLIGHT {
-            return Poll::After((in_flight / IN_FLIGHT_A_PAUSE).min(PAUSES_MAX));
+            self.checked_at = now;
+        } else if in_flight >= BATCH_IN_FLIGHT {
+            return Poll::After((in_flight / IN_FLIGHT_PER_PAUSE).min(PAUSES_MAX));
         }
         Poll::Now
     }
@@ -220,13 +222,13 @@ impl LastPoll {
     /// Encodes the state as `time of last check:48 | in flight:16`.
     #[inline(always)]
     pub fn to_bits(self) -> u64 {
-        self.looked.as_micros() << 16 | u64::from(self.in_flight)
+        self.checked_at.as_micros() << 16 | u64::from(self.in_flight)
     }
 
     /// Decodes the state.
     #[inline(always)]
     pub fn from_bits(bits: u64) -> Self {
-        Self { in_flight: bits as u16, looked: Instant::from_micros(bits >> 16) }
+        Self { in_flight: bits as u16, checked_at: Instant::from_micros(bits >> 16) }
     }
 }
 
@@ -256,7 +258,7 @@ impl InlinePollBudget {
 
     /// Returns whether to keep polling, given the time since the last reply.
     #[inline]
-    pub fn goes_on(since_last: Duration) -> bool {
+    pub fn should_continue(since_last: Duration) -> bool {
         since_last < POLL_INLINE
     }
 
@@ -274,91 +276,91 @@ mod tests {
         move || Instant::from_micros(us)
     }
 
-    fn looks_before_sleep(spinning: &mut AdaptiveSpin, us_a_look: u64) -> usize {
-        let looks = |look: &u64| spinning.nothing(at(*look * us_a_look)) != Next::Sleep;
-        (0..1_000_000).take_while(looks).count()
+    fn polls_before_sleep(spinning: &mut AdaptiveSpin, us_a_look: u64) -> usize {
+        let polls = |look: &u64| spinning.found_nothing(at(*look * us_a_look)) != IdleAction::Sleep;
+        (0..1_000_000).take_while(polls).count()
     }
 
     #[test]
-    fn who_never_spins_sleeps_at_once_and_who_always_does_never() {
-        assert_eq!(AdaptiveSpin::new(Spin::Never).nothing(at(0)), Next::Sleep);
-        assert_eq!(looks_before_sleep(&mut AdaptiveSpin::new(Spin::Always), 1), 1_000_000);
+    fn spin_never_sleeps_immediately_and_spin_always_keeps_polling() {
+        assert_eq!(AdaptiveSpin::new(Spin::Never).found_nothing(at(0)), IdleAction::Sleep);
+        assert_eq!(polls_before_sleep(&mut AdaptiveSpin::new(Spin::Always), 1), 1_000_000);
     }
 
     #[test]
-    fn a_spin_lasts_as_long_as_a_wake_on_the_clock() {
+    fn adaptive_spin_lasts_for_the_wake_up_latency() {
         // The clock is first read at the 64th poll, and the spin is timed from there.
-        assert_eq!(looks_before_sleep(&mut AdaptiveSpin::new(Spin::Adaptive), 1), 127);
+        assert_eq!(polls_before_sleep(&mut AdaptiveSpin::new(Spin::Adaptive), 1), 127);
     }
 
     #[test]
-    fn a_long_wait_is_not_spun_through_when_it_was_expected() {
+    fn thread_sleeps_early_when_it_expects_a_long_wait() {
         let mut spinning = AdaptiveSpin::new(Spin::Adaptive);
         spinning.expected = WAIT_MAX;
-        assert_eq!(looks_before_sleep(&mut spinning, 0), LOOKS as usize - 1);
+        assert_eq!(polls_before_sleep(&mut spinning, 0), POLLS_PER_CLOCK_READ as usize - 1);
     }
 
     #[test]
-    fn waits_are_learned_and_forgotten() {
+    fn expected_wait_tracks_recent_waits() {
         let mut spinning = AdaptiveSpin::new(Spin::Adaptive);
         for _ in 0..8 {
-            spinning.looks = 1;
+            spinning.polls = 1;
             spinning.since = Some(Instant::ZERO);
             spinning.found(at(1_000_000));
         }
         assert!(spinning.expected > WAKE, "{:?}", spinning.expected);
         for _ in 0..32 {
-            spinning.looks = 1;
+            spinning.polls = 1;
             spinning.found(at(1_000_000));
         }
         assert!(spinning.expected < WAKE, "{:?}", spinning.expected);
     }
 
     #[test]
-    fn work_is_left_to_gather_once_after_a_row_of_finds() {
+    fn worker_pauses_once_after_a_streak_of_claims() {
         let mut spinning = AdaptiveSpin::new(Spin::Always);
-        (0..GATHER_FINDS).for_each(|_| spinning.found(at(0)));
-        assert_eq!(spinning.nothing(at(0)), Next::Look { pauses: WORKER_PAUSES });
-        assert_eq!(spinning.nothing(at(0)), Next::Look { pauses: 1 });
+        (0..BATCH_AFTER_CLAIMS).for_each(|_| spinning.found(at(0)));
+        assert_eq!(spinning.found_nothing(at(0)), IdleAction::Poll { pauses: WORKER_PAUSES });
+        assert_eq!(spinning.found_nothing(at(0)), IdleAction::Poll { pauses: 1 });
         // A single empty poll between claims does not end the streak.
-        let mut looks = Vec::new();
-        for _ in 0..GATHER_FINDS {
+        let mut polls = Vec::new();
+        for _ in 0..BATCH_AFTER_CLAIMS {
             spinning.found(at(0));
-            looks.push(spinning.nothing(at(0)));
+            polls.push(spinning.found_nothing(at(0)));
         }
-        assert_eq!(looks.last(), Some(&Next::Look { pauses: WORKER_PAUSES }));
+        assert_eq!(polls.last(), Some(&IdleAction::Poll { pauses: WORKER_PAUSES }));
         // Several empty polls between claims indicate a client that awaits each reply.
-        for _ in 0..2 * GATHER_FINDS {
+        for _ in 0..2 * BATCH_AFTER_CLAIMS {
             spinning.found(at(0));
-            let looks = (0..ROW_ENDS).map(|_| spinning.nothing(at(0)));
-            assert!(looks.into_iter().all(|next| next == Next::Look { pauses: 1 }));
+            let polls = (0..STREAK_END_POLLS).map(|_| spinning.found_nothing(at(0)));
+            assert!(polls.into_iter().all(|next| next == IdleAction::Poll { pauses: 1 }));
         }
     }
 
     #[test]
-    fn the_pause_grows_with_a_row_of_polled_passes_and_is_forgotten_within_nine_looks() {
+    fn pause_grows_with_streak_of_polled_passes_and_decays_within_nine_polls() {
         let mut spinning = AdaptiveSpin::new(Spin::Always);
         (0..9_999).for_each(|_| spinning.found(at(0)));
-        assert_eq!(spinning.nothing(at(0)), Next::Look { pauses: WORKER_PAUSES });
+        assert_eq!(spinning.found_nothing(at(0)), IdleAction::Poll { pauses: WORKER_PAUSES });
         spinning.set_polled(true);
         (0..9_999).for_each(|_| spinning.found(at(0)));
         for pauses in [256, 256, 256, 128, 64, 32, 20, 20, 1, 1] {
-            assert_eq!(spinning.nothing(at(0)), Next::Look { pauses });
+            assert_eq!(spinning.found_nothing(at(0)), IdleAction::Poll { pauses });
         }
     }
 
     #[test]
-    fn a_client_that_submits_between_its_polls_looks_every_few_microseconds() {
+    fn submitting_client_checks_for_replies_every_few_microseconds() {
         let mut last = LastPoll::default();
-        let looks: Vec<Poll> = (1..=17).map(|n| last.poll(n, at(100 + u64::from(n) / 2))).collect();
-        assert_eq!(looks[0], Poll::Now);
-        for four in looks[1..].chunks(4) {
+        let polls: Vec<Poll> = (1..=17).map(|n| last.poll(n, at(100 + u64::from(n) / 2))).collect();
+        assert_eq!(polls[0], Poll::Now);
+        for four in polls[1..].chunks(4) {
             assert_eq!(four, [Poll::Now, Poll::Skip, Poll::Skip, Poll::Skip]);
         }
     }
 
     #[test]
-    fn a_client_that_waits_looks_at_each_poll() {
+    fn waiting_client_checks_for_replies_at_every_poll() {
         let mut last = LastPoll::default();
         assert_eq!(last.poll(100, at(7)), Poll::Now);
         assert_eq!(last.poll(101, at(7)), Poll::Skip);
@@ -374,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spent_budget_is_tried_seldom_until_a_try_finds_something() {
+    fn exhausted_budget_makes_inline_polling_rare_until_it_succeeds() {
         let mut budget = InlinePollBudget::default();
         for _ in 0..BUDGET {
             assert!(budget.is_worth_it());
@@ -385,7 +387,8 @@ mod tests {
         budget.ended(true);
         assert!(budget.is_worth_it() && budget.is_worth_it());
         assert!(
-            InlinePollBudget::goes_on(Duration::ZERO) && !InlinePollBudget::goes_on(POLL_INLINE)
+            InlinePollBudget::should_continue(Duration::ZERO)
+                && !InlinePollBudget::should_continue(POLL_INLINE)
         );
     }
 }

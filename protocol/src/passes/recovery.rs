@@ -1,12 +1,12 @@
 //! The watchdog's state machine. It recovers the passes of dead workers and clients, and reports
 //! workers that joined, were lost or overran a deadline.
 //!
-//! A row's lock is probed when its heartbeat stalls ([`Beats`]), when its process exits, and at
+//! A row's lock is probed when its heartbeat stalls ([`HeartbeatMonitor`]), when its process exits, and at
 //! every full scan. Only the lock proves that a process is dead. Each effect is idempotent and is
 //! performed while holding the row's lock, so it is safe to run several watchdogs on one directory,
 //! and for a watchdog to stop between two effects.
 //!
-//! The state machine reads the directory's rows directly ([`Rows`]), from shared memory that any
+//! The state machine reads the directory's rows directly ([`DirectoryRows`]), from shared memory that any
 //! process may write at any time. It emits effects in this order:
 //!
 //! 1. Recover dead workers, so that their passes are requeued before anything else is examined.
@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::atomic::AtomicWord;
-use super::beats::Beats;
+use super::beats::HeartbeatMonitor;
 use super::deadline::Deadline;
 use super::ids::{ClientIndex, WorkerIndex};
 use crate::limits::{PASS_SCAN_EVERY, PASS_WATCH_EVERY};
@@ -28,7 +28,7 @@ use crate::machine::Machine;
 use crate::time::Instant;
 
 /// Read access to the worker and client rows of a pass directory.
-pub trait Rows {
+pub trait DirectoryRows {
     /// A word of the heartbeat table.
     type Word: AtomicWord;
     /// A value that uniquely identifies a process.
@@ -43,7 +43,7 @@ pub trait Rows {
     /// Returns the number of client rows.
     fn clients(&self) -> u16;
     /// Returns a counter that increases whenever a worker or client joins or leaves.
-    fn roster(&self) -> u64;
+    fn rows_version(&self) -> u64;
     /// Returns the epoch of a worker's row, which is odd while the row is held.
     fn worker_epoch(&self, worker: WorkerIndex) -> u64;
     /// Returns the epoch of a client's row, which is odd while the row is held.
@@ -65,7 +65,7 @@ pub trait Rows {
 pub enum Input<P> {
     /// Check the heartbeats and deadlines. This costs one load per row, and no system call unless a
     /// heartbeat has stalled.
-    Look,
+    CheckHeartbeats,
     /// Probe the lock of every row that is held now, and look for passes without hints.
     FullScan,
     /// A process has exited, so probe its rows.
@@ -102,14 +102,14 @@ pub enum Effect<W> {
 
 /// The [`Machine`] of one watchdog. [`workers`](Self::workers) can be queried at any time.
 #[derive(Debug)]
-pub struct Recovery<R: Rows> {
+pub struct Recovery<R: DirectoryRows> {
     rows: R,
-    beats: Beats,
+    beats: HeartbeatMonitor,
     orphans_after: Duration,
-    look_at: Instant,
+    check_at: Instant,
     scan_at: Instant,
-    roster: Option<u64>,
-    known: Vec<Known<R::Worker>>,
+    rows_version: Option<u64>,
+    known: Vec<KnownWorker<R::Worker>>,
     /// For each worker, the deadline that was last reported as exceeded.
     overdue: Vec<Deadline>,
     effects: VecDeque<Effect<R::Worker>>,
@@ -119,25 +119,25 @@ pub struct Recovery<R: Rows> {
 
 /// A worker's row as of the last check.
 #[derive(Clone, Debug)]
-struct Known<W> {
+struct KnownWorker<W> {
     epoch: u64,
     worker: Option<W>,
 }
 
-impl<R: Rows> Recovery<R> {
+impl<R: DirectoryRows> Recovery<R> {
     /// Creates the state machine. It probes a row whose heartbeat has stalled for `grace`. It keeps
     /// a dead client's replies for `orphans_after` from when the death was detected, unless the
     /// client has set its own retention.
     pub fn new(rows: R, grace: Duration, orphans_after: Duration) -> Self {
         let workers = usize::from(rows.workers());
         Self {
-            beats: Beats::new(workers + usize::from(rows.clients()), grace),
+            beats: HeartbeatMonitor::new(workers + usize::from(rows.clients()), grace),
             rows,
             orphans_after,
-            look_at: Instant::ZERO,
+            check_at: Instant::ZERO,
             scan_at: Instant::ZERO,
-            roster: None,
-            known: vec![Known { epoch: 0, worker: None }; workers],
+            rows_version: None,
+            known: vec![KnownWorker { epoch: 0, worker: None }; workers],
             overdue: vec![Deadline::NONE; workers],
             effects: VecDeque::new(),
             is_unread: false,
@@ -162,8 +162,8 @@ impl<R: Rows> Recovery<R> {
         (0..self.rows.clients()).map(ClientIndex)
     }
 
-    fn look(&mut self, now: Instant) {
-        self.look_at = now + PASS_WATCH_EVERY;
+    fn check_heartbeats(&mut self, now: Instant) {
+        self.check_at = now + PASS_WATCH_EVERY;
         let workers_end = self.known.len();
         let (mut workers, mut clients) = (Vec::new(), Vec::new());
         self.beats.scan(now, self.rows.beats(), |row| match row.checked_sub(workers_end) {
@@ -208,9 +208,9 @@ impl<R: Rows> Recovery<R> {
     }
 
     /// Reports the workers that joined or were lost since the last check.
-    fn diff_roster(&mut self) {
-        let roster = self.rows.roster();
-        if self.roster.replace(roster) == Some(roster) {
+    fn report_joins_and_losses(&mut self) {
+        let roster = self.rows.rows_version();
+        if self.rows_version.replace(roster) == Some(roster) {
             return;
         }
         for (row, known) in (0..).map(WorkerIndex).zip(&mut self.known) {
@@ -238,21 +238,21 @@ impl<R: Rows> Recovery<R> {
     }
 }
 
-impl<R: Rows> Machine for Recovery<R> {
+impl<R: DirectoryRows> Machine for Recovery<R> {
     type Input = Input<R::Process>;
     type Effect = Effect<R::Worker>;
 
     fn handle(&mut self, now: Instant, input: Self::Input) {
         match input {
-            Input::Look => self.look(now),
+            Input::CheckHeartbeats => self.check_heartbeats(now),
             Input::FullScan => self.full_scan(now),
             Input::ProcessEnded(process) => self.process_ended(now, process),
         }
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        if now >= self.look_at {
-            self.look(now);
+        if now >= self.check_at {
+            self.check_heartbeats(now);
         }
         if now >= self.scan_at {
             self.full_scan(now);
@@ -261,14 +261,14 @@ impl<R: Rows> Machine for Recovery<R> {
 
     fn poll_effect(&mut self) -> Option<Self::Effect> {
         if self.effects.is_empty() && std::mem::take(&mut self.is_unread) {
-            self.diff_roster();
+            self.report_joins_and_losses();
             self.report_hung();
         }
         self.effects.pop_front()
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        Some(self.look_at.min(self.scan_at))
+        Some(self.check_at.min(self.scan_at))
     }
 }
 
@@ -318,7 +318,7 @@ mod tests {
         }
     }
 
-    impl Rows for Rc<Directory> {
+    impl DirectoryRows for Rc<Directory> {
         type Word = AtomicU64;
         type Process = u32;
         type Worker = &'static str;
@@ -332,7 +332,7 @@ mod tests {
         fn clients(&self) -> u16 {
             2
         }
-        fn roster(&self) -> u64 {
+        fn rows_version(&self) -> u64 {
             self.roster.get()
         }
         fn worker_epoch(&self, worker: WorkerIndex) -> u64 {
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_scan_probes_what_is_held_workers_first_and_hints_before_it_reclaims_clients() {
+    fn full_scan_probes_workers_then_rehints_then_reclaims_clients() {
         let (directory, mut recovery) = observer();
         assert_eq!(handle(&mut recovery, 0, Input::FullScan), [Effect::CheckFile]);
         directory.join_worker(1, 10, "w");
@@ -407,21 +407,21 @@ mod tests {
     }
 
     #[test]
-    fn a_look_probes_only_rows_whose_heartbeats_stand_still() {
+    fn heartbeat_check_probes_only_stalled_rows() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "still");
         directory.join_worker(1, 10, "beats");
         directory.join(3, 12);
         let joined = [Effect::Joined("still"), Effect::Joined("beats")];
-        assert_eq!(handle(&mut recovery, 0, Input::Look), joined);
+        assert_eq!(handle(&mut recovery, 0, Input::CheckHeartbeats), joined);
         directory.beats[1].store(2, Relaxed);
         let expected = [WORKER_0, Effect::Rehint(vec![ClientIndex(1)]), reclaim(1, 0)];
-        assert_eq!(handle(&mut recovery, 300, Input::Look), expected);
-        assert_eq!(handle(&mut recovery, 301, Input::Look), NONE);
+        assert_eq!(handle(&mut recovery, 300, Input::CheckHeartbeats), expected);
+        assert_eq!(handle(&mut recovery, 301, Input::CheckHeartbeats), NONE);
     }
 
     #[test]
-    fn the_end_of_a_process_has_its_rows_probed_and_no_others() {
+    fn process_exit_probes_only_its_own_rows() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
         directory.join_worker(1, 11, "b");
@@ -444,10 +444,10 @@ mod tests {
     }
 
     #[test]
-    fn the_roster_is_read_after_the_dead_were_reclaimed() {
+    fn losses_are_reported_after_dead_workers_are_reclaimed() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
-        assert_eq!(handle(&mut recovery, 0, Input::Look), [Effect::Joined("a")]);
+        assert_eq!(handle(&mut recovery, 0, Input::CheckHeartbeats), [Effect::Joined("a")]);
         recovery.handle(at(1), Input::ProcessEnded(10));
         assert_eq!(recovery.poll_effect(), Some(WORKER_0));
         directory.leave(0);
@@ -456,14 +456,14 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_changed_hands_is_one_lost_and_one_joined() {
+    fn reused_row_reports_one_loss_and_one_join() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
-        assert_eq!(handle(&mut recovery, 0, Input::Look), [Effect::Joined("a")]);
+        assert_eq!(handle(&mut recovery, 0, Input::CheckHeartbeats), [Effect::Joined("a")]);
         directory.leave(0);
         directory.join_worker(0, 11, "b");
         let expected = [Effect::Lost("a"), Effect::Joined("b")];
-        assert_eq!(handle(&mut recovery, 1, Input::Look), expected);
+        assert_eq!(handle(&mut recovery, 1, Input::CheckHeartbeats), expected);
         assert_eq!(recovery.workers().copied().collect::<Vec<_>>(), ["b"]);
     }
 
@@ -479,18 +479,18 @@ mod tests {
         };
         // Only the worker's own process decides that a deadline has expired.
         directory.deadlines.borrow_mut()[1] = Deadline::at(at(100));
-        assert_eq!(handle(&mut recovery, 30_000, Input::Look), NONE);
+        assert_eq!(handle(&mut recovery, 30_000, Input::CheckHeartbeats), NONE);
         expire(100, false);
-        assert_eq!(handle(&mut recovery, 30_001, Input::Look), [Effect::Hung("slow")]);
-        assert_eq!(handle(&mut recovery, 30_002, Input::Look), NONE);
+        assert_eq!(handle(&mut recovery, 30_001, Input::CheckHeartbeats), [Effect::Hung("slow")]);
+        assert_eq!(handle(&mut recovery, 30_002, Input::CheckHeartbeats), NONE);
         expire(200, false);
-        assert_eq!(handle(&mut recovery, 30_003, Input::Look), [Effect::Hung("slow")]);
+        assert_eq!(handle(&mut recovery, 30_003, Input::CheckHeartbeats), [Effect::Hung("slow")]);
         expire(300, true);
-        assert_eq!(handle(&mut recovery, 30_004, Input::Look), NONE);
+        assert_eq!(handle(&mut recovery, 30_004, Input::CheckHeartbeats), NONE);
     }
 
     #[test]
-    fn a_clients_own_retention_overrides_the_observers() {
+    fn client_retention_overrides_watchdog_default() {
         let (directory, mut recovery) = observer();
         directory.join(2, 11);
         directory.join(3, 12);
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn looks_and_full_scans_have_their_own_times() {
+    fn heartbeat_checks_and_full_scans_have_separate_timers() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
         assert_eq!(recovery.poll_timeout(), Some(Instant::ZERO));

@@ -18,7 +18,7 @@
 //! would stand for the next pass in that slot and let it run out of order.
 //!
 //! A worker skips hints for closures that it does not have, and keeps its own position in a
-//! [`Cursor`]. All closures can therefore share one ring, in one order, without blocking each
+//! [`RingCursor`]. All closures can therefore share one ring, in one order, without blocking each
 //! other.
 //!
 //! Laps and generations are truncated. A process that is paused between a read and its
@@ -52,7 +52,7 @@ const LINE_CELLS: u64 = 8;
 const LINES_AHEAD: u64 = 3;
 
 /// The slots that hints point at.
-pub trait Slots {
+pub trait PassSlots {
     /// The atomic type of the slots' words.
     type Word: AtomicWord;
     /// Returns the number of slots.
@@ -63,10 +63,10 @@ pub trait Slots {
     fn call(&self, slot: u32) -> &Self::Word;
     /// Prefetches a slot that will be accessed soon.
     #[inline(always)]
-    fn expect(&self, _slot: u32) {}
+    fn prefetch(&self, _slot: u32) {}
     /// Prefetches a word that will be written soon.
     #[inline(always)]
-    fn expect_word(&self, _word: &Self::Word) {}
+    fn prefetch_word(&self, _word: &Self::Word) {}
 }
 
 /// How far the head and tail may lag before they are updated, capped at half the ring. This lag is
@@ -75,7 +75,7 @@ const BEHIND: u64 = 8;
 
 /// A worker's position in a hint ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cursor {
+pub struct RingCursor {
     /// The next position.
     at: u64,
     /// Every hint from this position up to `at` has been dequeued.
@@ -84,7 +84,7 @@ pub struct Cursor {
 
 /// A slot that was claimed, and the word that proves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct SlotClaim {
     /// The slot.
     pub slot: u32,
     /// The slot's CLAIMED word.
@@ -93,7 +93,7 @@ pub struct Claim {
 
 /// A pass that waits for a worker, as a worker sees it before deciding to claim it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct WaitingPass {
     /// The pass's slot.
     pub slot: u32,
     /// The slot's READY word.
@@ -119,10 +119,10 @@ impl<W> Clone for HintRing<'_, W> {
 impl<W> Copy for HintRing<'_, W> {}
 
 #[derive(Clone, Copy)]
-struct Cell(u64);
+struct HintCell(u64);
 
 /// The status of a ring position, according to its cell.
-enum Standing {
+enum CellStatus {
     /// The cell is empty and in the position's lap.
     Open,
     /// Holds the position's hint.
@@ -133,7 +133,7 @@ enum Standing {
     Behind,
 }
 
-impl Cell {
+impl HintCell {
     #[inline(always)]
     fn empty(lap: u64) -> Self {
         Self((lap & LAP_MASK) << LAP_SHIFT)
@@ -146,14 +146,14 @@ impl Cell {
     }
 
     #[inline(always)]
-    fn standing(self, lap: u64) -> Standing {
+    fn status(self, lap: u64) -> CellStatus {
         let ahead = ((self.0 >> LAP_SHIFT).wrapping_sub(lap)) & LAP_MASK;
         if ahead == 0 {
-            if self.0 & ((1 << SLOT_BITS) - 1) == 0 { Standing::Open } else { Standing::Hint }
+            if self.0 & ((1 << SLOT_BITS) - 1) == 0 { CellStatus::Open } else { CellStatus::Hint }
         } else if ahead <= LAP_MASK / 2 {
-            Standing::Past
+            CellStatus::Past
         } else {
-            Standing::Behind
+            CellStatus::Behind
         }
     }
 
@@ -197,7 +197,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         let tail = self.tail.load(Acquire);
         let mut at = tail.max(near);
         // This cell is open unless another client intervened, so try it without loading it first.
-        if !self.fill(at, Cell::empty(self.lap(at)), slot, generation) {
+        if !self.fill(at, HintCell::empty(self.lap(at)), slot, generation) {
             at = self.fill_first_open(at, slot, generation)?;
         }
         let next = at.wrapping_add(1);
@@ -206,8 +206,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     }
 
     #[inline(always)]
-    fn fill(&self, at: u64, open: Cell, slot: u32, generation: u64) -> bool {
-        let hint = Cell::hint(self.lap(at), slot, generation);
+    fn fill(&self, at: u64, open: HintCell, slot: u32, generation: u64) -> bool {
+        let hint = HintCell::hint(self.lap(at), slot, generation);
         // Pair `hint`: synchronizes with the load in `claim`. Also part of the `sleepers` total
         // order.
         self.cell(at).compare_exchange(open.0, hint.0, SeqCst, Relaxed).is_ok()
@@ -218,12 +218,12 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         // Each failed attempt means that another process enqueued a hint. More consecutive failures
         // than cells indicate corrupt memory.
         for _ in 0..2 * self.cells.len() {
-            let found = Cell(self.cell(at).load(Acquire));
-            match found.standing(self.lap(at)) {
-                Standing::Open if self.fill(at, found, slot, generation) => return Some(at),
-                Standing::Open => {}
-                Standing::Hint | Standing::Past => at = at.wrapping_add(1),
-                Standing::Behind => return None,
+            let found = HintCell(self.cell(at).load(Acquire));
+            match found.status(self.lap(at)) {
+                CellStatus::Open if self.fill(at, found, slot, generation) => return Some(at),
+                CellStatus::Open => {}
+                CellStatus::Hint | CellStatus::Past => at = at.wrapping_add(1),
+                CellStatus::Behind => return None,
             }
         }
         None
@@ -232,9 +232,9 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     /// Prefetches a later cache line of the ring whenever a line has been filled. A worker last
     /// wrote that line, one lap ago.
     #[inline(always)]
-    pub(super) fn expect_line<S: Slots<Word = W>>(&self, slots: &S, next: u64) {
+    pub(super) fn prefetch_ahead<S: PassSlots<Word = W>>(&self, slots: &S, next: u64) {
         if next.is_multiple_of(LINE_CELLS) {
-            slots.expect_word(self.cell(next.wrapping_add(LINES_AHEAD * LINE_CELLS)));
+            slots.prefetch_word(self.cell(next.wrapping_add(LINES_AHEAD * LINE_CELLS)));
         }
     }
 
@@ -249,47 +249,47 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
 
     /// Empties a cell whose hint was claimed or is stale.
     #[inline(always)]
-    fn empty(&self, position: u64, found: Cell) -> bool {
-        let emptied = Cell::empty(self.lap(position).wrapping_add(1));
+    fn empty(&self, position: u64, found: HintCell) -> bool {
+        let emptied = HintCell::empty(self.lap(position).wrapping_add(1));
         let cell = self.cell(position);
         cell.compare_exchange(found.0, emptied.0, AcqRel, Relaxed).is_ok()
     }
 
     /// Claims the first hinted pass at or after the cursor that `can_run` accepts.
     #[inline(always)]
-    pub fn claim<S: Slots<Word = W>>(
+    pub fn claim<S: PassSlots<Word = W>>(
         &self,
-        cursor: &mut Cursor,
+        cursor: &mut RingCursor,
         slots: &S,
         worker: WorkerIndex,
-        mut can_run: impl FnMut(Waiting) -> bool,
-    ) -> Option<Claim> {
+        mut can_run: impl FnMut(WaitingPass) -> bool,
+    ) -> Option<SlotClaim> {
         let head = self.head.load(Acquire);
         if cursor.at < head {
-            *cursor = Cursor { at: head, clear_from: head };
+            *cursor = RingCursor { at: head, clear_from: head };
         }
         let mut claimed = None;
         // Bound the walk to one lap, plus another for cells that others empty meanwhile. The next
         // call continues from the cursor.
         for _ in 0..2 * self.cells.len() {
             let at = cursor.at;
-            let found = Cell(self.cell(at).load(SeqCst));
-            match found.standing(self.lap(at)) {
-                Standing::Open | Standing::Behind => break,
-                Standing::Past => {}
-                Standing::Hint => match self.take(found, slots, worker, &mut can_run) {
-                    Taken::Claimed(claim) => {
+            let found = HintCell(self.cell(at).load(SeqCst));
+            match found.status(self.lap(at)) {
+                CellStatus::Open | CellStatus::Behind => break,
+                CellStatus::Past => {}
+                CellStatus::Hint => match self.take(found, slots, worker, &mut can_run) {
+                    ClaimResult::Claimed(claim) => {
                         self.empty(at, found);
-                        let ahead = Cell(self.cell(at.wrapping_add(AHEAD)).load(Relaxed));
+                        let ahead = HintCell(self.cell(at.wrapping_add(AHEAD)).load(Relaxed));
                         if ahead.slot() < slots.count() {
-                            slots.expect(ahead.slot());
+                            slots.prefetch(ahead.slot());
                         }
                         claimed = Some(claim);
                     }
-                    Taken::Stale => {
+                    ClaimResult::Stale => {
                         self.empty(at, found);
                     }
-                    Taken::Foreign => cursor.clear_from = at.wrapping_add(1),
+                    ClaimResult::Foreign => cursor.clear_from = at.wrapping_add(1),
                 },
             }
             cursor.at = at.wrapping_add(1);
@@ -310,30 +310,30 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     #[cold]
     fn settle(self, head: u64, end: u64) {
         let is_past = |at: &u64| {
-            let found = Cell(self.cell(*at).load(Acquire));
-            matches!(found.standing(self.lap(*at)), Standing::Past)
+            let found = HintCell(self.cell(*at).load(Acquire));
+            matches!(found.status(self.lap(*at)), CellStatus::Past)
         };
         let past = (head..end).take(2 * self.cells.len()).take_while(is_past).count();
         self.advance(self.head, head, head + past as u64);
     }
 
     #[inline(always)]
-    fn take<S: Slots<Word = W>>(
+    fn take<S: PassSlots<Word = W>>(
         &self,
-        hint: Cell,
+        hint: HintCell,
         slots: &S,
         worker: WorkerIndex,
-        can_run: &mut impl FnMut(Waiting) -> bool,
-    ) -> Taken {
+        can_run: &mut impl FnMut(WaitingPass) -> bool,
+    ) -> ClaimResult {
         let slot = hint.slot();
         if slot >= slots.count() {
-            return Taken::Stale;
+            return ClaimResult::Stale;
         }
         // Pair `ready`: synchronizes with the store in `Board::publish`, which makes the call
         // visible.
         let word = SlotWord::from_bits(slots.word(slot).load(Acquire));
         if !hint.is_of(word) {
-            return Taken::Stale;
+            return ClaimResult::Stale;
         }
         claim_slot(slots, slot, word, worker, can_run)
     }
@@ -347,11 +347,11 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
             if end.wrapping_sub(at) as i64 <= 0 {
                 return None;
             }
-            let found = Cell(self.cell(at).load(SeqCst));
-            let popped = match found.standing(self.lap(at)) {
-                Standing::Open | Standing::Behind => return None,
-                Standing::Past => false,
-                Standing::Hint => self.empty(at, found),
+            let found = HintCell(self.cell(at).load(SeqCst));
+            let popped = match found.status(self.lap(at)) {
+                CellStatus::Open | CellStatus::Behind => return None,
+                CellStatus::Past => false,
+                CellStatus::Hint => self.empty(at, found),
             };
             at = at.wrapping_add(1);
             if popped {
@@ -375,7 +375,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     /// Calls `seen` with the slot and the low bits of the generation of every hint in the ring.
     pub(super) fn each_hint(&self, mut seen: impl FnMut(u32, u64)) {
         for cell in self.cells {
-            let cell = Cell(cell.load(Acquire));
+            let cell = HintCell(cell.load(Acquire));
             if cell.slot() < PASS_SLOTS_MAX {
                 seen(cell.slot(), cell.0 >> SLOT_BITS & GENERATION_MASK);
             }
@@ -385,7 +385,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
 
 /// Encodes a hint as it is stored in a cell.
 pub(super) fn hint_bits(lap: u64, slot: u32, generation: u64) -> u64 {
-    Cell::hint(lap, slot, generation).0
+    HintCell::hint(lap, slot, generation).0
 }
 
 /// Returns the low bits of the generation, which a hint carries.
@@ -393,8 +393,8 @@ pub(super) fn hinted_generation(word: SlotWord) -> u64 {
     word.generation() & GENERATION_MASK
 }
 
-pub(super) enum Taken {
-    Claimed(Claim),
+pub(super) enum ClaimResult {
+    Claimed(SlotClaim),
     /// The pass is no longer waiting.
     Stale,
     /// The pass is waiting for another worker that can run it.
@@ -403,23 +403,23 @@ pub(super) enum Taken {
 
 /// Claims a slot that was observed as READY, if `can_run` accepts its pass.
 #[inline(always)]
-pub(super) fn claim_slot<S: Slots>(
+pub(super) fn claim_slot<S: PassSlots>(
     slots: &S,
     slot: u32,
     ready: SlotWord,
     worker: WorkerIndex,
-    can_run: &mut impl FnMut(Waiting) -> bool,
-) -> Taken {
+    can_run: &mut impl FnMut(WaitingPass) -> bool,
+) -> ClaimResult {
     // This read precedes the claim, but is valid if the claim succeeds, because each generation has
     // only one call.
-    let call = super::frame::Call::from_bits(slots.call(slot).load(Relaxed));
-    if !can_run(Waiting { slot, word: ready, closure: call.closure }) {
-        return Taken::Foreign;
+    let call = super::frame::CallDescriptor::from_bits(slots.call(slot).load(Relaxed));
+    if !can_run(WaitingPass { slot, word: ready, closure: call.closure }) {
+        return ClaimResult::Foreign;
     }
-    let Some(claimed) = ready.claimed(worker) else { return Taken::Stale };
+    let Some(claimed) = ready.claimed(worker) else { return ClaimResult::Stale };
     let word = slots.word(slot);
     match word.compare_exchange(ready.bits(), claimed.bits(), AcqRel, Relaxed) {
-        Ok(_) => Taken::Claimed(Claim { slot, word: claimed }),
-        Err(_) => Taken::Stale,
+        Ok(_) => ClaimResult::Claimed(SlotClaim { slot, word: claimed }),
+        Err(_) => ClaimResult::Stale,
     }
 }

@@ -226,7 +226,7 @@ mod tests {
     const W: WorkerIndex = WorkerIndex(77);
 
     #[test]
-    fn a_pass_goes_round() {
+    fn slot_cycles_through_ready_claimed_done_and_free() {
         let free = SlotWord::UNUSED;
         let ready = free.ready().unwrap();
         assert_eq!(ready.bits(), 1 << 60 | 1);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_end() {
+    fn requeue_fails_at_maximum_attempt() {
         let mut word = SlotWord::UNUSED.ready().unwrap().claimed(W).unwrap();
         for _ in 0..ATTEMPT_MAX {
             word = word.requeued().unwrap().claimed(W).unwrap();
@@ -259,13 +259,13 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_goes_round_without_touching_its_neighbours() {
+    fn generation_wraps_without_changing_other_fields() {
         let last = SlotWord::from_bits(GENERATION_MASK);
         assert_eq!(last.ready().unwrap().bits(), 1 << 60);
     }
 
     #[test]
-    fn a_worker_beyond_the_bits_claims_nothing() {
+    fn out_of_range_worker_index_cannot_claim() {
         let ready = SlotWord::UNUSED.ready().unwrap();
         assert_eq!(ready.claimed(WorkerIndex(1 << WORKER_BITS)), None);
         assert!(ready.claimed(WorkerIndex((1 << WORKER_BITS) - 1)).is_some());
@@ -275,7 +275,7 @@ mod tests {
         /// Every word allows exactly the transitions of its state. Only FREE to READY changes the
         /// generation.
         #[test]
-        fn only_legal_changes_exist(bits: u64, worker in 0u16..1 << WORKER_BITS) {
+        fn each_state_allows_only_its_legal_transitions(bits: u64, worker in 0u16..1 << WORKER_BITS) {
             let word = SlotWord::from_bits(bits);
             let legal = [
                 word.ready().is_some(),

@@ -38,20 +38,20 @@ impl Occupant {
     }
 }
 
-/// A kind of range that a new client can take. The kinds are tried in the order of [`Choice::ALL`].
+/// A kind of range that a new client can take. The kinds are tried in the order of [`RangeChoice::ALL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum RangeChoice {
     /// The range of a dead client with the same name, whose replies are adopted.
-    Namesake,
+    SameName,
     /// An empty range.
     Clean,
     /// The range of any other dead client, chosen by [`Occupant::eviction_rank`].
-    Stranger,
+    OtherName,
 }
 
-impl Choice {
+impl RangeChoice {
     /// All kinds, in order of preference.
-    pub const ALL: [Self; 3] = [Self::Namesake, Self::Clean, Self::Stranger];
+    pub const ALL: [Self; 3] = [Self::SameName, Self::Clean, Self::OtherName];
 
     /// Returns whether a range is of this kind for a client called `name`. `has_leftovers` is set
     /// if the range holds a dead client's passes. `predecessor` returns that client's name, and is
@@ -63,16 +63,16 @@ impl Choice {
         predecessor: impl FnOnce() -> String,
     ) -> bool {
         match self {
-            Self::Namesake => has_leftovers && !name.is_empty() && predecessor() == name,
+            Self::SameName => has_leftovers && !name.is_empty() && predecessor() == name,
             Self::Clean => !has_leftovers,
-            Self::Stranger => true,
+            Self::OtherName => true,
         }
     }
 
     /// Returns whether replies to the range's old passes are dropped instead of delivered to the
     /// new client.
     pub fn disowns(self) -> bool {
-        self == Self::Stranger
+        self == Self::OtherName
     }
 }
 
@@ -81,8 +81,8 @@ mod tests {
     use super::*;
 
     /// Chooses among `ranges`. Each holds the name of its dead client, or `None` if it is empty.
-    fn choose(name: &str, ranges: &[Option<&str>]) -> Option<(Choice, usize)> {
-        Choice::ALL.into_iter().find_map(|choice| {
+    fn choose(name: &str, ranges: &[Option<&str>]) -> Option<(RangeChoice, usize)> {
+        RangeChoice::ALL.into_iter().find_map(|choice| {
             let takes = |dead: &Option<&str>| {
                 choice.takes(name, dead.is_some(), || dead.unwrap_or_default().into())
             };
@@ -91,18 +91,18 @@ mod tests {
     }
 
     #[test]
-    fn a_namesake_comes_before_a_clean_range_and_that_before_a_stranger() {
+    fn client_prefers_same_name_range_then_empty_then_any_other() {
         let ranges = [Some("b"), None, Some("a")];
-        assert_eq!(choose("a", &ranges), Some((Choice::Namesake, 2)));
-        assert_eq!(choose("c", &ranges), Some((Choice::Clean, 1)));
-        assert_eq!(choose("c", &ranges[..1]), Some((Choice::Stranger, 0)));
+        assert_eq!(choose("a", &ranges), Some((RangeChoice::SameName, 2)));
+        assert_eq!(choose("c", &ranges), Some((RangeChoice::Clean, 1)));
+        assert_eq!(choose("c", &ranges[..1]), Some((RangeChoice::OtherName, 0)));
         assert_eq!(choose("c", &[]), None);
     }
 
     #[test]
-    fn who_has_no_name_has_no_successor() {
-        assert_eq!(choose("", &[Some(""), None]), Some((Choice::Clean, 1)));
-        assert_eq!(choose("", &[Some("")]), Some((Choice::Stranger, 0)));
+    fn unnamed_client_has_no_successor() {
+        assert_eq!(choose("", &[Some(""), None]), Some((RangeChoice::Clean, 1)));
+        assert_eq!(choose("", &[Some("")]), Some((RangeChoice::OtherName, 0)));
     }
 
     #[test]
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_strangers_replies_are_told_to_nobody() {
-        assert_eq!(Choice::ALL.map(Choice::disowns), [false, false, true]);
+    fn replies_are_disowned_only_when_another_name_takes_the_range() {
+        assert_eq!(RangeChoice::ALL.map(RangeChoice::disowns), [false, false, true]);
     }
 }

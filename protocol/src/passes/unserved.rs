@@ -6,26 +6,26 @@
 use std::time::Duration;
 
 use super::ids::{ClosureId, PassId};
-use super::waits::Waits;
+use super::waits::PassTimers;
 use crate::limits::PASS_RESTART_FACTOR;
 use crate::time::Instant;
 
 /// Tracks how long each of a client's passes has waited without a suitable worker.
 #[derive(Debug)]
-pub struct Unserved {
+pub struct UnservedPasses {
     after: Duration,
-    waits: Waits,
+    waits: PassTimers,
 }
 
-impl Unserved {
+impl UnservedPasses {
     /// Creates a tracker that gives up on a pass once it has had no worker for `after`.
     pub fn new(after: Duration) -> Self {
-        Self { after, waits: Waits::default() }
+        Self { after, waits: PassTimers::default() }
     }
 
     /// Checks the waiting passes, and returns those that have been without a worker for too long.
     /// A pass that must run alone waits [`PASS_RESTART_FACTOR`] times as long as the others.
-    pub fn look(
+    pub fn check(
         &mut self,
         now: Instant,
         waiting: impl IntoIterator<Item = (PassId, ClosureId)>,
@@ -56,35 +56,35 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_run_comes_back_once_its_time_is_over() {
-        let mut unserved = Unserved::new(AFTER);
+    fn pass_without_worker_is_returned_after_timeout() {
+        let mut unserved = UnservedPasses::new(AFTER);
         let waiting = [(pass(0, 1), RESIZE), (pass(1, 1), ENCODE)];
-        let look = |unserved: &mut Unserved, us| {
-            unserved.look(at(us), waiting, |closure| closure == ENCODE, |_| false)
+        let check = |unserved: &mut UnservedPasses, us| {
+            unserved.check(at(us), waiting, |closure| closure == ENCODE, |_| false)
         };
-        assert_eq!(look(&mut unserved, 10), []);
-        assert_eq!(look(&mut unserved, 109), []);
-        assert_eq!(look(&mut unserved, 110), [pass(0, 1)]);
+        assert_eq!(check(&mut unserved, 10), []);
+        assert_eq!(check(&mut unserved, 109), []);
+        assert_eq!(check(&mut unserved, 110), [pass(0, 1)]);
     }
 
     #[test]
-    fn a_worker_that_was_there_for_one_look_starts_the_time_again() {
-        let mut unserved = Unserved::new(AFTER);
+    fn worker_present_at_one_check_resets_the_timer() {
+        let mut unserved = UnservedPasses::new(AFTER);
         let waiting = [(pass(0, 1), RESIZE)];
-        assert_eq!(unserved.look(at(0), waiting, |_| false, |_| false), []);
-        assert_eq!(unserved.look(at(99), waiting, |_| true, |_| false), []);
-        assert_eq!(unserved.look(at(150), waiting, |_| false, |_| false), []);
-        assert_eq!(unserved.look(at(249), waiting, |_| false, |_| false), []);
-        assert_eq!(unserved.look(at(250), waiting, |_| false, |_| false), [pass(0, 1)]);
+        assert_eq!(unserved.check(at(0), waiting, |_| false, |_| false), []);
+        assert_eq!(unserved.check(at(99), waiting, |_| true, |_| false), []);
+        assert_eq!(unserved.check(at(150), waiting, |_| false, |_| false), []);
+        assert_eq!(unserved.check(at(249), waiting, |_| false, |_| false), []);
+        assert_eq!(unserved.check(at(250), waiting, |_| false, |_| false), [pass(0, 1)]);
     }
 
     #[test]
-    fn the_next_pass_of_a_slot_has_its_own_time() {
-        let mut unserved = Unserved::new(AFTER);
-        assert_eq!(unserved.look(at(0), [(pass(0, 1), RESIZE)], |_| false, |_| false), []);
-        assert_eq!(unserved.look(at(100), [(pass(0, 2), RESIZE)], |_| false, |_| false), []);
+    fn reused_slot_starts_a_new_timer() {
+        let mut unserved = UnservedPasses::new(AFTER);
+        assert_eq!(unserved.check(at(0), [(pass(0, 1), RESIZE)], |_| false, |_| false), []);
+        assert_eq!(unserved.check(at(100), [(pass(0, 2), RESIZE)], |_| false, |_| false), []);
         assert_eq!(
-            unserved.look(at(200), [(pass(0, 2), RESIZE)], |_| false, |_| false),
+            unserved.check(at(200), [(pass(0, 2), RESIZE)], |_| false, |_| false),
             [pass(0, 2)]
         );
     }

@@ -8,9 +8,9 @@ use crate::time::Instant;
 
 /// The passes that met a condition at the last check, and the first check at which each did.
 #[derive(Debug, Default)]
-pub struct Waits(HashMap<PassId, Instant>);
+pub struct PassTimers(HashMap<PassId, Instant>);
 
-impl Waits {
+impl PassTimers {
     /// Records the passes that meet the condition, each with its limit, and forgets all others.
     /// Returns those that have reached their limit, in ascending order.
     pub fn expired(

@@ -10,4 +10,4 @@ mod redactor;
 mod rules;
 
 pub use redactor::{ChildHandlers, Redact, Redacted, Redactor};
-pub use rules::{Part, REDACTED, Redaction};
+pub use rules::{DataKind, REDACTED, Redaction};

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::redactor::{Redact, Redactor};
-use super::rules::Part;
+use super::rules::DataKind;
 use crate::durable::roster::{
     ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer, SingletonStatus,
 };
 use crate::overview::{Attention, NodeOverview, Overview};
 use crate::progress::Progress;
-use crate::store::waits::Wait;
+use crate::store::waits::WaitReason;
 use crate::store::{
     AttemptError, ErrorGroup, ErrorGroups, FoundJob, JobDetails, JobSummary, SearchPage,
 };
@@ -70,7 +70,7 @@ impl<T: Redact + Clone> Redact for Arc<T> {
     }
 }
 
-impl Redact for Wait {
+impl Redact for WaitReason {
     fn redact(&mut self, redactor: &mut Redactor<'_>) {
         match self {
             Self::Snooze { reason } => redactor.error(reason),
@@ -100,8 +100,8 @@ classify! { JobDetails:
     progress => nested(),
     errors => nested(),
     options => options(summary.handler.as_str()),
-    arguments => json(summary.handler.as_str(), Part::Arguments),
-    result => json(summary.handler.as_str(), Part::Result),
+    arguments => json(summary.handler.as_str(), DataKind::Arguments),
+    result => json(summary.handler.as_str(), DataKind::Result),
 }
 
 classify! { AttemptError: public(at_ms, attempt, node), error => error() }
@@ -141,7 +141,7 @@ classify! { ActorSummary:
 classify! { ActorDetails:
     public(timers),
     summary => nested(),
-    state => raw(summary.name.as_str(), Part::ActorState),
+    state => raw(summary.name.as_str(), DataKind::ActorState),
 }
 
 classify! { ActorMailbox: public(), actor => nested(), messages => nested() }

@@ -7,18 +7,18 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::rules::{Part, REDACTED, Redaction};
+use super::rules::{DataKind, REDACTED, Redaction};
 use crate::id::HandlerName;
 use crate::job::Recorded;
 use crate::metadata::Metadata;
 use crate::options::EnqueueOptions;
 use crate::store::StepRecord;
 use crate::store::attempts::AttemptRecord;
-use crate::store::mailbox::{Arrival, Source, outcome_json, read_outcome};
+use crate::store::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
 use crate::store::search::before_quotes;
 
 /// The handler of each known child of a flow, by the step that started it.
-pub type ChildHandlers = BTreeMap<Source, Vec<HandlerName>>;
+pub type ChildHandlers = BTreeMap<MailSource, Vec<HandlerName>>;
 
 /// A record that can hide the users' data in it. Implement it with [`classify!`](crate::classify).
 pub trait Redact {
@@ -81,7 +81,12 @@ impl Redactor<'_> {
     }
 
     /// Redacts a JSON text.
-    pub fn json<'t>(&mut self, json: impl Into<Option<&'t mut Arc<str>>>, owner: &str, part: Part) {
+    pub fn json<'t>(
+        &mut self,
+        json: impl Into<Option<&'t mut Arc<str>>>,
+        owner: &str,
+        part: DataKind,
+    ) {
         let json: Option<&mut Arc<str>> = json.into();
         if let Some(json) = json {
             *json = self.rewritten(json, Some(owner), part).into();
@@ -93,7 +98,7 @@ impl Redactor<'_> {
         &mut self,
         json: impl Into<Option<&'t mut Box<RawValue>>>,
         owner: &str,
-        part: Part,
+        part: DataKind,
     ) {
         let json: Option<&mut Box<RawValue>> = json.into();
         if let Some(json) = json {
@@ -106,13 +111,13 @@ impl Redactor<'_> {
     /// cannot inspect incomplete JSON.
     pub fn preview(&mut self, preview: &mut Option<String>, owner: &str) {
         let whole = preview.take().filter(|it| serde_json::from_str::<Value>(it).is_ok());
-        *preview = whole.map(|json| self.rewritten(&json, Some(owner), Part::Arguments));
+        *preview = whole.map(|json| self.rewritten(&json, Some(owner), DataKind::Arguments));
     }
 
     /// Redacts the metadata among a job's options.
     pub fn options(&mut self, options: &mut EnqueueOptions, owner: &str) {
         if let Some(metadata) = options.metadata.take() {
-            let json = self.rewritten(&metadata.to_json(), Some(owner), Part::Metadata);
+            let json = self.rewritten(&metadata.to_json(), Some(owner), DataKind::Metadata);
             options.metadata = Metadata::from_json(&json);
         }
     }
@@ -120,7 +125,9 @@ impl Redactor<'_> {
     /// Redacts a child's outcome. The owner is unknown if the child has been deleted.
     fn outcome(&mut self, outcome: &mut Recorded, owner: Option<&str>) {
         match outcome {
-            Recorded::Succeeded(json) => *json = self.rewritten(json, owner, Part::Result).into(),
+            Recorded::Succeeded(json) => {
+                *json = self.rewritten(json, owner, DataKind::Result).into()
+            }
             Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => self.error(error),
             Recorded::Cancelled | Recorded::Expired | Recorded::DependencyFailed => {}
         }
@@ -132,7 +139,7 @@ impl Redactor<'_> {
         if let Some(json) = self.outcomes(result, children) {
             *result = json;
         }
-        self.json(result, owner, Part::Step);
+        self.json(result, owner, DataKind::Step);
     }
 
     /// Redacts the results and errors of a flow's steps.
@@ -164,7 +171,7 @@ impl Redactor<'_> {
             if hides_all && log.is_some() {
                 *log = Some(hidden_json().into());
             } else {
-                self.json(log, owner, Part::Log);
+                self.json(log, owner, DataKind::Log);
             }
         }
     }
@@ -189,7 +196,7 @@ impl Redactor<'_> {
         Some(Arrival::json(&source, &values.into_iter().map(redacted).collect::<Vec<_>>()))
     }
 
-    fn rewritten(&mut self, json: &str, owner: Option<&str>, part: Part) -> String {
+    fn rewritten(&mut self, json: &str, owner: Option<&str>, part: DataKind) -> String {
         // The rules cannot inspect a text that is nested too deeply to parse.
         let Ok(mut value) = serde_json::from_str::<Value>(json) else {
             self.has_hidden = true;
@@ -221,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn no_spelling_of_a_field_escapes() {
+    fn field_is_redacted_despite_case_escapes_duplicates_or_nesting() {
         let deep = format!("{}{{\"pin\":1}}{}", "[".repeat(200), "]".repeat(200));
         for (json, expected, is_hidden) in [
             (r#"[{"a":{"PIN":[1]}},2]"#, r#"[{"a":{"PIN":"[redacted]"}},2]"#, true),
@@ -232,13 +239,13 @@ mod tests {
         ] {
             let rules = hiding_pins();
             let mut redactor = redactor(&rules);
-            assert_eq!(redactor.rewritten(json, Some("h"), Part::Arguments), expected);
+            assert_eq!(redactor.rewritten(json, Some("h"), DataKind::Arguments), expected);
             assert_eq!(redactor.has_hidden, is_hidden);
         }
     }
 
     #[test]
-    fn a_fragment_is_shown_only_without_rules() {
+    fn truncated_preview_is_shown_only_without_rules() {
         struct Preview(Option<String>);
 
         impl Redact for Preview {
@@ -253,14 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn a_childs_result_follows_its_own_handler_and_is_hidden_if_that_is_unknown() {
+    fn child_result_uses_its_handlers_rules_and_is_hidden_if_handler_is_unknown() {
         let (by_field, mut by_handler) = (hiding_pins(), Redaction::default());
         by_handler.add(|owner, part, value| {
-            if owner == "secret" && part == Part::Result {
+            if owner == "secret" && part == DataKind::Result {
                 *value = Value::Null;
             }
         });
-        let source = Source("children c".into());
+        let source = MailSource("children c".into());
         let answer =
             |json: &str| Arrival::json(&source, &[outcome_json(&Recorded::Succeeded(json.into()))]);
         for (rules, handler, expected) in [
@@ -280,8 +287,11 @@ mod tests {
     #[test]
     fn only_a_field_that_is_always_shown_may_be_searched() {
         let mut rules = hiding_pins();
-        assert_eq!(["PIN", "order"].map(|it| rules.may_hide(Part::Metadata, it)), [true, false]);
+        assert_eq!(
+            ["PIN", "order"].map(|it| rules.may_hide(DataKind::Metadata, it)),
+            [true, false]
+        );
         rules.add(|_, _, _| {});
-        assert!(rules.may_hide(Part::Metadata, "order"));
+        assert!(rules.may_hide(DataKind::Metadata, "order"));
     }
 }

@@ -10,7 +10,7 @@ pub const REDACTED: &str = "[redacted]";
 /// A kind of users' data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named like the variants of `meshwork::web::JobPart`")]
-pub enum Part {
+pub enum DataKind {
     Arguments,
     Result,
     Step,
@@ -22,15 +22,15 @@ pub enum Part {
 
 /// A rule that edits a value in place. Its first argument is the value's *owner*, if known: the
 /// handler or actor that the value came from.
-type Rule = Box<dyn Fn(Option<&str>, Part, &mut Value) + Send + Sync>;
+type RedactionRule = Box<dyn Fn(Option<&str>, DataKind, &mut Value) + Send + Sync>;
 
 /// The rules of a server, which are applied in order.
 #[derive(Default)]
-pub struct Redaction(Vec<Rule>);
+pub struct Redaction(Vec<RedactionRule>);
 
 impl Redaction {
     /// Adds a rule that depends on the handler or actor. Values of unknown origin are then hidden whole.
-    pub fn add(&mut self, rule: impl Fn(&str, Part, &mut Value) + Send + Sync + 'static) {
+    pub fn add(&mut self, rule: impl Fn(&str, DataKind, &mut Value) + Send + Sync + 'static) {
         self.0.push(Box::new(move |owner, part, value| match owner {
             Some(owner) => rule(owner, part, value),
             None => *value = REDACTED.into(),
@@ -42,7 +42,7 @@ impl Redaction {
         let names: Vec<_> = names.into_iter().map(|name| name.as_ref().to_lowercase()).collect();
         if !names.is_empty() {
             self.0.push(Box::new(move |_, part, value| match part {
-                Part::Log => hide_mentions(&names, value),
+                DataKind::Log => hide_mentions(&names, value),
                 _ => hide_fields(&names, value),
             }));
         }
@@ -55,7 +55,7 @@ impl Redaction {
 
     /// Returns `true` if the rules might hide the field `name` of this part for some handler or
     /// value.
-    pub fn may_hide(&self, part: Part, name: &str) -> bool {
+    pub fn may_hide(&self, part: DataKind, name: &str) -> bool {
         self.edit(None, part, &mut json!({ name: "" }))
     }
 
@@ -90,14 +90,14 @@ impl Redaction {
         if arguments.is_some() && self.is_active() {
             return Err("arguments");
         }
-        if metadata.as_ref().is_some_and(|(key, _)| self.may_hide(Part::Metadata, key)) {
+        if metadata.as_ref().is_some_and(|(key, _)| self.may_hide(DataKind::Metadata, key)) {
             return Err("metadata");
         }
         Ok(())
     }
 
     /// Applies the rules to a value, and returns whether they changed it.
-    pub(super) fn edit(&self, owner: Option<&str>, part: Part, value: &mut Value) -> bool {
+    pub(super) fn edit(&self, owner: Option<&str>, part: DataKind, value: &mut Value) -> bool {
         let original = value.clone();
         self.0.iter().for_each(|rule| rule(owner, part, value));
         *value != original

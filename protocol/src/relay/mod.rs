@@ -30,14 +30,14 @@ use crate::store::limits::STORED_PARCEL_OVERHEAD;
 use crate::store::relay::{SendHints, StoredParcel, SwapParcels, batch_len};
 use crate::time::Instant;
 use crate::wire::codec;
-use crate::wire::datagram::Body;
-use crate::wire::parcel::Service;
+use crate::wire::datagram::DatagramBody;
+use crate::wire::parcel::ParcelService;
 
 /// The contents of a parcel.
 #[derive(Serialize, Deserialize)]
 enum Contents {
-    Body(Body),
-    Payload(Service, #[serde(with = "codec::bytes")] Vec<u8>),
+    Body(DatagramBody),
+    Payload(ParcelService, #[serde(with = "codec::bytes")] Vec<u8>),
 }
 
 /// An event for [`StoreRoute`].
@@ -46,7 +46,7 @@ pub enum Input {
     /// Send a hint to one process, or to all nodes.
     Hint(Option<NodeId>, Hint),
     /// Send the body of a datagram to a node.
-    Body(NodeId, Body),
+    Body(NodeId, DatagramBody),
     /// Send an application's payload.
     Payload {
         /// The receiving node.
@@ -54,7 +54,7 @@ pub enum Input {
         /// Whether that node is known to be live.
         is_live: bool,
         /// The receiving service.
-        service: Service,
+        service: ParcelService,
         /// The payload.
         bytes: Vec<u8>,
     },
@@ -76,15 +76,15 @@ pub enum Effect {
     /// Send this request to the store.
     Swap(SwapParcels),
     /// Handle the body like a datagram from the named process.
-    Body(NodeId, Body),
+    Body(NodeId, DatagramBody),
     /// The named process awaits these jobs.
     Watched(NodeId, Vec<JobId>),
     /// Deliver a payload from the named node.
-    Payload(NodeId, Service, Vec<u8>),
+    Payload(NodeId, ParcelService, Vec<u8>),
     /// Return a payload to its service, because the named node has certainly not received it.
-    Unreachable(NodeId, Service, Vec<u8>),
+    Unreachable(NodeId, ParcelService, Vec<u8>),
     /// Return a payload for the named node to its service, because the queue is full.
-    Full(NodeId, Service, Vec<u8>),
+    Full(NodeId, ParcelService, Vec<u8>),
     /// Payloads to or from the named node may be lost.
     Lost(NodeId),
 }
@@ -216,10 +216,10 @@ impl Machine for StoreRoute {
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Hint(to, hint) => self.hint(to, hint),
-            Input::Body(to, Body::Nudge { priority, due_in_ms }) => {
+            Input::Body(to, DatagramBody::Nudge { priority, due_in_ms }) => {
                 self.hint(Some(to), Hint::Nudge(priority, due_in_ms));
             }
-            Input::Body(to, Body::Cancelled) if self.is_listening => {
+            Input::Body(to, DatagramBody::Cancelled) if self.is_listening => {
                 self.hint(Some(to), Hint::Cancelled);
             }
             Input::Body(to, body) if self.has_room(0) => self.post(to, &Contents::Body(body)),

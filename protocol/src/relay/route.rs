@@ -3,26 +3,26 @@
 use crate::hint::Hint;
 use crate::id::NodeId;
 use crate::links::Links;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 /// Returns whether to send `body` through the store when datagrams cannot reach `node`.
-pub fn is_relayed(links: &Links, node: &NodeId, body: &Body) -> bool {
+pub fn is_relayed(links: &Links, node: &NodeId, body: &DatagramBody) -> bool {
     match body {
         // Neither is useful: stealing needs a link, and an unlinked node explicitly watches the
         // jobs that it awaits.
-        Body::SurplusHint { .. } | Body::Finished { .. } => false,
+        DatagramBody::SurplusHint { .. } | DatagramBody::Finished { .. } => false,
         // The affinity of a job may name a node that is gone.
-        Body::Nudge { .. } => links.is_unlinked(node),
+        DatagramBody::Nudge { .. } => links.is_unlinked(node),
         _ => true,
     }
 }
 
 /// Returns the datagram that has the same effect as `hint`.
-pub fn as_body(hint: Hint) -> Option<Body> {
+pub fn as_body(hint: Hint) -> Option<DatagramBody> {
     match hint {
-        Hint::Nudge(priority, due_in_ms) => Some(Body::Nudge { priority, due_in_ms }),
-        Hint::Cancelled => Some(Body::Cancelled),
-        Hint::Finished(jobs) => Some(Body::Finished { jobs }),
+        Hint::Nudge(priority, due_in_ms) => Some(DatagramBody::Nudge { priority, due_in_ms }),
+        Hint::Cancelled => Some(DatagramBody::Cancelled),
+        Hint::Finished(jobs) => Some(DatagramBody::Finished { jobs }),
         Hint::Watch(_) | Hint::Parcels => None,
     }
 }

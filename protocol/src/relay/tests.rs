@@ -4,7 +4,7 @@ use super::*;
 use crate::jobs::deque::fixtures::{at_ms, node, spec};
 use crate::store::{Apply, JobTable, StoreError, StoreTime};
 
-const SERVICE: Service = Service::Singletons;
+const SERVICE: ParcelService = ParcelService::Singletons;
 
 fn end(name: &str, has_unlinked: bool) -> StoreRoute {
     let mut end = StoreRoute::new(node(name), 0, at_ms(0));
@@ -105,7 +105,7 @@ fn failed_swap_is_reported_and_not_repeated() {
 }
 
 #[test]
-fn single_hints_leave_at_once_and_a_flood_shares_few_transactions() {
+fn sparse_hints_are_sent_at_once_and_floods_are_batched() {
     for (gap_ms, at_once, expected) in [(4, 1, 250..=250), (1, 50, 100..=104)] {
         let (mut it, mut requests) = (Notifier::new(node("a")), 0);
         for ms in (1_000..2_000).step_by(gap_ms) {
@@ -118,7 +118,7 @@ fn single_hints_leave_at_once_and_a_flood_shares_few_transactions() {
 }
 
 #[test]
-fn hints_of_one_kind_merge_and_survive_their_text() {
+fn hints_of_one_kind_merge_and_round_trip_through_text() {
     let (mut it, jobs) = (Notifier::new(node("a")), vec![spec(1).id, spec(2).id]);
     let nudges = [(1, 0), (i16::MIN, 0), (2, 90), (3, 0), (0, 50)];
     for (priority, ms) in nudges {

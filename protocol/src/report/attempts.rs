@@ -11,14 +11,14 @@ const QUEUES_MAX: usize = 1_024;
 
 /// The attempts that have finished since the [`Reporter`](super::Reporter) last took them.
 #[derive(Debug, Default)]
-pub struct Attempts {
+pub struct RecentAttempts {
     pub(super) total: AttemptCounts,
     /// `None` is the default queue.
     pub(super) queues: BTreeMap<Option<QueueName>, AttemptCounts>,
     pub(super) last_error: Option<LastError>,
 }
 
-impl Attempts {
+impl RecentAttempts {
     /// Counts an attempt that succeeded.
     pub fn succeeded(&mut self, queue: Option<&QueueName>) {
         self.count(queue, AttemptCounts { succeeded: 1, failed: 0 });
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn queues_beyond_the_limit_count_only_in_the_total() {
-        let mut attempts = Attempts::default();
+        let mut attempts = RecentAttempts::default();
         let queue = |n: usize| QueueName::new(n.to_string()).unwrap();
         for n in (0..2_000).chain([0]) {
             attempts.succeeded(Some(&queue(n)));
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_long_error_is_truncated_between_characters() {
-        let mut attempts = Attempts::default();
+        let mut attempts = RecentAttempts::default();
         attempts.failed(None, &"mail".parse().unwrap(), &format!("x{}", "é".repeat(500)), 7);
         let text = format!("mail: x{}…", "é".repeat(149));
         assert_eq!(attempts.last_error, Some(LastError { at_ms: 7, text }));

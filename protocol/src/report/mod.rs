@@ -1,6 +1,6 @@
 //! The report that each node publishes in the store, so that any process can describe the mesh.
 //!
-//! The node counts its finished attempts in [`Attempts`], and the [`Reporter`] turns these counts
+//! The node counts its finished attempts in [`RecentAttempts`], and the [`Reporter`] turns these counts
 //! into a [`NodeReport`] and decides when to write it.
 
 mod attempts;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-pub use self::attempts::Attempts;
+pub use self::attempts::RecentAttempts;
 pub use self::reporter::{Observed, Reporter};
 use crate::id::{NodeId, QueueName};
 use crate::obstacle::Exclusion;

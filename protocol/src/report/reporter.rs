@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::{
-    AttemptCounts, Attempts, LastError, MOVING_WINDOW, NodeReport, RATE_WINDOW, REPORT_EVERY,
+    AttemptCounts, LastError, MOVING_WINDOW, NodeReport, RATE_WINDOW, REPORT_EVERY,
     REPORT_EXCLUSIONS_MAX, REPORT_QUARANTINES_MAX, REPORT_QUEUES_MAX, REPORT_UNLINKED_MAX,
+    RecentAttempts,
 };
 use crate::id::{Generation, NodeId, QueueName};
 use crate::obstacle::Exclusion;
@@ -23,7 +24,7 @@ pub struct Observed {
     /// The generation of the node's lease.
     pub generation: Generation,
     /// The attempts that have finished since the previous observation.
-    pub attempts: Attempts,
+    pub attempts: RecentAttempts,
     /// The number of jobs that are running.
     pub running: u32,
     /// The jobs that the node leaves to its peers.
@@ -47,7 +48,7 @@ pub struct Reporter {
     started: Instant,
     observed: Instant,
     /// The periods between observations, each with its beginning, oldest first.
-    periods: VecDeque<(Instant, Attempts)>,
+    periods: VecDeque<(Instant, RecentAttempts)>,
     last_error: Option<LastError>,
     /// The report that is known to be in the store, and its generation.
     stored: Option<(Generation, NodeReport)>,
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_whose_flows_only_sleep_moves_without_rates() {
+    fn queue_with_only_sleeping_flows_counts_as_moving_but_has_no_rates() {
         let (mut node, mut observed) = (Node::new(), Observed::default());
         observed.attempts.moved(None);
         let report = node.observe(observed).unwrap();

@@ -17,7 +17,7 @@ pub const CATCH_UP_MAX: u32 = 1_000;
 pub const CATCH_UP_DEFAULT: u32 = 100;
 
 /// The maximum number of jobs enqueued per transaction, to keep transactions short.
-pub const TICKS_PER_STEP: usize = 32;
+pub const TICKS_PER_SWAP: usize = 32;
 
 /// The number of stored schedules at which no more can be added at run time. Every node reads all
 /// schedules after each change.

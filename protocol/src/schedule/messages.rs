@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::record::Definition;
+use super::record::ScheduleDefinition;
 use super::ticks::{CatchUp, Timetable};
 use crate::id::NodeId;
 use crate::job::JobSpec;
@@ -13,17 +13,17 @@ use crate::store::{
 };
 
 /// Evaluates schedule definitions, using a time zone database and the application's functions.
-pub trait Program {
+pub trait ScheduleEvaluator {
     /// The ticks of a definition.
     type Timetable: Timetable;
 
     /// Returns the ticks of `definition`, or `None` if this node cannot evaluate it. The scheduler
     /// calls this once per change of a definition.
-    fn timetable(&self, definition: &Definition) -> Option<Self::Timetable>;
+    fn timetable(&self, definition: &ScheduleDefinition) -> Option<Self::Timetable>;
 
     /// Creates the job for the tick or trigger at `at_ms`, or returns `None` if that fails. The
     /// scheduler replaces the job's id, origin and due time.
-    fn job(&self, definition: &Definition, at_ms: u64, now_ms: u64) -> Option<JobSpec>;
+    fn job(&self, definition: &ScheduleDefinition, at_ms: u64, now_ms: u64) -> Option<JobSpec>;
 }
 
 /// An input of the [`Scheduler`](super::Scheduler).
@@ -32,7 +32,7 @@ pub enum Input {
     /// The present members, and their hash ring.
     Members(BTreeSet<NodeId>, Arc<HashRing>),
     /// Replaces the declarations that came from the settings. The next sweep applies them.
-    Reload(Vec<Definition>),
+    Reload(Vec<ScheduleDefinition>),
     /// Starts a sweep, unless one is in progress.
     Sweep,
     /// The response to [`Call::Read`].
@@ -45,7 +45,7 @@ pub enum Input {
 
 /// A store request. At most one is in flight, and each must get its response.
 #[derive(Clone, Debug)]
-pub enum Call {
+pub enum ScheduleCall {
     /// Reads schedules.
     Read(ReadSchedules),
     /// Lists the leases.
@@ -58,7 +58,7 @@ pub enum Call {
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Send a request to the store.
-    Call(Call),
+    Store(ScheduleCall),
     /// Log a warning.
     Warn(Warning),
 }

@@ -17,6 +17,6 @@ pub mod record;
 mod scheduler;
 pub mod ticks;
 
-pub use record::{Definition, Record, Run, ScheduleSource};
+pub use record::{ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource};
 pub use scheduler::Scheduler;
-pub use ticks::{CatchUp, Plan, Timetable};
+pub use ticks::{CatchUp, TickPlan, Timetable};

@@ -8,12 +8,12 @@ use crate::id::NodeId;
 
 /// A node's position among the present members, ordered by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct PollPosition {
     rank: u32,
     nodes: u32,
 }
 
-impl Pace {
+impl PollPosition {
     /// Returns the position of `me`, which `members` may or may not include.
     pub fn of<'a>(me: &NodeId, members: impl IntoIterator<Item = &'a NodeId>) -> Self {
         let others = members.into_iter().filter(|node| *node != me);
@@ -27,8 +27,8 @@ impl Pace {
     pub fn next_poll(self, now_ms: u64, has_schedules: bool) -> Duration {
         let every = if has_schedules { POLL_EVERY } else { POLL_EMPTY_EVERY };
         let round = (every * self.nodes).min(POLL_MAX);
-        let (turn_ms, round_ms) = (ms(round * self.rank / self.nodes), ms(round));
-        Duration::from_millis(round_ms - (now_ms % round_ms + round_ms - turn_ms) % round_ms)
+        let (offset_ms, round_ms) = (ms(round * self.rank / self.nodes), ms(round));
+        Duration::from_millis(round_ms - (now_ms % round_ms + round_ms - offset_ms) % round_ms)
     }
 
     /// Returns how long after a tick this node acts on it. Usually the preferred node has enqueued
@@ -50,7 +50,7 @@ mod tests {
     fn polls(nodes: usize, has_schedules: bool) -> Vec<u64> {
         let names: Vec<_> = (0..nodes).map(|n| NodeId::new(format!("n{n}")).unwrap()).collect();
         let of_node = |me| {
-            let pace = Pace::of(me, &names);
+            let pace = PollPosition::of(me, &names);
             let next = move |now: &u64| Some(now + ms(pace.next_poll(*now, has_schedules)));
             std::iter::successors(Some(0), next).skip(1).take_while(|now| *now <= 60_000)
         };
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_take_turns_at_polling() {
+    fn nodes_poll_in_rotation() {
         let every = |step: u64| (1..=60_000 / step).map(|n| n * step).collect::<Vec<_>>();
         for nodes in [1, 3, 20] {
             assert_eq!(polls(nodes, true), every(1_000), "{nodes}");

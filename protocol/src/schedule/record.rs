@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ticks::{CatchUp, Plan};
+use super::ticks::{CatchUp, TickPlan};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, schedule_origin};
 use crate::store::{Insert, NewJob, ScheduleRow, SwapSchedule};
@@ -26,7 +26,7 @@ pub enum ScheduleSource {
 
 /// The definition of a schedule: its job and its timing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Definition {
+pub struct ScheduleDefinition {
     /// The name of the schedule.
     pub name: String,
     /// The handler of its jobs.
@@ -43,7 +43,7 @@ pub struct Definition {
     pub job: Option<String>,
 }
 
-impl Definition {
+impl ScheduleDefinition {
     /// Returns the key of the schedule's row. It includes the handler, because different programs
     /// of one mesh may use the same name for different jobs.
     pub fn key(&self) -> String {
@@ -59,14 +59,14 @@ impl Definition {
 
 /// A tick or a manual trigger, with its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct ScheduleRun {
     /// The time of the tick or the trigger.
     pub at_ms: u64,
     /// The id of the job. Its timestamp is `at_ms`, from which [`JobSpec::tick_ms`] is derived.
     pub job: JobId,
 }
 
-impl Run {
+impl ScheduleRun {
     /// Turns `spec` into the job of this run.
     pub fn new_job(self, mut spec: JobSpec, affinity: NodeId) -> NewJob {
         (spec.id, spec.origin) = (self.job, schedule_origin());
@@ -80,7 +80,7 @@ impl Run {
 
 /// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TickOutcome {
     /// The run's job was stored.
     Enqueued,
     /// No job was stored, because the contained unfinished job has the same unique key.
@@ -95,7 +95,7 @@ pub fn edit(
     key: String,
     expected: Option<i64>,
     version: i64,
-    record: Option<&Record>,
+    record: Option<&ScheduleRecord>,
     jobs: Vec<NewJob>,
 ) -> SwapSchedule {
     let record = record.map(|it| serde_json::to_string(it).expect("a record has only JSON types"));
@@ -107,9 +107,9 @@ pub fn edit(
 
 /// A schedule as the store keeps it, in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct ScheduleRecord {
     /// The schedule's job and timing.
-    pub definition: Definition,
+    pub definition: ScheduleDefinition,
     /// One of the nodes that declare the definition. If it stops, another of them takes over.
     pub declarer: Option<NodeId>,
     /// All ticks up to this time have been enqueued or skipped.
@@ -117,25 +117,25 @@ pub struct Record {
     /// When the schedule was paused, if it is paused.
     pub paused_ms: Option<u64>,
     /// A manual trigger whose job has not been enqueued yet.
-    pub trigger: Option<Run>,
+    pub trigger: Option<ScheduleRun>,
     /// The run that was enqueued last.
-    pub last_run: Option<Run>,
+    pub last_run: Option<ScheduleRun>,
     /// The most recent tick that was skipped.
     pub last_skipped_ms: Option<u64>,
     /// If the latest run was a duplicate, its time and the existing job with the same unique key.
     /// Nodes of earlier releases ignore and drop this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub duplicate: Option<Run>,
+    pub duplicate: Option<ScheduleRun>,
 }
 
-impl Record {
+impl ScheduleRecord {
     /// Decodes a row. Returns `None` if a later release or a manual edit has made it unreadable.
     pub fn decode(row: &ScheduleRow) -> Option<Self> {
         serde_json::from_str(&row.record).ok()
     }
 
     /// Creates a schedule, or redefines `stored`. Past ticks of a new timetable are never enqueued.
-    pub fn define(stored: Option<&Self>, definition: &Definition, now_ms: u64) -> Self {
+    pub fn define(stored: Option<&Self>, definition: &ScheduleDefinition, now_ms: u64) -> Self {
         let definition = definition.clone();
         let Some(stored) = stored else {
             return Self {
@@ -163,7 +163,7 @@ impl Record {
     /// while the new declarer is live.
     pub fn declare(
         stored: Option<&Self>,
-        definition: &Definition,
+        definition: &ScheduleDefinition,
         me: &NodeId,
         is_new: bool,
         is_live: impl Fn(&NodeId) -> bool,
@@ -184,7 +184,7 @@ impl Record {
     }
 
     /// Returns `true` if a node that has the declaration `own` runs this schedule.
-    pub fn is_run_with(&self, own: Option<&Definition>) -> bool {
+    pub fn is_run_with(&self, own: Option<&ScheduleDefinition>) -> bool {
         self.definition.source == ScheduleSource::Added || own == Some(&self.definition)
     }
 
@@ -200,9 +200,12 @@ impl Record {
 
     /// Records the ticks that `plan` skips, and returns the runs to [settle](Self::settle), in order:
     /// its ticks, then the trigger. The caller must settle at least the first one.
-    pub fn apply(&mut self, plan: Option<&Plan>) -> Vec<Run> {
-        let Definition { name, handler, .. } = &self.definition;
-        let run = |&at_ms| Run { at_ms, job: super::ticks::job_id(handler.as_str(), name, at_ms) };
+    pub fn apply(&mut self, plan: Option<&TickPlan>) -> Vec<ScheduleRun> {
+        let ScheduleDefinition { name, handler, .. } = &self.definition;
+        let run = |&at_ms| ScheduleRun {
+            at_ms,
+            job: super::ticks::job_id(handler.as_str(), name, at_ms),
+        };
         let ticks = plan.iter().flat_map(|plan| &plan.ticks);
         let runs = ticks.map(run).chain(self.trigger).collect();
         if let Some(plan) = plan {
@@ -215,14 +218,14 @@ impl Record {
     }
 
     /// Records the outcome of a trigger or tick. For a tick, also advances the cursor.
-    pub fn settle(&mut self, run: Run, fate: Fate) {
+    pub fn settle(&mut self, run: ScheduleRun, outcome: TickOutcome) {
         if self.trigger.take_if(|trigger| *trigger == run).is_none() {
             self.cursor_ms = run.at_ms;
         }
-        match fate {
-            Fate::Enqueued => (self.last_run, self.duplicate) = (Some(run), None),
-            Fate::Duplicate(job) => self.duplicate = Some(Run { job, ..run }),
-            Fate::Invalid => self.last_skipped_ms = Some(run.at_ms),
+        match outcome {
+            TickOutcome::Enqueued => (self.last_run, self.duplicate) = (Some(run), None),
+            TickOutcome::Duplicate(job) => self.duplicate = Some(ScheduleRun { job, ..run }),
+            TickOutcome::Invalid => self.last_skipped_ms = Some(run.at_ms),
         }
     }
 }
@@ -231,8 +234,8 @@ impl Record {
 mod tests {
     use super::*;
 
-    fn definition(cron: &str, source: ScheduleSource) -> Definition {
-        Definition {
+    fn definition(cron: &str, source: ScheduleSource) -> ScheduleDefinition {
+        ScheduleDefinition {
             name: "nightly".into(),
             handler: HandlerName::new("report").unwrap(),
             cron: cron.into(),
@@ -247,48 +250,53 @@ mod tests {
     fn newest_declaration_wins_while_its_node_is_live() {
         let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let [old, new] = ["old", "new"].map(|cron| definition(cron, ScheduleSource::Code));
-        let mut first = Record::declare(None, &old, &a, true, |_| true, 10).unwrap();
+        let mut first = ScheduleRecord::declare(None, &old, &a, true, |_| true, 10).unwrap();
         first.set_paused(true, 15);
-        assert_eq!(Record::declare(Some(&first), &old, &b, true, |_| true, 20), None);
+        assert_eq!(ScheduleRecord::declare(Some(&first), &old, &b, true, |_| true, 20), None);
 
-        let second = Record::declare(Some(&first), &new, &b, true, |_| true, 20).unwrap();
+        let second = ScheduleRecord::declare(Some(&first), &new, &b, true, |_| true, 20).unwrap();
         assert_eq!((second.cursor_ms, second.paused_ms), (20, Some(15)));
         assert!(second.is_run_with(Some(&new)));
         assert!(!second.is_run_with(Some(&old)) && !second.is_run_with(None));
-        assert_eq!(Record::declare(Some(&second), &old, &a, false, |_| true, 30), None);
+        assert_eq!(ScheduleRecord::declare(Some(&second), &old, &a, false, |_| true, 30), None);
 
-        let rolled_back = Record::declare(Some(&second), &old, &a, false, |it| *it == a, 30);
-        assert_eq!(rolled_back, Some(Record { cursor_ms: 30, ..first }));
+        let rolled_back =
+            ScheduleRecord::declare(Some(&second), &old, &a, false, |it| *it == a, 30);
+        assert_eq!(rolled_back, Some(ScheduleRecord { cursor_ms: 30, ..first }));
     }
 
     #[test]
     fn declaration_replaces_an_added_schedule_and_keeps_its_missed_ticks() {
         let a = NodeId::new("a").unwrap();
-        let added = Record::define(None, &definition("same", ScheduleSource::Added), 10);
+        let added = ScheduleRecord::define(None, &definition("same", ScheduleSource::Added), 10);
         assert!(added.is_run_with(None) && !added.is_declared(|_| true));
         let declared = definition("same", ScheduleSource::Settings);
-        let record = Record::declare(Some(&added), &declared, &a, false, |_| true, 20);
-        assert_eq!(record, Some(Record { definition: declared, declarer: Some(a), ..added }));
+        let record = ScheduleRecord::declare(Some(&added), &declared, &a, false, |_| true, 20);
+        assert_eq!(
+            record,
+            Some(ScheduleRecord { definition: declared, declarer: Some(a), ..added })
+        );
     }
 
     #[test]
     fn only_a_stored_job_counts_as_the_last_run() {
-        let mut record = Record::define(None, &definition("", ScheduleSource::Added), 10);
-        let trigger = Run { at_ms: 15, job: JobId::new() };
+        let mut record = ScheduleRecord::define(None, &definition("", ScheduleSource::Added), 10);
+        let trigger = ScheduleRun { at_ms: 15, job: JobId::new() };
         record.trigger = Some(trigger);
-        let runs = record.apply(Some(&Plan { skipped: None, ticks: vec![20, 30], cursor_ms: 30 }));
-        record.settle(runs[0], Fate::Enqueued);
+        let runs =
+            record.apply(Some(&TickPlan { skipped: None, ticks: vec![20, 30], cursor_ms: 30 }));
+        record.settle(runs[0], TickOutcome::Enqueued);
         assert_eq!((record.cursor_ms, record.trigger), (20, Some(trigger)));
-        record.settle(runs[1], Fate::Invalid);
-        record.settle(runs[2], Fate::Duplicate(runs[0].job));
+        record.settle(runs[1], TickOutcome::Invalid);
+        record.settle(runs[2], TickOutcome::Duplicate(runs[0].job));
         assert_eq!((record.cursor_ms, record.trigger), (30, None));
         assert_eq!((record.last_run, record.last_skipped_ms), (Some(runs[0]), Some(30)));
-        assert_eq!(record.duplicate, Some(Run { at_ms: 15, job: runs[0].job }));
+        assert_eq!(record.duplicate, Some(ScheduleRun { at_ms: 15, job: runs[0].job }));
     }
 
     #[test]
     fn only_the_end_of_a_pause_moves_the_cursor() {
-        let mut record = Record::define(None, &definition("", ScheduleSource::Added), 10);
+        let mut record = ScheduleRecord::define(None, &definition("", ScheduleSource::Added), 10);
         record.set_paused(false, 20);
         record.set_paused(true, 30);
         record.set_paused(true, 40);

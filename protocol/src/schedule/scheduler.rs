@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limits::{POLL_EMPTY_EVERY, RETRY_AFTER, SWEEP_PAUSE_MIN};
-use super::messages::{Call, Effect, Input, Program, Warning};
-use super::pace::{Pace, ms};
-use super::record::{self, Definition, Fate, Record, Run, ScheduleSource};
+use super::messages::{Effect, Input, ScheduleCall, ScheduleEvaluator, Warning};
+use super::pace::{PollPosition, ms};
+use super::record::{
+    self, ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, TickOutcome,
+};
 use super::ticks::{self, Timetable, is_rewound};
 use crate::id::NodeId;
 use crate::job::JobSpec;
@@ -24,15 +26,15 @@ use crate::store::{
 use crate::time::Instant;
 
 #[derive(Debug)]
-struct Declared {
-    definition: Definition,
+struct OwnDeclaration {
+    definition: ScheduleDefinition,
     /// Whether the node has yet to compare the declaration with the store.
     is_new: bool,
 }
 
 #[derive(Debug)]
 struct Cached<T> {
-    record: Record,
+    record: ScheduleRecord,
     /// `None` if this node cannot evaluate the definition.
     timetable: Option<T>,
     /// The first tick after the cursor, unless the schedule is paused.
@@ -41,19 +43,19 @@ struct Cached<T> {
 
 /// A pending swap, with the data needed to handle its response.
 #[derive(Debug)]
-struct Write {
-    record: Record,
+struct PendingSwap {
+    record: ScheduleRecord,
     is_edit: bool,
     /// Whether the write stores this node's declaration.
     declares: bool,
     /// The run whose job has a unique key, and the record without that run.
-    unique: Option<(Run, Record)>,
+    unique: Option<(ScheduleRun, ScheduleRecord)>,
     /// Logged if the swap wins.
     warnings: Vec<Warning>,
 }
 
-impl Write {
-    fn new(record: Record, is_edit: bool) -> Self {
+impl PendingSwap {
+    fn new(record: ScheduleRecord, is_edit: bool) -> Self {
         Self { record, is_edit, declares: false, unique: None, warnings: Vec::new() }
     }
 }
@@ -66,24 +68,24 @@ struct Sweep {
     /// Whether the previous sweep has failed.
     is_retry: bool,
     /// The declarations to store or withdraw.
-    edits: VecDeque<Write>,
+    edits: VecDeque<PendingSwap>,
     /// The keys of the schedules to advance. They are listed once the edits are written.
     due: Option<VecDeque<String>>,
     /// The swap in flight, and the version that it writes.
-    writing: Option<(Write, i64)>,
+    writing: Option<(PendingSwap, i64)>,
     /// The first error. A schedule that fails does not hold up the others.
     error: Option<StoreError>,
 }
 
 /// Runs the schedules on one node.
 #[derive(Debug)]
-pub struct Scheduler<P: Program> {
+pub struct Scheduler<P: ScheduleEvaluator> {
     me: NodeId,
     program: P,
     rng: fastrand::Rng,
     members: BTreeSet<NodeId>,
     ring: Arc<HashRing>,
-    declared: BTreeMap<String, Declared>,
+    declared: BTreeMap<String, OwnDeclaration>,
     edition: Option<i64>,
     /// The version of each row, including unreadable ones, which a declaration may overwrite.
     versions: BTreeMap<String, i64>,
@@ -96,9 +98,9 @@ pub struct Scheduler<P: Program> {
     effects: VecDeque<Effect>,
 }
 
-impl<P: Program> Scheduler<P> {
+impl<P: ScheduleEvaluator> Scheduler<P> {
     /// Creates the scheduler of the node `me`. Its first sweep is due at once.
-    pub fn new(me: NodeId, program: P, declared: Vec<Definition>, seed: u64) -> Self {
+    pub fn new(me: NodeId, program: P, declared: Vec<ScheduleDefinition>, seed: u64) -> Self {
         let mut scheduler = Self {
             me,
             program,
@@ -118,14 +120,14 @@ impl<P: Program> Scheduler<P> {
         scheduler
     }
 
-    fn add_declarations(&mut self, definitions: Vec<Definition>) {
+    fn add_declarations(&mut self, definitions: Vec<ScheduleDefinition>) {
         for definition in definitions {
-            self.declared.insert(definition.key(), Declared { definition, is_new: true });
+            self.declared.insert(definition.key(), OwnDeclaration { definition, is_new: true });
         }
     }
 
-    fn pace(&self) -> Pace {
-        Pace::of(&self.me, &self.members)
+    fn pace(&self) -> PollPosition {
+        PollPosition::of(&self.me, &self.members)
     }
 
     /// Estimates the store's time, to decide when to read it again.
@@ -143,7 +145,7 @@ impl<P: Program> Scheduler<P> {
     }
 
     /// Returns when this node has to act on a schedule, if it runs that schedule.
-    fn due_ms(&self, key: &str, pace: Pace) -> Option<u64> {
+    fn due_ms(&self, key: &str, pace: PollPosition) -> Option<u64> {
         let Cached { record, next_ms, .. } = self.cached.get(key)?;
         if !record.is_run_with(self.declared.get(key).map(|own| &own.definition)) {
             return None;
@@ -171,7 +173,7 @@ impl<P: Program> Scheduler<P> {
         let began = if is_retry { self.sweep.began } else { now };
         self.sweep = Sweep { began, is_retry, ..Sweep::default() };
         let keys = self.due_keys(self.estimated_ms(now));
-        self.call(Call::Read(ReadSchedules { known: self.edition, keys }));
+        self.call(ScheduleCall::Read(ReadSchedules { known: self.edition, keys }));
     }
 
     fn end_sweep(&mut self, now: Instant) {
@@ -189,11 +191,11 @@ impl<P: Program> Scheduler<P> {
         self.wake = Some(now + pause);
     }
 
-    fn call(&mut self, call: Call) {
-        self.effects.push_back(Effect::Call(call));
+    fn call(&mut self, call: ScheduleCall) {
+        self.effects.push_back(Effect::Store(call));
     }
 
-    fn has_read(&mut self, now: Instant, read: Schedules) {
+    fn on_read(&mut self, now: Instant, read: Schedules) {
         self.clock = (read.now_ms, now);
         if self.edition.replace(read.edition) != Some(read.edition) {
             let keys: BTreeSet<&String> = read.rows.iter().map(|row| &row.key).collect();
@@ -202,7 +204,7 @@ impl<P: Program> Scheduler<P> {
         }
         for row in read.rows {
             if self.versions.get(&row.key) != Some(&row.version) {
-                let record = Record::decode(&row);
+                let record = ScheduleRecord::decode(&row);
                 self.remember(row.key, row.version, record);
             }
         }
@@ -211,14 +213,14 @@ impl<P: Program> Scheduler<P> {
         let own = self.declared.keys().filter_map(|key| self.cached.get(key));
         let mut declarers = own.filter_map(|it| it.record.declarer.as_ref());
         if declarers.any(|node| *node != self.me && !self.members.contains(node)) {
-            self.call(Call::Leases);
+            self.call(ScheduleCall::Leases);
         } else {
             self.declare(&BTreeSet::new());
             self.proceed(now);
         }
     }
 
-    fn remember(&mut self, key: String, version: i64, record: Option<Record>) {
+    fn remember(&mut self, key: String, version: i64, record: Option<ScheduleRecord>) {
         self.versions.insert(key.clone(), version);
         let before = self.cached.remove(&key);
         let Some(record) = record else {
@@ -241,15 +243,17 @@ impl<P: Program> Scheduler<P> {
         let is_live = |it: &NodeId| it == me || self.members.contains(it) || leased.contains(it);
         for (key, own) in &mut self.declared {
             let stored = self.cached.get(key).map(|it| &it.record);
-            let record = Record::declare(stored, &own.definition, me, own.is_new, is_live, now_ms);
+            let record =
+                ScheduleRecord::declare(stored, &own.definition, me, own.is_new, is_live, now_ms);
             own.is_new &= record.is_some();
-            let write = record.map(|record| Write { declares: true, ..Write::new(record, true) });
+            let write = record
+                .map(|record| PendingSwap { declares: true, ..PendingSwap::new(record, true) });
             self.sweep.edits.extend(write);
         }
         for (key, Cached { record, .. }) in &self.cached {
             if record.declarer.as_ref() == Some(me) && !self.declared.contains_key(key) {
-                let withdrawn = Record { declarer: None, ..record.clone() };
-                self.sweep.edits.push_back(Write::new(withdrawn, true));
+                let withdrawn = ScheduleRecord { declarer: None, ..record.clone() };
+                self.sweep.edits.push_back(PendingSwap::new(withdrawn, true));
             }
         }
     }
@@ -269,17 +273,18 @@ impl<P: Program> Scheduler<P> {
     }
 
     /// Returns the swap that enqueues the due ticks and the trigger of one schedule.
-    fn advance(&self, cached: &Cached<P::Timetable>) -> (Write, Vec<NewJob>) {
+    fn advance(&self, cached: &Cached<P::Timetable>) -> (PendingSwap, Vec<NewJob>) {
         let (now_ms, read_at) = self.clock;
-        let (Record { definition, cursor_ms, paused_ms, .. }, mut jobs) = (&cached.record, vec![]);
+        let (ScheduleRecord { definition, cursor_ms, paused_ms, .. }, mut jobs) =
+            (&cached.record, vec![]);
         let (name, catch_up) = (&definition.name, definition.catch_up);
         let waited = read_at.saturating_since(self.sweep.began);
         let ticks = cached.timetable.as_ref().filter(|_| paused_ms.is_none());
         let plan = ticks.map(|ticks| ticks::plan(ticks, catch_up, *cursor_ms, now_ms, waited));
-        let mut write = Write::new(cached.record.clone(), false);
+        let mut write = PendingSwap::new(cached.record.clone(), false);
         for run in write.record.apply(plan.as_ref()) {
             let Some(spec) = self.program.job(definition, run.at_ms, now_ms) else {
-                write.record.settle(run, Fate::Invalid);
+                write.record.settle(run, TickOutcome::Invalid);
                 continue;
             };
             // A job with a unique key needs a swap of its own. The next sweep continues after it.
@@ -290,7 +295,7 @@ impl<P: Program> Scheduler<P> {
                 write.unique = Some((run, write.record.clone()));
             }
             jobs.push(self.place(run, spec));
-            write.record.settle(run, Fate::Enqueued);
+            write.record.settle(run, TickOutcome::Enqueued);
             if write.unique.is_some() {
                 break;
             }
@@ -307,21 +312,21 @@ impl<P: Program> Scheduler<P> {
         (write, jobs)
     }
 
-    fn place(&self, run: Run, spec: JobSpec) -> NewJob {
+    fn place(&self, run: ScheduleRun, spec: JobSpec) -> NewJob {
         let owner = spec.key.as_deref().and_then(|key| self.ring.owner_of(key));
         let affinity = owner.unwrap_or(&self.me).clone();
         run.new_job(spec, affinity)
     }
 
-    fn write(&mut self, write: Write, jobs: Vec<NewJob>) {
+    fn write(&mut self, write: PendingSwap, jobs: Vec<NewJob>) {
         let (key, version) = (write.record.definition.key(), self.rng.i64(1..));
         let expected = self.versions.get(&key).copied();
         let edit = record::edit(key, expected, version, Some(&write.record), jobs);
-        self.call(Call::Swap(SwapSchedule { is_edit: write.is_edit, ..edit }));
+        self.call(ScheduleCall::Swap(SwapSchedule { is_edit: write.is_edit, ..edit }));
         self.sweep.writing = Some((write, version));
     }
 
-    fn has_written(&mut self, now: Instant, response: StoreResult<Swapped>) {
+    fn on_swapped(&mut self, now: Instant, response: StoreResult<Swapped>) {
         let Some((mut write, version)) = self.sweep.writing.take() else { return };
         match (response, write.unique.take()) {
             (Ok(Swapped::Yes), _) => {
@@ -333,8 +338,8 @@ impl<P: Program> Scheduler<P> {
                 self.remember(key, version, Some(write.record));
             }
             (Ok(Swapped::KeyHeld(holder)), Some((run, mut record))) => {
-                record.settle(run, Fate::Duplicate(holder));
-                return self.write(Write { record, ..write }, Vec::new());
+                record.settle(run, TickOutcome::Duplicate(holder));
+                return self.write(PendingSwap { record, ..write }, Vec::new());
             }
             // Another write came first, so the next sweep reads all schedules.
             (Ok(_), _) => self.edition = None,
@@ -344,7 +349,7 @@ impl<P: Program> Scheduler<P> {
     }
 }
 
-impl<P: Program> Machine for Scheduler<P> {
+impl<P: ScheduleEvaluator> Machine for Scheduler<P> {
     type Input = Input;
     type Effect = Effect;
 
@@ -356,7 +361,7 @@ impl<P: Program> Machine for Scheduler<P> {
                 self.add_declarations(definitions);
             }
             Input::Sweep => self.start_sweep(now),
-            Input::Read(Ok(read)) => self.has_read(now, read),
+            Input::Read(Ok(read)) => self.on_read(now, read),
             Input::Read(Err(error)) => {
                 self.sweep.error = Some(error);
                 self.end_sweep(now);
@@ -368,7 +373,7 @@ impl<P: Program> Machine for Scheduler<P> {
                 }
                 self.proceed(now);
             }
-            Input::Swapped(response) => self.has_written(now, response),
+            Input::Swapped(response) => self.on_swapped(now, response),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::limits::{CATCH_UP_DEFAULT, CATCH_UP_MAX, CLOCK_STEP_MAX, GRACE, TICKS_PER_STEP};
+use super::limits::{CATCH_UP_DEFAULT, CATCH_UP_MAX, CLOCK_STEP_MAX, GRACE, TICKS_PER_SWAP};
 use super::pace::ms;
 use crate::id::JobId;
 
@@ -88,7 +88,7 @@ impl TryFrom<String> for CatchUp {
 
 /// The past ticks that one transaction enqueues or skips.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct TickPlan {
     /// The first and the last of the ticks that are skipped.
     pub skipped: Option<(u64, u64)>,
     /// The ticks to enqueue, oldest first. If more are due, the next plan continues with them.
@@ -113,9 +113,9 @@ pub fn plan(
     cursor_ms: u64,
     now_ms: u64,
     waited: Duration,
-) -> Plan {
+) -> TickPlan {
     if is_rewound(cursor_ms, now_ms) {
-        return Plan { skipped: None, ticks: Vec::new(), cursor_ms: now_ms };
+        return TickPlan { skipped: None, ticks: Vec::new(), cursor_ms: now_ms };
     }
     let since = |from: u64| {
         std::iter::successors(timetable.after(from), |tick| timetable.after(*tick))
@@ -137,8 +137,8 @@ pub fn plan(
         }
         skipped = timetable.after(cursor_ms).map(|first| (first, from));
     }
-    let ticks: Vec<u64> = since(from).take(TICKS_PER_STEP).collect();
-    Plan { skipped, cursor_ms: ticks.last().copied().unwrap_or(from), ticks }
+    let ticks: Vec<u64> = since(from).take(TICKS_PER_SWAP).collect();
+    TickPlan { skipped, cursor_ms: ticks.last().copied().unwrap_or(from), ticks }
 }
 
 /// Returns the id of a tick's job. Nodes that predate stored schedules derive the same id, and rely
@@ -197,14 +197,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_large_step_back_resets_the_cursor() {
+    fn cursor_is_reset_only_if_the_clock_is_set_far_back() {
         let at = |now| plan(&Every(HOUR), CatchUp::Latest, 9 * HOUR, now, Duration::ZERO);
-        assert_eq!(at(6 * HOUR), Plan { skipped: None, ticks: vec![], cursor_ms: 9 * HOUR });
-        assert_eq!(at(5 * HOUR), Plan { skipped: None, ticks: vec![], cursor_ms: 5 * HOUR });
+        assert_eq!(at(6 * HOUR), TickPlan { skipped: None, ticks: vec![], cursor_ms: 9 * HOUR });
+        assert_eq!(at(5 * HOUR), TickPlan { skipped: None, ticks: vec![], cursor_ms: 5 * HOUR });
     }
 
     #[test]
-    fn years_of_missed_seconds_are_not_visited() {
+    fn planning_skips_years_of_missed_ticks_without_iterating_them() {
         let now = 500_000 * HOUR;
         let plan = plan(&Every(1_000), CatchUp::Skip, 0, now, Duration::ZERO);
         assert_eq!((plan.skipped, plan.ticks.len()), (Some((1_000, now - 31_000)), 31));

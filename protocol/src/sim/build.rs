@@ -9,9 +9,9 @@ use crate::membership::records::Records;
 use crate::sim::invariants;
 use crate::sim::jobs::JobsConfig;
 use crate::sim::network::Faults;
-use crate::sim::state::{Clients, JobsWorld, Links};
-use crate::sim::store::{StoreFaults, StoreParty};
-use crate::sim::tally::Tally;
+use crate::sim::state::{Clients, JobsWorld, StealConnections};
+use crate::sim::store::{SimStore, StoreFaults};
+use crate::sim::tally::MembershipTally;
 use crate::sim::world::World;
 
 impl World {
@@ -20,7 +20,7 @@ impl World {
     /// # Panics
     /// Panics if `config` is invalid.
     pub fn new(seed: u64, config: SwimConfig, faults: Faults) -> Self {
-        Self::of(seed, config, faults, invariants::all(), None)
+        Self::of(seed, config, faults, invariants::of_membership(), None)
     }
 
     /// Creates and starts `count` hosts named `n0`, `n1` and so on. All use the first host as their
@@ -44,7 +44,7 @@ impl World {
         parts: Parts,
     ) -> Self {
         let mut world = Self::of(seed, config, faults, Vec::new(), None);
-        world.tally = Some(Box::new(Tally::new(count)));
+        world.tally = Some(Box::new(MembershipTally::new(count)));
         world.records = Records::shared();
         world.parts = parts;
         for i in 0..count {
@@ -64,14 +64,15 @@ impl World {
     ) -> Self {
         let jobs = JobsWorld {
             config,
-            store: StoreParty::new(StoreFaults::none()),
-            links: Links::default(),
+            store: SimStore::new(StoreFaults::none()),
+            links: StealConnections::default(),
             clients: Clients::default(),
-            steal_steps: Vec::new(),
+            steal_phases: Vec::new(),
             requests: None,
             is_one_machine: false,
         };
-        let invariants = invariants::all().into_iter().chain(invariants::of_jobs()).collect();
+        let invariants =
+            invariants::of_membership().into_iter().chain(invariants::of_jobs()).collect();
         let mut world = Self::of(seed, swim, faults, invariants, Some(jobs));
         for i in 0..count {
             world.add(&format!("n{i}"), &["10.0.0.1:7946"]);

@@ -9,14 +9,14 @@ const MILLION: u128 = 1_000_000;
 /// A host's monotonic clock, which keeps running while the host is paused. Each host has its own
 /// offset and drift.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Clock {
+pub(super) struct HostClock {
     /// The clock's reading when the simulation starts.
     pub(super) offset: Duration,
     /// How much the clock gains, in microseconds per second.
     pub(super) fast_ppm: u32,
 }
 
-impl Clock {
+impl HostClock {
     /// Returns the clock's reading at the simulation time `now`.
     pub(super) fn at(self, now: Instant) -> Instant {
         now + self.gained_by(now) + self.offset
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn a_wake_up_is_never_early() {
         for fast_ppm in [0, 1, 999, 1_000] {
-            let clock = Clock { offset: Duration::from_micros(77), fast_ppm };
+            let clock = HostClock { offset: Duration::from_micros(77), fast_ppm };
             for us in [77, 78, 1_000, 1_000_001, 59_999_999] {
                 let shown = Instant::from_micros(us);
                 let wake = clock.world_time(shown);

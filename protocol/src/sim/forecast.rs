@@ -32,7 +32,7 @@ const RESTART_PERIODS: u32 = 10;
 /// The maximum number of members that crash.
 const CRASHES_MAX: usize = 50;
 /// The duration of the partition, in suspicion timeouts.
-const CUT_OFF_SUSPICIONS: u32 = 10;
+const PARTITION_SUSPICIONS: u32 = 10;
 
 /// The mesh to simulate, and the faults to inject.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ pub struct Forecast {
 
 /// The progress of a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Progress {
+pub struct ForecastProgress {
     /// The name of the current phase.
     pub doing: &'static str,
     /// The completed fraction of the phase, if known.
@@ -107,17 +107,23 @@ pub struct Progress {
 ///
 /// # Panics
 /// Panics if the members' settings are invalid.
-pub fn run(cluster: &Cluster, seed: u64, progress: &mut dyn FnMut(Progress)) -> Forecast {
+pub fn run(cluster: &Cluster, seed: u64, progress: &mut dyn FnMut(ForecastProgress)) -> Forecast {
     let faults = Faults { loss: cluster.loss, ..Faults::none() };
     let world = World::large(seed, cluster.swim.clone(), faults, cluster.nodes, cluster.parts);
     let rng = fastrand::Rng::with_seed(!seed);
-    let mut run =
-        Run { cluster, world, rng, to_do: BinaryHeap::new(), progress, seen: Forecast::default() };
+    let mut run = ForecastRun {
+        cluster,
+        world,
+        rng,
+        to_do: BinaryHeap::new(),
+        progress,
+        seen: Forecast::default(),
+    };
     run.join();
     if run.seen.full_membership.is_some() {
-        run.stand();
+        run.run_steady_state();
         run.crash_some();
-        run.cut_some_off();
+        run.partition_some();
     }
     let tally = run.world.tally.take().unwrap_or_default();
     run.seen.false_positives = tally.false_deaths;
@@ -125,18 +131,18 @@ pub fn run(cluster: &Cluster, seed: u64, progress: &mut dyn FnMut(Progress)) -> 
     run.seen
 }
 
-struct Run<'a> {
+struct ForecastRun<'a> {
     cluster: &'a Cluster,
     world: World,
     rng: fastrand::Rng,
-    to_do: BinaryHeap<Reverse<(Instant, Act)>>,
-    progress: &'a mut dyn FnMut(Progress),
+    to_do: BinaryHeap<Reverse<(Instant, MemberFault)>>,
+    progress: &'a mut dyn FnMut(ForecastProgress),
     seen: Forecast,
 }
 
 /// A scheduled fault or recovery of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Act {
+enum MemberFault {
     Stall(HostIx),
     Resume(HostIx),
     Lag(HostIx),
@@ -144,7 +150,7 @@ enum Act {
     Restart(HostIx),
 }
 
-impl Run<'_> {
+impl ForecastRun<'_> {
     fn period(&self) -> Duration {
         self.cluster.swim.protocol_period
     }
@@ -155,54 +161,56 @@ impl Run<'_> {
         Duration::from_micros(self.rng.u64(period / 1_000..=period * u64::from(periods)))
     }
 
-    fn later(&mut self, after: Duration, act: Act) {
+    fn later(&mut self, after: Duration, act: MemberFault) {
         self.to_do.push(Reverse((self.world.now() + after, act)));
     }
 
     /// Advances the simulation by `time`, applying the scheduled faults.
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let end = self.world.now() + time;
         while let Some(&Reverse((at, act))) = self.to_do.peek()
             && at <= end
         {
             self.to_do.pop();
             self.world.run_for(at.saturating_since(self.world.now()));
-            self.take(act);
+            self.apply(act);
         }
         self.world.run_for(end.saturating_since(self.world.now()));
     }
 
-    fn take(&mut self, act: Act) {
+    fn apply(&mut self, act: MemberFault) {
         let (of, is_up) = match act {
-            Act::Stall(of) | Act::Resume(of) | Act::Lag(of) | Act::Leave(of) | Act::Restart(of) => {
-                (of, self.world.hosts()[of].machines.is_some())
-            }
+            MemberFault::Stall(of)
+            | MemberFault::Resume(of)
+            | MemberFault::Lag(of)
+            | MemberFault::Leave(of)
+            | MemberFault::Restart(of) => (of, self.world.hosts()[of].machines.is_some()),
         };
         match act {
-            Act::Stall(_) if is_up => {
+            MemberFault::Stall(_) if is_up => {
                 self.world.pause(of);
                 let lasts = self.within(STALL_PERIODS_MAX);
-                self.later(lasts, Act::Resume(of));
+                self.later(lasts, MemberFault::Resume(of));
             }
-            Act::Resume(_) if is_up => {
+            MemberFault::Resume(_) if is_up => {
                 self.world.resume(of);
                 let runs = self.within(STALL_PERIODS_MAX);
-                self.later(runs, Act::Stall(of));
+                self.later(runs, MemberFault::Stall(of));
             }
-            Act::Lag(_) if is_up => {
+            MemberFault::Lag(_) if is_up => {
                 let lags = self.world.set_lag(of, Duration::ZERO).is_zero();
                 if lags {
                     let lag = self.within(LAG_PERIODS_MAX);
                     self.world.set_lag(of, lag);
                 }
                 let lasts = self.within(LAG_PERIODS_MAX);
-                self.later(lasts, Act::Lag(of));
+                self.later(lasts, MemberFault::Lag(of));
             }
-            Act::Leave(_) if is_up => {
+            MemberFault::Leave(_) if is_up => {
                 self.world.leave(of);
-                self.later(RESTART_PERIODS * self.period(), Act::Restart(of));
+                self.later(RESTART_PERIODS * self.period(), MemberFault::Restart(of));
             }
-            Act::Restart(_) => {
+            MemberFault::Restart(_) => {
                 self.end(of);
                 self.world.start(of);
             }
@@ -234,9 +242,9 @@ impl Run<'_> {
                 return Some(since);
             }
             if tenth % 10 == 0 {
-                (self.progress)(Progress { doing, done: known });
+                (self.progress)(ForecastProgress { doing, done: known });
             }
-            self.pass(self.period() / 10);
+            self.advance(self.period() / 10);
         }
         None
     }
@@ -247,23 +255,23 @@ impl Run<'_> {
     }
 
     /// Picks a random fraction of the members, excluding the seed node.
-    fn some(&mut self, share: f64) -> Vec<HostIx> {
+    fn pick_members(&mut self, share: f64) -> Vec<HostIx> {
         let mut others: Vec<HostIx> = (1..self.cluster.nodes).collect();
         self.rng.shuffle(&mut others);
         others.truncate((share * self.cluster.nodes as f64).round() as usize);
         others
     }
 
-    fn stand(&mut self) {
-        self.pass(SETTLE_PERIODS * self.period());
-        let stalled = self.some(self.cluster.stalled);
+    fn run_steady_state(&mut self) {
+        self.advance(SETTLE_PERIODS * self.period());
+        let stalled = self.pick_members(self.cluster.stalled);
         for &host in &stalled {
             let after = self.within(STALL_PERIODS_MAX);
-            self.later(after, Act::Stall(host));
+            self.later(after, MemberFault::Stall(host));
         }
-        for host in self.some(self.cluster.lagging) {
+        for host in self.pick_members(self.cluster.lagging) {
             let after = self.within(LAG_PERIODS_MAX);
-            self.later(after, Act::Lag(host));
+            self.later(after, MemberFault::Lag(host));
         }
         let lasts = self.cluster.periods * self.period();
         let minutes = lasts.as_secs_f64() / 60.0;
@@ -272,14 +280,14 @@ impl Run<'_> {
             let (host, after) =
                 (self.rng.usize(1..self.cluster.nodes), self.within(self.cluster.periods));
             if !stalled.contains(&host) {
-                self.later(after, Act::Leave(host));
+                self.later(after, MemberFault::Leave(host));
             }
         }
         let (messages, bytes) = (self.world.messages(), self.world.bytes());
         for period in 0..self.cluster.periods {
             let done = f64::from(period) / f64::from(self.cluster.periods);
-            (self.progress)(Progress { doing: "standing", done });
-            self.pass(self.period());
+            (self.progress)(ForecastProgress { doing: "standing", done });
+            self.advance(self.period());
         }
         let node_seconds = (lasts.as_secs_f64() * self.cluster.nodes as f64).max(f64::MIN_POSITIVE);
         self.seen.messages_per_s = (self.world.messages() - messages) as f64 / node_seconds;
@@ -294,7 +302,7 @@ impl Run<'_> {
     fn crash_some(&mut self) {
         let mut left = (self.cluster.nodes / 20).clamp(1, CRASHES_MAX);
         let all = left;
-        for host in self.some(1.0) {
+        for host in self.pick_members(1.0) {
             if left == 0 {
                 break;
             }
@@ -302,8 +310,11 @@ impl Run<'_> {
                 continue;
             }
             let pause = self.within(2);
-            self.pass(pause);
-            (self.progress)(Progress { doing: "crashing", done: (all - left) as f64 / all as f64 });
+            self.advance(pause);
+            (self.progress)(ForecastProgress {
+                doing: "crashing",
+                done: (all - left) as f64 / all as f64,
+            });
             let now = self.world.now();
             self.world.crash(host);
             if let Some(mut tally) = self.world.tally.take() {
@@ -319,8 +330,8 @@ impl Run<'_> {
         };
         while unknown(&self.world) > 0 && self.world.now() < end {
             let done = 1.0 - unknown(&self.world) as f64 / all as f64;
-            (self.progress)(Progress { doing: "spreading the news", done });
-            self.pass(self.period());
+            (self.progress)(ForecastProgress { doing: "spreading the news", done });
+            self.advance(self.period());
         }
         let Some(tally) = &self.world.tally else { return };
         let seen = &mut self.seen;
@@ -336,13 +347,13 @@ impl Run<'_> {
         }
     }
 
-    fn cut_some_off(&mut self) {
+    fn partition_some(&mut self) {
         if self.cluster.cut_off == 0.0 {
             return;
         }
         // Stop the stalls, so that only healing is measured.
         self.to_do.clear();
-        self.world.calm();
+        self.world.clear_faults();
         self.world.network.faults.loss = self.cluster.loss;
         for host in 0..self.cluster.nodes {
             if self.world.hosts()[host].leaving {
@@ -352,16 +363,16 @@ impl Run<'_> {
         if self.until_full(JOIN_PERIODS_MAX, "calming down", false).is_none() {
             return;
         }
-        let apart = self.some(self.cluster.cut_off);
-        self.world.cut_off(&apart);
-        let lasts = CUT_OFF_SUSPICIONS * self.suspicion();
+        let apart = self.pick_members(self.cluster.cut_off);
+        self.world.partition_from_rest(&apart);
+        let lasts = PARTITION_SUSPICIONS * self.suspicion();
         let steps = 20;
         for step in 0..steps {
-            (self.progress)(Progress {
+            (self.progress)(ForecastProgress {
                 doing: "cut off",
                 done: f64::from(step) / f64::from(steps),
             });
-            self.pass(lasts / steps);
+            self.advance(lasts / steps);
         }
         self.world.network.unblock_all();
         self.seen.healed = self.until_full(JOIN_PERIODS_MAX, "healing", false);
@@ -391,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mesh_without_faults_calls_nobody_dead_and_notices_who_is() {
+    fn healthy_mesh_detects_a_crash_without_false_positives() {
         let it = forecast(&cluster(), 1);
         assert!(it.full_membership.is_some_and(|took| took < Duration::from_secs(5)), "{it:?}");
         assert_eq!((it.crashes, it.detected.len(), it.disseminated.len()), (1, 1, 1));
@@ -405,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_stall_restart_and_are_cut_off_come_back() {
+    fn mesh_recovers_from_stalls_restarts_and_a_partition() {
         let all = Cluster { loss: 0.05, stalled: 0.1, cut_off: 0.3, churn: 0.5, ..cluster() };
         let it = forecast(&all, 2);
         assert_eq!(it.false_positives_healthy, 0);

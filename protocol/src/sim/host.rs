@@ -8,9 +8,9 @@ use crate::id::{Generation, NodeId};
 use crate::load::Load;
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
-use crate::schedule::Definition;
-use crate::sim::clock::Clock;
-use crate::sim::jobs::{Kind, Part, Version};
+use crate::schedule::ScheduleDefinition;
+use crate::sim::clock::HostClock;
+use crate::sim::jobs::{JobKind, NodePart, Version};
 use crate::sim::machines::{Input, Machines};
 use crate::store::QueueSet;
 use crate::time::Instant;
@@ -22,15 +22,15 @@ pub type HostIx = usize;
 /// store, and from each peer.
 #[derive(Debug, Default)]
 pub(super) struct LastArrivals {
-    pub(super) between: BTreeMap<(Part, Part), Instant>,
-    pub(super) to_store: BTreeMap<Part, Instant>,
-    pub(super) from_store: BTreeMap<Part, Instant>,
+    pub(super) between: BTreeMap<(NodePart, NodePart), Instant>,
+    pub(super) to_store: BTreeMap<NodePart, Instant>,
+    pub(super) from_store: BTreeMap<NodePart, Instant>,
     pub(super) from_peers: BTreeMap<HostIx, Instant>,
 }
 
 /// The reason why a node stopped itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum HostExit {
     /// A newer process with the same node name is alive.
     Fenced(Generation),
     /// Another node already has this name.
@@ -47,19 +47,19 @@ pub struct Host {
     /// The seeds through which the node joins.
     pub seeds: Vec<String>,
     /// The kinds of job that the host's next process will run.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<JobKind>,
     /// The version of the durable actors in the host's next process, or `None` if it will host
     /// none.
     pub(super) actors: Option<Version>,
     /// The schedules that the host's next process will declare, or `None` if it will run no
     /// scheduler.
-    pub(super) schedules: Option<Vec<Definition>>,
+    pub(super) schedules: Option<Vec<ScheduleDefinition>>,
     /// The queues that the host's next process will be restricted to, if any.
     pub queues: QueueSet,
     /// The node's state machines, or `None` while the host is down.
     pub machines: Option<Machines>,
     /// Why the node stopped itself, if it did.
-    pub end: Option<End>,
+    pub end: Option<HostExit>,
     /// Whether this process was ever paused or partitioned.
     pub disturbed: bool,
     /// Whether this process was told to leave.
@@ -71,7 +71,7 @@ pub struct Host {
     /// The number of processes started on this host.
     pub process: u64,
     /// The host's monotonic clock, which differs from every other host's.
-    pub(super) clock: Clock,
+    pub(super) clock: HostClock,
     pub(super) paused: bool,
     /// The delay before the host handles incoming messages. Its timers are not delayed.
     pub(super) lag: Duration,
@@ -116,7 +116,12 @@ impl Host {
 }
 
 impl Host {
-    pub(super) fn new(id: NodeId, addr: SocketAddr, seeds: Vec<String>, kinds: Vec<Kind>) -> Self {
+    pub(super) fn new(
+        id: NodeId,
+        addr: SocketAddr,
+        seeds: Vec<String>,
+        kinds: Vec<JobKind>,
+    ) -> Self {
         Self {
             id,
             addr,
@@ -132,7 +137,7 @@ impl Host {
             events: Vec::new(),
             seeds_down: Vec::new(),
             process: 0,
-            clock: Clock::default(),
+            clock: HostClock::default(),
             paused: false,
             lag: Duration::ZERO,
             backlog: VecDeque::new(),

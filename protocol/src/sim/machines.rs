@@ -2,7 +2,7 @@
 
 use crate::id::Generation;
 use crate::jobs::lease;
-use crate::links::Observation;
+use crate::links::LinkObservation;
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::member::Member;
@@ -11,7 +11,7 @@ use crate::membership::{Detector, Members, SwimConfig, detector, members};
 use crate::sim::jobs::{self, Jobs};
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
-use crate::wire::stream::{Response, StealFrame};
+use crate::wire::stream::{GossipResponse, StealFrame};
 
 /// All state machines of one node.
 #[derive(Debug)]
@@ -54,19 +54,19 @@ pub enum Output {
 
 /// The state machine that awaits a stream's response, with its request id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waiter {
+pub enum StreamWaiter {
     /// The detector's stream ping.
     Detector(u64),
     /// A connection opened by the member table.
     Members(u64),
 }
 
-impl Waiter {
+impl StreamWaiter {
     /// Returns the input that delivers `result` to the waiting state machine.
-    pub(super) fn input(self, result: Result<(Sender, Response), DialError>) -> Input {
+    pub(super) fn input(self, result: Result<(Sender, GossipResponse), DialError>) -> Input {
         match self {
             Self::Detector(id) => {
-                let pong = result.ok().filter(|(_, response)| *response == Response::Pong);
+                let pong = result.ok().filter(|(_, response)| *response == GossipResponse::Pong);
                 let by = pong.map(|(by, _)| by);
                 Input::Detector(detector::Input::StreamPinged { id, by })
             }
@@ -121,7 +121,7 @@ impl Machines {
             }
             Input::Thief(request, from, frame) => {
                 if let Some(jobs) = &mut self.jobs {
-                    jobs.hear_thief(now, request, &from, frame);
+                    jobs.handle_thief_frame(now, request, &from, frame);
                 }
             }
             Input::Detector(input) => self.detector.handle(now, input),
@@ -132,7 +132,7 @@ impl Machines {
         {
             jobs.handle(
                 now,
-                jobs::Message::Leases(lease::Input::Link(Observation::Silent(silent))),
+                jobs::Message::Leases(lease::Input::Link(LinkObservation::Silent(silent))),
             );
         }
     }

@@ -29,10 +29,10 @@ mod tally;
 mod trace;
 mod world;
 
-pub use host::{End, Host, HostIx};
-pub use machines::{Input, Machines, Output, Waiter};
+pub use host::{Host, HostExit, HostIx};
+pub use machines::{Input, Machines, Output, StreamWaiter};
 pub use network::{Faults, Firewall, Network};
 pub use run::{RUNS, for_seeds};
-pub use state::{Order, Path, StealStep, Wanted};
-pub use store::{Applied, Change, Sabotage, StoreFaults};
-pub use world::{Invariant, Step, Swap, World};
+pub use state::{JobPlan, Path, StealPhase, SubmittedJob};
+pub use store::{Applied, RowChange, Sabotage, StoreFaults};
+pub use world::{Invariant, Swap, Transition, World};

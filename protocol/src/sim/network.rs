@@ -91,7 +91,7 @@ impl Network {
     }
 
     /// Partitions `hosts` from all other hosts.
-    pub fn set_apart(&mut self, hosts: impl IntoIterator<Item = usize>) {
+    pub fn partition(&mut self, hosts: impl IntoIterator<Item = usize>) {
         self.apart = hosts.into_iter().collect();
     }
 
@@ -129,10 +129,10 @@ impl Network {
             return Vec::new();
         }
         let copies = if rng.f64() < self.faults.duplication { 2 } else { 1 };
-        (0..copies).map(|_| self.way(rng)).collect()
+        (0..copies).map(|_| self.one_way_delay(rng)).collect()
     }
 
-    fn way(&self, rng: &mut fastrand::Rng) -> Duration {
+    fn one_way_delay(&self, rng: &mut fastrand::Rng) -> Duration {
         let takes = within(rng, &self.faults.delay);
         if self.faults.tail > 0.0 && rng.f64() < self.faults.tail { 10 * takes } else { takes }
     }

@@ -49,7 +49,7 @@ impl<E> EventQueue<E> {
     }
 
     /// Advances the time to `end` without processing events.
-    pub(super) fn pass_until(&mut self, end: Instant) {
+    pub(super) fn advance_to(&mut self, end: Instant) {
         self.now = self.now.max(end);
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_by_time_and_then_by_their_planning() {
+    fn events_are_ordered_by_time_then_by_insertion() {
         let ms = Duration::from_millis;
         let mut queue = EventQueue::new();
         for (after, name) in [(20, 'c'), (10, 'a'), (10, 'b'), (40, 'd')] {
@@ -88,7 +88,7 @@ mod tests {
         let end = Instant::ZERO + ms(30);
         let came: Vec<char> = std::iter::from_fn(|| queue.pop_until(end)).collect();
         assert_eq!((came, queue.now()), (vec!['a', 'b', 'c'], Instant::ZERO + ms(20)));
-        queue.pass_until(end);
+        queue.advance_to(end);
         assert_eq!(queue.now(), end);
         assert_eq!(queue.pop_until(Instant::FAR_FUTURE), Some('d'));
     }

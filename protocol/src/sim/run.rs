@@ -26,7 +26,7 @@ pub fn for_seeds(default: u64, mut scenario: impl FnMut(u64)) {
         None => 1..=seeds(default, number("MESHWORK_SEEDS").unwrap_or(QUICK_RUNS)),
     };
     for seed in seeds {
-        let _replay = Replay(seed);
+        let _reporter = SeedReporter(seed);
         scenario(seed);
     }
 }
@@ -36,9 +36,9 @@ fn seeds(default: u64, runs: u64) -> u64 {
     (default.saturating_mul(runs) / RUNS).max(1)
 }
 
-struct Replay(u64);
+struct SeedReporter(u64);
 
-impl Drop for Replay {
+impl Drop for SeedReporter {
     #[allow(clippy::print_stderr, reason = "it tells the reader of a test what to type")]
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_scenario_has_its_part_of_the_runs() {
+    fn seed_count_scales_with_the_number_of_runs() {
         assert_eq!(
             [seeds(8, 1_000), seeds(8, 20_000), seeds(200, 100), seeds(8, 1)],
             [8, 160, 20, 1]

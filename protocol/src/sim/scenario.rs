@@ -11,7 +11,7 @@ use crate::sim::network::Faults;
 use crate::sim::world::World;
 
 /// A range of member numbers. Member 3 is named `n3`.
-pub type Numbers = Range<usize>;
+pub type MemberRange = Range<usize>;
 
 /// A mesh, and a sequence of faults and checks to run on it.
 #[derive(Clone, Debug)]
@@ -23,17 +23,17 @@ pub struct Scenario {
     /// The members' protocol period.
     pub period: Duration,
     /// The initial network conditions.
-    pub network: Link,
+    pub network: LinkQuality,
     /// The actions to perform, in order.
-    pub acts: Vec<Act>,
+    pub acts: Vec<ScenarioAction>,
     /// The allowed death declarations. In each pair, members in the first range may declare members
     /// in the second range dead.
-    pub deaths: Vec<(Numbers, Numbers)>,
+    pub deaths: Vec<(MemberRange, MemberRange)>,
 }
 
 /// The latency and loss of every link. On streams, loss causes delay instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Link {
+pub struct LinkQuality {
     /// The one-way latency.
     pub one_way: Duration,
     /// The fraction of datagrams that are lost, from 0 to 1.
@@ -42,7 +42,7 @@ pub struct Link {
 
 /// One action of a scenario: a fault, a wait or a check.
 #[derive(Clone, Debug)]
-pub enum Act {
+pub enum ScenarioAction {
     /// Waits for this many protocol periods.
     Pass(u32),
     /// Drops all traffic to a member.
@@ -52,20 +52,20 @@ pub enum Act {
     /// Restores all links.
     Heal,
     /// Pauses these members' processes.
-    Stop(Numbers),
+    Stop(MemberRange),
     /// Resumes these members' processes.
-    Continue(Numbers),
+    Continue(MemberRange),
     /// Kills these members' processes, without a graceful leave.
-    Kill(Numbers),
+    Kill(MemberRange),
     /// Waits for a condition, and fails after this many protocol periods.
-    Await(Seen, u32),
+    Await(ViewCondition, u32),
     /// Checks that no member is suspected for this many protocol periods.
     Calm(u32),
 }
 
 /// A condition on the members' views of the mesh.
 #[derive(Clone, Debug)]
-pub enum Seen {
+pub enum ViewCondition {
     /// Every running member sees exactly the running members, all alive.
     Everybody,
     /// A member sees nobody but itself.
@@ -78,22 +78,30 @@ const PERIOD: Duration = Duration::from_millis(100);
 
 /// Returns all scenarios.
 pub fn all() -> Vec<Scenario> {
-    let cut_off = vec![Act::Deafen(7), Act::Mute(7)];
-    let back = [Act::Heal, Act::Await(Seen::Everybody, 200), Act::Pass(50)];
-    let settle = [Act::Await(Seen::Everybody, 30), Act::Pass(30)];
-    let story = |acts: &[Act]| [&settle, acts, &back].concat();
+    let cut_off = vec![ScenarioAction::Deafen(7), ScenarioAction::Mute(7)];
+    let back = [
+        ScenarioAction::Heal,
+        ScenarioAction::Await(ViewCondition::Everybody, 200),
+        ScenarioAction::Pass(50),
+    ];
+    let settle = [ScenarioAction::Await(ViewCondition::Everybody, 30), ScenarioAction::Pass(30)];
+    let with_recovery = |acts: &[ScenarioAction]| [&settle, acts, &back].concat();
     let base = Scenario {
         name: "",
         members: 8,
         period: PERIOD,
-        network: Link::default(),
+        network: LinkQuality::default(),
         acts: Vec::new(),
         deaths: Vec::new(),
     };
-    let one_that = |name, members, act: Act| Scenario {
+    let one_that = |name, members, act: ScenarioAction| Scenario {
         name,
         members,
-        acts: story(&[act, Act::Await(Seen::Isolated(3), 20), Act::Pass(200)]),
+        acts: with_recovery(&[
+            act,
+            ScenarioAction::Await(ViewCondition::Isolated(3), 20),
+            ScenarioAction::Pass(200),
+        ]),
         deaths: vec![(3..4, 0..members), (0..members, 3..4)],
         ..base.clone()
     };
@@ -101,37 +109,51 @@ pub fn all() -> Vec<Scenario> {
         Scenario {
             name: "1 of 30 nodes is partitioned until it declares all others dead",
             members: 30,
-            acts: story(
+            acts: with_recovery(
                 &[
                     cut_off,
-                    vec![Act::Await(Seen::Isolated(7), 20), Act::Await(Seen::Nobody(7), 400)],
+                    vec![
+                        ScenarioAction::Await(ViewCondition::Isolated(7), 20),
+                        ScenarioAction::Await(ViewCondition::Nobody(7), 400),
+                    ],
                 ]
                 .concat(),
             ),
             deaths: vec![(7..8, 0..30), (0..30, 7..8)],
             ..base.clone()
         },
-        one_that("1 of 6 nodes can send but not receive", 6, Act::Deafen(3)),
-        one_that("1 of 10 nodes can send but not receive", 10, Act::Deafen(3)),
-        one_that("1 of 20 nodes can send but not receive", 20, Act::Deafen(3)),
-        one_that("1 of 8 nodes can receive but not send", 8, Act::Mute(3)),
+        one_that("1 of 6 nodes can send but not receive", 6, ScenarioAction::Deafen(3)),
+        one_that("1 of 10 nodes can send but not receive", 10, ScenarioAction::Deafen(3)),
+        one_that("1 of 20 nodes can send but not receive", 20, ScenarioAction::Deafen(3)),
+        one_that("1 of 8 nodes can receive but not send", 8, ScenarioAction::Mute(3)),
         Scenario {
             name: "4 of 8 nodes stall for 60 periods",
-            acts: story(&[Act::Stop(4..8), Act::Pass(60), Act::Continue(4..8)]),
+            acts: with_recovery(&[
+                ScenarioAction::Stop(4..8),
+                ScenarioAction::Pass(60),
+                ScenarioAction::Continue(4..8),
+            ]),
             deaths: vec![(0..4, 4..8)],
             ..base.clone()
         },
         Scenario {
             name: "one-way latency is 300 ms, more than half a period",
             period: 5 * PERIOD,
-            network: Link { one_way: Duration::from_millis(300), loss: 0.0 },
-            acts: vec![Act::Await(Seen::Everybody, 10), Act::Pass(20), Act::Calm(120)],
+            network: LinkQuality { one_way: Duration::from_millis(300), loss: 0.0 },
+            acts: vec![
+                ScenarioAction::Await(ViewCondition::Everybody, 10),
+                ScenarioAction::Pass(20),
+                ScenarioAction::Calm(120),
+            ],
             ..base.clone()
         },
         Scenario {
             name: "30 % of datagrams are lost",
-            network: Link { one_way: Duration::from_millis(1), loss: 0.3 },
-            acts: vec![Act::Await(Seen::Everybody, 200), Act::Pass(300)],
+            network: LinkQuality { one_way: Duration::from_millis(1), loss: 0.3 },
+            acts: vec![
+                ScenarioAction::Await(ViewCondition::Everybody, 200),
+                ScenarioAction::Pass(300),
+            ],
             ..base.clone()
         },
         Scenario {
@@ -142,7 +164,11 @@ pub fn all() -> Vec<Scenario> {
             // gossiping the death takes a few more.
             acts: [
                 &settle[..],
-                &[Act::Kill(48..64), Act::Await(Seen::Everybody, 60), Act::Pass(20)],
+                &[
+                    ScenarioAction::Kill(48..64),
+                    ScenarioAction::Await(ViewCondition::Everybody, 60),
+                    ScenarioAction::Pass(20),
+                ],
             ]
             .concat(),
             deaths: vec![(0..64, 48..64)],
@@ -168,7 +194,7 @@ impl Scenario {
     /// Returns a description if the event is an unexpected death.
     pub fn judge(&self, by: usize, event: &MembershipEvent) -> Result<(), String> {
         let dead = event.member.id.as_str().trim_start_matches('n').parse::<usize>();
-        let may = |(seer, mortal): &(Numbers, Numbers)| {
+        let may = |(seer, mortal): &(MemberRange, MemberRange)| {
             seer.contains(&by) && dead.as_ref().is_ok_and(|dead| mortal.contains(dead))
         };
         if event.change == Change::Died && !self.deaths.iter().any(may) {
@@ -185,7 +211,7 @@ impl Scenario {
     /// # Errors
     /// Returns a description of the first check that failed.
     pub fn simulate(&self, seed: u64) -> Result<(), String> {
-        let Link { one_way, loss } = self.network;
+        let LinkQuality { one_way, loss } = self.network;
         let jitter = (one_way / 30).max(Duration::from_micros(200));
         let faults = Faults {
             loss,
@@ -203,26 +229,26 @@ impl Scenario {
         Ok(())
     }
 
-    fn act(&self, world: &mut World, act: &Act) -> Result<(), String> {
+    fn act(&self, world: &mut World, act: &ScenarioAction) -> Result<(), String> {
         let others = |of: usize| (0..self.members).filter(move |other| *other != of);
         match act {
-            Act::Pass(periods) => world.run_for(*periods * self.period),
-            Act::Deafen(of) => others(*of).for_each(|other| world.cut(other, *of)),
-            Act::Mute(of) => others(*of).for_each(|other| world.cut(*of, other)),
-            Act::Heal => world.network.unblock_all(),
-            Act::Stop(who) => who.clone().for_each(|host| world.pause(host)),
-            Act::Continue(who) => who.clone().for_each(|host| world.resume(host)),
-            Act::Kill(who) => who.clone().for_each(|host| world.crash(host)),
-            Act::Await(seen, periods) => {
+            ScenarioAction::Pass(periods) => world.run_for(*periods * self.period),
+            ScenarioAction::Deafen(of) => others(*of).for_each(|other| world.cut(other, *of)),
+            ScenarioAction::Mute(of) => others(*of).for_each(|other| world.cut(*of, other)),
+            ScenarioAction::Heal => world.network.unblock_all(),
+            ScenarioAction::Stop(who) => who.clone().for_each(|host| world.pause(host)),
+            ScenarioAction::Continue(who) => who.clone().for_each(|host| world.resume(host)),
+            ScenarioAction::Kill(who) => who.clone().for_each(|host| world.crash(host)),
+            ScenarioAction::Await(seen, periods) => {
                 let took = world.run_until(*periods * self.period, |world| {
-                    seen.is_so(&running(world), |number| view(world, number))
+                    seen.is_met(&running(world), |number| view(world, number))
                 });
                 took.ok_or_else(|| {
                     let name = self.name;
                     format!("{name}: {seen:?} not within {periods} periods: {:?}", converged(world))
                 })?;
             }
-            Act::Calm(periods) => {
+            ScenarioAction::Calm(periods) => {
                 let from = world.now();
                 world.run_for(*periods * self.period);
                 let mut events = world.hosts().iter().flat_map(|host| &host.events);
@@ -241,15 +267,15 @@ fn running(world: &World) -> Vec<usize> {
     (0..world.hosts().len()).filter(|number| world.hosts()[*number].machines.is_some()).collect()
 }
 
-fn view(world: &World, number: usize) -> View {
+fn view(world: &World, number: usize) -> MeshView {
     let seen = world.hosts()[number].members().snapshot();
     let present = seen.members.iter().map(|member| (member.id.to_string(), member.state));
-    View { present: present.collect(), is_isolated: seen.is_isolated }
+    MeshView { present: present.collect(), is_isolated: seen.is_isolated }
 }
 
-impl Seen {
+impl ViewCondition {
     /// Checks the condition for the `running` nodes. Views are costly, so it requests only those that it needs.
-    pub fn is_so(&self, running: &[usize], view: impl Fn(usize) -> View) -> bool {
+    pub fn is_met(&self, running: &[usize], view: impl Fn(usize) -> MeshView) -> bool {
         let of = |number: &usize| running.contains(number).then(|| view(*number));
         match self {
             Self::Everybody => {
@@ -268,7 +294,7 @@ impl Seen {
 
 /// One member's view of the mesh.
 #[derive(Clone, Debug)]
-pub struct View {
+pub struct MeshView {
     /// The names and states of the present members, sorted by name.
     pub present: Vec<(String, MemberState)>,
     /// Whether the member reports that it is isolated.

@@ -12,12 +12,12 @@ use crate::jobs::steal::AskError;
 use crate::membership::members::DialError;
 use crate::schedule;
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Act, Call, Deed, JobsConfig, Kind, Play};
-use crate::sim::machines::{Input, Waiter};
-use crate::sim::store::StoreParty;
+use crate::sim::jobs::{AttemptAction, AttemptScript, JobKind, JobsConfig, LedgerOp, SimStoreCall};
+use crate::sim::machines::{Input, StreamWaiter};
+use crate::sim::store::SimStore;
 use crate::time::Instant;
 use crate::wire::datagram::{Datagram, Sender};
-use crate::wire::stream::{Request, Response};
+use crate::wire::stream::{GossipResponse, Request};
 
 /// A scheduled simulation event.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(super) enum Event {
     },
     Answered {
         stream: u64,
-        answer: Result<(Sender, Response), DialError>,
+        answer: Result<(Sender, GossipResponse), DialError>,
     },
     /// An event that concerns jobs.
     Jobs(JobsEvent),
@@ -54,9 +54,9 @@ pub(super) enum Event {
 #[derive(Debug)]
 pub(super) enum JobsEvent {
     /// A request arrives at the store.
-    Store { host: HostIx, process: u64, call: Box<Call> },
+    Store { host: HostIx, process: u64, call: Box<SimStoreCall> },
     /// A request of a scheduler arrives at the store.
-    Schedules { host: HostIx, process: u64, call: Box<schedule::messages::Call> },
+    Schedules { host: HostIx, process: u64, call: Box<schedule::messages::ScheduleCall> },
     /// An event on a connection between a thief and a victim.
     Link(LinkEvent),
     /// A client acts on one of its jobs.
@@ -67,13 +67,13 @@ pub(super) enum JobsEvent {
 #[derive(Debug)]
 pub(super) struct JobsWorld {
     pub(super) config: JobsConfig,
-    pub(super) store: StoreParty,
-    pub(super) links: Links,
+    pub(super) store: SimStore,
+    pub(super) links: StealConnections,
     pub(super) clients: Clients,
     /// A log of the steal phases reached, in order.
-    pub(super) steal_steps: Vec<(Instant, HostIx, StealStep)>,
+    pub(super) steal_phases: Vec<(Instant, HostIx, StealPhase)>,
     /// The requests that were sent to the store, once a test has asked to record them.
-    pub(super) requests: Option<Vec<(Instant, HostIx, Call)>>,
+    pub(super) requests: Option<Vec<(Instant, HostIx, SimStoreCall)>>,
     /// Whether the hosts can see each other's processes exit.
     pub(super) is_one_machine: bool,
 }
@@ -87,7 +87,7 @@ impl JobsWorld {
 
 /// A phase that a steal has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StealStep {
+pub enum StealPhase {
     /// The thief sent its request.
     RequestSent,
     /// The victim received the request.
@@ -115,7 +115,7 @@ pub enum StealStep {
 pub(super) struct Stream {
     pub(super) from: HostIx,
     pub(super) from_process: u64,
-    pub(super) waiter: Waiter,
+    pub(super) waiter: StreamWaiter,
     pub(super) to: HostIx,
     /// The process that took the request.
     pub(super) to_process: Option<u64>,
@@ -143,7 +143,7 @@ pub(super) struct Link {
 
 /// A request that awaits its answer.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct PendingSteal {
     pub(super) link: Link,
     pub(super) victim: NodeId,
     pub(super) seq: u32,
@@ -152,7 +152,7 @@ pub(super) struct Ask {
 #[derive(Debug)]
 pub(super) struct Connection {
     /// The thief's identity from the handshake.
-    pub(super) greeting: Sender,
+    pub(super) sender: Sender,
     /// When the latest frame arrives at the victim. `back` is the same for the thief.
     pub(super) there: Instant,
     pub(super) back: Instant,
@@ -160,9 +160,9 @@ pub(super) struct Connection {
 
 /// The connections that are open, and the requests on them.
 #[derive(Debug, Default)]
-pub(super) struct Links {
+pub(super) struct StealConnections {
     pub(super) open: BTreeMap<Link, Connection>,
-    pub(super) asks: BTreeMap<u64, Ask>,
+    pub(super) asks: BTreeMap<u64, PendingSteal>,
     pub(super) last_request: u64,
     /// When the last request was sent.
     pub(super) last_sent: Option<Instant>,
@@ -170,9 +170,9 @@ pub(super) struct Links {
 
 /// The description of a job that a simulated client submits.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct JobPlan {
     /// The scripted behaviour of the job's attempts.
-    pub play: Play,
+    pub play: AttemptScript,
     /// The tenant that owns the job.
     pub tenant: Tenant,
     /// The routing key.
@@ -182,30 +182,32 @@ pub struct Order {
     /// The delay from submission until the job is due.
     pub due_after: Duration,
     /// Whether the due time is given as a wall-clock time instead of a delay.
-    pub by_time_of_day: bool,
+    pub by_wall_clock: bool,
     /// The maximum number of attempts.
     pub max_attempts: u32,
     /// Whether the job is excluded from work stealing.
     pub pinned: bool,
     /// The kind of job, which determines the nodes that can run it.
-    pub kind: Kind,
+    pub kind: JobKind,
     /// The constraints on how the job runs.
     pub terms: Terms,
 }
 
-impl Default for Order {
+impl Default for JobPlan {
     /// Returns a job that is due at once, runs on any node, and succeeds after 20 ms.
     fn default() -> Self {
         Self {
-            play: Play { attempts: vec![(Duration::from_millis(20), Act::Succeed)] },
+            play: AttemptScript {
+                attempts: vec![(Duration::from_millis(20), AttemptAction::Succeed)],
+            },
             tenant: Tenant::default_tenant(),
             key: None,
             priority: 0,
             due_after: Duration::ZERO,
-            by_time_of_day: false,
+            by_wall_clock: false,
             max_attempts: 3,
             pinned: false,
-            kind: Kind::Common,
+            kind: JobKind::Common,
             terms: Terms::default(),
         }
     }
@@ -214,7 +216,7 @@ impl Default for Order {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ClientEvent {
     /// A client checks on its job.
-    Look(JobId),
+    Check(JobId),
     /// A client cancels its job.
     Cancel(JobId),
     /// A host's wall clock has reached the tick of this job.
@@ -235,9 +237,9 @@ pub(super) type Process = (HostIx, u64);
 
 /// A submitted job, as its client sees it.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct SubmittedJob {
     /// The description of the job.
-    pub order: Order,
+    pub order: JobPlan,
     /// When a node acknowledged the job.
     pub accepted: Option<Instant>,
     /// The job that the client awaits: this job, or the existing job that had its unique key.
@@ -247,13 +249,13 @@ pub struct Wanted {
     /// Whether the client was notified that the job is not in the store.
     pub unknown: bool,
     /// How many times the client received an outcome.
-    pub told: u32,
+    pub outcomes_received: u32,
     /// When the job's handler was first polled.
     pub begun: Option<Instant>,
     /// The host on which the job's handler was first polled.
     pub begun_on: Option<HostIx>,
     /// The delivery path and the operation, if the job is a message to an actor.
-    pub message: Option<(Path, Deed)>,
+    pub message: Option<(Path, LedgerOp)>,
     /// When the job was first submitted.
     pub sent: Instant,
     pub(super) due: Due,
@@ -264,7 +266,7 @@ pub struct Wanted {
 /// The jobs and waiters of all simulated clients.
 #[derive(Debug, Default)]
 pub(super) struct Clients {
-    pub(super) wanted: BTreeMap<JobId, Wanted>,
+    pub(super) wanted: BTreeMap<JobId, SubmittedJob>,
     pub(super) waiters: BTreeMap<WaiterId, JobId>,
     pub(super) last_waiter: u64,
 }

@@ -12,11 +12,11 @@ use crate::jobs::audit::Audit;
 use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Message, Reply, ToActors, ToDeque, ToHandler, ToStealer};
-use crate::store::mailbox::Tie;
+use crate::sim::jobs::{FlowReply, Message, SimStoreCall, ToActors, ToDeque, ToHandler, ToStealer};
+use crate::store::mailbox::ChildKind;
 use crate::store::{
-    Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, ReadSteps, Release,
-    Request, Standing, StepRecord, StoreError, StoreResult, StoreTime,
+    Apply, ClaimAndReport, ClaimStatus, CrashRule, Inserted, JobTable, LeaseRow, Leases, ReadSteps,
+    Release, Request, StepRecord, StoreError, StoreResult, StoreTime,
 };
 use crate::time::Instant;
 
@@ -86,31 +86,33 @@ pub enum Sabotage {
 
 /// One change of one job's row.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub struct RowChange {
     /// The job.
     pub job: JobId,
     /// The row before the change, or `None` if it was inserted.
-    pub before: Option<Standing>,
+    pub before: Option<ClaimStatus>,
     /// The row after the change, or `None` if it was deleted.
-    pub after: Option<Standing>,
+    pub after: Option<ClaimStatus>,
 }
 
 /// An applied request and its effects.
 #[derive(Debug)]
 pub struct Applied {
     /// The request.
-    pub call: Call,
+    pub call: SimStoreCall,
     /// The leases that existed before the request.
     pub leases: Vec<LeaseRow>,
     /// The rows that the request changed.
-    pub changes: Vec<Change>,
+    pub changes: Vec<RowChange>,
 }
 
 impl Applied {
     /// Returns `true` if the request has a turn that fires or voids the timer `job`.
     pub(super) fn ends_timer(&self, job: &JobId) -> bool {
         let mut turns = self.call.turns().iter();
-        turns.any(|it| it.voids.contains(job) || it.fires.iter().any(|(timer, _)| timer == job))
+        turns.any(|it| {
+            it.deleted_timers.contains(job) || it.fires.iter().any(|(timer, _)| timer == job)
+        })
     }
 
     /// Returns the jobs that the request created, in the order of their inserts.
@@ -123,7 +125,7 @@ impl Applied {
 
 /// The simulated store.
 #[derive(Debug)]
-pub(super) struct StoreParty {
+pub(super) struct SimStore {
     pub(super) table: JobTable,
     pub(super) faults: StoreFaults,
     /// The hosts that cannot reach the store.
@@ -142,16 +144,16 @@ pub(super) struct StoreParty {
     /// The time from which handlers must obey the current mesh-wide limits.
     pub(super) limits_apply_at: Instant,
     /// The parent of each child and compensation.
-    pub(super) tied: BTreeMap<JobId, (JobId, Tie)>,
+    pub(super) parents: BTreeMap<JobId, (JobId, ChildKind)>,
     /// The steps that each flow has discarded by continuing.
     pub(super) past_steps: BTreeMap<JobId, Vec<StepRecord>>,
     /// Every job that a request has tried to insert, with its insertion order and its last known
     /// row.
-    rows: BTreeMap<JobId, (usize, Option<Standing>)>,
+    rows: BTreeMap<JobId, (usize, Option<ClaimStatus>)>,
 }
 
 /// One request's access to the table, with its injected faults.
-struct Visit<'a> {
+struct TableAccess<'a> {
     table: Result<&'a mut JobTable, StoreError>,
     now: StoreTime,
     /// The error that the caller gets although the request is applied.
@@ -159,7 +161,7 @@ struct Visit<'a> {
     lists_runs: bool,
 }
 
-impl Visit<'_> {
+impl TableAccess<'_> {
     fn ask<R: Request>(&mut self, request: &R) -> StoreResult<R::Response>
     where
         JobTable: Apply<R>,
@@ -170,7 +172,7 @@ impl Visit<'_> {
     }
 }
 
-impl StoreParty {
+impl SimStore {
     pub(super) fn new(faults: StoreFaults) -> Self {
         let mut table = JobTable::new(StoreId::default(), CrashRule::default());
         table.take_written();
@@ -185,7 +187,7 @@ impl StoreParty {
             rolled_back: BTreeSet::new(),
             hosted: BTreeMap::new(),
             limits_apply_at: Instant::ZERO,
-            tied: BTreeMap::new(),
+            parents: BTreeMap::new(),
             past_steps: BTreeMap::new(),
             rows: BTreeMap::new(),
         }
@@ -199,7 +201,7 @@ impl StoreParty {
         self.token_floor += TOKEN_JUMP;
         self.table.fail_over(self.token_floor, is_loss_detected);
         for (job, (_, known)) in &mut self.rows {
-            let before = std::mem::replace(known, self.table.standing_of(job));
+            let before = std::mem::replace(known, self.table.status_of(job));
             if before.is_some() && known.is_none() {
                 self.rolled_back.insert(*job);
             }
@@ -208,30 +210,32 @@ impl StoreParty {
 
     /// Iterates over the jobs of which `job` is an attached descendant, nearest first.
     pub(super) fn ancestors(&self, job: &JobId) -> impl Iterator<Item = JobId> {
-        let parent = |job: &JobId| Some(self.tied.get(job).filter(|it| it.1 == Tie::Attached)?.0);
+        let parent =
+            |job: &JobId| Some(self.parents.get(job).filter(|it| it.1 == ChildKind::Attached)?.0);
         std::iter::successors(parent(job), parent)
     }
 
     /// Returns the status of a job's row.
-    pub(super) fn standing(&self, job: &JobId) -> Option<Standing> {
-        self.table.standing_of(job)
+    pub(super) fn status(&self, job: &JobId) -> Option<ClaimStatus> {
+        self.table.status_of(job)
     }
 
     /// Applies `call` at the time `now`, with random faults. Returns the response, if its sender
     /// awaits one, and the request's effects.
-    pub(super) fn visit(
+    pub(super) fn serve(
         &mut self,
         rng: &mut fastrand::Rng,
         from: HostIx,
         now: StoreTime,
-        call: Call,
+        call: SimStoreCall,
     ) -> (Option<Message>, Applied) {
         let away = self.unreachable.contains(&from);
         let refused = rng.f64() < self.faults.failing || away;
-        let lost = rng.f64() < self.faults.losing && call.bears_doubt();
+        let lost = rng.f64() < self.faults.losing && call.tolerates_lost_response();
         let failed =
             || StoreError::Failed("the store is unavailable (simulated failure)".to_owned());
-        let is_in_doubt = rng.f64() < self.faults.doubting && !matches!(call, Call::Register(_));
+        let is_in_doubt =
+            rng.f64() < self.faults.doubting && !matches!(call, SimStoreCall::Register(_));
         let doubt = if lost { Some(StoreError::Stopped) } else { is_in_doubt.then(failed) };
         self.apply(now, call, refused.then(failed), doubt)
     }
@@ -239,16 +243,17 @@ impl StoreParty {
     pub(super) fn apply(
         &mut self,
         now: StoreTime,
-        call: Call,
+        call: SimStoreCall,
         refusal: Option<StoreError>,
         doubt: Option<StoreError>,
     ) -> (Option<Message>, Applied) {
-        if let Call::Step(_, _, step) = &call {
+        if let SimStoreCall::Step(_, _, step) = &call {
             for job in &step.jobs {
-                self.tied.entry(job.spec.id).or_insert((step.claim.job, step.tie));
+                self.parents.entry(job.spec.id).or_insert((step.claim.job, step.child_kind));
             }
         }
-        let flow = if let Call::Continue(.., it) = &call { Some(it.claim.job) } else { None };
+        let flow =
+            if let SimStoreCall::Continue(.., it) = &call { Some(it.claim.job) } else { None };
         let steps = flow.and_then(|flow| self.table.apply(now, &ReadSteps::all(flow)).ok());
         for new in call.new_specs() {
             if new.is_message() || new.is_timer() {
@@ -267,7 +272,7 @@ impl StoreParty {
             None => Ok(&mut self.table),
         };
         let lists_runs = self.sabotage != Some(Sabotage::UnlistedRuns);
-        let mut visit = Visit { table, now, doubt, lists_runs };
+        let mut visit = TableAccess { table, now, doubt, lists_runs };
         let answer = match sabotaged {
             Some(Sabotaged::Altered(asked)) => answer(&mut visit, &asked),
             Some(Sabotaged::Answered(message)) => Some(*message),
@@ -277,20 +282,23 @@ impl StoreParty {
         let changes = self.take_changes();
         if let Some((flow, steps)) = flow.zip(steps).filter(|_| !changes.is_empty()) {
             self.past_steps.entry(flow).or_default().extend(steps);
-            self.tied.values_mut().filter(|it| it.0 == flow).for_each(|it| it.1 = Tie::Detached);
+            self.parents
+                .values_mut()
+                .filter(|it| it.0 == flow)
+                .for_each(|it| it.1 = ChildKind::Detached);
         }
         (answer, Applied { call, leases, changes })
     }
 
     /// Returns the rows that have changed since the last call.
-    pub(super) fn take_changes(&mut self) -> Vec<Change> {
+    pub(super) fn take_changes(&mut self) -> Vec<RowChange> {
         let mut changes = Vec::new();
         for job in self.table.take_written() {
             let (position, known) = self.rows.get_mut(&job).expect("a request has inserted it");
-            let after = self.table.standing_of(&job);
+            let after = self.table.status_of(&job);
             if *known != after {
                 let before = std::mem::replace(known, after.clone());
-                changes.push((*position, Change { job, before, after }));
+                changes.push((*position, RowChange { job, before, after }));
             }
         }
         changes.sort_unstable_by_key(|(position, _)| *position);
@@ -301,40 +309,42 @@ impl StoreParty {
 /// The way in which a sabotaged store mishandles a request.
 enum Sabotaged {
     /// Applies this request instead.
-    Altered(Call),
+    Altered(SimStoreCall),
     /// Returns this response without applying the request.
     Answered(Box<Message>),
 }
 
-impl StoreParty {
-    fn sabotaged(&self, sabotage: Sabotage, call: &Call) -> Option<Sabotaged> {
+impl SimStore {
+    fn sabotaged(&self, sabotage: Sabotage, call: &SimStoreCall) -> Option<Sabotaged> {
         let present = |claims: &mut [Claim]| {
             for claim in claims {
-                if let Some(standing) = self.table.standing_of(&claim.job) {
-                    claim.token = standing.token;
+                if let Some(status) = self.table.status_of(&claim.job) {
+                    claim.token = status.token;
                 }
             }
         };
         let mut asked = call.clone();
         match (sabotage, &mut asked) {
-            (Sabotage::StaleTokens, Call::Finish(_, finish)) => {
+            (Sabotage::StaleTokens, SimStoreCall::Finish(_, finish)) => {
                 for ended in &mut finish.ended {
                     present(std::slice::from_mut(&mut ended.claim));
                 }
             }
-            (Sabotage::StaleTokens, Call::Start(_, start)) => present(&mut start.claims),
-            (Sabotage::StaleTokens, Call::Transfer(_, transfer)) => present(&mut transfer.claims),
-            (Sabotage::StaleTokens, Call::Retake(_, retake)) => present(&mut retake.claims),
-            (Sabotage::IgnoredRivals, Call::Claim(claim)) => {
+            (Sabotage::StaleTokens, SimStoreCall::Start(_, start)) => present(&mut start.claims),
+            (Sabotage::StaleTokens, SimStoreCall::Transfer(_, transfer)) => {
+                present(&mut transfer.claims)
+            }
+            (Sabotage::StaleTokens, SimStoreCall::Retake(_, retake)) => present(&mut retake.claims),
+            (Sabotage::IgnoredRivals, SimStoreCall::Claim(claim)) => {
                 Arc::make_mut(&mut claim.except).yields_except = None;
             }
-            (Sabotage::EmptyClaims, Call::Claim(claim)) => claim.max = 0,
-            (Sabotage::LostInserts, Call::Insert(batch, insert)) => {
+            (Sabotage::EmptyClaims, SimStoreCall::Claim(claim)) => claim.max = 0,
+            (Sabotage::LostInserts, SimStoreCall::Insert(batch, insert)) => {
                 let answer = Ok(vec![Inserted::Unclaimed; insert.jobs.len()]);
                 let inserted = ToDeque::Inserted(batch.clone(), answer);
                 return Some(Sabotaged::Answered(Message::Deque(inserted).into()));
             }
-            (Sabotage::LostRenewals, Call::Renew(sent_at, renew)) => {
+            (Sabotage::LostRenewals, SimStoreCall::Renew(sent_at, renew)) => {
                 let (generation, sent_at) = (renew.owner.generation, *sent_at);
                 let renewed = lease::Input::Renewed { generation, sent_at, answer: Ok(vec![]) };
                 return Some(Sabotaged::Answered(Message::Leases(renewed).into()));
@@ -346,133 +356,141 @@ impl StoreParty {
 }
 
 /// Applies `call`, and converts the store's response into a message as the real actor would.
-fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
+fn answer(store: &mut TableAccess<'_>, call: &SimStoreCall) -> Option<Message> {
     Some(match call {
-        Call::Insert(batch, request) => {
+        SimStoreCall::Insert(batch, request) => {
             let answer = store.ask(request);
             Message::Deque(ToDeque::Inserted(batch.clone(), answer))
         }
-        Call::Retake(offer, request) => {
+        SimStoreCall::Retake(offer, request) => {
             let held = store.ask(request).ok();
             let retaken = deque::Input::Retaken { offer: *offer, held };
             Message::Deque(ToDeque::Input(retaken))
         }
-        Call::Claim(request) => {
+        SimStoreCall::Claim(request) => {
             Message::Deque(ToDeque::Claimed(store.ask(&ClaimAndReport(request.clone()))))
         }
-        Call::Route(request) => {
+        SimStoreCall::Route(request) => {
             let routed = deque::Input::Routed(store.ask(request).unwrap_or_default());
             Message::Deque(ToDeque::Input(routed))
         }
-        Call::NextDue(request) => {
-            Message::Deque(ToDeque::Input(deque::Input::Looked(store.ask(request).ok())))
+        SimStoreCall::NextDue(request) => {
+            Message::Deque(ToDeque::Input(deque::Input::DueChecked(store.ask(request).ok())))
         }
-        Call::Transfer(offer, request) => {
+        SimStoreCall::Transfer(offer, request) => {
             let answer = store.ask(request);
             Message::Stealer(ToStealer::Transferred(request.from.clone(), *offer, answer))
         }
-        Call::ReadBack(victim, offer, request) => {
+        SimStoreCall::ReadBack(victim, offer, request) => {
             Message::Stealer(ToStealer::ReadBack(victim.clone(), *offer, store.ask(request)))
         }
-        Call::Start(serials, request) => {
+        SimStoreCall::Start(serials, request) => {
             Message::ExecutorBatch(executor::Input::of_starts(serials, &store.ask(request)))
         }
-        Call::Finish(receipt, request) => {
+        SimStoreCall::Finish(receipt, request) => {
             Message::ExecutorBatch(executor::Input::of_ends(receipt, &store.ask(request)))
         }
-        Call::Unstart(serial, request) => {
+        SimStoreCall::Unstart(serial, request) => {
             Message::Executor(executor::Input::of_unstart(*serial, &store.ask(request)))
         }
-        Call::Step(serial, nth, request) => {
-            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Saved)))
-        }
-        Call::ReadFlow(serial, nth, request) => {
-            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Flow)))
-        }
-        Call::ReadOutput(serial, nth, request) => {
-            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Chunks)))
-        }
-        Call::AppendOutput(serial, nth, request) => Message::Handler(
+        SimStoreCall::Step(serial, nth, request) => Message::Handler(
             *serial,
-            ToHandler::Saved(*nth, store.ask(request).map(Reply::Appended)),
+            ToHandler::Saved(*nth, store.ask(request).map(FlowReply::Saved)),
         ),
-        Call::ReadEvents(serial, nth, request) => {
-            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Events)))
-        }
-        Call::Continue(serial, nth, request) => Message::Handler(
+        SimStoreCall::ReadFlow(serial, nth, request) => Message::Handler(
             *serial,
-            ToHandler::Saved(*nth, store.ask(request).map(Reply::Continued)),
+            ToHandler::Saved(*nth, store.ask(request).map(FlowReply::Flow)),
         ),
-        Call::Release(request) => {
+        SimStoreCall::ReadOutput(serial, nth, request) => Message::Handler(
+            *serial,
+            ToHandler::Saved(*nth, store.ask(request).map(FlowReply::Chunks)),
+        ),
+        SimStoreCall::AppendOutput(serial, nth, request) => Message::Handler(
+            *serial,
+            ToHandler::Saved(*nth, store.ask(request).map(FlowReply::Appended)),
+        ),
+        SimStoreCall::ReadEvents(serial, nth, request) => Message::Handler(
+            *serial,
+            ToHandler::Saved(*nth, store.ask(request).map(FlowReply::Events)),
+        ),
+        SimStoreCall::Continue(serial, nth, request) => Message::Handler(
+            *serial,
+            ToHandler::Saved(*nth, store.ask(request).map(FlowReply::Continued)),
+        ),
+        SimStoreCall::Release(request) => {
             let _ = store.ask(request);
             return None;
         }
-        Call::HandlersOf(request) => {
+        SimStoreCall::HandlersOf(request) => {
             let set = store.ask(request).ok().flatten();
             Message::Deque(ToDeque::Input(deque::Input::Handlers(request.digest, set)))
         }
-        Call::Unserved(request) => {
+        SimStoreCall::Unserved(request) => {
             let unserved = store.ask(request).ok();
             Message::Deque(ToDeque::Input(deque::Input::Unserved(unserved)))
         }
-        Call::Renew(sent_at, request) => {
+        SimStoreCall::Renew(sent_at, request) => {
             let (generation, sent_at) = (request.owner.generation, *sent_at);
             let answer = store.ask(request).map(|renewal| renewal.cancelled);
             Message::Leases(lease::Input::Renewed { generation, sent_at, answer })
         }
-        Call::Register(request) => Message::Leases(lease::Input::Registered(store.ask(request))),
-        Call::Leases(request) => Message::Leases(lease::Input::Leases(store.ask(request))),
-        Call::Reap(request) => {
+        SimStoreCall::Register(request) => {
+            Message::Leases(lease::Input::Registered(store.ask(request)))
+        }
+        SimStoreCall::Leases(request) => Message::Leases(lease::Input::Leases(store.ask(request))),
+        SimStoreCall::Reap(request) => {
             let (owner, answer) = (request.owner.clone(), store.ask(request));
             Message::Leases(lease::Input::Reaped { owner, answer })
         }
-        Call::ListClaims(sent_at, request) => {
+        SimStoreCall::ListClaims(sent_at, request) => {
             let mut holdings = store.ask(request).ok()?;
             holdings.running.retain(|_| store.lists_runs);
             Message::Deque(ToDeque::Audit(Audit::new(request.owner.generation, *sent_at, holdings)))
         }
-        Call::ListClaimsOfDead(request) => {
+        SimStoreCall::ListClaimsOfDead(request) => {
             let claims = store.ask(request).ok()?.unstarted;
             Message::ClaimsOfDead(Release { owner: request.owner.clone(), claims })
         }
-        Call::ReleaseOfDead(request) => {
+        SimStoreCall::ReleaseOfDead(request) => {
             Message::Leases(lease::Input::Released(store.ask(request).ok()?))
         }
-        Call::Interrupt(request) => Message::Leases(lease::Input::Interrupted(store.ask(request))),
-        Call::Readopt(request) => {
+        SimStoreCall::Interrupt(request) => {
+            Message::Leases(lease::Input::Interrupted(store.ask(request)))
+        }
+        SimStoreCall::Readopt(request) => {
             let answer: StoreResult<Vec<ClaimedJob>> = store.ask(request);
             let generation = request.owner.generation;
             Message::Leases(lease::Input::Readopted { generation, answer })
         }
-        Call::Lookup(request) => {
+        SimStoreCall::Lookup(request) => {
             let (asked, answer) = (request.jobs.clone(), store.ask(request));
             Message::Outcomes(outcomes::Input::LookedUp { asked, answer })
         }
-        Call::Host(request) => Message::Actors(ToActors::Input(
+        SimStoreCall::Host(request) => Message::Actors(ToActors::Input(
             host::Input::Response(answer_host(store, request)).into(),
         )),
-        Call::Retire(request) => {
+        SimStoreCall::Retire(request) => {
             let _ = store.ask(request);
             return None;
         }
-        Call::Cancel(request) => {
+        SimStoreCall::Cancel(request) => {
             // The caller reads its job's outcome even if another caller has cancelled the job.
             Message::Outcomes(outcomes::Input::Cancelled(store.ask(request).ok()?))
         }
     })
 }
 
-fn answer_host(store: &mut Visit<'_>, request: &host::Request) -> host::Response {
-    use host::{Request, Response};
+fn answer_host(store: &mut TableAccess<'_>, request: &host::HostRequest) -> host::Response {
+    use host::{HostRequest, Response};
     match request {
-        Request::Open(it) => Response::Open(store.ask(it)),
-        Request::Close(it) => Response::Close(store.ask(it)),
-        Request::Start(it) => Response::Start(store.ask(it)),
-        Request::Finish(it) => Response::Finish(store.ask(it)),
-        Request::Release(it) => Response::Release(store.ask(it)),
-        Request::Look(it) => Response::Look(store.ask(it)),
-        Request::Route(it) => Response::Route(store.ask(it)),
-        Request::Insert(number, it) => Response::Insert(*number, store.ask(it)),
-        Request::Claim(it) => Response::Claim(store.ask(&ClaimAndReport(it.clone()))),
+        HostRequest::Open(it) => Response::Open(store.ask(it)),
+        HostRequest::Close(it) => Response::Close(store.ask(it)),
+        HostRequest::Start(it) => Response::Start(store.ask(it)),
+        HostRequest::Finish(it) => Response::Finish(store.ask(it)),
+        HostRequest::Release(it) => Response::Release(store.ask(it)),
+        HostRequest::NextDue(it) => Response::NextDue(store.ask(it)),
+        HostRequest::Route(it) => Response::Route(store.ask(it)),
+        HostRequest::Insert(number, it) => Response::Insert(*number, store.ask(it)),
+        HostRequest::Claim(it) => Response::Claim(store.ask(&ClaimAndReport(it.clone()))),
     }
 }

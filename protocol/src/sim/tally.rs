@@ -10,7 +10,7 @@ use crate::time::Instant;
 
 /// Counts the membership events of all hosts.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct MembershipTally {
     /// The number of present members that each host knows, including itself.
     known: Vec<usize>,
     /// The sum of `known`.
@@ -45,7 +45,7 @@ fn is_of(host: &Host, event: &MembershipEvent) -> bool {
     host.machines.is_some() && host.me().generation_at() == event.member.generation_at()
 }
 
-impl Tally {
+impl MembershipTally {
     pub(super) fn new(hosts: usize) -> Self {
         Self { known: vec![0; hosts], ..Self::default() }
     }

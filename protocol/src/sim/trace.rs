@@ -9,13 +9,13 @@ use crate::wire::codec;
 use crate::wire::datagram::Datagram;
 
 /// Returns `true` if tracing is enabled.
-pub(super) fn is_wanted() -> bool {
+pub(super) fn is_enabled() -> bool {
     std::env::var_os("MESHWORK_TRACE").is_some()
 }
 
 /// Prints one input to a host, and the resulting outputs.
 #[allow(clippy::print_stderr, reason = "it is what was asked for")]
-pub(super) fn tell(now: Instant, host: &Host, input: &str, outputs: &[Output]) {
+pub(super) fn print(now: Instant, host: &Host, input: &str, outputs: &[Output]) {
     eprintln!("{:>12.3} ms  {}  {input}", now.as_micros() as f64 / 1_000.0, host.id);
     for output in outputs {
         match output {

@@ -31,7 +31,7 @@ use crate::job::{Claim, ClaimedJob, JobSpec, TIMER_ORIGIN};
 #[cfg(doc)]
 use crate::job::{fired_origin, timer_origin};
 
-/// Returns the address of the actor that `job` is a [timer](Opened::timers) of, if any.
+/// Returns the address of the actor that `job` is a [timer](OpenedTurn::timers) of, if any.
 pub fn timer_address(job: &JobSpec) -> Option<&Arc<str>> {
     job.key.as_ref().filter(|_| job.origin.as_str() == TIMER_ORIGIN)
 }
@@ -49,13 +49,13 @@ pub struct OpenTurns {
 
 impl Request for OpenTurns {
     /// One result per turn, in request order.
-    type Response = Vec<Opened>;
+    type Response = Vec<OpenedTurn>;
 }
 
 /// The part of [`OpenTurns`] for one actor.
 ///
 /// The actor's timers that the owner has claimed are rescheduled, except for one that is
-/// [next](Next::Timer). They can be claimed again after
+/// [next](NextWork::Timer). They can be claimed again after
 /// [`TIMER_RECHECK`](super::limits::TIMER_RECHECK), and keep their position in the order.
 #[derive(Clone, Debug)]
 pub struct OpenTurn {
@@ -71,7 +71,7 @@ pub struct OpenTurn {
     pub may_claim: bool,
     /// The maximum number of followers.
     pub followers: usize,
-    /// A call that is not stored yet, to be [checked](Opened::is_restricted) against pauses and
+    /// A call that is not stored yet, to be [checked](OpenedTurn::is_restricted) against pauses and
     /// limits.
     pub probe: Option<Arc<JobSpec>>,
     /// The stored messages that began as calls, each with a lower bound on its age in milliseconds.
@@ -81,7 +81,7 @@ pub struct OpenTurn {
 
 /// An actor's stored state and pending work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenedTurn {
     /// The committed state.
     pub state: State,
     /// The actor's timers, newest first, and at most [`LISTED_TIMERS_MAX`](super::limits::LISTED_TIMERS_MAX).
@@ -90,9 +90,9 @@ pub struct Opened {
     /// is listed here until it finishes, and is otherwise an ordinary stored message.
     pub timers: Vec<JobId>,
     /// The message or timer to handle first.
-    pub next: Next,
+    pub next: NextWork,
     /// The stored messages behind the owner's front message, selected as by
-    /// [`ReadTurn`](super::turns::ReadTurn). The list also stops at the first message that a due
+    /// [`ReadSerialChunk`](super::turns::ReadSerialChunk). The list also stops at the first message that a due
     /// timer precedes.
     pub followers: Vec<Arc<JobSpec>>,
     /// Whether the actor has no due timer, no hold, and no stored message besides those in this response.
@@ -103,7 +103,7 @@ pub struct Opened {
 
 /// The first of an actor's stored messages and due timers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Next {
+pub enum NextWork {
     /// The actor has no stored message and no due timer.
     #[default]
     Nothing,
@@ -138,12 +138,12 @@ pub struct CloseTurns {
 
 impl Request for CloseTurns {
     /// One result per turn, in request order.
-    type Response = Vec<Closed>;
+    type Response = Vec<CloseOutcome>;
 }
 
 /// The result of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct MessageOutcome {
     /// The reply, as JSON text.
     pub result: Arc<str>,
     /// How long the handler ran.
@@ -160,13 +160,13 @@ pub struct CloseTurn {
     /// The new state, or `None` if it is unchanged. A state without a record is deleted.
     pub state: Option<State>,
     /// The front message, which is marked as succeeded. It must be running under this claim.
-    pub leader: Option<(Claim, Answer)>,
+    pub leader: Option<(Claim, MessageOutcome)>,
     /// The stored messages behind the leader, which are marked as succeeded. They must be
     /// unfinished.
-    pub followers: Vec<(JobId, Answer)>,
+    pub followers: Vec<(JobId, MessageOutcome)>,
     /// The messages that are not stored yet. They are inserted in this order, as if they had succeeded
     /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
-    pub calls: Vec<(Arc<JobSpec>, Answer)>,
+    pub calls: Vec<(Arc<JobSpec>, MessageOutcome)>,
     /// The expected number of timers, if no [`OpenTurn`] preceded the calls. In that case no timer
     /// may have been due when the calls arrived, and the actor must have no stored message or hold.
     pub unread: Option<usize>,
@@ -180,11 +180,11 @@ pub struct CloseTurn {
     /// order. If the message's id already exists, only the timer is deleted.
     pub fires: Option<(JobId, NewJob)>,
     /// The message from the timer's previous firing, which must not be
-    /// [interrupted](Closed::Interrupted).
+    /// [interrupted](CloseOutcome::Interrupted).
     pub previous: Option<JobId>,
     /// Timers of the actor to delete, even if they are claimed. Other ids, and jobs with a serial key, are ignored.
     /// A timer that is the prerequisite of an unfinished job is cancelled instead, also when it fires.
-    pub voids: Vec<JobId>,
+    pub deleted_timers: Vec<JobId>,
     /// The messages, timers and other jobs to insert unclaimed, after the calls. They have no unique key,
     /// debounce key or prerequisites. One whose id exists is skipped.
     pub jobs: Vec<NewJob>,
@@ -206,7 +206,7 @@ impl CloseTurn {
             waited_ms: 0,
             fires: None,
             previous: None,
-            voids: Vec::new(),
+            deleted_timers: Vec::new(),
             jobs: Vec::new(),
             signals: Vec::new(),
         }
@@ -223,13 +223,13 @@ impl CloseTurn {
         let record = self.state.iter().filter_map(|it| it.record.as_ref());
         let payloads = self.signals.iter().map(|it| &it.payload);
         let texts = results.chain(arguments).chain(record).chain(payloads);
-        self.voids.len() + texts.map(|text| of_text(text)).sum::<usize>()
+        self.deleted_timers.len() + texts.map(|text| of_text(text)).sum::<usize>()
     }
 }
 
 /// The outcome of closing a turn. If several refusals apply, the first one is reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Closed {
+pub enum CloseOutcome {
     /// The turn is committed. A repeated turn also gets this response if its leader has succeeded
     /// under the same claim. A repeated turn without a leader may be refused instead.
     Done {

@@ -2,7 +2,7 @@
 //!
 //! Each job has an *affinity*, the node that should run it. A job is *reserved* if it has a key and
 //! its affinity is not the claiming node. A claim with a [`Reserve`] takes reserved jobs only as a
-//! last resort, and reports them as [`Left`]. The node then nudges their owners, or sends a
+//! last resort, and reports them as [`ReservedRange`]. The node then nudges their owners, or sends a
 //! [`Route`] to give them a better affinity.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::limits::KEY_NODES;
 use crate::router::{Router, rank};
 
 /// The maximum number of reserved jobs that a claim skips per tenant.
-pub const LOOK_PAST: usize = 64;
+pub const SKIPPED_JOBS_MAX: usize = 64;
 
 /// After a claim has skipped this many tenants because all their jobs are reserved, it takes reserved
 /// jobs of any age. Its cost would otherwise grow with the number of waiting tenants.
@@ -33,7 +33,7 @@ const ROUTE_JOBS_MAX: usize = 512;
 
 /// A range of the queue in which a claim has found reserved jobs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Left {
+pub struct ReservedRange {
     /// The affinity of the jobs.
     pub node: NodeId,
     /// The priority of the jobs.
@@ -59,7 +59,7 @@ pub struct Claimed {
     pub jobs: Vec<ClaimedJob>,
     /// The reserved jobs that the claim skipped or took, in no order. It is a sample, and is empty
     /// without a [`Reserve`].
-    pub left: Vec<Left>,
+    pub left: Vec<ReservedRange>,
     /// The lanes for which the claim has left permits of a mesh-wide limit unused, each with its
     /// first waiting job.
     pub rivals: BTreeMap<HandlerQueue, Rival>,
@@ -93,7 +93,7 @@ pub struct Route {
     /// The sender's view of the mesh.
     pub router: Arc<Router>,
     /// The ranges, at most [`ROUTE_RANGES_MAX`].
-    pub ranges: Vec<Left>,
+    pub ranges: Vec<ReservedRange>,
     /// The most jobs that the sender takes over from busy nodes.
     pub overflow: usize,
 }
@@ -111,7 +111,7 @@ pub struct KeyedJob<'a, J> {
     /// The store's identifier for the job.
     pub job: J,
     /// The range that the job was found in.
-    pub range: &'a Left,
+    pub range: &'a ReservedRange,
     /// The job's handler and queue.
     pub of: HandlerQueue,
     /// The job's key.

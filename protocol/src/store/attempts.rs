@@ -1,6 +1,6 @@
 //! The start times and durations of a job's attempts, and the logs of the failed ones.
 //!
-//! A store records the time at which it starts a job. The node corrects the timing with a [`Run`]
+//! A store records the time at which it starts a job. The node corrects the timing with a [`AttemptDetails`]
 //! when the attempt finishes, because a started job may wait for a slot, and its completion may
 //! wait for a batch. The current or final attempt is stored in the job's row, and a failed attempt
 //! with its error, so attempts need no extra rows.
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
+pub use super::requests::AttemptDetails;
 use super::requests::Request;
-pub use super::requests::Run;
 use crate::id::{JobId, NodeId};
 use crate::job::JobState;
 
@@ -58,7 +58,7 @@ impl AttemptRecord {
         [started_ms, ran_ms, ended_ms]: [Option<u64>; 3],
         log: Option<Arc<str>>,
     ) -> Self {
-        // An attempt that commits its own result sends no `Run`. Its completion is not delayed by
+        // An attempt that commits its own result sends no `AttemptDetails`. Its completion is not delayed by
         // batching, so the stored times give its duration.
         let stored_ms = || ended_ms?.checked_sub(started_ms?).filter(|_| status.is_final());
         Self {

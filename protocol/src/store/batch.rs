@@ -49,7 +49,7 @@ pub enum Input<T, C> {
         request: T,
     },
     /// Commits the next batch, as requested by [`Effect::Schedule`].
-    Turn,
+    Flush,
     /// Stops accepting requests. The caller is notified after the last commit.
     Close(C),
 }
@@ -57,10 +57,10 @@ pub enum Input<T, C> {
 /// An effect of a [`Batcher`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect<T, C> {
-    /// Send [`Input::Turn`] soon, after the requests that have arrived by then.
+    /// Send [`Input::Flush`] soon, after the requests that have arrived by then.
     Schedule,
     /// Commit this batch and reply to its requests. The batch is never empty.
-    Commit(Batch<T>),
+    Commit(CommitBatch<T>),
     /// Reject a request with this error. The request was not queued.
     Refuse(T, StoreError),
     /// Everything is committed. Close the store and notify these callers.
@@ -69,7 +69,7 @@ pub enum Effect<T, C> {
 
 /// A group of store operations that are processed together.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Batch<T> {
+pub struct CommitBatch<T> {
     /// The write requests, which run in this order in a single transaction.
     pub writes: Vec<T>,
     /// The read requests, which run in this order after the writes have been committed.
@@ -82,19 +82,19 @@ pub struct Batch<T> {
 /// The batcher uses no timers. The duration of each commit sets its pace.
 #[derive(Debug)]
 pub struct Batcher<T, C> {
-    leases: VecDeque<Waiting<T>>,
-    others: VecDeque<Waiting<T>>,
+    leases: VecDeque<QueuedRequest<T>>,
+    others: VecDeque<QueuedRequest<T>>,
     /// The total size of the queued requests.
     units: usize,
     units_since_commit: usize,
-    turn_is_due: bool,
+    is_flush_scheduled: bool,
     closed: bool,
     closing: Vec<C>,
     effects: VecDeque<Effect<T, C>>,
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct QueuedRequest<T> {
     precedence: Precedence,
     units: usize,
     request: T,
@@ -107,7 +107,7 @@ impl<T, C> Default for Batcher<T, C> {
             others: VecDeque::new(),
             units: 0,
             units_since_commit: 0,
-            turn_is_due: false,
+            is_flush_scheduled: false,
             closed: false,
             closing: Vec::new(),
             effects: VecDeque::new(),
@@ -125,7 +125,7 @@ impl<T, C> Batcher<T, C> {
         self.units_since_commit += units;
         let queue =
             if precedence == Precedence::Lease { &mut self.leases } else { &mut self.others };
-        queue.push_back(Waiting { precedence, units, request });
+        queue.push_back(QueuedRequest { precedence, units, request });
         self.schedule();
     }
 
@@ -143,8 +143,8 @@ impl<T, C> Batcher<T, C> {
     }
 
     fn schedule(&mut self) {
-        if !self.turn_is_due {
-            self.turn_is_due = true;
+        if !self.is_flush_scheduled {
+            self.is_flush_scheduled = true;
             self.effects.push_back(Effect::Schedule);
         }
     }
@@ -163,12 +163,12 @@ impl<T, C> Batcher<T, C> {
         }
         self.units -= units;
         if units > 0 {
-            self.effects.push_back(Effect::Commit(Batch { writes, reads }));
+            self.effects.push_back(Effect::Commit(CommitBatch { writes, reads }));
         }
     }
 
-    fn take_turn(&mut self) {
-        self.turn_is_due = false;
+    fn flush(&mut self) {
+        self.is_flush_scheduled = false;
         self.commit();
         if !(self.leases.is_empty() && self.others.is_empty()) {
             self.schedule();
@@ -189,7 +189,7 @@ impl<T, C> Machine for Batcher<T, C> {
             Input::Arrived { precedence, units, request } => {
                 self.arrived(precedence, units.max(1), request);
             }
-            Input::Turn => self.take_turn(),
+            Input::Flush => self.flush(),
             Input::Close(caller) => {
                 self.closed = true;
                 self.closing.push(caller);
@@ -232,11 +232,11 @@ mod tests {
     }
 
     fn commit(writes: &[u32], reads: &[u32]) -> Effect<u32, char> {
-        Effect::Commit(Batch { writes: writes.into(), reads: reads.into() })
+        Effect::Commit(CommitBatch { writes: writes.into(), reads: reads.into() })
     }
 
     #[test]
-    fn what_waits_is_committed_together_leases_first_and_reads_last() {
+    fn batch_runs_leases_first_and_reads_last() {
         let mut it = It::default();
         assert_eq!(arrive(&mut it, Precedence::Write, 1, 1), [Effect::Schedule]);
         for (precedence, request) in
@@ -244,25 +244,25 @@ mod tests {
         {
             assert_eq!(arrive(&mut it, precedence, 1, request), [], "a turn is due already");
         }
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[4, 1, 3], &[2])]);
-        assert_eq!(effects(&mut it, Input::Turn), [], "nothing waits");
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[4, 1, 3], &[2])]);
+        assert_eq!(effects(&mut it, Input::Flush), [], "nothing waits");
         assert_eq!(arrive(&mut it, Precedence::Read, 1, 5), [Effect::Schedule]);
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[], &[5])]);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[], &[5])]);
     }
 
     #[test]
-    fn a_batch_ends_with_the_request_that_fills_it_and_the_rest_has_a_turn_of_its_own() {
+    fn requests_beyond_a_full_batch_go_into_the_next() {
         let mut it = It::default();
         arrive(&mut it, Precedence::Write, BATCH_UNITS_MAX - 1, 1);
         arrive(&mut it, Precedence::Write, 9, 2);
         arrive(&mut it, Precedence::Write, 1, 3);
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[1, 2], &[]), Effect::Schedule]);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[1, 2], &[]), Effect::Schedule]);
         assert_eq!(arrive(&mut it, Precedence::Lease, 1, 4), []);
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[4, 3], &[])]);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[4, 3], &[])]);
     }
 
     #[test]
-    fn a_full_queue_refuses_all_but_leases_and_a_flood_puts_no_commit_off() {
+    fn full_queue_accepts_only_leases_and_forces_a_commit() {
         let mut it = It::default();
         arrive(&mut it, Precedence::Write, WAITING_UNITS_MAX - 1, 1);
         assert_eq!(effects(&mut it, Input::Arriving), []);
@@ -273,24 +273,24 @@ mod tests {
         assert_eq!(effects(&mut it, Input::Arriving), [commit(&[4, 1], &[])], "it is overdue");
         assert_eq!(effects(&mut it, Input::Arriving), [], "and was made");
         assert_eq!(arrive(&mut it, Precedence::Write, 1, 5), []);
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[2, 5], &[])]);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[2, 5], &[])]);
     }
 
     #[test]
-    fn a_closed_store_commits_what_waits_and_lets_nothing_in() {
+    fn close_commits_queued_requests_and_rejects_new_ones() {
         let mut it = It::default();
         arrive(&mut it, Precedence::Write, BATCH_UNITS_MAX, 1);
         arrive(&mut it, Precedence::Write, 1, 2);
         assert_eq!(effects(&mut it, Input::Close('a')), []);
         let refused = Effect::Refuse(3, StoreError::Stopped);
         assert_eq!(arrive(&mut it, Precedence::Lease, 1, 3), [refused]);
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[1], &[]), Effect::Schedule]);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[1], &[]), Effect::Schedule]);
         assert_eq!(effects(&mut it, Input::Close('b')), []);
         let closed = Effect::Closed(vec!['a', 'b']);
-        assert_eq!(effects(&mut it, Input::Turn), [commit(&[2], &[]), closed]);
+        assert_eq!(effects(&mut it, Input::Flush), [commit(&[2], &[]), closed]);
         let mut idle = It::default();
         assert_eq!(effects(&mut idle, Input::Close('c')), [Effect::Schedule]);
-        assert_eq!(effects(&mut idle, Input::Turn), [Effect::Closed(vec!['c'])]);
+        assert_eq!(effects(&mut idle, Input::Flush), [Effect::Closed(vec!['c'])]);
     }
 
     proptest! {
@@ -311,7 +311,7 @@ mod tests {
                             assert!(!*is_due, "one turn at a time");
                             *is_due = true;
                         }
-                        Effect::Commit(Batch { writes, reads }) => {
+                        Effect::Commit(CommitBatch { writes, reads }) => {
                             assert!(!writes.is_empty() || !reads.is_empty());
                             ended.extend(writes.iter().chain(&reads).copied());
                             done[0].extend(writes.into_iter().filter(|n| n % 3 == 1));
@@ -335,12 +335,12 @@ mod tests {
                     take(effects(&mut it, Input::Arriving), &mut is_due);
                     take(arrive(&mut it, precedence, units, request), &mut is_due);
                 } else if std::mem::take(&mut is_due) {
-                    take(effects(&mut it, Input::Turn), &mut is_due);
+                    take(effects(&mut it, Input::Flush), &mut is_due);
                 }
                 prop_assert!(is_due || it.units == 0);
             }
             while std::mem::take(&mut is_due) {
-                take(effects(&mut it, Input::Turn), &mut is_due);
+                take(effects(&mut it, Input::Flush), &mut is_due);
             }
             ended.sort_unstable();
             prop_assert_eq!(ended, sent);

@@ -97,12 +97,12 @@ impl Request for WriteCensus {
 pub struct ReadBasis;
 
 impl Request for ReadBasis {
-    type Response = Basis;
+    type Response = CensusBasis;
 }
 
 /// The response to [`ReadBasis`].
 #[derive(Clone, Debug, Default)]
-pub struct Basis {
+pub struct CensusBasis {
     /// The store's wall-clock time.
     pub now_ms: u64,
     /// A range that contains the sequence numbers of all jobs, or `None` if there is no job.
@@ -138,16 +138,16 @@ pub struct Lane {
     pub handler: Option<HandlerName>,
     /// The queue, or `None` if several queues share the lane.
     pub queue: Option<QueueName>,
-    /// Whether the lane has jobs in [`Part::Queued`].
+    /// Whether the lane has jobs in [`CensusPart::Queued`].
     pub has_queued: bool,
-    /// Whether the lane has jobs in [`Part::Overdue`], [`Part::Parked`], [`Part::Distant`] or
-    /// [`Part::Later`].
+    /// Whether the lane has jobs in [`CensusPart::Overdue`], [`CensusPart::Parked`], [`CensusPart::Distant`] or
+    /// [`CensusPart::Later`].
     pub has_later: bool,
 }
 
 /// A set of jobs that a store can read from an index without scanning other jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum CensusPart {
     /// A lane's queued jobs.
     Queued,
     /// A lane's scheduled and failed jobs whose time has passed.
@@ -168,7 +168,7 @@ pub enum Part {
     Fronts,
 }
 
-impl Part {
+impl CensusPart {
     /// Returns `true` if the part is read lane by lane.
     pub const fn has_lanes(self) -> bool {
         !matches!(self, Self::Held | Self::Dead)
@@ -196,7 +196,7 @@ impl Part {
     }
 }
 
-/// Returns the time on the monotonic clock after which a job is in [`Part::Distant`].
+/// Returns the time on the monotonic clock after which a job is in [`CensusPart::Distant`].
 pub fn distant_ms(now: StoreTime) -> u64 {
     now.after(HALT_HORIZON.as_millis() as u64).ms
 }
@@ -204,7 +204,7 @@ pub fn distant_ms(now: StoreTime) -> u64 {
 /// Interprets the columns `due_by` and `due_ms` of the SQL stores. Returns the job's readiness and
 /// the time elapsed since its due time.
 pub fn read_due(now: StoreTime, due_by: i64, due_ms: u64) -> (Readiness, Duration) {
-    let now_ms = if due_by & 1 == 0 { now.unix_ms } else { now.steady_ms };
+    let now_ms = if due_by & 1 == 0 { now.unix_ms } else { now.monotonic_ms };
     let readiness = match due_by {
         0 | 1 if due_ms <= now_ms => Readiness::Ready,
         0 | 1 => Readiness::Early,
@@ -217,8 +217,8 @@ pub fn read_due(now: StoreTime, due_by: i64, due_ms: u64) -> (Readiness, Duratio
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanJobs {
     /// The part to read.
-    pub part: Part,
-    /// The lanes to read, if the part [has lanes](Part::has_lanes).
+    pub part: CensusPart,
+    /// The lanes to read, if the part [has lanes](CensusPart::has_lanes).
     pub lanes: Vec<Lane>,
     /// The maximum number of jobs to read per lane, or in total if the part has no lanes.
     pub max: usize,
@@ -228,16 +228,16 @@ pub struct ScanJobs {
 
 impl Request for ScanJobs {
     /// The tallies, in no particular order. Similar jobs may be spread over several tallies.
-    type Response = Vec<Tally>;
+    type Response = Vec<JobTally>;
 }
 
 /// A count of similar jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tally {
+pub struct JobTally {
     /// The id of the jobs' lane.
     pub lane: i64,
-    /// The part that the jobs are in. This is never [`Part::Fronts`].
-    pub part: Part,
+    /// The part that the jobs are in. This is never [`CensusPart::Fronts`].
+    pub part: CensusPart,
     /// The status of the jobs.
     pub status: JobStatus,
     /// The jobs' handler, unless its name is damaged.
@@ -256,10 +256,10 @@ pub struct Tally {
     pub seqs: Option<RangeInclusive<u64>>,
 }
 
-impl Tally {
+impl JobTally {
     /// Returns `true` if the jobs are halted flows.
     pub fn is_halted(&self) -> bool {
-        self.part == Part::Distant && self.status == JobStatus::Retrying
+        self.part == CensusPart::Distant && self.status == JobStatus::Retrying
     }
 }
 
@@ -278,7 +278,7 @@ pub struct Sampled<T> {
 pub struct SampleJobs(pub Vec<u64>);
 
 impl Request for SampleJobs {
-    type Response = Sampled<Tally>;
+    type Response = Sampled<JobTally>;
 }
 
 /// Reads the queue and the time of acceptance of the jobs with these sequence numbers.

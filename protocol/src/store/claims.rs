@@ -23,15 +23,15 @@ use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use crate::fair::{AtLimit, HeldUp};
+use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{NodeId, Tenant};
-use crate::store::affinity::{LOOK_PAST, Left, SKIPPED_TENANTS_MAX};
+use crate::store::affinity::{ReservedRange, SKIPPED_JOBS_MAX, SKIPPED_TENANTS_MAX};
 use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
 /// Selects jobs by their affinity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Affinity {
+pub enum AffinityFilter {
     /// Only jobs with affinity to the claiming node.
     Own,
     /// Jobs with any affinity.
@@ -89,7 +89,7 @@ pub trait DueJobs {
     /// Returns the store's error if the lookup fails.
     fn jobs(
         &mut self,
-        affinity: Affinity,
+        affinity: AffinityFilter,
         of: Self::Handler,
         level: i16,
         tenant: &Tenant,
@@ -104,24 +104,24 @@ pub trait DueJobs {
 }
 
 /// One in this many claims takes a job from the opposite end of the order.
-const AROUND_EVERY: u64 = 8;
+const REVERSE_EVERY: u64 = 8;
 
 /// The round-robin position among tenants, which persists across claims.
 #[derive(Clone, Debug, Default)]
-pub struct ClaimTurns {
+pub struct ClaimRotation {
     /// The number of claims that have ended.
     claims: u64,
     /// Whether the current claim has selected jobs. Under mesh-wide limits, it may do so several times.
     has_selected: bool,
     /// The unfinished round of each priority.
-    rounds: BTreeMap<i16, Round>,
+    rounds: BTreeMap<i16, UnfinishedRound>,
     /// The reserved jobs that the last claim met.
-    left: Vec<Left>,
+    left: Vec<ReservedRange>,
 }
 
 /// A round that a claim has cut short.
 #[derive(Clone, Debug)]
-struct Round {
+struct UnfinishedRound {
     /// The tenant that was served last.
     last: Tenant,
     /// When the round began, by the store's monotonic clock.
@@ -131,7 +131,7 @@ struct Round {
 /// The maximum number of priorities with an unfinished round. Beyond it, all rounds restart.
 const ROUNDS_MAX: usize = 256;
 
-impl ClaimTurns {
+impl ClaimRotation {
     /// Selects up to `max` jobs for a claim, and returns their sequence numbers in order.
     ///
     /// `handlers` lists the node's available handlers that have due jobs, each with its highest
@@ -144,14 +144,14 @@ impl ClaimTurns {
         &mut self,
         due: &mut D,
         mut handlers: Vec<(D::Handler, i16)>,
-        tenants: &AtLimit,
+        tenants: &ClaimFilter,
         max: usize,
         now_ms: u64,
     ) -> Result<Vec<u64>, D::Error> {
         let is_first = !std::mem::replace(&mut self.has_selected, true);
         let (taken, known, reserved) = (Vec::new(), BTreeMap::new(), Reserved::default());
-        let mut claim = Selection { due, tenants, now_ms, taken, known, reserved };
-        if max > 0 && is_first && (self.claims + 1).is_multiple_of(AROUND_EVERY) {
+        let mut claim = ClaimSelection { due, tenants, now_ms, taken, known, reserved };
+        if max > 0 && is_first && (self.claims + 1).is_multiple_of(REVERSE_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
         }
         while claim.taken.len() < max
@@ -160,8 +160,11 @@ impl ClaimTurns {
         {
             let here = handlers.iter().filter(|(_, highest)| *highest == priority);
             let here = here.map(|(handler, _)| *handler).collect();
-            let affinities: &[_] =
-                if tenants.by_age { &[Affinity::Any] } else { &[Affinity::Own, Affinity::Any] };
+            let affinities: &[_] = if tenants.by_age {
+                &[AffinityFilter::Any]
+            } else {
+                &[AffinityFilter::Own, AffinityFilter::Any]
+            };
             self.take_level(&mut claim, &Level { priority, handlers: here, affinities }, max)?;
             if claim.taken.len() < max {
                 let mut lower = Vec::with_capacity(handlers.len());
@@ -178,14 +181,14 @@ impl ClaimTurns {
         let left =
             claim.reserved.oldest_ms.into_iter().map(|((node, priority, tenant), due_ms)| {
                 let due_for = Duration::from_millis(now_ms.saturating_sub(due_ms));
-                Left { node, priority, tenant, due_for }
+                ReservedRange { node, priority, tenant, due_for }
             });
         self.left = left.collect();
         Ok(claim.taken)
     }
 
     /// Ends a claim, and returns the reserved jobs that it met.
-    pub fn end_claim(&mut self) -> Vec<Left> {
+    pub fn end_claim(&mut self) -> Vec<ReservedRange> {
         (self.claims, self.has_selected) = (self.claims + 1, false);
         std::mem::take(&mut self.left)
     }
@@ -196,13 +199,13 @@ impl ClaimTurns {
         if self.rounds.len() >= ROUNDS_MAX {
             self.rounds.clear();
         }
-        self.rounds.insert(priority, Round { last: tenant.clone(), began_ms });
+        self.rounds.insert(priority, UnfinishedRound { last: tenant.clone(), began_ms });
     }
 
     /// Takes jobs of one priority until the claim has `max`.
     fn take_level<D: DueJobs>(
         &mut self,
-        claim: &mut Selection<'_, D>,
+        claim: &mut ClaimSelection<'_, D>,
         level: &Level<D::Handler>,
         max: usize,
     ) -> Result<(), D::Error> {
@@ -221,10 +224,10 @@ impl ClaimTurns {
             }
             let is_full = claim.taken.len() == max;
             resumed = match (resumed, last) {
-                (Some(round), last) => last.map(|last| Round { last, ..round }),
+                (Some(round), last) => last.map(|last| UnfinishedRound { last, ..round }),
                 (None, Some(last)) if is_full => {
                     let is_over = tenants.len() < room && tenants.keys().next_back() == Some(&last);
-                    (!is_over).then_some(Round { last, began_ms: claim.now_ms })
+                    (!is_over).then_some(UnfinishedRound { last, began_ms: claim.now_ms })
                 }
                 (None, Some(_)) if has_more => None,
                 (None, _) => return Ok(()),
@@ -243,7 +246,7 @@ impl ClaimTurns {
     /// priorities from starving, and also jobs that were placed on a node that has left.
     fn take_last_in_order<D: DueJobs>(
         &mut self,
-        claim: &mut Selection<'_, D>,
+        claim: &mut ClaimSelection<'_, D>,
         handlers: &[(D::Handler, i16)],
     ) -> Result<(), D::Error> {
         let mut above = None;
@@ -255,7 +258,11 @@ impl ClaimTurns {
             let Some(priority) = lowest.iter().map(|(level, _)| *level).min() else { break };
             let here = lowest.iter().filter(|(lowest, _)| *lowest == priority);
             let handlers = here.map(|(_, handler)| *handler).collect();
-            self.take_level(claim, &Level { priority, handlers, affinities: &[Affinity::Any] }, 1)?;
+            self.take_level(
+                claim,
+                &Level { priority, handlers, affinities: &[AffinityFilter::Any] },
+                1,
+            )?;
             above = Some(priority);
         }
         Ok(())
@@ -267,17 +274,17 @@ struct Level<H> {
     priority: i16,
     handlers: Vec<H>,
     /// The order in which a tenant's jobs are searched.
-    affinities: &'static [Affinity],
+    affinities: &'static [AffinityFilter],
 }
 
 /// Tenants, each with the handlers of its due jobs.
-type Waiting<H> = BTreeMap<Tenant, Vec<H>>;
+type WaitingTenants<H> = BTreeMap<Tenant, Vec<H>>;
 
 /// A claim in progress.
-struct Selection<'a, D> {
+struct ClaimSelection<'a, D> {
     due: &'a mut D,
     /// The tenants that are skipped, and the weights of the others.
-    tenants: &'a AtLimit,
+    tenants: &'a ClaimFilter,
     now_ms: u64,
     taken: Vec<u64>,
     /// The taken jobs by tenant. The store still lists them as due.
@@ -298,16 +305,16 @@ struct Reserved {
     has_enough: bool,
 }
 
-impl<D: DueJobs> Selection<'_, D> {
+impl<D: DueJobs> ClaimSelection<'_, D> {
     /// Finds up to `max` waiting tenants per handler, either from the start or in the rest of the
     /// `resumed` round.
     fn tenants(
         &mut self,
         level: &Level<D::Handler>,
-        resumed: Option<&Round>,
+        resumed: Option<&UnfinishedRound>,
         max: usize,
-    ) -> Result<Waiting<D::Handler>, D::Error> {
-        let mut waiting = Waiting::new();
+    ) -> Result<WaitingTenants<D::Handler>, D::Error> {
+        let mut waiting = WaitingTenants::new();
         for &handler in &level.handlers {
             let mut after = resumed.map(|round| round.last.clone());
             let (mut found, mut late) = (0, 0);
@@ -322,7 +329,7 @@ impl<D: DueJobs> Selection<'_, D> {
                 if (is_known
                     || self.tenants.suspects
                     || self.is_skipped(level, tenant, head.seq, head.due_ms)?)
-                    && self.jobs(Affinity::Any, &[handler], level, tenant, 1)?.is_empty()
+                    && self.jobs(AffinityFilter::Any, &[handler], level, tenant, 1)?.is_empty()
                 {
                     if !is_known {
                         self.reserved.skipped.insert(tenant.clone());
@@ -346,12 +353,12 @@ impl<D: DueJobs> Selection<'_, D> {
     fn take_rounds(
         &mut self,
         level: &Level<D::Handler>,
-        tenants: &Waiting<D::Handler>,
+        tenants: &WaitingTenants<D::Handler>,
         rounds: usize,
         room: usize,
         is_alone: bool,
     ) -> Result<(Option<Tenant>, bool), D::Error> {
-        let (mut turns, mut has_more) = (Vec::new(), false);
+        let (mut rotation, mut has_more) = (Vec::new(), false);
         for (tenant, handlers) in tenants.iter().take(room) {
             let weight = self.tenants.weight(tenant);
             let quota = (rounds * weight).min(room);
@@ -365,20 +372,20 @@ impl<D: DueJobs> Selection<'_, D> {
             }
             seqs.truncate(quota);
             has_more |= seqs.len() == quota;
-            turns
+            rotation
                 .extend(seqs.into_iter().enumerate().map(|(nth, seq)| (nth / weight, tenant, seq)));
         }
-        turns.sort_by_key(|(round, ..)| *round);
-        turns.truncate(room);
+        rotation.sort_by_key(|(round, ..)| *round);
+        rotation.truncate(room);
         if let Some(reserve) = self.tenants.reserve.filter(|_| is_alone) {
-            while self.taken.len() + turns.len() > reserve.need
-                && turns.pop_if(|(.., seq)| self.reserved.due_ms.contains_key(seq)).is_some()
+            while self.taken.len() + rotation.len() > reserve.need
+                && rotation.pop_if(|(.., seq)| self.reserved.due_ms.contains_key(seq)).is_some()
             {
                 self.reserved.has_enough = true;
             }
         }
-        let is_full = turns.len() == room;
-        for &(_, tenant, seq) in &turns {
+        let is_full = rotation.len() == room;
+        for &(_, tenant, seq) in &rotation {
             self.taken.push(seq);
             // Only a later search needs `known`. Once the room is full, there is one only if this
             // was the single job from the opposite end.
@@ -386,7 +393,7 @@ impl<D: DueJobs> Selection<'_, D> {
                 self.known.entry(tenant.clone()).or_default().insert(seq);
             }
         }
-        Ok((turns.last().map(|&(_, tenant, _)| tenant.clone()), has_more))
+        Ok((rotation.last().map(|&(_, tenant, _)| tenant.clone()), has_more))
     }
 
     /// Notes a job if it is reserved, and returns `true` if it is also too young to be taken.
@@ -412,17 +419,17 @@ impl<D: DueJobs> Selection<'_, D> {
     /// Returns up to `max` of a tenant's oldest jobs that the claim may take and has not taken yet.
     fn jobs(
         &mut self,
-        affinity: Affinity,
+        affinity: AffinityFilter,
         handlers: &[D::Handler],
         level: &Level<D::Handler>,
         tenant: &Tenant,
         max: usize,
     ) -> Result<Vec<DueJob>, D::Error> {
-        if affinity == Affinity::Own || self.tenants.reserve.is_none() {
+        if affinity == AffinityFilter::Own || self.tenants.reserve.is_none() {
             return self.oldest(affinity, handlers, level, tenant, max);
         }
         let mut jobs = Vec::new();
-        for window in [max, max + LOOK_PAST] {
+        for window in [max, max + SKIPPED_JOBS_MAX] {
             let oldest = self.oldest(affinity, handlers, level, tenant, window)?;
             let is_all = oldest.len() < window;
             jobs.clear();
@@ -441,7 +448,7 @@ impl<D: DueJobs> Selection<'_, D> {
     /// Returns up to `max` of a tenant's oldest jobs that are not taken yet.
     fn oldest(
         &mut self,
-        affinity: Affinity,
+        affinity: AffinityFilter,
         handlers: &[D::Handler],
         level: &Level<D::Handler>,
         tenant: &Tenant,
@@ -460,7 +467,7 @@ impl<D: DueJobs> Selection<'_, D> {
     }
 }
 
-/// An in-memory view of one node's due jobs, for [`ClaimTurns::take`].
+/// An in-memory view of one node's due jobs, for [`ClaimRotation::take`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InMemory<'a> {
     pub(super) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
@@ -469,20 +476,20 @@ pub(super) struct InMemory<'a> {
     pub(super) keyed: &'a BTreeMap<u64, NodeId>,
     pub(super) node: &'a NodeId,
     /// The tenant and handler pairs whose jobs are excluded.
-    pub(super) except: &'a HeldUp,
+    pub(super) except: &'a BlockedKinds,
     /// The sequence numbers of individually excluded jobs.
     pub(super) skipped: &'a BTreeSet<u64>,
 }
 
 impl<'a> InMemory<'a> {
-    fn leaves_out(&self, tenant: &Tenant, of: &HandlerQueue) -> bool {
+    fn excludes(&self, tenant: &Tenant, of: &HandlerQueue) -> bool {
         !self.except.is_empty() && self.except.contains(&(tenant.clone(), of.handler.clone()))
     }
 
-    fn of(&self, affinity: Affinity, of: &HandlerQueue) -> Option<&'a DueSet> {
+    fn of(&self, affinity: AffinityFilter, of: &HandlerQueue) -> Option<&'a DueSet> {
         match affinity {
-            Affinity::Own => self.own.get(&(self.node.clone(), of.clone())),
-            Affinity::Any => self.any.get(of),
+            AffinityFilter::Own => self.own.get(&(self.node.clone(), of.clone())),
+            AffinityFilter::Any => self.any.get(of),
         }
     }
 }
@@ -492,7 +499,7 @@ impl<'a> DueJobs for InMemory<'a> {
     type Error = Infallible;
 
     fn level(&mut self, of: &'a HandlerQueue, below: i16) -> Result<Option<i16>, Infallible> {
-        Ok(self.of(Affinity::Any, of).and_then(|due| due.level(below)))
+        Ok(self.of(AffinityFilter::Any, of).and_then(|due| due.level(below)))
     }
 
     fn lowest(
@@ -500,7 +507,7 @@ impl<'a> DueJobs for InMemory<'a> {
         of: &'a HandlerQueue,
         above: Option<i16>,
     ) -> Result<Option<i16>, Infallible> {
-        Ok(self.of(Affinity::Any, of).and_then(|due| due.lowest(above)))
+        Ok(self.of(AffinityFilter::Any, of).and_then(|due| due.lowest(above)))
     }
 
     fn head(
@@ -509,20 +516,20 @@ impl<'a> DueJobs for InMemory<'a> {
         level: i16,
         after: Option<&Tenant>,
     ) -> Result<Option<DueJob>, Infallible> {
-        let Some(due) = self.of(Affinity::Any, of) else { return Ok(None) };
+        let Some(due) = self.of(AffinityFilter::Any, of) else { return Ok(None) };
         let mut heads = due.heads(level, after);
-        Ok(heads.find(|head| !self.leaves_out(&head.tenant, of)))
+        Ok(heads.find(|head| !self.excludes(&head.tenant, of)))
     }
 
     fn jobs(
         &mut self,
-        affinity: Affinity,
+        affinity: AffinityFilter,
         of: &'a HandlerQueue,
         level: i16,
         tenant: &Tenant,
         max: usize,
     ) -> Result<Vec<DueJob>, Infallible> {
-        let due = self.of(affinity, of).filter(|_| !self.leaves_out(tenant, of));
+        let due = self.of(affinity, of).filter(|_| !self.excludes(tenant, of));
         Ok(due.map(|due| due.jobs(level, tenant, max, self.skipped)).unwrap_or_default())
     }
 
@@ -655,28 +662,33 @@ mod tests {
             due
         }
 
-        fn take(&self, turns: &mut ClaimTurns, max: usize) -> Vec<u64> {
-            self.take_except(turns, &[], max)
+        fn take(&self, rotation: &mut ClaimRotation, max: usize) -> Vec<u64> {
+            self.take_except(rotation, &[], max)
         }
 
-        fn take_except(&self, turns: &mut ClaimTurns, except: &[&str], max: usize) -> Vec<u64> {
+        fn take_except(
+            &self,
+            rotation: &mut ClaimRotation,
+            except: &[&str],
+            max: usize,
+        ) -> Vec<u64> {
             let tenants = except.iter().map(|name| tenant(name)).collect();
-            let except = AtLimit { tenants, ..AtLimit::default() };
-            let none = HeldUp::new();
+            let except = ClaimFilter { tenants, ..ClaimFilter::default() };
+            let none = BlockedKinds::new();
             let (own, any, node) = (&self.own, &self.any, &self.node);
             let (keyed, skipped) = (&BTreeMap::new(), &BTreeSet::new());
             let mut due = InMemory { own, any, keyed, node, except: &none, skipped };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
             let handlers = handlers.into_iter().collect();
-            let Ok(taken) = turns.take(&mut due, handlers, &except, max, self.now_ms);
-            turns.end_claim();
+            let Ok(taken) = rotation.take(&mut due, handlers, &except, max, self.now_ms);
+            rotation.end_claim();
             taken
         }
     }
 
     #[test]
-    fn a_claim_takes_urgent_jobs_first_then_a_job_of_each_tenant_in_turn_and_own_ones_first() {
+    fn claim_orders_by_priority_then_tenant_rotation_then_affinity() {
         let jobs = [
             (1, "loud", 0, true),
             (2, "loud", 0, true),
@@ -686,49 +698,49 @@ mod tests {
             (6, "loud", 9, false),
         ];
         let due = Due::new(&jobs);
-        let mut turns = ClaimTurns::default();
-        assert_eq!(due.take(&mut turns, 4), [6, 1, 4, 2]);
-        assert_eq!(due.take(&mut ClaimTurns::default(), 9), [6, 1, 4, 2, 3, 5]);
-        assert_eq!(due.take(&mut ClaimTurns::default(), 0), [0; 0]);
+        let mut rotation = ClaimRotation::default();
+        assert_eq!(due.take(&mut rotation, 4), [6, 1, 4, 2]);
+        assert_eq!(due.take(&mut ClaimRotation::default(), 9), [6, 1, 4, 2, 3, 5]);
+        assert_eq!(due.take(&mut ClaimRotation::default(), 0), [0; 0]);
         // Tenants also alternate if each claim takes only one job.
         let due = Due::new(&jobs[..4]);
-        let mut turns = ClaimTurns::default();
-        let first: Vec<_> = (0..4).flat_map(|_| due.take(&mut turns, 1)).collect();
+        let mut rotation = ClaimRotation::default();
+        let first: Vec<_> = (0..4).flat_map(|_| due.take(&mut rotation, 1)).collect();
         assert_eq!(first, [1, 4, 1, 4], "nothing is taken away here");
     }
 
     #[test]
     fn every_eighth_claim_takes_one_from_the_other_end() {
         let due = Due::new(&[(1, "a", 5, true), (2, "a", 5, true), (3, "a", -5, false)]);
-        let mut turns = ClaimTurns::default();
-        let taken: Vec<_> = (0..8).map(|_| due.take(&mut turns, 2)).collect();
+        let mut rotation = ClaimRotation::default();
+        let taken: Vec<_> = (0..8).map(|_| due.take(&mut rotation, 2)).collect();
         assert!(taken[..7].iter().all(|taken| *taken == [1, 2]));
         assert_eq!(taken[7], [3, 1]);
     }
 
     #[test]
-    fn tenants_at_a_limit_are_passed_by_at_either_end() {
+    fn tenants_at_a_limit_are_skipped_at_both_ends() {
         let jobs = [(1, "a", 9, true), (2, "b", 5, false), (3, "c", 0, true), (4, "a", -9, true)];
         let due = Due::new(&jobs);
-        let mut turns = ClaimTurns::default();
-        let taken: Vec<_> = (0..8).map(|_| due.take_except(&mut turns, &["a"], 1)).collect();
+        let mut rotation = ClaimRotation::default();
+        let taken: Vec<_> = (0..8).map(|_| due.take_except(&mut rotation, &["a"], 1)).collect();
         assert!(taken[..7].iter().all(|taken| *taken == [2]));
         assert_eq!(taken[7], [3], "the lowest that is to be had");
-        assert_eq!(due.take_except(&mut turns, &["a", "c"], 9), [2]);
-        assert_eq!(due.take_except(&mut turns, &["a", "b", "c"], 9), [0; 0]);
+        assert_eq!(due.take_except(&mut rotation, &["a", "c"], 9), [2]);
+        assert_eq!(due.take_except(&mut rotation, &["a", "b", "c"], 9), [0; 0]);
     }
 
     /// Asserts that every `quiet` tenant gets a priority 0 job claimed, although the `urgent`
     /// tenants' jobs go first. Each claim takes `max` jobs, which are replaced at once.
     #[track_caller]
-    fn all_have_their_turn(urgent: &[&str], quiet: &[&str], max: usize) {
+    fn assert_all_are_served(urgent: &[&str], quiet: &[&str], max: usize) {
         let urgent = urgent.iter().map(|name| (*name, 9));
         let jobs = urgent.chain(quiet.iter().flat_map(|name| [(*name, 0); 20]));
         let jobs: Vec<_> = jobs.zip(1u64..).map(|((of, at), seq)| (seq, of, at, true)).collect();
-        let (due, mut turns) = (Due::new(&jobs), ClaimTurns::default());
+        let (due, mut rotation) = (Due::new(&jobs), ClaimRotation::default());
         let claims = 8 * quiet.len() * quiet.len();
         let served: BTreeSet<&str> = (0..claims)
-            .flat_map(|_| due.take(&mut turns, max))
+            .flat_map(|_| due.take(&mut rotation, max))
             .map(|seq| jobs[seq as usize - 1])
             .filter(|(_, _, priority, _)| *priority == 0)
             .map(|(_, of, ..)| of)
@@ -740,9 +752,9 @@ mod tests {
     fn no_tenant_starves_behind_urgent_jobs_of_others() {
         for max in [1, 2, 3, 4] {
             // One urgent job, two urgent jobs, and enough of them to fill every claim.
-            all_have_their_turn(&["x"], &["a", "b", "c", "d"], max);
-            all_have_their_turn(&["m", "x"], &["a", "b", "c", "d"], max);
-            all_have_their_turn(&["m"; 30], &["a", "b", "n", "z"], max);
+            assert_all_are_served(&["x"], &["a", "b", "c", "d"], max);
+            assert_all_are_served(&["m", "x"], &["a", "b", "c", "d"], max);
+            assert_all_are_served(&["m"; 30], &["a", "b", "n", "z"], max);
         }
     }
 
@@ -750,7 +762,7 @@ mod tests {
     /// arrivals once `backlog` jobs wait. Checks how many jobs are claimed while each tenant waits
     /// to be served.
     fn check_waits(names: &[String], backlog: usize, max: usize) {
-        let (mut due, mut turns) = (Due::new(&[]), ClaimTurns::default());
+        let (mut due, mut rotation) = (Due::new(&[]), ClaimRotation::default());
         let mut queued = BTreeMap::<u64, DueJob>::new();
         // For each waiting tenant, the other tenants that were served since it was last served.
         let mut passed = BTreeMap::<Tenant, Vec<Tenant>>::new();
@@ -763,7 +775,7 @@ mod tests {
             if queued.len() < backlog + max {
                 continue;
             }
-            for seq in due.take(&mut turns, max) {
+            for seq in due.take(&mut rotation, max) {
                 let job = queued.remove(&seq).unwrap();
                 due.any.get_mut(&due.handler).unwrap().remove(0, &job);
                 passed.remove(&job.tenant);
@@ -771,8 +783,8 @@ mod tests {
                     others.push(job.tenant.clone());
                     // Another tenant can be served once in the rest of this round, and once earlier
                     // in the next round.
-                    let turns = others.iter().filter(|other| **other == job.tenant).count();
-                    assert!(turns <= 2, "{waiting} waits behind {others:?}");
+                    let rotation = others.iter().filter(|other| **other == job.tenant).count();
+                    assert!(rotation <= 2, "{waiting} waits behind {others:?}");
                     assert!(others.len() <= 2 * (backlog + max), "{waiting}: {others:?}");
                 }
                 if queued.values().any(|other| other.tenant == job.tenant) {
@@ -790,23 +802,25 @@ mod tests {
         let Due { own, any, node, handler, .. } = &Due::new(&jobs);
         let owner = NodeId::new("b").unwrap();
         let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
-        let (except, skipped) = (&HeldUp::new(), &BTreeSet::new());
+        let (except, skipped) = (&BlockedKinds::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });
-        let limits = AtLimit { reserve, ..AtLimit::default() };
-        let Ok(taken) = ClaimTurns::default().take(&mut due, vec![(handler, 0)], &limits, 2, 1_000);
+        let limits = ClaimFilter { reserve, ..ClaimFilter::default() };
+        let Ok(taken) =
+            ClaimRotation::default().take(&mut due, vec![(handler, 0)], &limits, 2, 1_000);
         let first = SKIPPED_TENANTS_MAX as u64;
         assert_eq!(taken, [first, first + 1]);
     }
 
     #[test]
-    fn a_round_ends_although_more_tenants_are_late_than_a_claim_skips() {
+    fn round_ends_despite_more_late_tenants_than_the_skip_limit() {
         let names: Vec<_> = (0..3 * LATE_TENANTS_MAX).map(|n| format!("m{n:04}")).collect();
         let late = names.iter().zip(10..).map(|(name, seq)| (seq, name.as_str(), 0, false));
         let due = Due::new(&late.chain([(1, "a", 0, false)]).collect::<Vec<_>>());
-        let round = Round { last: tenant("b"), began_ms: 5 };
-        let mut turns = ClaimTurns { rounds: [(0, round)].into(), ..ClaimTurns::default() };
-        let taken: Vec<_> = (0..3).flat_map(|_| due.take(&mut turns, 1)).collect();
+        let round = UnfinishedRound { last: tenant("b"), began_ms: 5 };
+        let mut rotation =
+            ClaimRotation { rounds: [(0, round)].into(), ..ClaimRotation::default() };
+        let taken: Vec<_> = (0..3).flat_map(|_| due.take(&mut rotation, 1)).collect();
         let skipped = LATE_TENANTS_MAX as u64;
         assert_eq!(taken, [10 + skipped, 11 + 2 * skipped, 1]);
     }
@@ -835,7 +849,7 @@ mod tests {
         /// A claim takes as many jobs as it can, and none twice. Within a priority, no tenant gets
         /// two more jobs than a tenant that still has jobs waiting.
         #[test]
-        fn a_claim_is_full_and_shared(
+        fn claim_is_full_and_fair_among_tenants(
             jobs in prop::collection::vec((0usize..5, -1i16..2, any::<bool>()), 0..60),
             max in 0usize..40,
             claims in 0u64..20,
@@ -848,14 +862,14 @@ mod tests {
                 .into_iter()
                 .map(|((of, priority, own), seq)| (seq, names[of], priority, own))
                 .collect();
-            let rounds = (-1..2).map(|level| (level, Round { last: tenant("c"), began_ms: 60 }));
-            let mut turns = ClaimTurns { claims, rounds: rounds.collect(), ..ClaimTurns::default() };
-            let taken = Due::new(&jobs).take_except(&mut turns, &except, max);
+            let rounds = (-1..2).map(|level| (level, UnfinishedRound { last: tenant("c"), began_ms: 60 }));
+            let mut rotation = ClaimRotation { claims, rounds: rounds.collect(), ..ClaimRotation::default() };
+            let taken = Due::new(&jobs).take_except(&mut rotation, &except, max);
             let jobs: Vec<_> = jobs.into_iter().filter(|(_, of, ..)| !except.contains(of)).collect();
             prop_assert_eq!(taken.len(), max.min(jobs.len()));
             let known: BTreeSet<u64> = taken.iter().copied().collect();
             prop_assert_eq!(known.len(), taken.len());
-            let around = u64::from((claims + 1).is_multiple_of(AROUND_EVERY));
+            let around = u64::from((claims + 1).is_multiple_of(REVERSE_EVERY));
             for priority in -1..2 {
                 let of = |name: &str, is_taken: bool| {
                     let of = jobs.iter().filter(|(seq, of, level, _)| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::limits::NUMBER_MAX;
 use crate::job::{Due, JobState};
-use crate::limits::LAPSE_PAUSE;
+use crate::limits::LEASE_EXPIRY_DELAY;
 use crate::time::micros;
 
 /// The current time on both clocks, in milliseconds.
@@ -21,27 +21,27 @@ pub struct StoreTime {
     /// The wall-clock time since the Unix epoch.
     pub unix_ms: u64,
     /// The monotonic time, which counts from approximately the Unix epoch.
-    pub steady_ms: u64,
+    pub monotonic_ms: u64,
 }
 
 impl StoreTime {
     /// Returns a time with both clocks at `ms`.
     pub const fn at(ms: u64) -> Self {
-        Self { unix_ms: ms, steady_ms: ms }
+        Self { unix_ms: ms, monotonic_ms: ms }
     }
 
     /// Returns the time on `clock`.
     pub fn by(self, clock: ClockKind) -> u64 {
         match clock {
-            ClockKind::TimeOfDay => self.unix_ms,
-            ClockKind::Steady => self.steady_ms,
+            ClockKind::Wall => self.unix_ms,
+            ClockKind::Monotonic => self.monotonic_ms,
         }
     }
 
     /// Returns the monotonic time `delay_ms` from now.
     pub fn after(self, delay_ms: u64) -> DueTime {
-        let ms = self.steady_ms.saturating_add(delay_ms).min(NUMBER_MAX);
-        DueTime { clock: ClockKind::Steady, ms }
+        let ms = self.monotonic_ms.saturating_add(delay_ms).min(NUMBER_MAX);
+        DueTime { clock: ClockKind::Monotonic, ms }
     }
 
     /// Returns the ascending ranges of wall-clock completion times that are at least `age` old.
@@ -52,8 +52,8 @@ impl StoreTime {
     /// clock alone.
     pub fn ended_ago(self, age: Duration) -> impl Iterator<Item = RangeInclusive<u64>> {
         let until = |now_ms: u64| now_ms.checked_sub(micros(age) / 1_000);
-        let before_step = until(self.unix_ms.min(self.steady_ms)).map(|ms| 0..=ms);
-        let after_step = until(self.unix_ms).map(|ms| self.steady_ms.saturating_add(1)..=ms);
+        let before_step = until(self.unix_ms.min(self.monotonic_ms)).map(|ms| 0..=ms);
+        let after_step = until(self.unix_ms).map(|ms| self.monotonic_ms.saturating_add(1)..=ms);
         before_step.into_iter().chain(after_step).filter(|times| !times.is_empty())
     }
 
@@ -71,8 +71,8 @@ impl StoreTime {
     }
 
     /// Returns when a job becomes due again after its node's lease has expired.
-    pub fn after_lapse(self) -> DueTime {
-        self.after(micros(LAPSE_PAUSE) / 1_000)
+    pub fn after_lease_expiry(self) -> DueTime {
+        self.after(micros(LEASE_EXPIRY_DELAY) / 1_000)
     }
 
     /// Returns the initial state and due time of a new, unclaimed job.
@@ -83,7 +83,7 @@ impl StoreTime {
         match due {
             Due::At { unix_ms } if unix_ms > self.unix_ms => {
                 let ms = unix_ms.min(NUMBER_MAX);
-                (JobState::Scheduled, DueTime { clock: ClockKind::TimeOfDay, ms })
+                (JobState::Scheduled, DueTime { clock: ClockKind::Wall, ms })
             }
             Due::After { ms } if ms > 0 => (JobState::Scheduled, self.after(ms)),
             _ => (JobState::Queued, self.after(0)),
@@ -94,9 +94,7 @@ impl StoreTime {
     pub fn expiry(self, expires: Due) -> DueTime {
         match expires {
             Due::AtOnce => self.after(0),
-            Due::At { unix_ms } => {
-                DueTime { clock: ClockKind::TimeOfDay, ms: unix_ms.min(NUMBER_MAX) }
-            }
+            Due::At { unix_ms } => DueTime { clock: ClockKind::Wall, ms: unix_ms.min(NUMBER_MAX) },
             Due::After { ms } => self.after(ms),
         }
     }
@@ -120,7 +118,7 @@ impl StoreTime {
     /// Converts a past due time to the monotonic clock.
     pub fn due_since(self, due: DueTime) -> DueTime {
         let for_ms = self.by(due.clock).saturating_sub(due.ms);
-        DueTime { clock: ClockKind::Steady, ms: self.steady_ms.saturating_sub(for_ms) }
+        DueTime { clock: ClockKind::Monotonic, ms: self.monotonic_ms.saturating_sub(for_ms) }
     }
 }
 
@@ -129,14 +127,14 @@ impl StoreTime {
 #[repr(u8)]
 pub enum ClockKind {
     /// The wall clock.
-    TimeOfDay = 0,
+    Wall = 0,
     /// The monotonic clock.
-    Steady = 1,
+    Monotonic = 1,
 }
 
 impl ClockKind {
     /// Both clocks.
-    pub const ALL: [Self; 2] = [Self::TimeOfDay, Self::Steady];
+    pub const ALL: [Self; 2] = [Self::Wall, Self::Monotonic];
 }
 
 /// A due time on a specific clock.
@@ -153,7 +151,7 @@ pub struct DueTime {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockReading {
     /// Identifies the machine and its current boot, if known.
-    pub run: Option<String>,
+    pub boot_id: Option<String>,
     /// The milliseconds since boot.
     pub uptime_ms: u64,
     /// The wall-clock and monotonic times.
@@ -172,14 +170,14 @@ impl ClockReading {
         uptime_ms: u64,
         unix_ms: u64,
     ) -> ClockReading {
-        let steady_ms = last.map_or(unix_ms, |last| {
+        let monotonic_ms = last.map_or(unix_ms, |last| {
             let went_on = match uptime_ms.checked_sub(last.uptime_ms) {
-                Some(up) if run.is_some() && run == last.run => up,
+                Some(up) if run.is_some() && run == last.boot_id => up,
                 _ => unix_ms.saturating_sub(last.time.unix_ms),
             };
-            last.time.steady_ms.saturating_add(went_on).min(NUMBER_MAX)
+            last.time.monotonic_ms.saturating_add(went_on).min(NUMBER_MAX)
         });
-        Self { run, uptime_ms, time: StoreTime { unix_ms, steady_ms } }
+        Self { boot_id: run, uptime_ms, time: StoreTime { unix_ms, monotonic_ms } }
     }
 }
 
@@ -189,17 +187,17 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn reading(run: &str, uptime_ms: u64, unix_ms: u64, steady_ms: u64) -> ClockReading {
-        let time = StoreTime { unix_ms, steady_ms };
-        ClockReading { run: Some(run.into()), uptime_ms, time }
+    fn reading(run: &str, uptime_ms: u64, unix_ms: u64, monotonic_ms: u64) -> ClockReading {
+        let time = StoreTime { unix_ms, monotonic_ms };
+        ClockReading { boot_id: Some(run.into()), uptime_ms, time }
     }
 
     fn next(last: &ClockReading, run: &str, uptime_ms: u64, unix_ms: u64) -> u64 {
-        ClockReading::next(Some(last), Some(run.into()), uptime_ms, unix_ms).time.steady_ms
+        ClockReading::next(Some(last), Some(run.into()), uptime_ms, unix_ms).time.monotonic_ms
     }
 
     #[test]
-    fn the_steady_clock_begins_as_the_time_of_day_and_goes_on_by_the_uptime() {
+    fn monotonic_clock_starts_at_wall_time_and_follows_uptime() {
         let first = ClockReading::next(None, Some("r1".into()), 500, 70 * HOUR_MS);
         assert_eq!(first, reading("r1", 500, 70 * HOUR_MS, 70 * HOUR_MS));
         // Three seconds pass, whether the wall clock is set back an hour or ahead a year.
@@ -208,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn between_two_runs_it_goes_on_by_the_time_of_day_and_never_back() {
+    fn monotonic_clock_follows_wall_time_across_boots_but_never_goes_back() {
         let last = reading("r1", 90 * HOUR_MS, 70 * HOUR_MS, 71 * HOUR_MS);
         assert_eq!(next(&last, "r2", 10, 72 * HOUR_MS), 73 * HOUR_MS);
         assert_eq!(next(&last, "r2", 99 * HOUR_MS, 72 * HOUR_MS), 73 * HOUR_MS);
@@ -216,25 +214,28 @@ mod tests {
         // The boot id matches but the uptime has decreased, so this counts as a new boot.
         assert_eq!(next(&last, "r1", 10, 72 * HOUR_MS), 73 * HOUR_MS);
         // Neither boot id is known.
-        let unnamed = ClockReading { run: None, ..last };
+        let unnamed = ClockReading { boot_id: None, ..last };
         let next = ClockReading::next(Some(&unnamed), None, 95 * HOUR_MS, 72 * HOUR_MS);
-        assert_eq!(next.time.steady_ms, 73 * HOUR_MS);
+        assert_eq!(next.time.monotonic_ms, 73 * HOUR_MS);
     }
 
     #[test]
-    fn a_delay_is_due_by_the_steady_clock_and_a_time_of_day_by_that() {
-        let now = StoreTime { unix_ms: 5_000, steady_ms: 900 };
-        let steady = |ms| DueTime { clock: ClockKind::Steady, ms };
-        assert_eq!(now.first_state(Due::AtOnce), (JobState::Queued, steady(900)));
-        assert_eq!(now.first_state(Due::After { ms: 0 }), (JobState::Queued, steady(900)));
-        assert_eq!(now.first_state(Due::At { unix_ms: 5_000 }), (JobState::Queued, steady(900)));
-        let at = DueTime { clock: ClockKind::TimeOfDay, ms: 5_001 };
+    fn delays_use_the_monotonic_clock_and_fixed_times_the_wall_clock() {
+        let now = StoreTime { unix_ms: 5_000, monotonic_ms: 900 };
+        let monotonic = |ms| DueTime { clock: ClockKind::Monotonic, ms };
+        assert_eq!(now.first_state(Due::AtOnce), (JobState::Queued, monotonic(900)));
+        assert_eq!(now.first_state(Due::After { ms: 0 }), (JobState::Queued, monotonic(900)));
+        assert_eq!(now.first_state(Due::At { unix_ms: 5_000 }), (JobState::Queued, monotonic(900)));
+        let at = DueTime { clock: ClockKind::Wall, ms: 5_001 };
         assert_eq!(now.first_state(Due::At { unix_ms: 5_001 }), (JobState::Scheduled, at));
-        assert_eq!(now.first_state(Due::After { ms: 7 }), (JobState::Scheduled, steady(907)));
+        assert_eq!(now.first_state(Due::After { ms: 7 }), (JobState::Scheduled, monotonic(907)));
         let never = now.first_state(Due::After { ms: u64::MAX });
-        assert_eq!(never, (JobState::Scheduled, steady(NUMBER_MAX)));
-        let later = StoreTime { unix_ms: 5_101, steady_ms: 910 };
-        assert_eq!((later.until(at), later.until(steady(915))), (0, 5));
-        assert_eq!((later.due_since(at), later.due_since(steady(907))), (steady(810), steady(907)));
+        assert_eq!(never, (JobState::Scheduled, monotonic(NUMBER_MAX)));
+        let later = StoreTime { unix_ms: 5_101, monotonic_ms: 910 };
+        assert_eq!((later.until(at), later.until(monotonic(915))), (0, 5));
+        assert_eq!(
+            (later.due_since(at), later.due_since(monotonic(907))),
+            (monotonic(810), monotonic(907))
+        );
     }
 }

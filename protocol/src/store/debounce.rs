@@ -11,7 +11,7 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | A job arrives, and the newest leader [is replaceable](Leader::is_replaceable). | The job becomes the leader of that burst. |
+//! | A job arrives, and the newest leader [is replaceable](BurstLeader::is_replaceable). | The job becomes the leader of that burst. |
 //! | A job arrives otherwise. | The job begins a burst. |
 //! | The front leader [waits for a retry](yields), and a burst is behind it. | The bursts merge under the newer leader. |
 //! | A leader finishes. | Its burst gets its outcome, and the burst behind moves to the front. |
@@ -114,7 +114,7 @@ pub enum DebounceError {
 
 /// The status of a burst's leader.
 #[derive(Clone, Copy, Debug)]
-pub struct Leader {
+pub struct BurstLeader {
     /// The state of the job.
     pub state: JobState,
     /// Whether the job has been started, and is now waiting to run again.
@@ -123,15 +123,15 @@ pub struct Leader {
     pub deadline_ms: Option<u64>,
 }
 
-impl Leader {
+impl BurstLeader {
     /// Returns `true` if a job that arrives at `steady_ms` replaces this one.
     ///
     /// A replaced job loses its claim, so its node can no longer start it. Past its deadline, a
     /// claimed job is not replaced, because a constant stream of jobs could otherwise revoke every
     /// claim before it starts.
-    pub fn is_replaceable(&self, steady_ms: u64) -> bool {
+    pub fn is_replaceable(&self, monotonic_ms: u64) -> bool {
         match self.state {
-            JobState::Claimed => self.deadline_ms.is_none_or(|deadline| steady_ms < deadline),
+            JobState::Claimed => self.deadline_ms.is_none_or(|deadline| monotonic_ms < deadline),
             state => state != JobState::Running,
         }
     }

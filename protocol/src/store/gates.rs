@@ -12,7 +12,7 @@ mod rules;
 
 pub use self::bucket::Bucket;
 pub use self::claim::{GatedJobs, ON_PERMIT, Wake, claim};
-pub use self::insert::{Admission, admit_insert};
+pub use self::insert::{InsertAdmission, admit_insert};
 pub use self::meter::{GateRows, Starts, closed_gate};
-pub use self::rivals::{Place, WaitingJobs, first_queued};
+pub use self::rivals::{JobSortKey, WaitingJobs, first_queued};
 pub use self::rules::{Gate, Names, Rules};

@@ -17,7 +17,7 @@ use crate::time::micros;
 /// The JSON form of a job. The top-level options remain for compatibility. New options appear only
 /// in `options`.
 #[derive(Serialize)]
-struct Record<'a> {
+struct JobDetailsJson<'a> {
     #[serde(flatten)]
     summary: &'a JobSummary,
     unique: Option<&'a str>,
@@ -53,7 +53,7 @@ impl JobDetails {
     /// omitted.
     pub(crate) fn json(&self, has_all_options: bool) -> impl Serialize {
         let options = &self.options;
-        Record {
+        JobDetailsJson {
             summary: &self.summary,
             unique: options.unique.as_deref(),
             serial: options.serial.as_deref(),
@@ -70,8 +70,8 @@ impl JobDetails {
             lapses: self.charges.lapses,
             traceparent: options.traceparent.as_deref(),
             progress: self.progress.as_ref(),
-            arguments: in_a_line(&self.arguments),
-            result: self.result.as_deref().and_then(in_a_line),
+            arguments: single_line(&self.arguments),
+            result: self.result.as_deref().and_then(single_line),
             errors: &self.errors,
             options: has_all_options.then_some(options),
         }
@@ -99,7 +99,7 @@ impl Serialize for StepRecord {
             None if !self.awaits.is_empty() => {}
             None if self.error.is_some() => map.serialize_entry("error", &self.error)?,
             Some(left) => map.serialize_entry("wakes_in_ms", &(micros(left) / 1_000))?,
-            None => map.serialize_entry("result", &self.result.as_deref().and_then(in_a_line))?,
+            None => map.serialize_entry("result", &self.result.as_deref().and_then(single_line))?,
         }
         map.end()
     }
@@ -107,7 +107,7 @@ impl Serialize for StepRecord {
 
 /// Returns stored JSON on a single line. This is lossless, because raw line breaks occur only
 /// between tokens. Returns `None` if another program has stored invalid JSON.
-fn in_a_line(json: &str) -> Option<Box<RawValue>> {
+fn single_line(json: &str) -> Option<Box<RawValue>> {
     RawValue::from_string(json.replace(['\n', '\r'], " ")).ok()
 }
 

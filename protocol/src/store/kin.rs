@@ -9,19 +9,19 @@ use crate::id::JobId;
 
 /// Reads a job's parent and serial keys.
 #[derive(Clone, Debug)]
-pub struct ReadKin {
+pub struct ReadAncestry {
     /// The job.
     pub job: JobId,
 }
 
-impl Request for ReadKin {
+impl Request for ReadAncestry {
     /// The ancestry, or the default value if the job is unknown.
-    type Response = Kin;
+    type Response = Ancestry;
 }
 
 /// A job's parent, and its serial keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Kin {
+pub struct Ancestry {
     /// The job whose mailbox gets this job's outcome.
     pub parent: Option<JobId>,
     /// Whether the job is an attached child of that parent.
@@ -42,8 +42,8 @@ pub struct Kin {
 /// A compensation with an ancestor's key runs only after that ancestor has finished. Until then,
 /// the holds and earlier compensations below the ancestor keep their keys blocked. The ancestor
 /// would deadlock if it awaited a job with one of those keys.
-pub fn blocked_key<'a>(line: &'a [Kin], tenant: &str, key: &str) -> Option<&'a str> {
-    let has_key = |it: &Kin| it.key.as_ref().is_some_and(|it| it.0 == tenant && it.1 == key);
+pub fn blocked_key<'a>(line: &'a [Ancestry], tenant: &str, key: &str) -> Option<&'a str> {
+    let has_key = |it: &Ancestry| it.key.as_ref().is_some_and(|it| it.0 == tenant && it.1 == key);
     let below = &line[..line.iter().position(has_key)?];
     let keys = below.iter().flat_map(|it| it.key.iter().map(|(_, key)| key).chain(&it.undo_keys));
     keys.map(String::as_str).find(|other| *other != key)
@@ -52,7 +52,7 @@ pub fn blocked_key<'a>(line: &'a [Kin], tenant: &str, key: &str) -> Option<&'a s
 /// Searches a flow's descendants for a compensation that uses an ancestor's serial key. A new
 /// compensation of the flow would wait for it, and [block](blocked_key) its own key meanwhile.
 #[derive(Debug)]
-pub struct Descent {
+pub struct DescendantSearch {
     /// The tenants and keys to look for.
     keys: Vec<(String, String)>,
     /// The jobs to visit, nearest first.
@@ -67,11 +67,11 @@ enum Relation {
     Compensation,
 }
 
-impl Descent {
+impl DescendantSearch {
     /// Starts the search before or after `flow` registers a compensation with `key`. `line` lists
     /// the flow and then its ancestors. `is_stored` is whether `line` already includes the
     /// compensation.
-    pub fn new(flow: JobId, line: &[Kin], key: &str, is_stored: bool) -> Self {
+    pub fn new(flow: JobId, line: &[Ancestry], key: &str, is_stored: bool) -> Self {
         // If `line` already had a second key, no descendant was allowed to register the ancestor's
         // key.
         let was_allowed = |it: &(String, String)| {
@@ -89,15 +89,15 @@ impl Descent {
     }
 
     /// Visits the [next job](Self::next_job), and returns the ancestor's key if the job uses it for
-    /// a compensation. `mail` must be read after `kin`, so that a compensation enqueued in between
+    /// a compensation. `mail` must be read after `ancestry`, so that a compensation enqueued in between
     /// is not missed.
-    pub fn visit(&mut self, kin: &Kin, mail: &[MailRecord]) -> Option<String> {
+    pub fn visit(&mut self, ancestry: &Ancestry, mail: &[MailRecord]) -> Option<String> {
         let found = match self.jobs.pop_front()?.1 {
             Relation::Flow => None,
-            Relation::Child if !kin.is_attached => return None,
-            Relation::Child => self.keys.iter().find(|it| kin.undo_keys.contains(&it.1)),
+            Relation::Child if !ancestry.is_attached => return None,
+            Relation::Child => self.keys.iter().find(|it| ancestry.undo_keys.contains(&it.1)),
             Relation::Compensation => {
-                return kin.key.clone().filter(|it| self.keys.contains(it)).map(|it| it.1);
+                return ancestry.key.clone().filter(|it| self.keys.contains(it)).map(|it| it.1);
             }
         };
         let below = mail.iter().filter_map(|entry| {
@@ -119,8 +119,8 @@ impl Descent {
 /// The decision of [`must_be_undone`], or the data that it still needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UndoCheck {
-    /// The caller has to append this job's [`Kin`] to `line`.
-    NeedsKin(JobId),
+    /// The caller has to append this job's [`Ancestry`] to `line`.
+    NeedsAncestry(JobId),
     /// The decision depends on whether the job has compensations.
     NeedsCompensations,
     /// Whether the job must be undone.
@@ -131,34 +131,34 @@ pub enum UndoCheck {
 /// has compensations, and was cancelled together with an ancestor.
 ///
 /// `line` lists the job and then its ancestors, as far as this function has requested them.
-pub fn must_be_undone(job: JobId, line: &[Kin], has_compensations: Option<bool>) -> UndoCheck {
-    let Some((own, ancestors)) = line.split_first() else { return UndoCheck::NeedsKin(job) };
+pub fn must_be_undone(job: JobId, line: &[Ancestry], has_compensations: Option<bool>) -> UndoCheck {
+    let Some((own, ancestors)) = line.split_first() else { return UndoCheck::NeedsAncestry(job) };
     // The job's own flag remains even if the cancelled ancestor was deleted.
     if own.is_undone || ancestors.iter().any(|it| it.is_cancelled) {
         return has_compensations.map_or(UndoCheck::NeedsCompensations, UndoCheck::Decided);
     }
     let last = ancestors.last().unwrap_or(own);
     let next = last.parent.filter(|_| last.is_attached && ancestors.len() < CHECKED_ANCESTORS_MAX);
-    next.map_or(UndoCheck::Decided(false), UndoCheck::NeedsKin)
+    next.map_or(UndoCheck::Decided(false), UndoCheck::NeedsAncestry)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::UndoCheck::{Decided, NeedsCompensations, NeedsKin};
+    use super::UndoCheck::{Decided, NeedsAncestry, NeedsCompensations};
     use super::*;
 
     #[test]
     fn only_a_job_with_compensations_is_undone_with_its_attached_ancestors() {
         let (job, parent) = (JobId::from_bytes([1; 16]), JobId::from_bytes([2; 16]));
-        let child = || Kin { parent: Some(parent), is_attached: true, ..Kin::default() };
-        let cancelled = || Kin { is_cancelled: true, ..Kin::default() };
+        let child = || Ancestry { parent: Some(parent), is_attached: true, ..Ancestry::default() };
+        let cancelled = || Ancestry { is_cancelled: true, ..Ancestry::default() };
         for (line, has_compensations, expected) in [
-            (vec![], None, NeedsKin(job)),
+            (vec![], None, NeedsAncestry(job)),
             (vec![cancelled()], None, Decided(false)),
-            (vec![child(), Kin { is_attached: false, ..child() }], None, Decided(false)),
-            (vec![child(); CHECKED_ANCESTORS_MAX], None, NeedsKin(parent)),
+            (vec![child(), Ancestry { is_attached: false, ..child() }], None, Decided(false)),
+            (vec![child(); CHECKED_ANCESTORS_MAX], None, NeedsAncestry(parent)),
             (vec![child(); CHECKED_ANCESTORS_MAX + 1], None, Decided(false)),
-            (vec![Kin { is_undone: true, ..Kin::default() }], None, NeedsCompensations),
+            (vec![Ancestry { is_undone: true, ..Ancestry::default() }], None, NeedsCompensations),
             (vec![child(), cancelled()], Some(false), Decided(false)),
             (vec![child(), child(), cancelled()], Some(true), Decided(true)),
         ] {

@@ -13,7 +13,7 @@ pub const CRASH_BUDGET: u32 = 3;
 /// The default number of lease expiries that may interrupt a job before it is marked dead. This
 /// allows for a laptop that is suspended every night for months. It also bounds a job that kills
 /// its process when the crash cannot be detected.
-pub const LAPSE_BUDGET: u32 = 100;
+pub const LEASE_EXPIRY_BUDGET: u32 = 100;
 
 /// The maximum number of jobs that one claim takes, however many are requested. This is sixteen
 /// times the default capacity of the deque.
@@ -85,7 +85,7 @@ pub const LIST_MAX: usize = 1_000;
 
 /// The maximum number of jobs that one listing request scans if no index matches its filter. This
 /// takes some tens of milliseconds, during which a lease operation may have to wait.
-pub const LIST_LOOK_MAX: u64 = 20_000;
+pub const LIST_SCAN_MAX: u64 = 20_000;
 
 /// The maximum number of index entries that one scan request reads, which takes about 10 ms.
 pub const SCAN_ROWS_MAX: u64 = 2_000;
@@ -230,15 +230,15 @@ pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
 /// How long nodes keep passing an undecodable job to other nodes. It outlasts a typical rolling
 /// deployment.
-pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
+pub const UNDECODABLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Replaces [`UNDECODABLE_PATIENCE`] for a job that blocks a serial key. It is enough to try a
+/// Replaces [`UNDECODABLE_TIMEOUT`] for a job that blocks a serial key. It is enough to try a
 /// dozen nodes.
-pub const UNDECODABLE_SERIAL_PATIENCE: Duration = Duration::from_secs(10);
+pub const UNDECODABLE_SERIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Replaces [`UNDECODABLE_PATIENCE`] for an undecodable signal, starting when a decodable signal is
+/// Replaces [`UNDECODABLE_TIMEOUT`] for an undecodable signal, starting when a decodable signal is
 /// queued behind it. That signal is probably a correction.
-pub const UNDECODABLE_SIGNAL_PATIENCE: Duration = Duration::from_secs(2);
+pub const UNDECODABLE_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of unread signals that are searched for a correction of an undecodable one. Their
 /// payloads total at most 1 MiB.
@@ -271,7 +271,7 @@ pub const CHUNK_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The number of jobs in a node's chunk buffers at which the oldest chunk is closed early. Each 16
 /// KiB of arguments counts as a job, so the buffers take at most 64 MiB.
-pub const GATHERED_MAX: usize = 4 * CHUNK_JOBS_MAX;
+pub const CHUNK_BUFFERED_MAX: usize = 4 * CHUNK_JOBS_MAX;
 
 /// The maximum number of messages that an actor commits together. More would save little per message.
 pub const TURN_MESSAGES_MAX: usize = 256;

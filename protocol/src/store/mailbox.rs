@@ -1,6 +1,6 @@
 //! The mailbox of a job: its signals, its children and its compensations.
 //!
-//! Each entry belongs to a [`Source`]. A *wait* is a [step](super::steps) that lists sources. A signal
+//! Each entry belongs to a [`MailSource`]. A *wait* is a [step](super::steps) that lists sources. A signal
 //! source is *ready* once it has an unread signal, and a source of children once all have finished.
 //!
 //! - Only the job's owner answers a wait, by *polling* it with a fenced write. That write takes the
@@ -13,7 +13,7 @@
 //!   child makes the entry pending again.
 //! - A signal that is unread when its job finishes is *undelivered*, and sending it again counts as
 //!   a new signal. If it then reaches another job, the first entry is deleted.
-//! - When a job finishes, a [`Parting`] is applied to its children and compensations.
+//! - When a job finishes, a [`CloseAction`] is applied to its children and compensations.
 //!
 //! A mailbox is deleted with its job.
 
@@ -34,9 +34,9 @@ pub const TIMED_OUT: &str = "null";
 /// A part of a mailbox, in its stored form: `signal NAME`, `children STEP` or `undo STEP`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Source(pub String);
+pub struct MailSource(pub String);
 
-impl Source {
+impl MailSource {
     /// The source for the attached children of discarded steps. `adopted STEP` is the source for
     /// the descendants handed over by that step's deleted children.
     pub const ADOPTED: &str = "adopted";
@@ -59,8 +59,8 @@ impl Source {
     }
 
     /// Returns the source for the children or the compensation of `step`.
-    pub fn of_step(step: &str, tie: Tie) -> Self {
-        Self(format!("{} {step}", if tie == Tie::Undo { "undo" } else { "children" }))
+    pub fn of_step(step: &str, kind: ChildKind) -> Self {
+        Self(format!("{} {step}", if kind == ChildKind::Undo { "undo" } else { "children" }))
     }
 
     /// Returns the name of the signal, if this is the source of one.
@@ -80,7 +80,7 @@ impl Source {
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for MailSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.split_once(' ') {
             Some(("signal", name)) => write!(f, "the signal `{name}`"),
@@ -94,7 +94,7 @@ impl fmt::Display for Source {
 /// or prerequisites.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Tie {
+pub enum ChildKind {
     /// The jobs are inserted with the step, and are cancelled with their parent.
     #[default]
     Attached,
@@ -106,7 +106,7 @@ pub enum Tie {
 
 /// The action applied to a job's children and compensations when the job finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Parting {
+pub enum CloseAction {
     /// Children keep running, and compensations are dropped. A dead job that is retried still has
     /// its children.
     Leave,
@@ -115,7 +115,7 @@ pub enum Parting {
     Unwind,
 }
 
-impl Parting {
+impl CloseAction {
     /// Returns the action for a job that has finished in `state`. `is_abandoned` means that the job
     /// was cancelled while it ran, or has compensations.
     pub fn of(state: JobState, is_abandoned: bool) -> Self {
@@ -160,7 +160,7 @@ pub fn first_ready<S>(
 #[derive(Debug, Deserialize)]
 pub struct Arrival<'a> {
     /// The source that was ready first.
-    pub source: Source,
+    pub source: MailSource,
     /// The payload of one signal, or the [outcomes](outcome_json) of the children in their order.
     #[serde(borrow)]
     pub values: Vec<&'a RawValue>,
@@ -168,7 +168,7 @@ pub struct Arrival<'a> {
 
 impl Arrival<'_> {
     /// Builds the JSON text of an arrival from the JSON texts of its values.
-    pub fn json(source: &Source, values: &[Arc<str>]) -> Arc<str> {
+    pub fn json(source: &MailSource, values: &[Arc<str>]) -> Arc<str> {
         format!(r#"{{"source":{},"values":[{}]}}"#, quoted(&source.0), values.join(",")).into()
     }
 
@@ -185,7 +185,7 @@ impl Arrival<'_> {
 /// # Errors
 /// Returns the first error among `payloads`.
 pub fn answer_values<E>(
-    source: &Source,
+    source: &MailSource,
     payloads: impl IntoIterator<Item = Result<Arc<str>, E>>,
     count: usize,
     mut room: usize,
@@ -349,7 +349,7 @@ pub struct PeekSignals {
     /// The job.
     pub job: JobId,
     /// The source of the signals.
-    pub source: Source,
+    pub source: MailSource,
 }
 
 impl Request for PeekSignals {
@@ -361,7 +361,7 @@ impl Request for PeekSignals {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MailRecord {
     /// The source that the entry belongs to.
-    pub source: Source,
+    pub source: MailSource,
     /// The id of the signal, the child or the compensation.
     pub id: String,
     /// When the entry was added, in milliseconds since the Unix epoch.

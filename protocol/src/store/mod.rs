@@ -68,7 +68,7 @@ pub use nodes::{
 pub use operator::*;
 pub use prerequisites::{PrerequisitePage, ReadPrerequisites};
 pub use queues::*;
-pub use replay::{CancelledDependants, CheckReplay, Replay};
+pub use replay::{CancelledDependants, CheckRetry, RetryJobs};
 pub use requests::*;
 pub use rules::CrashRule;
 pub use schedules::{ReadSchedules, ScheduleRow, Schedules, SwapSchedule, Swapped};
@@ -78,5 +78,5 @@ pub use search::{
 };
 pub use status::{JobStatus, Readiness, UnknownStatus};
 pub use steps::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
-pub use table::{Apply, JobTable, Standing};
+pub use table::{Apply, ClaimStatus, JobTable};
 pub use waits::ReadWaits;

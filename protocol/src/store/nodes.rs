@@ -214,7 +214,7 @@ pub struct NodeRow<'a> {
     /// Whether [`RequestDrain`] has marked the lease.
     pub is_drain_requested: bool,
     /// The way the lease will end, if the node has declared it.
-    pub foretold: Option<LeaseEnd>,
+    pub declared_end: Option<LeaseEnd>,
     /// The time and the JSON of the lease's report.
     pub report: Option<(u64, &'a str)>,
 }
@@ -232,7 +232,7 @@ impl NodeRow<'_> {
         };
         let state = if age(self.renewed_ms) > term {
             NodeState::Unreachable
-        } else if self.is_drain_requested || self.foretold == Some(LeaseEnd::Stop) {
+        } else if self.is_drain_requested || self.declared_end == Some(LeaseEnd::Stop) {
             NodeState::Draining
         } else {
             NodeState::Alive
@@ -302,7 +302,7 @@ mod tests {
             slots: 1,
             renewed_ms: 0,
             is_drain_requested: false,
-            foretold: None,
+            declared_end: None,
             report: None,
         };
         for (stored, generation, gossip, expected) in [

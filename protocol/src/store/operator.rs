@@ -17,7 +17,7 @@ use crate::store::rules::Charges;
 /// Lists jobs in pages, most recently accepted first.
 ///
 /// Failed, dead, cancelled, claimed and running jobs are found through an index. For other states,
-/// each request scans at most [`LIST_LOOK_MAX`](super::limits::LIST_LOOK_MAX) jobs, newest first.
+/// each request scans at most [`LIST_SCAN_MAX`](super::limits::LIST_SCAN_MAX) jobs, newest first.
 #[derive(Clone, Debug, Default)]
 pub struct ListJobs {
     /// Selects the jobs to list.

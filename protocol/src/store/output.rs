@@ -12,7 +12,7 @@ use crate::job::Claim;
 
 /// Consecutive entries of a job's output, which are stored as one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chunk {
+pub struct OutputChunk {
     /// The offset after the last entry. It identifies the chunk.
     pub next: u64,
     /// The size of the job's output up to the offset `next`.
@@ -23,7 +23,7 @@ pub struct Chunk {
     pub body: Arc<str>,
 }
 
-impl Chunk {
+impl OutputChunk {
     /// Returns the trim threshold: after storing this chunk, the store keeps only chunks whose
     /// `bytes` is at least this value.
     pub fn keeps_from(&self) -> u64 {
@@ -37,7 +37,7 @@ impl Chunk {
 #[derive(Clone, Debug)]
 pub struct AppendOutput {
     /// Each chunk with the claim of its attempt.
-    pub chunks: Vec<(Claim, Chunk)>,
+    pub chunks: Vec<(Claim, OutputChunk)>,
 }
 
 /// The store's answer for one chunk.
@@ -61,25 +61,25 @@ pub struct ReadOutput {
     /// The job.
     pub job: JobId,
     /// The chunks to read.
-    pub wanted: Wanted,
+    pub wanted: ChunkSelection,
 }
 
 impl Request for ReadOutput {
-    type Response = Vec<Chunk>;
+    type Response = Vec<OutputChunk>;
 }
 
 /// A selection of chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wanted {
+pub enum ChunkSelection {
     /// The chunks with entries from this offset on.
     All(u64),
-    /// Like `All`, but only the chunks that [later attempts need](Chunk::is_outline).
+    /// Like `All`, but only the chunks that [later attempts need](OutputChunk::is_outline).
     Outline(u64),
     /// The last chunk.
     Last,
 }
 
-impl Wanted {
+impl ChunkSelection {
     /// Returns the offset and whether only the outline is wanted, or `None` for the last chunk.
     pub fn range(self) -> Option<(u64, bool)> {
         let (Self::All(from) | Self::Outline(from)) = self else { return None };
@@ -87,7 +87,7 @@ impl Wanted {
     }
 
     /// Returns the page that this selection reads from `chunks`.
-    pub fn select(self, chunks: &[Chunk]) -> Vec<Chunk> {
+    pub fn select(self, chunks: &[OutputChunk]) -> Vec<OutputChunk> {
         let Some((from, only_outline)) = self.range() else {
             return Vec::from_iter(chunks.last().cloned());
         };

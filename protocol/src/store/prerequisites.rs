@@ -57,7 +57,7 @@ pub struct PrerequisitePage {
 
 /// A newly inserted job and its prerequisites.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct NewDependant {
     /// The job.
     pub job: JobId,
     /// The job's prerequisites. A prerequisite counts as missing unless it was stored before the
@@ -72,7 +72,7 @@ pub struct Waiting {
 pub fn waiting<'a>(
     jobs: impl ExactSizeIterator<Item = &'a NewJob> + Clone,
     inserted: &[Inserted],
-) -> Vec<Waiting> {
+) -> Vec<NewDependant> {
     if jobs.clone().all(|job| job.spec.terms.prerequisites().is_empty()) {
         return Vec::new();
     }
@@ -85,7 +85,7 @@ pub fn waiting<'a>(
                 job: stored_as.get(&it.job).copied().unwrap_or(it.job),
                 ..*it
             });
-            waiting.push(Waiting { job: id, after: after.collect() });
+            waiting.push(NewDependant { job: id, after: after.collect() });
         }
         stored_as.insert(id, if let Inserted::Another(holder) = inserted { *holder } else { id });
     }
@@ -141,7 +141,7 @@ mod tests {
             Inserted::Duplicate,
         ];
         let after = |n, must_succeed| Prerequisite { job: id(n), must_succeed };
-        let waits = |n, after| Waiting { job: id(n), after };
+        let waits = |n, after| NewDependant { job: id(n), after };
         assert_eq!(
             waiting(jobs.iter(), &inserted),
             [

@@ -1,6 +1,6 @@
-//! Decides which dead and cancelled jobs a [`Replay`] requeues, and what they wait for.
+//! Decides which dead and cancelled jobs a [`RetryJobs`] requeues, and what they wait for.
 //!
-//! Each store reads the [`Candidate`]s, calls [`plan`] and applies the result in one transaction.
+//! Each store reads the [`RetryCandidate`]s, calls [`plan`] and applies the result in one transaction.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -9,7 +9,7 @@ use super::requests::Request;
 use crate::id::JobId;
 use crate::job::JobState;
 
-/// Requeues dead and cancelled jobs, unless a [`Refusal`] applies.
+/// Requeues dead and cancelled jobs, unless a [`RetryRefusal`] applies.
 ///
 /// A requeued job is due immediately and has no owner, error or expiry. Its attempts and charges
 /// start from zero, its token grows by one, and its error history stays. It waits again for its
@@ -26,26 +26,26 @@ use crate::job::JobState;
 /// The store notifies the nodes, so that an idle one starts the job without waiting for its next poll.
 /// Callers and dependants that were notified of the first outcome are not notified again.
 #[derive(Clone, Debug)]
-pub struct Replay {
+pub struct RetryJobs {
     /// The ids of the jobs. Of several with one unique key, only the first can be requeued.
     pub jobs: Vec<JobId>,
 }
 
-impl Request for Replay {
+impl Request for RetryJobs {
     /// The jobs of the request that were requeued or got a result, in the order of the request.
     type Response = Vec<JobId>;
 }
 
-/// Reads which jobs a [`Replay`] would refuse, and why. Changes nothing.
+/// Reads which jobs a [`RetryJobs`] would refuse, and why. Changes nothing.
 #[derive(Clone, Debug)]
-pub struct CheckReplay {
+pub struct CheckRetry {
     /// The ids of the jobs. Those that are not dead or cancelled are ignored.
     pub jobs: Vec<JobId>,
 }
 
-impl Request for CheckReplay {
+impl Request for CheckRetry {
     /// The refused jobs, oldest first.
-    type Response = Vec<(JobId, Refusal)>;
+    type Response = Vec<(JobId, RetryRefusal)>;
 }
 
 /// Finds the direct dependants of `jobs` that were cancelled because a required prerequisite
@@ -65,7 +65,7 @@ impl Request for CancelledDependants {
 
 /// Why a dead or cancelled job is not requeued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RetryRefusal {
     /// This prerequisite must succeed, but is dead or cancelled.
     PrerequisiteFailed(JobId, JobState),
     /// A prerequisite that must succeed was never stored, or was deleted without having succeeded.
@@ -85,7 +85,7 @@ pub enum Refusal {
     DescendantBusy(JobId),
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for RetryRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PrerequisiteFailed(job, state) => {
@@ -122,7 +122,7 @@ impl fmt::Display for Refusal {
 
 /// A dead or cancelled job, with the facts that decide whether it can be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub struct RetryCandidate {
     /// The id of the job.
     pub id: JobId,
     /// The job's position in the order of insertion.
@@ -131,23 +131,23 @@ pub struct Candidate {
     pub unique: Option<String>,
     /// The unfinished job that has the same unique key.
     pub holder: Option<JobId>,
-    /// See [`Refusal::Compensated`].
+    /// See [`RetryRefusal::Compensated`].
     pub is_compensated: bool,
-    /// See [`Refusal::Settling`].
+    /// See [`RetryRefusal::Settling`].
     pub is_settling: bool,
-    /// See [`Refusal::Replaced`].
+    /// See [`RetryRefusal::Replaced`].
     pub replaced_by: Option<JobId>,
     /// Whether the job in `replaced_by` has succeeded.
     pub is_covered: bool,
-    /// See [`Refusal::PrerequisiteMissing`].
+    /// See [`RetryRefusal::PrerequisiteMissing`].
     pub has_missing_prerequisite: bool,
     /// The prerequisites that are in the store, in the order in which the job names them.
-    pub after: Vec<Link>,
+    pub after: Vec<DependencyEdge>,
 }
 
-/// One prerequisite of a [`Candidate`].
+/// One prerequisite of a [`RetryCandidate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Link {
+pub struct DependencyEdge {
     /// The position in the candidate's list of prerequisites.
     pub nth: u32,
     /// The id of the prerequisite.
@@ -160,7 +160,7 @@ pub struct Link {
 
 /// A job to requeue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Revival {
+pub struct RequeuedJob {
     /// The id of the job.
     pub id: JobId,
     /// The job's position in the order of insertion.
@@ -171,26 +171,26 @@ pub struct Revival {
 
 /// The decisions about one request. All lists are oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct RetryPlan {
     /// The jobs to requeue.
-    pub revived: Vec<Revival>,
+    pub requeued: Vec<RequeuedJob>,
     /// The replaced jobs that succeed without a run, each with the job whose result it gets.
     pub covered: Vec<(JobId, JobId)>,
     /// The jobs to leave as they are.
-    pub refused: Vec<(JobId, Refusal)>,
+    pub refused: Vec<(JobId, RetryRefusal)>,
 }
 
-impl Plan {
+impl RetryPlan {
     /// Returns the response to `request`.
-    pub fn response(&self, request: &Replay) -> Vec<JobId> {
+    pub fn response(&self, request: &RetryJobs) -> Vec<JobId> {
         let covered = self.covered.iter().map(|(job, _)| *job);
         let mut changed: HashSet<JobId> =
-            self.revived.iter().map(|job| job.id).chain(covered).collect();
+            self.requeued.iter().map(|job| job.id).chain(covered).collect();
         request.jobs.iter().copied().filter(|job| changed.remove(job)).collect()
     }
 
     /// Returns the response to `request`.
-    pub fn refusals(mut self, request: &CheckReplay) -> Vec<(JobId, Refusal)> {
+    pub fn refusals(mut self, request: &CheckRetry) -> Vec<(JobId, RetryRefusal)> {
         let named: HashSet<&JobId> = request.jobs.iter().collect();
         self.refused.retain(|(job, _)| named.contains(job));
         self.refused
@@ -199,7 +199,7 @@ impl Plan {
 
 /// Plans the retry of `candidates`. The list has the request's jobs in order, followed by the
 /// replaced jobs that share their outcomes. It may contain duplicates.
-pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
+pub fn plan(mut candidates: Vec<RetryCandidate>) -> RetryPlan {
     // A prerequisite is older than its dependants, so it is decided first.
     let mut oldest_first = candidates.clone();
     oldest_first.sort_by_key(|job| job.seq);
@@ -207,7 +207,7 @@ pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
     let mut plan = decide(&oldest_first);
 
     // Within the request, only a job that can be requeued competes for a unique key.
-    let possible: HashSet<JobId> = plan.revived.iter().map(|job| job.id).collect();
+    let possible: HashSet<JobId> = plan.requeued.iter().map(|job| job.id).collect();
     candidates.retain(|job| possible.contains(&job.id));
     let mut holders = HashMap::new();
     for job in &candidates {
@@ -227,7 +227,7 @@ pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
 
 /// The effect of a retry on a debounced job that is not refused.
 #[derive(Clone, Copy)]
-enum Fate {
+enum RetryEffect {
     Requeued,
     /// The job gets the result of the given job.
     Covered(JobId),
@@ -235,41 +235,41 @@ enum Fate {
 
 /// Returns the effect on each job that debouncing does not refuse. A replaced job gets the same
 /// effect as its replacement.
-fn fates(jobs: &[Candidate]) -> HashMap<JobId, Fate> {
+fn effects(jobs: &[RetryCandidate]) -> HashMap<JobId, RetryEffect> {
     let (mut decided, mut followers) = (Vec::new(), HashMap::<JobId, Vec<JobId>>::new());
     // A debounced job has no prerequisites and no unique key, so nothing else refuses it.
     for job in jobs.iter().filter(|job| !job.is_settling) {
         match job.replaced_by {
-            None => decided.push((job.id, Fate::Requeued)),
-            Some(newer) if job.is_covered => decided.push((job.id, Fate::Covered(newer))),
+            None => decided.push((job.id, RetryEffect::Requeued)),
+            Some(newer) if job.is_covered => decided.push((job.id, RetryEffect::Covered(newer))),
             Some(newer) => followers.entry(newer).or_default().push(job.id),
         }
     }
-    let mut fates = HashMap::new();
-    while let Some((job, fate)) = decided.pop() {
-        decided.extend(followers.remove(&job).into_iter().flatten().map(|job| (job, fate)));
-        fates.insert(job, fate);
+    let mut effects = HashMap::new();
+    while let Some((job, effect)) = decided.pop() {
+        decided.extend(followers.remove(&job).into_iter().flatten().map(|job| (job, effect)));
+        effects.insert(job, effect);
     }
-    fates
+    effects
 }
 
-fn decide(oldest_first: &[Candidate]) -> Plan {
-    let (mut plan, fates) = (Plan::default(), fates(oldest_first));
+fn decide(oldest_first: &[RetryCandidate]) -> RetryPlan {
+    let (mut plan, effects) = (RetryPlan::default(), effects(oldest_first));
     // The new states of the jobs that have been decided.
     let mut states = HashMap::new();
     for job in oldest_first {
-        match (fates.get(&job.id), job.replaced_by) {
-            (Some(Fate::Covered(by)), _) => {
+        match (effects.get(&job.id), job.replaced_by) {
+            (Some(RetryEffect::Covered(by)), _) => {
                 states.insert(job.id, JobState::Succeeded);
                 plan.covered.push((job.id, *by));
             }
             (None, Some(newer)) if !job.is_settling => {
-                plan.refused.push((job.id, Refusal::Replaced(newer)));
+                plan.refused.push((job.id, RetryRefusal::Replaced(newer)));
             }
-            _ => match open_links(job, &states) {
+            _ => match open_edges(job, &states) {
                 Ok(open) => {
                     states.insert(job.id, JobState::Scheduled);
-                    plan.revived.push(Revival { id: job.id, seq: job.seq, open });
+                    plan.requeued.push(RequeuedJob { id: job.id, seq: job.seq, open });
                 }
                 Err(refusal) => plan.refused.push((job.id, refusal)),
             },
@@ -279,27 +279,30 @@ fn decide(oldest_first: &[Candidate]) -> Plan {
 }
 
 /// Returns the positions of the prerequisites that `job` has to wait for.
-fn open_links(job: &Candidate, states: &HashMap<JobId, JobState>) -> Result<Vec<u32>, Refusal> {
+fn open_edges(
+    job: &RetryCandidate,
+    states: &HashMap<JobId, JobState>,
+) -> Result<Vec<u32>, RetryRefusal> {
     if job.is_compensated {
-        return Err(Refusal::Compensated);
+        return Err(RetryRefusal::Compensated);
     }
     if job.has_missing_prerequisite {
-        return Err(Refusal::PrerequisiteMissing);
+        return Err(RetryRefusal::PrerequisiteMissing);
     }
-    let state = |link: &Link| states.get(&link.job).copied().unwrap_or(link.state);
-    let (open, ended): (Vec<&Link>, Vec<&Link>) =
-        job.after.iter().partition(|link| !state(link).is_final());
-    if let Some(link) = ended.iter().find(|it| it.must_succeed && state(it) != JobState::Succeeded)
+    let state = |edge: &DependencyEdge| states.get(&edge.job).copied().unwrap_or(edge.state);
+    let (open, ended): (Vec<&DependencyEdge>, Vec<&DependencyEdge>) =
+        job.after.iter().partition(|edge| !state(edge).is_final());
+    if let Some(edge) = ended.iter().find(|it| it.must_succeed && state(it) != JobState::Succeeded)
     {
-        return Err(Refusal::PrerequisiteFailed(link.job, link.state));
+        return Err(RetryRefusal::PrerequisiteFailed(edge.job, edge.state));
     }
     if let Some(holder) = job.holder {
-        return Err(Refusal::UniqueKeyHeld(holder));
+        return Err(RetryRefusal::UniqueKeyHeld(holder));
     }
     if job.is_settling {
-        return Err(Refusal::Settling);
+        return Err(RetryRefusal::Settling);
     }
-    Ok(open.iter().map(|link| link.nth).collect())
+    Ok(open.iter().map(|edge| edge.nth).collect())
 }
 
 #[cfg(test)]
@@ -310,9 +313,14 @@ mod tests {
         JobId::from_parts(n, [0; 10])
     }
 
-    fn job(n: u64, after: &[(u64, JobState, bool)]) -> Candidate {
-        let link = |(nth, &(n, state, must_succeed))| Link { nth, job: id(n), state, must_succeed };
-        Candidate {
+    fn job(n: u64, after: &[(u64, JobState, bool)]) -> RetryCandidate {
+        let edge = |(nth, &(n, state, must_succeed))| DependencyEdge {
+            nth,
+            job: id(n),
+            state,
+            must_succeed,
+        };
+        RetryCandidate {
             id: id(n),
             seq: n,
             unique: None,
@@ -322,46 +330,47 @@ mod tests {
             is_settling: false,
             replaced_by: None,
             has_missing_prerequisite: false,
-            after: (0..).zip(after).map(link).collect(),
+            after: (0..).zip(after).map(edge).collect(),
         }
     }
 
-    fn revival(n: u64, open: &[u32]) -> Revival {
-        Revival { id: id(n), seq: n, open: open.to_vec() }
+    fn requeued_job(n: u64, open: &[u32]) -> RequeuedJob {
+        RequeuedJob { id: id(n), seq: n, open: open.to_vec() }
     }
 
     #[test]
     fn each_state_of_a_prerequisite_is_awaited_accepted_or_refused() {
         for state in JobState::ALL {
             for must_succeed in [false, true] {
-                let Plan { revived, refused, .. } = plan(vec![job(2, &[(1, state, must_succeed)])]);
+                let RetryPlan { requeued, refused, .. } =
+                    plan(vec![job(2, &[(1, state, must_succeed)])]);
                 let expected = match state {
                     JobState::Dead | JobState::Cancelled if must_succeed => {
-                        (vec![], vec![(id(2), Refusal::PrerequisiteFailed(id(1), state))])
+                        (vec![], vec![(id(2), RetryRefusal::PrerequisiteFailed(id(1), state))])
                     }
-                    _ if state.is_final() => (vec![revival(2, &[])], vec![]),
-                    _ => (vec![revival(2, &[0])], vec![]),
+                    _ if state.is_final() => (vec![requeued_job(2, &[])], vec![]),
+                    _ => (vec![requeued_job(2, &[0])], vec![]),
                 };
-                assert_eq!((revived, refused), expected, "{state}, {must_succeed}");
+                assert_eq!((requeued, refused), expected, "{state}, {must_succeed}");
             }
         }
     }
 
     #[test]
-    fn a_job_that_loses_its_unique_key_takes_its_dependants_along() {
-        let unique = |job| Candidate { unique: Some("k".into()), ..job };
+    fn unique_key_conflict_also_refuses_dependants() {
+        let unique = |job| RetryCandidate { unique: Some("k".into()), ..job };
         let blocked = unique(job(4, &[(0, JobState::Dead, true)]));
         let dependant = job(3, &[(1, JobState::Dead, true)]);
         let [older, newer] = [1, 2].map(|n| unique(job(n, &[])));
-        let Plan { revived, refused, .. } =
+        let RetryPlan { requeued, refused, .. } =
             plan(vec![blocked, dependant, newer.clone(), older, newer]);
-        assert_eq!(revived, [revival(2, &[])]);
+        assert_eq!(requeued, [requeued_job(2, &[])]);
         assert_eq!(
             refused,
             [
-                (id(1), Refusal::UniqueKeyHeld(id(2))),
-                (id(3), Refusal::PrerequisiteFailed(id(1), JobState::Dead)),
-                (id(4), Refusal::PrerequisiteFailed(id(0), JobState::Dead)),
+                (id(1), RetryRefusal::UniqueKeyHeld(id(2))),
+                (id(3), RetryRefusal::PrerequisiteFailed(id(1), JobState::Dead)),
+                (id(4), RetryRefusal::PrerequisiteFailed(id(0), JobState::Dead)),
             ]
         );
     }

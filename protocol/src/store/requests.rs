@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::fair::AtLimit;
+use crate::fair::ClaimFilter;
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, StoreId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Recorded};
@@ -167,10 +167,10 @@ pub struct ClaimDue {
     /// The maximum number of jobs to claim, capped at [`CLAIM_MAX`](super::limits::CLAIM_MAX).
     pub max: usize,
     /// How many of the first claimed jobs to also start, as by a [`Start`]. Jobs that
-    /// [may not start](AtLimit::may_start) are only claimed. The response marks the started jobs.
+    /// [may not start](ClaimFilter::may_start) are only claimed. The response marks the started jobs.
     pub start: usize,
     /// The jobs to exclude.
-    pub except: Arc<AtLimit>,
+    pub except: Arc<ClaimFilter>,
 }
 
 impl Request for ClaimDue {
@@ -215,7 +215,7 @@ impl Request for Unstart {
 
 /// A finished attempt and the claim under which it ran.
 #[derive(Clone, Debug)]
-pub struct Ended {
+pub struct FinishedAttempt {
     /// The claim.
     pub claim: Claim,
     /// The attempt's effect on the job.
@@ -224,7 +224,7 @@ pub struct Ended {
 
 /// An attempt's timing and log, as observed by its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Run {
+pub struct AttemptDetails {
     /// The time from the start in the store until the handler began.
     pub ahead_ms: u32,
     /// How long the handler ran.
@@ -233,7 +233,7 @@ pub struct Run {
     pub log: Option<Arc<str>>,
 }
 
-impl Run {
+impl AttemptDetails {
     /// Converts a duration to milliseconds, saturating at about 24 days, the most that stores keep.
     pub fn millis(time: Duration) -> u32 {
         i32::try_from(time.as_millis()).unwrap_or(i32::MAX).cast_unsigned()
@@ -244,16 +244,16 @@ impl Run {
 #[derive(Clone, Debug)]
 pub struct Finish {
     /// The finished attempts.
-    pub ended: Vec<Ended>,
+    pub ended: Vec<FinishedAttempt>,
     /// New affinities for some of these jobs, so that another node runs their retry.
     pub reassigned: Vec<(Claim, NodeId)>,
     /// The timing and log of each entry of `ended`, in the same order. Empty if unknown.
-    pub runs: Vec<Run>,
+    pub runs: Vec<AttemptDetails>,
 }
 
 impl Finish {
     /// Creates a request that changes no affinity.
-    pub fn new(ended: Vec<Ended>) -> Self {
+    pub fn new(ended: Vec<FinishedAttempt>) -> Self {
         Self { ended, reassigned: Vec::new(), runs: Vec::new() }
     }
 }
@@ -511,14 +511,14 @@ impl Reaped {
 /// For example, a node that is killed while draining has not crashed, but a node brought down by a
 /// handler has. The declaration lasts until the next registration.
 #[derive(Clone, Debug)]
-pub struct Foretell {
+pub struct DeclareLeaseEnd {
     /// The owner of the lease.
     pub owner: Owner,
     /// The way the lease will end.
     pub end: LeaseEnd,
 }
 
-impl Request for Foretell {
+impl Request for DeclareLeaseEnd {
     type Response = ();
 }
 

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use super::mailbox::Source;
+use super::mailbox::MailSource;
 use super::requests::Request;
 use super::runs::StoredFlow;
 use crate::id::{FencingToken, JobId};
@@ -58,14 +58,14 @@ pub struct ReadEvents {
     /// The job.
     pub job: JobId,
     /// The sources whose arrivals are wanted, each once.
-    pub sources: Vec<Source>,
+    pub sources: Vec<MailSource>,
     /// The names of the sleeps and open waits whose deadlines are wanted, each once.
     pub steps: Vec<Arc<str>>,
 }
 
 impl Request for ReadEvents {
     /// The events, or the default value if the job is unknown.
-    type Response = Events;
+    type Response = FlowEventTimes;
 }
 
 /// The response to a [`ReadEvents`].
@@ -73,11 +73,11 @@ impl Request for ReadEvents {
 /// Times are in milliseconds since the Unix epoch. Each is the store's current wall-clock time
 /// minus the event's age on the monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Events {
+pub struct FlowEventTimes {
     /// The arrival time of each unread signal, and the time at which the last child of each ready
     /// source finished. They are ordered by time, and then by the insertion of their (last) mailbox
     /// entries.
-    pub arrivals: Vec<(Source, u64)>,
+    pub arrivals: Vec<(MailSource, u64)>,
     /// The deadlines that have passed, in the order of the request.
     pub deadlines: Vec<(Arc<str>, u64)>,
 }

@@ -11,7 +11,7 @@ use super::limits::{
 };
 use super::operator::Prune;
 use super::retention_rules::{
-    EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope, message_age, rule_for,
+    ListEnded, PruneCandidate, PruneListed, RetentionRule, RuleScope, message_age, rule_for,
 };
 use crate::id::JobId;
 use crate::job::JobState;
@@ -168,18 +168,18 @@ struct StateProgress {
     /// When the current or next round is due. A round ends once no old job is left.
     round: Instant,
     /// Set if some jobs of this state and age have to be kept.
-    sweep: Option<Sweep>,
+    sweep: Option<RetentionSweep>,
 }
 
 #[derive(Clone, Debug)]
-struct Sweep {
+struct RetentionSweep {
     /// Whether jobs without a rule have outlived their retention period at this age.
     deletes_others: bool,
     from_ms: u64,
     /// Expired jobs that were locked or still needed. Each round tries them again.
     spared: Vec<JobId>,
     /// Whether `spared` has overflowed.
-    has_lost_some: bool,
+    has_overflowed: bool,
     /// When the cursor may next return to the oldest job, to find the jobs that overflowed
     /// `spared`.
     rewinds: Instant,
@@ -199,11 +199,11 @@ impl Pruner {
             }
             states.extend(ages.iter().flatten().map(|&age| {
                 let is_over = |period: &Option<Duration>| period.is_some_and(|it| it <= age);
-                let sweep = Sweep {
+                let sweep = RetentionSweep {
                     deletes_others: is_over(&default),
                     from_ms: 0,
                     spared: Vec::new(),
-                    has_lost_some: false,
+                    has_overflowed: false,
                     rewinds: start + DAY,
                 };
                 let (step, sweep) = (
@@ -242,11 +242,11 @@ impl Pruner {
     }
 
     /// Returns the requests that delete the listed jobs whose own period is over.
-    pub fn expired(&self, listed: &[EndedJob]) -> Vec<PruneListed> {
+    pub fn expired(&self, listed: &[PruneCandidate]) -> Vec<PruneListed> {
         let Some(StateProgress { step, sweep: Some(sweep), .. }) = self.states.first() else {
             return Vec::new();
         };
-        let is_expired = |job: &&EndedJob| {
+        let is_expired = |job: &&PruneCandidate| {
             let rule = rule_for(&self.rules, step.state, job);
             rule.map_or(sweep.deletes_others, |rule| rule.age.is_some_and(|age| age <= step.age))
         };
@@ -260,20 +260,26 @@ impl Pruner {
 
     /// Moves the sweep past the `listed` jobs. `spared` has the expired jobs that the store did not
     /// delete.
-    pub fn swept(&mut self, listed: &[EndedJob], spared: Vec<JobId>, took: Duration, now: Instant) {
+    pub fn swept(
+        &mut self,
+        listed: &[PruneCandidate],
+        spared: Vec<JobId>,
+        took: Duration,
+        now: Instant,
+    ) {
         let has_more = listed.len() >= SWEEP_MAX;
         if let Some(StateProgress { step, sweep: Some(sweep), .. }) = self.states.first_mut() {
             let has_later_step = message_age(step.state, step.age) > step.age;
             sweep.from_ms = listed.last().map_or(sweep.from_ms, |last| last.finished_ms + 1);
             sweep.spared.retain(|_| has_more);
             sweep.spared.extend(spared);
-            sweep.has_lost_some |= sweep.spared.len() > SWEEP_MAX && !has_later_step;
+            sweep.has_overflowed |= sweep.spared.len() > SWEEP_MAX && !has_later_step;
             sweep.spared.truncate(SWEEP_MAX);
-            if sweep.has_lost_some && !has_more && sweep.rewinds <= now {
-                *sweep = Sweep {
+            if sweep.has_overflowed && !has_more && sweep.rewinds <= now {
+                *sweep = RetentionSweep {
                     from_ms: 0,
                     spared: Vec::new(),
-                    has_lost_some: false,
+                    has_overflowed: false,
                     rewinds: now + DAY,
                     ..*sweep
                 };
@@ -355,7 +361,7 @@ mod tests {
     const STATES: [JobState; 3] = [JobState::Succeeded, JobState::Cancelled, JobState::Dead];
 
     #[test]
-    fn states_take_turns_until_nothing_old_is_left() {
+    fn states_are_pruned_round_robin_until_no_old_job_is_left() {
         let ms = Duration::from_millis;
         let mut pruner =
             Pruner::new(Retention::new().succeeded(DAY).cancelled(None), Vec::new(), Instant::ZERO);
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn small_steps_grow_in_a_long_round_and_return_in_the_next() {
+    fn small_batches_grow_in_a_long_round_and_reset_in_the_next() {
         let retention = Retention::indefinite().dead(DAY);
         let mut pruner = Pruner::new(retention, Vec::new(), Instant::ZERO).begins_small(true);
         let took = PRUNE_SMALL_FOR / 3;
@@ -421,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn each_job_is_deleted_at_the_age_of_its_handler_or_else_its_queue() {
+    fn handler_retention_overrides_queue_and_default_retention() {
         let ages = [Some(DAY), Some(2 * DAY), Some(3 * DAY), None];
         for nth in 0..64 {
             let [handler, queue, default] = [1, 4, 16].map(|place| ages[nth / place % 4]);
@@ -434,8 +440,12 @@ mod tests {
                 [(["h", "q"], handler), (["q", "q"], queue), (["q", "h"], default)]
             {
                 let (handler, queue) = (names[0].parse().unwrap(), names[1].parse().unwrap());
-                let job =
-                    [EndedJob { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
+                let job = [PruneCandidate {
+                    finished_ms: 7,
+                    id: JobId::from_bytes([1; 16]),
+                    handler,
+                    queue,
+                }];
                 let mut pruner = Pruner::new(only(default), rules.concat(), Instant::ZERO);
                 let mut deleted_at = Vec::new();
                 for (now, from_ms) in [(Instant::ZERO, 0), (Instant::ZERO + DAY, 8)] {
@@ -456,7 +466,7 @@ mod tests {
     fn a_sweep_returns_to_the_jobs_that_were_spared() {
         let rules = rules_of(RuleScope::Handler, "h", Retention::indefinite().dead(DAY));
         let mut pruner = Pruner::new(Retention::indefinite(), rules.into(), Instant::ZERO);
-        let job = [EndedJob {
+        let job = [PruneCandidate {
             finished_ms: 7,
             id: JobId::from_bytes([1; 16]),
             handler: "h".parse().unwrap(),
@@ -472,13 +482,14 @@ mod tests {
     }
 
     #[test]
-    fn a_later_step_deletes_the_messages_that_a_short_sweep_has_to_spare() {
+    fn later_sweep_deletes_messages_spared_by_a_short_retention() {
         let (kept, short) = (Retention::indefinite(), Retention::indefinite().until_delivered());
         for (default, rule, handler) in [(kept, short, "h"), (short, kept, "other")] {
             let rules = rules_of(RuleScope::Handler, "h", rule);
             let mut pruner = Pruner::new(default, rules.into(), Instant::ZERO);
             let (handler, queue) = (handler.parse().unwrap(), "q".parse().unwrap());
-            let job = [EndedJob { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
+            let job =
+                [PruneCandidate { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
             let later = crate::store::limits::MESSAGE_KEPT;
             for (age, spared) in [(RETENTION_MIN, SWEEP_MAX + 1), (later, 0)] {
                 assert_eq!((pruner.sweep().unwrap().age, pruner.expired(&job).len()), (age, 1));
@@ -489,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_indefinitely_has_no_step() {
+    fn indefinite_retention_schedules_no_pruning() {
         assert_eq!(Pruner::new(Retention::indefinite(), Vec::new(), Instant::ZERO).step(), None);
         let ages: Vec<_> = Retention::default().ages().collect();
         let [week, month] = [7 * DAY, 30 * DAY];

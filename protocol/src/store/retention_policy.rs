@@ -12,7 +12,7 @@ use super::error::{StoreError, StoreResult};
 use super::limits::{DECLARATION_KEPT, RETENTION_RULES_MAX};
 use super::mesh_limits::excerpt;
 use super::retention::Retention;
-use super::retention_rules::{EndedJob, RetentionRule, check_rule, final_state, rule_for};
+use super::retention_rules::{PruneCandidate, RetentionRule, check_rule, final_state, rule_for};
 use super::turns::{State, StateKey};
 use crate::id::{NodeId, Tenant};
 use crate::job::JobState;
@@ -21,21 +21,21 @@ use crate::job::JobState;
 mod tests;
 
 /// The periods in a node's settings, by selector. `None` is forever.
-pub type Declared = BTreeMap<String, Option<Duration>>;
+pub type DeclaredPeriods = BTreeMap<String, Option<Duration>>;
 
 /// The retention settings of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeRetention {
-    given: Declared,
+    given: DeclaredPeriods,
     /// The default periods for states that a handler's or queue's settings omit. They never replace
     /// a stored rule.
-    fallbacks: Declared,
+    fallbacks: DeclaredPeriods,
 }
 
 impl NodeRetention {
     /// Combines the general periods in `given` with the `rules` for handlers and queues.
-    pub fn new(mut given: Declared, rules: &[RetentionRule]) -> Self {
-        let mut fallbacks = Declared::new();
+    pub fn new(mut given: DeclaredPeriods, rules: &[RetentionRule]) -> Self {
+        let mut fallbacks = DeclaredPeriods::new();
         for rule in rules {
             let periods = if rule.is_given { &mut given } else { &mut fallbacks };
             periods.insert(rule.selector(), rule.age);
@@ -92,7 +92,7 @@ impl Periods {
     }
 
     /// Returns `true` if this job in `state` is kept forever.
-    pub fn keeps(&self, state: JobState, job: &EndedJob) -> bool {
+    pub fn keeps(&self, state: JobState, job: &PruneCandidate) -> bool {
         rule_for(&self.rules, state, job).map_or(self.keeps_others(state), |it| it.age.is_none())
     }
 
@@ -104,20 +104,20 @@ impl Periods {
 /// The stored record of the retention rules and the nodes' declarations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    rules: BTreeMap<String, Rule>,
-    declarations: Vec<Declaration>,
+    rules: BTreeMap<String, StoredRule>,
+    declarations: Vec<RetentionDeclaration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Rule {
+struct StoredRule {
     age: Option<Duration>,
     is_default: bool,
 }
 
 /// Nodes with equal settings share a declaration, which keeps the record small.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Declaration {
-    periods: Declared,
+struct RetentionDeclaration {
+    periods: DeclaredPeriods,
     /// The declaring nodes, each with the time at which it was first seen without a lease, if it
     /// has none.
     nodes: BTreeMap<NodeId, Option<u64>>,
@@ -174,7 +174,7 @@ impl Policy {
     ) -> Result<(), RetentionError> {
         let NodeRetention { given: periods, fallbacks } = settings;
         for (selector, &age) in fallbacks {
-            self.rules.entry(selector.clone()).or_insert(Rule { age, is_default: true });
+            self.rules.entry(selector.clone()).or_insert(StoredRule { age, is_default: true });
         }
         for declaration in &mut self.declarations {
             declaration.nodes.remove(node);
@@ -182,7 +182,9 @@ impl Policy {
         let nodes = BTreeMap::from([(node.clone(), None)]);
         match self.declarations.iter_mut().find(|it| it.periods == *periods) {
             Some(same) => same.nodes.extend(nodes),
-            None => self.declarations.push(Declaration { periods: periods.clone(), nodes }),
+            None => {
+                self.declarations.push(RetentionDeclaration { periods: periods.clone(), nodes })
+            }
         }
         self.declarations.retain(|it| !it.nodes.is_empty() && !it.periods.is_empty());
         // Update only the rules that this node declares. A node that has restarted under its old
@@ -202,7 +204,7 @@ impl Policy {
     /// Fails if the rule is invalid, or if there would be too many rules. The policy must then be
     /// discarded.
     pub fn set(&mut self, selector: &str, age: Option<Duration>) -> Result<bool, RetentionError> {
-        let rule = Rule { age, is_default: false };
+        let rule = StoredRule { age, is_default: false };
         let old = self.rules.insert(checked(selector, age)?, rule);
         self.check_size().map(|()| old != Some(rule))
     }
@@ -248,9 +250,9 @@ impl Policy {
             |age: Option<Duration>| age.map(|it| it.as_millis().try_into().unwrap_or(u64::MAX));
         let mut rules = self.rules.clone();
         for (state, age) in Retention::default().by_state() {
-            rules.entry(state.name().into()).or_insert(Rule { age, is_default: true });
+            rules.entry(state.name().into()).or_insert(StoredRule { age, is_default: true });
         }
-        let status = |(selector, Rule { age, is_default }): (String, Rule)| {
+        let status = |(selector, StoredRule { age, is_default }): (String, StoredRule)| {
             let ages: BTreeSet<_> = self.declared(&selector).map(|(_, age)| age).collect();
             let nodes = self.declared(&selector).filter(|_| ages.len() > 1);
             let disagreement = nodes.map(|(node, age)| (node.clone(), ms(age))).collect();
@@ -268,7 +270,8 @@ impl Policy {
     fn follow_declarations(&mut self, selector: &str) {
         let longest =
             self.declared(selector).map(|(_, age)| age).max_by_key(|it| (it.is_none(), *it));
-        self.rules.extend(longest.map(|age| (selector.into(), Rule { age, is_default: true })));
+        self.rules
+            .extend(longest.map(|age| (selector.into(), StoredRule { age, is_default: true })));
     }
 
     fn check_size(&self) -> Result<(), RetentionError> {

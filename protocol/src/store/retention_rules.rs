@@ -63,7 +63,7 @@ impl RetentionRule {
         format!("{}:{scope}:{}", self.state, self.name)
     }
 
-    fn matches(&self, job: &EndedJob) -> bool {
+    fn matches(&self, job: &PruneCandidate) -> bool {
         match self.scope {
             RuleScope::Queue => self.name == job.queue.as_str(),
             RuleScope::Handler => self.name == job.handler.as_str(),
@@ -75,7 +75,7 @@ impl RetentionRule {
 pub(super) fn rule_for<'a>(
     rules: &'a [RetentionRule],
     state: JobState,
-    job: &EndedJob,
+    job: &PruneCandidate,
 ) -> Option<&'a RetentionRule> {
     rules
         .iter()
@@ -128,19 +128,19 @@ pub struct ListEnded {
 
 impl ListEnded {
     /// Returns `true` if the response has no room for a job that finished at `next_ms`.
-    pub fn is_full(&self, jobs: &[EndedJob], next_ms: u64) -> bool {
+    pub fn is_full(&self, jobs: &[PruneCandidate], next_ms: u64) -> bool {
         jobs.len() >= self.max && jobs.last().is_some_and(|last| last.finished_ms != next_ms)
     }
 }
 
 impl Request for ListEnded {
-    type Response = Vec<EndedJob>;
+    type Response = Vec<PruneCandidate>;
 }
 
 /// A finished job, with the names that select its rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "described above")]
-pub struct EndedJob {
+pub struct PruneCandidate {
     pub finished_ms: u64,
     pub id: JobId,
     pub handler: HandlerName,

@@ -8,10 +8,10 @@ use super::turns::{State, StateKey};
 use crate::id::{HandlerName, JobId};
 
 /// A tenant and a key, ordered bytewise. Neither has to exist or be valid.
-pub type Position = (String, String);
+pub type KeyPosition = (String, String);
 
 /// Returns the first position after `position`. No key contains a null character.
-pub fn after((tenant, key): &Position) -> Position {
+pub fn after((tenant, key): &KeyPosition) -> KeyPosition {
     (tenant.clone(), format!("{key}\u{1}"))
 }
 
@@ -19,7 +19,7 @@ pub fn after((tenant, key): &Position) -> Position {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListKeys {
     /// The lowest position to list.
-    pub from: Position,
+    pub from: KeyPosition,
     /// The number of keys. A shorter response is the end of the list.
     pub max: usize,
 }
@@ -27,12 +27,15 @@ pub struct ListKeys {
 impl Request for ListKeys {
     /// The keys in order. Each flag is `true` if the key has a keyed state, or its first job is a
     /// message.
-    type Response = Vec<(Position, bool)>;
+    type Response = Vec<(KeyPosition, bool)>;
 }
 
 impl ListKeys {
     /// Builds the response from the first `max` keys with a state and the first `max` serial keys.
-    pub fn merge(&self, keys: impl IntoIterator<Item = (Position, bool)>) -> Vec<(Position, bool)> {
+    pub fn merge(
+        &self,
+        keys: impl IntoIterator<Item = (KeyPosition, bool)>,
+    ) -> Vec<(KeyPosition, bool)> {
         let mut merged = BTreeMap::<_, bool>::new();
         for (key, may_be_actor) in keys {
             *merged.entry(key).or_default() |= may_be_actor;

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use super::error::{StoreError, StoreResult};
-use super::limits::{CRASH_BUDGET, LAPSE_BUDGET, NUMBER_MAX};
+use super::limits::{CRASH_BUDGET, LEASE_EXPIRY_BUDGET, NUMBER_MAX};
 use crate::id::Generation;
-use crate::job::{Cause, JobSpec, JobState, Recorded};
+use crate::job::{FinalCause, JobSpec, JobState, Recorded};
 #[cfg(doc)]
-use crate::limits::LAPSE_PAUSE;
+use crate::limits::LEASE_EXPIRY_DELAY;
 
 /// The error recorded for a job whose node crashed while the job was running.
 pub const INTERRUPTED: &str = "interrupted by the crash of its node";
 
 /// The error recorded for a job whose node's lease expired while the job was running.
-pub const LAPSED: &str = "interrupted by the expiry of its node's lease";
+pub const LEASE_EXPIRED: &str = "interrupted by the expiry of its node's lease";
 
 /// The error recorded for an at-most-once job that was aborted by the shutdown of its node.
 pub const STOPPED: &str = "interrupted by the shutdown of its node";
@@ -35,7 +35,7 @@ pub enum LeaseEnd {
 impl LeaseEnd {
     /// Classifies a lease whose node has declared nothing. It is a crash only if the process is
     /// known to have `ended`.
-    pub const fn of_silent(ended: bool) -> Self {
+    pub const fn undeclared(ended: bool) -> Self {
         if ended { Self::Crash } else { Self::Lapse }
     }
 
@@ -43,7 +43,7 @@ impl LeaseEnd {
     const fn error(self) -> &'static str {
         match self {
             Self::Crash => INTERRUPTED,
-            Self::Lapse => LAPSED,
+            Self::Lapse => LEASE_EXPIRED,
             Self::Stop => STOPPED,
         }
     }
@@ -73,7 +73,7 @@ impl LeaseEnd {
 ///   such message, it counts against a job that was being retried alone.
 /// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
-///   second ([`LAPSE_PAUSE`]).
+///   second ([`LEASE_EXPIRY_DELAY`]).
 /// - **Shutdown.** A handler that is aborted by an orderly shutdown costs the job nothing.
 ///
 /// In all three cases, an at-most-once job that had been started is marked dead.
@@ -90,7 +90,7 @@ pub struct CrashRule {
 
 impl Default for CrashRule {
     fn default() -> Self {
-        Self { crash_budget: CRASH_BUDGET, lapse_budget: LAPSE_BUDGET }
+        Self { crash_budget: CRASH_BUDGET, lapse_budget: LEASE_EXPIRY_BUDGET }
     }
 }
 
@@ -127,7 +127,7 @@ pub struct HeldJob {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orphaned {
     /// The new state: queued, dead, cancelled, or failed if the job has to wait for
-    /// [`LAPSE_PAUSE`].
+    /// [`LEASE_EXPIRY_DELAY`].
     pub state: JobState,
     /// Whether the job's handler had started running.
     pub had_begun: bool,
@@ -178,7 +178,7 @@ impl CrashRule {
                 _ if is_cancelled => orphaned.state = JobState::Cancelled,
                 LeaseEnd::Crash if is_blamed && is_started => self.charge_crash(&mut orphaned),
                 LeaseEnd::Crash if had_begun => orphaned.error = Some(INTERRUPTED.into()),
-                LeaseEnd::Lapse if had_begun => self.charge_lapse(&mut orphaned),
+                LeaseEnd::Lapse if had_begun => self.charge_lease_expiry(&mut orphaned),
                 _ => {}
             }
             if is_over && !orphaned.state.is_final() {
@@ -200,14 +200,14 @@ impl CrashRule {
         }
     }
 
-    fn charge_lapse(self, job: &mut Orphaned) {
+    fn charge_lease_expiry(self, job: &mut Orphaned) {
         let count = job.charges.lapses.saturating_add(1);
         job.charges.lapses = count;
         if count >= self.lapse_budget {
-            job.dead_letter(LAPSED, count);
+            job.dead_letter(LEASE_EXPIRED, count);
         } else {
             job.state = JobState::Failed;
-            job.error = Some(LAPSED.into());
+            job.error = Some(LEASE_EXPIRED.into());
         }
     }
 }
@@ -220,15 +220,15 @@ impl Orphaned {
     }
 
     /// Returns the cause to store with the new state.
-    pub fn cause(&self) -> Option<Cause> {
-        (self.state == JobState::Dead).then_some(Cause::Interrupted)
+    pub fn cause(&self) -> Option<FinalCause> {
+        (self.state == JobState::Dead).then_some(FinalCause::Interrupted)
     }
 }
 
 /// Returns the outcome that a job's columns describe, or `None` if its state is not final.
 pub fn outcome(
     state: JobState,
-    cause: Option<Cause>,
+    cause: Option<FinalCause>,
     attempts: u32,
     error: Option<String>,
     result: Option<Arc<str>>,
@@ -236,12 +236,14 @@ pub fn outcome(
     let error = || error.unwrap_or_default();
     match (state, cause) {
         (JobState::Succeeded, _) => result.map(Recorded::Succeeded),
-        (JobState::Dead, Some(Cause::Interrupted)) => {
+        (JobState::Dead, Some(FinalCause::Interrupted)) => {
             Some(Recorded::Interrupted { error: error(), attempts })
         }
         (JobState::Dead, _) => Some(Recorded::Dead { error: error(), attempts }),
-        (JobState::Cancelled, Some(Cause::Expired)) => Some(Recorded::Expired),
-        (JobState::Cancelled, Some(Cause::DependencyFailed)) => Some(Recorded::DependencyFailed),
+        (JobState::Cancelled, Some(FinalCause::Expired)) => Some(Recorded::Expired),
+        (JobState::Cancelled, Some(FinalCause::DependencyFailed)) => {
+            Some(Recorded::DependencyFailed)
+        }
         (JobState::Cancelled, _) => Some(Recorded::Cancelled),
         _ => None,
     }
@@ -279,9 +281,9 @@ pub fn failure(state: JobState, text: Option<String>) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn started(place: u64, crashes: u32, lapses: u32) -> HeldJob {
+    fn started(position: u64, crashes: u32, lapses: u32) -> HeldJob {
         let charges = Charges { crashes, lapses };
-        let started = Some(place);
+        let started = Some(position);
         HeldJob {
             started,
             charges,
@@ -312,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_costs_an_attempt_and_makes_a_suspect_of_all_that_was_started() {
+    fn crash_costs_started_jobs_an_attempt_and_makes_them_suspects() {
         let waiting = HeldJob { started: None, ..started(0, 0, 0) };
         let held = [started(9, 0, 7), waiting, started(4, 1, 0), started(5, 2, 0)];
         assert_eq!(
@@ -341,18 +343,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lapse_costs_no_attempt_and_has_a_budget_of_its_own() {
-        let (rule, lapse) = (CrashRule::default(), LeaseEnd::Lapse);
-        let held = [started(1, 2, 0), started(2, 2, LAPSE_BUDGET - 1), started(3, 2, 5)];
-        let ended = rule.orphan(lapse, 2, &held);
+    fn lease_expiry_costs_no_attempt_and_has_its_own_budget() {
+        let (rule, expiry) = (CrashRule::default(), LeaseEnd::Lapse);
+        let held = [started(1, 2, 0), started(2, 2, LEASE_EXPIRY_BUDGET - 1), started(3, 2, 5)];
+        let ended = rule.orphan(expiry, 2, &held);
         assert!(ended.iter().all(|job| job.is_uncounted));
         let counted = |orphaned: &Orphaned| Orphaned { is_uncounted: false, ..orphaned.clone() };
         let too_often = "interrupted by the expiry of its node's lease 100 times";
         assert_eq!(
             ended.iter().map(counted).collect::<Vec<_>>(),
             [
-                orphaned(JobState::Failed, true, (2, 1), LAPSED),
-                orphaned(JobState::Dead, true, (2, LAPSE_BUDGET), too_often),
+                orphaned(JobState::Failed, true, (2, 1), LEASE_EXPIRED),
+                orphaned(JobState::Dead, true, (2, LEASE_EXPIRY_BUDGET), too_often),
                 orphaned(JobState::Queued, false, (2, 5), ""),
             ]
         );
@@ -363,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_not_be_begun_again_is_dead_once_it_was_started() {
+    fn started_job_that_may_not_run_again_is_dead() {
         let rule = CrashRule::default();
         let last = HeldJob { is_last: true, ..started(1, 0, 0) };
         let once = HeldJob { at_most_once: true, ..started(2, 0, 0) };
@@ -375,17 +377,19 @@ mod tests {
             [crashed.clone(), crashed, orphaned(JobState::Queued, false, (0, 0), "")],
             "also where it may have been started ahead of its slot"
         );
-        for (end, lapses, what) in [(LeaseEnd::Lapse, 1, LAPSED), (LeaseEnd::Stop, 0, STOPPED)] {
+        for (end, lapses, what) in
+            [(LeaseEnd::Lapse, 1, LEASE_EXPIRED), (LeaseEnd::Stop, 0, STOPPED)]
+        {
             let ended = rule.orphan(end, 1, &[last, once, waits]);
             assert!(ended[0].is_uncounted && ended[0].state != JobState::Dead);
             assert_eq!(ended[1], orphaned(JobState::Dead, true, (0, lapses), &over(what)));
             assert_eq!(ended[2], orphaned(JobState::Queued, false, (0, 0), ""));
-            assert_eq!(ended[1].cause(), Some(Cause::Interrupted));
+            assert_eq!(ended[1].cause(), Some(FinalCause::Interrupted));
         }
     }
 
     #[test]
-    fn what_was_cancelled_while_it_ran_does_not_wait_again() {
+    fn job_cancelled_while_running_is_not_requeued() {
         let cancelled = HeldJob { is_cancelled: true, is_last: true, ..started(1, 2, 0) };
         for end in [LeaseEnd::Crash, LeaseEnd::Lapse, LeaseEnd::Stop] {
             let ended = &CrashRule::default().orphan(end, 1, &[cancelled])[0];
@@ -394,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_follows_the_last_and_what_the_mesh_has_seen() {
+    fn next_generation_exceeds_the_previous_and_respects_the_minimum() {
         assert_eq!(next_generation(0, Generation(0)), Ok(Generation(1)));
         assert_eq!(next_generation(7, Generation(3)), Ok(Generation(8)));
         assert_eq!(next_generation(7, Generation(90)), Ok(Generation(90)));

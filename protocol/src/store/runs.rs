@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::replay::Refusal;
+use super::replay::RetryRefusal;
 use super::requests::Request;
 use super::steps::StepRecord;
 use crate::id::JobId;
@@ -158,5 +158,5 @@ pub enum Rewound {
     /// The flow has no such step.
     NoSuchStep,
     /// The flow is dead or cancelled and cannot be retried, or a discarded step has a busy descendant.
-    Refused(Refusal),
+    Refused(RetryRefusal),
 }

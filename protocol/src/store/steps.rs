@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::mailbox::{Source, Tie};
+use super::mailbox::{ChildKind, MailSource};
 use super::requests::{Insert, Inserted, NewJob, Request};
 use super::rules::insert_units;
 use crate::id::{JobId, Owner};
@@ -29,7 +29,7 @@ pub struct SaveStep {
     /// The children or the compensation that are stored together with a new step.
     pub jobs: Vec<NewJob>,
     /// The relation of `jobs` to the flow.
-    pub tie: Tie,
+    pub child_kind: ChildKind,
     /// The node that [claims](NewJob::claim) the children, as in an [`Insert`]. The children stay
     /// unclaimed if the node has no lease, or the step [cannot claim](Self::may_claim). A store is
     /// also free to leave them unclaimed.
@@ -48,14 +48,15 @@ pub struct SaveStep {
 impl SaveStep {
     /// Returns a request that only stores `value`.
     pub fn new(claim: Claim, name: &str, value: StepValue) -> Self {
-        let (name, jobs, tie, forgets) = (name.into(), Vec::new(), Tie::default(), Vec::new());
+        let (name, jobs, child_kind, forgets) =
+            (name.into(), Vec::new(), ChildKind::default(), Vec::new());
         let (owner, version) = (None, None);
         Self {
             claim,
             name,
             value,
             jobs,
-            tie,
+            child_kind,
             owner,
             renews_attempts: false,
             version,
@@ -68,12 +69,14 @@ impl SaveStep {
     /// serial key may bypass a [hold](super::unwinding) is known only after it is inserted.
     pub fn may_claim(&self) -> bool {
         let is_serial = |job: &NewJob| job.spec.terms.serial.is_some();
-        self.tie != Tie::Undo && !self.jobs.is_empty() && !self.jobs.iter().any(is_serial)
+        self.child_kind != ChildKind::Undo
+            && !self.jobs.is_empty()
+            && !self.jobs.iter().any(is_serial)
     }
 
     /// Returns `true` if the step registers a compensation.
     pub fn has_undo(&self) -> bool {
-        self.tie == Tie::Undo && !self.jobs.is_empty()
+        self.child_kind == ChildKind::Undo && !self.jobs.is_empty()
     }
 
     /// Returns the node that should claim the children, provided that its lease is live.
@@ -93,7 +96,7 @@ impl SaveStep {
 
     /// Returns `true` if a cancelled job gets [`Saved::Cancelled`] for this step.
     pub fn is_refused_if_cancelled(&self, is_new: bool) -> bool {
-        let starts_children = is_new && !self.jobs.is_empty() && self.tie != Tie::Undo;
+        let starts_children = is_new && !self.jobs.is_empty() && self.child_kind != ChildKind::Undo;
         starts_children || matches!(self.value, StepValue::Wait { .. })
     }
 
@@ -164,7 +167,7 @@ pub enum StepValue {
     /// A wait for the first of several sources.
     Wait {
         /// The sources.
-        sources: Vec<Source>,
+        sources: Vec<MailSource>,
         /// The timeout, which counts from the first poll.
         timeout_ms: Option<u64>,
         /// The maximum size of the values that answer the wait, in bytes. The outcomes of children

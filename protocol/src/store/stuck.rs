@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::census::Lane;
 use super::requests::Request;
-use super::roster::Position;
+use super::roster::KeyPosition;
 use crate::id::JobId;
 
 /// Finds unfinished jobs that have an error, jobs behind a serial key, and dead compensations.
@@ -35,12 +35,12 @@ pub struct FindStuck {
 
 impl Request for FindStuck {
     /// The jobs, in no particular order. A job may be listed twice.
-    type Response = Vec<Suspect>;
+    type Response = Vec<StuckCandidate>;
 }
 
 /// A job that [`FindStuck`] has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Suspect {
+pub struct StuckCandidate {
     /// The job's id.
     pub job: JobId,
     /// The id of the job's lane.
@@ -52,16 +52,16 @@ pub struct Suspect {
     /// Whether the job was found waiting for its serial key.
     pub is_behind: bool,
     /// The reason why the job waits for an operator, if it does.
-    pub stop: Option<Stop>,
+    pub stop: Option<StuckReason>,
     /// The job's tenant and serial key.
-    pub key: Option<Position>,
+    pub key: Option<KeyPosition>,
     /// The job's error, if it contains the [text](FindStuck::text).
     pub error: Option<Arc<str>>,
 }
 
-/// Why a [`Suspect`] waits for an operator.
+/// Why a [`StuckCandidate`] waits for an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum StuckReason {
     /// The job is a halted flow.
     Halted,
     /// The job is a dead compensation.

@@ -52,28 +52,28 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use self::bursts::Bursts;
-use self::edges::Edges;
-use self::letters::Letters;
-use self::limit_state::Gates;
-use self::row::{Row, SerialKey, UniqueKey};
+use self::edges::DependencyGraph;
+use self::letters::MailEntries;
+use self::limit_state::LimitState;
+use self::row::{SerialKey, TableRow, UniqueKey};
 use self::sets::remove_from;
 use self::step_list::StepList;
 use self::unwindings::Unwindings;
 use super::actors::timer_address;
-use super::claims::{ClaimTurns, DueJob, DueSet};
+use super::claims::{ClaimRotation, DueJob, DueSet};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
-use super::gates::{Admission, Wake, admit_insert};
+use super::gates::{InsertAdmission, Wake, admit_insert};
 use super::limits::{REMEMBERED_MAX, UNFINISHED_MAX};
 use super::prerequisites::waiting;
 use super::queues::HandlerQueue;
 use super::requests::*;
 use super::rules::{Charges, CrashRule, LeaseEnd};
-use super::unwinding::{Place, next_front};
+use super::unwinding::{SerialPosition, next_front};
 use crate::defaults::HandlerDefaults;
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
-use crate::job::{Cause, Claim, ClaimedJob, Disposition, JobSpec, JobState};
+use crate::job::{Claim, ClaimedJob, Disposition, FinalCause, JobSpec, JobState};
 use crate::time::micros;
 
 /// Executes a request synchronously.
@@ -94,7 +94,7 @@ pub struct JobTable {
     mesh: Option<String>,
     nodes: BTreeMap<NodeId, LeaseRow>,
     /// Boxed, because rows are large and every change takes one out and puts it back.
-    rows: HashMap<u64, Box<Row>>,
+    rows: HashMap<u64, Box<TableRow>>,
     seqs: HashMap<JobId, u64>,
     next_seq: u64,
     counts: Counts,
@@ -107,7 +107,7 @@ pub struct JobTable {
     /// The number of slots of each node's newest generation.
     slots: BTreeMap<NodeId, u32>,
     /// The lease ends that nodes have declared in advance.
-    foretold: BTreeMap<NodeId, LeaseEnd>,
+    declared_ends: BTreeMap<NodeId, LeaseEnd>,
     /// One entry for each lease that has not ended.
     notes: BTreeMap<NodeId, node_notes::NodeNotes>,
     /// The last renewal of each lease that has ended, and how it ended.
@@ -129,7 +129,7 @@ pub struct JobTable {
     /// The affinity of each queued job that has a key.
     keyed: BTreeMap<u64, NodeId>,
     /// The rotation that decides which tenant a claim serves next.
-    turns: ClaimTurns,
+    rotation: ClaimRotation,
     /// The scheduled and failed jobs, by lane and due time.
     later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
     /// The claimed and running jobs, by owner.
@@ -151,9 +151,9 @@ pub struct JobTable {
     /// The jobs that wait for other jobs or are parked, by lane.
     behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
     /// The dependency edges between jobs.
-    edges: Edges,
+    edges: DependencyGraph,
     /// The mesh-wide limits, and the jobs that they have parked.
-    gates: Gates,
+    gates: LimitState,
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
     unsettled_mail: BTreeSet<u64>,
@@ -174,7 +174,7 @@ pub struct JobTable {
 
 /// A job's state and ownership, which fence every write to the job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct ClaimStatus {
     /// The job's state.
     pub state: JobState,
     /// The job's owner, while the job is claimed or running.
@@ -196,12 +196,19 @@ impl JobTable {
     }
 
     /// Returns a job's state, owner and token.
-    pub fn standing_of(&self, job: &JobId) -> Option<Standing> {
+    pub fn status_of(&self, job: &JobId) -> Option<ClaimStatus> {
         let row = self.rows.get(self.seqs.get(job)?)?;
         let held = matches!(row.state, JobState::Claimed | JobState::Running);
         let owner = row.owner.clone().filter(|_| held);
-        let Row { state, token, is_cancelled, charges: Charges { crashes, .. }, .. } = **row;
-        Some(Standing { state, owner, token, is_cancelled, crashes, replaced_by: row.replaced_by })
+        let TableRow { state, token, is_cancelled, charges: Charges { crashes, .. }, .. } = **row;
+        Some(ClaimStatus {
+            state,
+            owner,
+            token,
+            is_cancelled,
+            crashes,
+            replaced_by: row.replaced_by,
+        })
     }
 
     /// Models a change of the database server. Claims get tokens of at least `token_floor`. If commits
@@ -215,7 +222,7 @@ impl JobTable {
     }
 
     fn insert_all(&mut self, now: StoreTime, m: &Insert) -> Vec<Inserted> {
-        let Ok(admitted) = admit_insert(&self.gates.rules, self, m, now.steady_ms);
+        let Ok(admitted) = admit_insert(&self.gates.rules, self, m, now.monotonic_ms);
         let insert = |(job, admission)| self.insert_one(now, &m.owner, job, admission);
         let inserted: Vec<_> = m.jobs.iter().zip(admitted).map(insert).collect();
         self.debit(now, m.gated_starts(&inserted), None);
@@ -228,8 +235,8 @@ impl JobTable {
     /// Cancels an unfinished job, or returns `None` if there is no such job. A running job is only
     /// marked, and its node is returned.
     fn cancel(&mut self, now: StoreTime, id: &JobId) -> Option<Option<NodeId>> {
-        let is_live = |row: &Row| !row.state.is_final();
-        let cancel = |row: &mut Row| {
+        let is_live = |row: &TableRow| !row.state.is_final();
+        let cancel = |row: &mut TableRow| {
             row.is_cancelled = true;
             if row.state == JobState::Running {
                 return row.owner.clone();
@@ -246,7 +253,7 @@ impl JobTable {
         now: StoreTime,
         owner: &Owner,
         job: &NewJob,
-        admission: Admission,
+        admission: InsertAdmission,
     ) -> Inserted {
         let (job, inherits) = self.with_defaults(job);
         let job = &*job;
@@ -268,14 +275,14 @@ impl JobTable {
         let is_free = job.spec.terms.prerequisites().is_empty();
         let is_due = first == JobState::Queued && is_free;
         if is_due
-            && admission == Admission::Parked
+            && admission == InsertAdmission::Parked
             && !self.gates.parks(&job.spec)
             && let Some(key) = job.spec.terms.limit.clone()
         {
             self.gates.wakes.set(&Wake {
                 lane: HandlerQueue::of(&job.spec),
                 key,
-                at_ms: now.steady_ms,
+                at_ms: now.monotonic_ms,
             });
         }
         let is_parked = is_due && self.gates.parks(&job.spec);
@@ -283,12 +290,12 @@ impl JobTable {
         let claim = job.claim
             && first == JobState::Queued
             && is_free
-            && (admission == Admission::Granted || !self.gates.rules.restricts(&job.spec))
+            && (admission == InsertAdmission::Granted || !self.gates.rules.restricts(&job.spec))
             && !self.is_paused(job.spec.terms.queue.as_ref());
         let start =
             claim && job.start && job.spec.terms.may_start_at_once() && !job.spec.is_timer();
         self.starts += u64::from(start);
-        let row = Row {
+        let row = TableRow {
             spec: without_prerequisites(&job.spec),
             inherits,
             affinity: job.affinity.clone(),
@@ -325,7 +332,7 @@ impl JobTable {
             version: 0,
             is_undone: false,
             steps: StepList::default(),
-            mail: Letters::default(),
+            mail: MailEntries::default(),
             parent: None,
         };
         let token = row.token;
@@ -333,20 +340,26 @@ impl JobTable {
         self.put(seq, Box::new(row));
         self.debounce(now, seq, false);
         if claim {
-            Inserted::held(token, start, admission == Admission::Granted)
+            Inserted::held(token, start, admission == InsertAdmission::Granted)
         } else {
             Inserted::Unclaimed
         }
     }
 
     /// Returns the job that holds the unique key of `spec`.
-    fn holder(&self, spec: &JobSpec) -> Option<&Row> {
+    fn holder(&self, spec: &JobSpec) -> Option<&TableRow> {
         let key = (spec.handler.clone(), spec.tenant.clone(), spec.terms.unique.clone()?);
         self.rows.get(self.unique.get(&key)?).map(Box::as_ref)
     }
 
-    fn finish_one(&mut self, now: StoreTime, ended: &Ended, run: Option<&Run>) -> bool {
-        let running = |row: &Row| row.state == JobState::Running && row.token == ended.claim.token;
+    fn finish_one(
+        &mut self,
+        now: StoreTime,
+        ended: &FinishedAttempt,
+        run: Option<&AttemptDetails>,
+    ) -> bool {
+        let running =
+            |row: &TableRow| row.state == JobState::Running && row.token == ended.claim.token;
         let finished = self.change_if(&ended.claim.job, running, |row| match &ended.disposition {
             Disposition::Succeeded(result) => {
                 row.state = JobState::Succeeded;
@@ -388,7 +401,7 @@ impl JobTable {
             Disposition::Interrupted(error) => {
                 row.state = JobState::Dead;
                 row.fail(now, error, run);
-                row.cause = Some(Cause::Interrupted);
+                row.cause = Some(FinalCause::Interrupted);
                 row.finished_ms = now.unix_ms;
             }
             Disposition::Cancelled => {
@@ -407,7 +420,7 @@ impl JobTable {
     ) -> StoreResult<Vec<ClaimedJob>> {
         self.check_live(owner)?;
         let (floor, rules) = (self.token_floor, self.gates.rules.clone());
-        let renew = |row: &mut Row| {
+        let renew = |row: &mut TableRow| {
             row.issue_token(floor);
             ClaimedJob { permit: rules.kept_permit(&row.spec), ..row.claimed(now) }
         };
@@ -432,10 +445,10 @@ impl JobTable {
         &mut self,
         owner: &Owner,
         claim: &Claim,
-        change: impl FnOnce(&mut Row) -> T,
+        change: impl FnOnce(&mut TableRow) -> T,
     ) -> Option<T> {
         let generation: Generation = self.nodes.get(&owner.node)?.owner.generation;
-        let unstarted = |row: &Row| {
+        let unstarted = |row: &TableRow| {
             generation == owner.generation
                 && row.state == JobState::Claimed
                 && row.token == claim.token
@@ -448,8 +461,8 @@ impl JobTable {
     fn change_if<T>(
         &mut self,
         job: &JobId,
-        expected: impl FnOnce(&Row) -> bool,
-        change: impl FnOnce(&mut Row) -> T,
+        expected: impl FnOnce(&TableRow) -> bool,
+        change: impl FnOnce(&mut TableRow) -> T,
     ) -> Option<T> {
         let seq = *self.seqs.get(job)?;
         if !expected(self.rows.get(&seq)?) {
@@ -458,7 +471,7 @@ impl JobTable {
         self.change(seq, change)
     }
 
-    fn change<T>(&mut self, seq: u64, change: impl FnOnce(&mut Row) -> T) -> Option<T> {
+    fn change<T>(&mut self, seq: u64, change: impl FnOnce(&mut TableRow) -> T) -> Option<T> {
         let mut row = self.take(seq)?;
         let (serial, had_ended) = (row.serial_key(), row.state.is_final());
         let was_running = row.state == JobState::Running;
@@ -468,8 +481,8 @@ impl JobTable {
             self.bursts.changed.push(seq);
         }
         let has_stopped = has_ended || (was_running && row.state == JobState::Scheduled);
-        let has_ties = row.parent.is_some() || row.mail.is_used();
-        if has_stopped && (has_ties || self.unwindings.involves(seq, &row.spec.id)) {
+        let has_family = row.parent.is_some() || row.mail.is_used();
+        if has_stopped && (has_family || self.unwindings.involves(seq, &row.spec.id)) {
             self.unsettled_mail.insert(seq);
         }
         self.put(seq, row);
@@ -485,9 +498,10 @@ impl JobTable {
     /// Moves the [next job](next_front) of a serial key to the front.
     fn follow(&mut self, key: &SerialKey) {
         let Some(jobs) = self.serial.get(key) else { return };
-        let place = |&(_, seq): &(bool, u64)| Place { seq, is_blocked: self.rows[&seq].is_after };
-        let front = jobs.first().filter(|(is_behind, _)| !is_behind).map(place);
-        let Some(behind) = jobs.range((true, 0)..).next().map(place) else { return };
+        let position =
+            |&(_, seq): &(bool, u64)| SerialPosition { seq, is_blocked: self.rows[&seq].is_after };
+        let front = jobs.first().filter(|(is_behind, _)| !is_behind).map(position);
+        let Some(behind) = jobs.range((true, 0)..).next().map(position) else { return };
         let undoer = self.unwindings.undoers_of(key).find(|seq| jobs.contains(&(true, *seq)));
         let is_held = self.unwindings.holder(key).is_some();
         let Some(next) = next_front(front, behind, undoer, is_held) else { return };
@@ -497,14 +511,14 @@ impl JobTable {
         self.change(next, |row| row.is_behind = false);
     }
 
-    fn note_write(&mut self, row: &Row) {
+    fn note_write(&mut self, row: &TableRow) {
         if let Some(written) = &mut self.written {
             written.push(row.spec.id);
         }
     }
 
     /// Removes a row from the table and from all indexes.
-    fn take(&mut self, seq: u64) -> Option<Box<Row>> {
+    fn take(&mut self, seq: u64) -> Option<Box<TableRow>> {
         let row = self.rows.remove(&seq)?;
         self.note_write(&row);
         self.counts.set(row.state, self.counts.of(row.state) - 1);
@@ -556,7 +570,7 @@ impl JobTable {
     }
 
     /// Adds a row to the table and to the indexes for its state.
-    fn put(&mut self, seq: u64, mut row: Box<Row>) {
+    fn put(&mut self, seq: u64, mut row: Box<TableRow>) {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
         self.bursts.add(seq, &row);
@@ -662,8 +676,8 @@ impl Apply<Start> for JobTable {
         let started = m.claims.iter().map(|claim| {
             self.starts += 1;
             let nth = self.starts;
-            let is_held_back = !self.paused.is_empty() && self.is_held_back(&claim.job);
-            let start = |row: &mut Row| {
+            let is_held_back = !self.paused.is_empty() && self.is_in_paused_queue(&claim.job);
+            let start = |row: &mut TableRow| {
                 if is_held_back {
                     row.release();
                     return false;
@@ -688,12 +702,12 @@ impl Apply<Start> for JobTable {
 impl Apply<Unstart> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Unstart) -> StoreResult<usize> {
         let taken_back = m.claims.iter().filter(|claim| {
-            let runs = |row: &Row| {
+            let runs = |row: &TableRow| {
                 row.state == JobState::Running
                     && row.token == claim.token
                     && row.owner.as_ref() == Some(&m.owner.node)
             };
-            let unstart = |row: &mut Row| {
+            let unstart = |row: &mut TableRow| {
                 row.wait(now, JobState::Queued);
                 row.token = row.token.next();
                 row.attempts -= 1;
@@ -710,7 +724,7 @@ impl Apply<Unstart> for JobTable {
 impl Apply<Finish> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Finish) -> StoreResult<Vec<bool>> {
         for (claim, node) in &m.reassigned {
-            let runs = |row: &Row| row.state == JobState::Running && row.token == claim.token;
+            let runs = |row: &TableRow| row.state == JobState::Running && row.token == claim.token;
             self.change_if(&claim.job, runs, |row| row.affinity = node.clone());
         }
         let finished = m
@@ -757,7 +771,10 @@ impl Apply<Readopt> for JobTable {
 
 impl Apply<Release> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &Release) -> StoreResult<usize> {
-        Ok(m.claims.iter().filter_map(|c| self.change_unstarted(&m.owner, c, Row::release)).count())
+        Ok(m.claims
+            .iter()
+            .filter_map(|c| self.change_unstarted(&m.owner, c, TableRow::release))
+            .count())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::mailbox::Source;
+use super::mailbox::MailSource;
 use super::requests::Request;
 use crate::id::JobId;
 use crate::job::JobState;
@@ -36,14 +36,14 @@ pub struct StepTimes {
 /// Reads the first [`TRACED_MAIL_MAX`](super::limits::TRACED_MAIL_MAX) entries of a job's mailbox, with the
 /// states of its children.
 #[derive(Clone, Debug)]
-pub struct ReadTies {
+pub struct ReadChildEntries {
     /// The job.
     pub job: JobId,
 }
 
-impl Request for ReadTies {
+impl Request for ReadChildEntries {
     /// The entries, oldest first.
-    type Response = Vec<Tied>;
+    type Response = Vec<ChildEntry>;
 }
 
 /// Finds the steps of a flow that have [busy](super::unwinding) descendants. Only the nearest
@@ -56,7 +56,7 @@ pub struct FindBusySteps {
 
 impl Request for FindBusySteps {
     /// The sources of those steps' children, which may be adopted.
-    type Response = BTreeSet<Source>;
+    type Response = BTreeSet<MailSource>;
 }
 
 /// Finds the flow that a job compensates.
@@ -88,9 +88,9 @@ impl Request for FindCompensated {
 
 /// A mailbox entry in a trace: a signal, a child or a compensation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tied {
+pub struct ChildEntry {
     /// The source that the entry belongs to.
-    pub source: Source,
+    pub source: MailSource,
     /// The id of the signal or the job.
     pub id: String,
     /// When the entry was added.

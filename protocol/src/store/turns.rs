@@ -59,7 +59,7 @@ impl State {
 
 /// Reads the keyed state of a serial key, and the followers behind its front job.
 #[derive(Clone, Debug, Serialize)]
-pub struct ReadTurn {
+pub struct ReadSerialChunk {
     /// The key.
     #[serde(flatten)]
     pub key: StateKey,
@@ -69,14 +69,14 @@ pub struct ReadTurn {
     pub max: usize,
 }
 
-impl ReadTurn {
+impl ReadSerialChunk {
     /// Reads only the state.
     pub fn state(key: StateKey) -> Self {
         Self { key, known: 0, max: 0 }
     }
 }
 
-impl Request for ReadTurn {
+impl Request for ReadSerialChunk {
     /// The keyed state, and the followers in order. The list stops at the first job that waits for
     /// anything but the key, is under a mesh-wide limit, or would exceed
     /// [`CHUNK_BYTES_MAX`](super::limits::CHUNK_BYTES_MAX). A key with a [hold](super::unwinding)
@@ -86,7 +86,7 @@ impl Request for ReadTurn {
 
 /// Atomically finishes a leader and its followers, and replaces a keyed state.
 #[derive(Clone, Debug, Default)]
-pub struct CommitTurn {
+pub struct CommitSerialChunk {
     /// The leader and its result. Without one, only the state's version fences the request.
     pub leader: Option<(Claim, Arc<str>)>,
     /// The followers and their results.
@@ -95,11 +95,11 @@ pub struct CommitTurn {
     pub change: Option<(StateKey, i64, State)>,
 }
 
-impl Request for CommitTurn {
+impl Request for CommitSerialChunk {
     type Response = Committed;
 }
 
-/// The outcome of a [`CommitTurn`].
+/// The outcome of a [`CommitSerialChunk`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Committed {

@@ -1,6 +1,6 @@
 //! The order in which a family of jobs is undone.
 //!
-//! A flow that [unwinds](super::mailbox::Parting::Unwind) cancels all its attached descendants, also
+//! A flow that [unwinds](super::mailbox::CloseAction::Unwind) cancels all its attached descendants, also
 //! those below a finished child. A deleted child has handed its own children
 //! [to its parent](super::mailbox::Source::ADOPTED). If the flow has compensations, each descendant that
 //! has not succeeded is marked as *undone* in its own row, and can never be retried.
@@ -24,7 +24,7 @@
 
 /// An unfinished job of a serial key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SerialPosition {
     /// The job's position in the order of insertion.
     pub seq: u64,
     /// Whether the job waits for a prerequisite, or is a compensation that is not next yet.
@@ -37,8 +37,8 @@ pub struct Place {
 /// If the key is neither held nor blocked, an undoer waits like any other job, because it may have
 /// to undo a job ahead of it.
 pub fn next_front(
-    front: Option<Place>,
-    behind: Place,
+    front: Option<SerialPosition>,
+    behind: SerialPosition,
     undoer: Option<u64>,
     is_held: bool,
 ) -> Option<u64> {

@@ -25,13 +25,13 @@ pub struct ReadWaits {
 
 impl Request for ReadWaits {
     /// The jobs that wait for anything, in the order of the request.
-    type Response = Vec<(JobId, Vec<Wait>)>;
+    type Response = Vec<(JobId, Vec<WaitReason>)>;
 }
 
 /// One reason why a job cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum Wait {
+pub enum WaitReason {
     /// A prerequisite is unfinished.
     Prerequisite {
         /// The first such prerequisite, in the order in which the job names them.
@@ -84,7 +84,7 @@ pub enum Wait {
     },
 }
 
-impl Wait {
+impl WaitReason {
     /// Returns the signals or children that a suspended flow waits for, as a phrase.
     pub fn event(&self) -> Option<&str> {
         let Self::Snooze { reason } = self else { return None };
@@ -121,7 +121,7 @@ impl Wait {
 
 /// Returns `true` if a flow waits for a signal or for children and has no sleep to end, so that running
 /// it early would have no effect.
-pub fn awaits_event(waits: &[Wait], steps: &[StepRecord]) -> bool {
+pub fn awaits_event(waits: &[WaitReason], steps: &[StepRecord]) -> bool {
     let is_wait = |step: &StepRecord| !step.awaits.is_empty();
     waits.iter().any(|wait| wait.event().is_some())
         && steps.iter().any(is_wait)
@@ -129,7 +129,7 @@ pub fn awaits_event(waits: &[Wait], steps: &[StepRecord]) -> bool {
 }
 
 /// Completes the phrase "waits for".
-impl fmt::Display for Wait {
+impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Prerequisite { job } => write!(f, "prerequisite {job}"),
@@ -148,11 +148,11 @@ impl fmt::Display for Wait {
     }
 }
 
-/// The reasons why one job waits. Each field is set if the [`Wait`] variant of the same name
+/// The reasons why one job waits. Each field is set if the [`WaitReason`] variant of the same name
 /// applies.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "described by the variants of `Wait`")]
-pub struct Waits {
+pub struct WaitReasons {
     pub prerequisite: Option<JobId>,
     pub serial_key: Option<JobId>,
     pub debounce: Option<JobId>,
@@ -163,20 +163,20 @@ pub struct Waits {
     pub limit: Option<(LimitScope, String)>,
 }
 
-impl Waits {
+impl WaitReasons {
     /// Returns the entry for `job` in the response to [`ReadWaits`], if it has one.
-    pub fn entry(self, job: JobId) -> Option<(JobId, Vec<Wait>)> {
+    pub fn entry(self, job: JobId) -> Option<(JobId, Vec<WaitReason>)> {
         let waits = [
-            self.prerequisite.map(|job| Wait::Prerequisite { job }),
-            self.serial_key.map(|job| Wait::SerialKey { job }),
-            self.debounce.map(|job| Wait::Debounce { job }),
-            self.paused_queue.map(|queue| Wait::PausedQueue { queue }),
-            self.handler.map(|handler| Wait::Handler { handler }),
-            self.unserved_queue.map(|queue| Wait::UnservedQueue { queue }),
-            self.snooze.map(|reason| Wait::Snooze { reason }),
-            self.limit.map(|(scope, name)| Wait::Limit { scope, name }),
+            self.prerequisite.map(|job| WaitReason::Prerequisite { job }),
+            self.serial_key.map(|job| WaitReason::SerialKey { job }),
+            self.debounce.map(|job| WaitReason::Debounce { job }),
+            self.paused_queue.map(|queue| WaitReason::PausedQueue { queue }),
+            self.handler.map(|handler| WaitReason::Handler { handler }),
+            self.unserved_queue.map(|queue| WaitReason::UnservedQueue { queue }),
+            self.snooze.map(|reason| WaitReason::Snooze { reason }),
+            self.limit.map(|(scope, name)| WaitReason::Limit { scope, name }),
         ];
-        let waits: Vec<Wait> = waits.into_iter().flatten().collect();
+        let waits: Vec<WaitReason> = waits.into_iter().flatten().collect();
         (!waits.is_empty()).then_some((job, waits))
     }
 }

@@ -18,7 +18,7 @@ use crate::transport::rates::Rates;
 
 /// The phase of a connection, which reflects how far its peer is authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum ConnectionPhase {
     /// The peer has proven nothing yet.
     Accepted,
     /// The peer has sent a valid opening message, which may be a replay.
@@ -31,7 +31,7 @@ pub enum Stage {
 
 /// One connection of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Connection {
+pub struct InboundConnection {
     /// The peer's IP address.
     pub source: IpAddr,
     /// A sequence number, which is greater for later connections.
@@ -41,7 +41,7 @@ pub struct Connection {
 /// The connections of one listener.
 #[derive(Debug)]
 pub struct Connections {
-    stages: [Places; 4],
+    phases: [PhaseTable; 4],
     replies: Rates<IpAddr>,
     /// The fingerprints of the last [`OPENINGS_MAX`] answered openings. `answered_in_order` lists
     /// them oldest first.
@@ -52,24 +52,28 @@ pub struct Connections {
 impl Connections {
     /// Creates the table for a listener that serves up to `confirmed_max` peers at once.
     pub fn new(confirmed_max: usize) -> Self {
-        let handshakes = || Places::new(HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX);
-        let served = |max| Places::new(max, max);
-        let stages =
+        let handshakes = || PhaseTable::new(HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX);
+        let served = |max| PhaseTable::new(max, max);
+        let phases =
             [handshakes(), handshakes(), served(confirmed_max), served(PARCEL_STREAMS_MAX)];
         let (answered, answered_in_order) = Default::default();
-        Self { stages, replies: Rates::new(HANDSHAKE_RATE_MAX), answered, answered_in_order }
+        Self { phases, replies: Rates::new(HANDSHAKE_RATE_MAX), answered, answered_in_order }
     }
 
     /// Moves a connection to a new phase. If that evicts another connection, returns it for the
     /// caller to close.
-    pub fn enter(&mut self, connection: Connection, stage: Stage) -> Option<Connection> {
+    pub fn enter(
+        &mut self,
+        connection: InboundConnection,
+        phase: ConnectionPhase,
+    ) -> Option<InboundConnection> {
         self.remove(connection);
-        self.stages[stage as usize].insert(connection)
+        self.phases[phase as usize].insert(connection)
     }
 
     /// Removes a closed connection.
-    pub fn remove(&mut self, connection: Connection) {
-        self.stages.iter_mut().for_each(|places| places.remove(connection));
+    pub fn remove(&mut self, connection: InboundConnection) {
+        self.phases.iter_mut().for_each(|table| table.remove(connection));
     }
 
     /// Returns whether to reply to a valid opening from `source`, which is the expensive part of a
@@ -93,19 +97,19 @@ impl Connections {
 }
 
 #[derive(Debug)]
-struct Places {
+struct PhaseTable {
     free: usize,
     of_source_max: usize,
     /// The connection numbers of each address. No set is empty.
     by_source: BTreeMap<IpAddr, BTreeSet<u64>>,
 }
 
-impl Places {
+impl PhaseTable {
     fn new(free: usize, of_source_max: usize) -> Self {
         Self { free, of_source_max, by_source: BTreeMap::new() }
     }
 
-    fn insert(&mut self, new: Connection) -> Option<Connection> {
+    fn insert(&mut self, new: InboundConnection) -> Option<InboundConnection> {
         let displaced = self.displaced_by(new.source);
         displaced.into_iter().for_each(|connection| self.remove(connection));
         self.by_source.entry(new.source).or_default().insert(new.number);
@@ -113,7 +117,7 @@ impl Places {
         displaced
     }
 
-    fn displaced_by(&self, new: IpAddr) -> Option<Connection> {
+    fn displaced_by(&self, new: IpAddr) -> Option<InboundConnection> {
         let (source, numbers) = match self.by_source.get_key_value(&new) {
             Some(own) if own.1.len() >= self.of_source_max => own,
             _ if self.free > 0 => return None,
@@ -121,10 +125,10 @@ impl Places {
                 (numbers.len() + usize::from(**source == new), Reverse(numbers.first()))
             })?,
         };
-        Some(Connection { source: *source, number: *numbers.first()? })
+        Some(InboundConnection { source: *source, number: *numbers.first()? })
     }
 
-    fn remove(&mut self, Connection { source, number }: Connection) {
+    fn remove(&mut self, InboundConnection { source, number }: InboundConnection) {
         let Some(numbers) = self.by_source.get_mut(&source) else { return };
         self.free += usize::from(numbers.remove(&number));
         if numbers.is_empty() {
@@ -139,12 +143,15 @@ mod tests {
 
     use super::*;
 
-    fn from(source: usize, number: usize) -> Connection {
-        Connection { source: Ipv4Addr::from_bits(source as u32).into(), number: number as u64 }
+    fn from(source: usize, number: usize) -> InboundConnection {
+        InboundConnection {
+            source: Ipv4Addr::from_bits(source as u32).into(),
+            number: number as u64,
+        }
     }
 
     #[test]
-    fn an_opening_is_answered_once_and_an_address_within_its_rate() {
+    fn openings_are_answered_once_and_rate_limited_per_address() {
         let mut connections = Connections::new(4);
         let mut ask = |second: usize, source, opening: usize| {
             let now = Instant::from_micros(1_000_000 * second as u64);
@@ -159,55 +166,57 @@ mod tests {
     #[test]
     fn application_traffic_displaces_no_thief() {
         let mut connections = Connections::new(2);
-        connections.enter(from(1, 0), Stage::Confirmed);
+        connections.enter(from(1, 0), ConnectionPhase::Confirmed);
         for n in 1..2 * PARCEL_STREAMS_MAX {
-            assert_eq!(connections.enter(from(1, n), Stage::Confirmed), None);
+            assert_eq!(connections.enter(from(1, n), ConnectionPhase::Confirmed), None);
             let oldest = (n > PARCEL_STREAMS_MAX).then(|| from(1, n - PARCEL_STREAMS_MAX));
-            assert_eq!(connections.enter(from(1, n), Stage::Parcels), oldest);
+            assert_eq!(connections.enter(from(1, n), ConnectionPhase::Parcels), oldest);
         }
     }
 
     #[test]
-    fn a_source_at_its_bound_displaces_its_own_oldest() {
+    fn source_at_its_limit_displaces_its_own_oldest_connection() {
         let mut connections = Connections::new(4);
         for n in 0..1_000_usize {
             let oldest = n.checked_sub(HANDSHAKES_OF_SOURCE_MAX).map(|n| from(1, n));
-            assert_eq!(connections.enter(from(1, n), Stage::Accepted), oldest);
+            assert_eq!(connections.enter(from(1, n), ConnectionPhase::Accepted), oldest);
         }
     }
 
     #[test]
-    fn several_sources_that_flood_displace_each_other_and_no_quiet_one() {
+    fn flooding_sources_do_not_displace_a_quiet_source() {
         let mut connections = Connections::new(4);
-        connections.enter(from(0, 0), Stage::Accepted);
-        let displaced =
-            (1..10_000).filter_map(|n| connections.enter(from(1 + n % 100, n), Stage::Accepted));
+        connections.enter(from(0, 0), ConnectionPhase::Accepted);
+        let displaced = (1..10_000)
+            .filter_map(|n| connections.enter(from(1 + n % 100, n), ConnectionPhase::Accepted));
         let displaced: Vec<_> = displaced.collect();
         assert_eq!(displaced.len(), 10_000 - HANDSHAKES_MAX);
         assert!(!displaced.contains(&from(0, 0)));
     }
 
     #[test]
-    fn no_number_of_sources_displaces_a_connection_that_has_proven_more() {
-        for (proven, flood) in [(Stage::Opened, Stage::Accepted), (Stage::Confirmed, Stage::Opened)]
-        {
+    fn flood_never_displaces_connection_in_later_phase() {
+        for (proven, flood) in [
+            (ConnectionPhase::Opened, ConnectionPhase::Accepted),
+            (ConnectionPhase::Confirmed, ConnectionPhase::Opened),
+        ] {
             let mut connections = Connections::new(4);
             connections.enter(from(0, 0), flood);
             connections.enter(from(0, 0), proven);
             for n in 1..10_000 {
                 assert_ne!(connections.enter(from(n, n), flood), Some(from(0, 0)));
             }
-            assert_eq!(connections.stages[flood as usize].by_source.len(), HANDSHAKES_MAX);
+            assert_eq!(connections.phases[flood as usize].by_source.len(), HANDSHAKES_MAX);
         }
     }
 
     #[test]
-    fn a_connection_that_has_ended_frees_its_place_once() {
+    fn removing_a_connection_twice_frees_capacity_once() {
         let mut connections = Connections::new(1);
-        connections.enter(from(1, 1), Stage::Confirmed);
+        connections.enter(from(1, 1), ConnectionPhase::Confirmed);
         connections.remove(from(1, 1));
         connections.remove(from(1, 1));
-        assert_eq!(connections.enter(from(2, 2), Stage::Confirmed), None);
-        assert_eq!(connections.enter(from(3, 3), Stage::Confirmed), Some(from(2, 2)));
+        assert_eq!(connections.enter(from(2, 2), ConnectionPhase::Confirmed), None);
+        assert_eq!(connections.enter(from(3, 3), ConnectionPhase::Confirmed), Some(from(2, 2)));
     }
 }

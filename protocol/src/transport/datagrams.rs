@@ -18,7 +18,9 @@ use crate::transport::keyring::Keyring;
 use crate::transport::rates::{Rates, SourceRates};
 use crate::transport::replay::ReplayWindows;
 use crate::transport::seal::{self, Nonce};
-use crate::wire::datagram::{self, Addressee, Body, CLEAR, Datagram, DatagramError, Label, Sender};
+use crate::wire::datagram::{
+    self, Addressee, CLEAR, Datagram, DatagramBody, DatagramError, Label, Sender,
+};
 
 /// The state for encrypting and filtering one process's datagrams.
 #[derive(Debug)]
@@ -109,7 +111,7 @@ impl Datagrams {
     /// ack.
     fn stale_ping(&mut self, now: Instant, datagram: Datagram) -> Result<Datagram, DatagramError> {
         let Datagram { from, body, .. } = datagram;
-        if !matches!(body, Body::Ping { .. }) || !self.stale_pings.admit(now, ()) {
+        if !matches!(body, DatagramBody::Ping { .. }) || !self.stale_pings.admit(now, ()) {
             return Err(DatagramError::Replayed);
         }
         Ok(Datagram { from, body, updates: Vec::new(), loads: Vec::new() })

@@ -47,7 +47,7 @@ const RECORD_BYTES: usize = 65_535;
 const RECORD_TEXT_BYTES: usize = RECORD_BYTES - TAG_BYTES;
 
 /// One side's ephemeral secret for one handshake. It must come from the OS's random source.
-pub type Ephemeral = Zeroizing<[u8; 32]>;
+pub type EphemeralSecret = Zeroizing<[u8; 32]>;
 
 /// The purpose of a stream. A stream that is redirected to the other port fails its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Local {
 
     /// Builds the frame that carries this node's [`Hello`], which is either the opening or the
     /// reply.
-    fn greeting(&self, noise: Option<&mut Noise>) -> Vec<u8> {
+    fn hello_frame(&self, noise: Option<&mut Noise>) -> Vec<u8> {
         let sends_with = self.keyring.sends_with();
         let hello = codec::encode(&Hello { mesh: self.mesh, from: self.me.clone(), sends_with });
         let version = self.mesh.version;
@@ -127,12 +127,12 @@ pub struct Initiator {
 
 impl Initiator {
     /// Starts a handshake with `local`'s sending key, and returns the opening as a complete frame.
-    pub fn open(local: &Local, ephemeral: &Ephemeral) -> (Self, Vec<u8>) {
+    pub fn open(local: &Local, ephemeral: &EphemeralSecret) -> (Self, Vec<u8>) {
         let key = local.keyring.sending_key();
         let version = local.mesh.version;
         let mut noise =
-            key.map(|key| Noise::new(key, version, local.port, ephemeral, Role::Initiator));
-        let opening = local.greeting(noise.as_mut());
+            key.map(|key| Noise::new(key, version, local.port, ephemeral, NoiseRole::Initiator));
+        let opening = local.hello_frame(noise.as_mut());
         (Self { noise, version }, opening)
     }
 
@@ -175,7 +175,11 @@ impl Responder {
     /// # Errors
     /// Returns a [`StreamError`] if the opening is invalid. The caller must then send any
     /// [`refusal`] and close the stream.
-    pub fn read(local: &Local, ephemeral: &Ephemeral, opening: &[u8]) -> Result<Self, StreamError> {
+    pub fn read(
+        local: &Local,
+        ephemeral: &EphemeralSecret,
+        opening: &[u8],
+    ) -> Result<Self, StreamError> {
         let (versions, byte, message) = split_prefix(local.mesh.version, opening)?;
         match (byte, message) {
             (CLEAR, _) if !local.keyring.accepts(None) => Err(StreamError::NotSealed),
@@ -184,8 +188,13 @@ impl Responder {
             }
             (byte, message) => {
                 let opened = local.keyring.candidates(byte).find_map(|key| {
-                    let mut noise =
-                        Noise::new(key, versions.theirs, local.port, ephemeral, Role::Responder);
+                    let mut noise = Noise::new(
+                        key,
+                        versions.theirs,
+                        local.port,
+                        ephemeral,
+                        NoiseRole::Responder,
+                    );
                     Some((noise.read(message)?, noise))
                 });
                 let (hello, noise) = opened.ok_or(StreamError::KeyUnknown(byte))?;
@@ -207,7 +216,7 @@ impl Responder {
 
     /// Returns the reply as a complete frame. This costs two elliptic-curve multiplications.
     pub fn reply(mut self, local: &Local) -> (Unconfirmed, Vec<u8>) {
-        let reply = local.greeting(self.noise.as_mut());
+        let reply = local.hello_frame(self.noise.as_mut());
         (Unconfirmed { cipher: Cipher::new(self.noise, self.versions), peer: self.peer }, reply)
     }
 }
@@ -347,7 +356,7 @@ fn split_prefix(ours: WireVersion, payload: &[u8]) -> Result<(Versions, u8, &[u8
 }
 
 #[derive(Clone, Copy)]
-enum Role {
+enum NoiseRole {
     Initiator,
     Responder,
 }
@@ -360,15 +369,21 @@ struct Noise {
 
 impl Noise {
     /// Creates the handshake state. `version` is the initiator's wire version.
-    fn new(key: &Key, version: WireVersion, port: Port, ephemeral: &Ephemeral, role: Role) -> Self {
+    fn new(
+        key: &Key,
+        version: WireVersion,
+        port: Port,
+        ephemeral: &EphemeralSecret,
+        role: NoiseRole,
+    ) -> Self {
         let prologue = [&prefix(version, Some(key.id()))[..], &[port as u8]].concat();
         let build = || {
             let resolver = Resolver(Cell::new(Some(ephemeral.clone())));
             let builder = Builder::with_resolver(PATTERN.parse()?, Box::new(resolver));
             let builder = builder.prologue(&prologue)?;
             let mut state = Box::new(match role {
-                Role::Initiator => builder.build_initiator()?,
-                Role::Responder => builder.build_responder()?,
+                NoiseRole::Initiator => builder.build_initiator()?,
+                NoiseRole::Responder => builder.build_responder()?,
             });
             state.set_psk(0, key.of_streams())?;
             Ok::<_, snow::Error>(state)
@@ -401,11 +416,11 @@ impl Noise {
 }
 
 /// A resolver that combines snow's default primitives with the caller's randomness.
-struct Resolver(Cell<Option<Ephemeral>>);
+struct Resolver(Cell<Option<EphemeralSecret>>);
 
 impl CryptoResolver for Resolver {
     fn resolve_rng(&self) -> Option<Box<dyn types::Random>> {
-        Some(Box::new(Once(self.0.take())))
+        Some(Box::new(SingleUseRandom(self.0.take())))
     }
 
     fn resolve_dh(&self, choice: &DHChoice) -> Option<Box<dyn types::Dh>> {
@@ -422,9 +437,9 @@ impl CryptoResolver for Resolver {
 }
 
 /// A random source that yields the bytes of one ephemeral key, and fails any other request.
-struct Once(Option<Ephemeral>);
+struct SingleUseRandom(Option<EphemeralSecret>);
 
-impl types::Random for Once {
+impl types::Random for SingleUseRandom {
     fn try_fill_bytes(&mut self, into: &mut [u8]) -> Result<(), snow::Error> {
         let bytes = self.0.as_ref().filter(|bytes| bytes.len() == into.len());
         into.copy_from_slice(&**bytes.ok_or(snow::Error::Rng)?);

@@ -1,7 +1,7 @@
 //! The rules of the streams that carry the traffic of applications.
 //!
-//! A stream carries payloads in one direction. The sender's [`Outbox`] packs them into frames, and the
-//! receiver's [`Inbox`] puts them together again. Nothing is sent twice. [`Progress`] detects a stalled
+//! A stream carries payloads in one direction. The sender's [`ParcelOutbox`] packs them into frames, and the
+//! receiver's [`ParcelInbox`] puts them together again. Nothing is sent twice. [`Progress`] detects a stalled
 //! stream from the receipts that travel back, and [`Backoffs`] spaces the attempts to connect.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +14,7 @@ use crate::limits::{
     PARCEL_STREAM_IDLE, RESPONSE_TIMEOUT,
 };
 use crate::time::Instant;
-use crate::wire::parcel::{Piece, Service};
+use crate::wire::parcel::{ParcelPiece, ParcelService};
 use crate::wire::stream::StreamError;
 
 /// The memory that a queued payload takes besides its bytes.
@@ -22,17 +22,17 @@ const ENTRY_BYTES: usize = 64;
 
 /// The payloads that wait to be sent to one peer.
 #[derive(Debug, Default)]
-pub struct Outbox {
-    queue: VecDeque<(Service, Vec<u8>)>,
+pub struct ParcelOutbox {
+    queue: VecDeque<(ParcelService, Vec<u8>)>,
     /// The bytes of the first payload that earlier frames have carried.
     offset: usize,
     bytes: usize,
 }
 
-impl Outbox {
+impl ParcelOutbox {
     /// Queues the payloads that are within the limits. Returns the others.
     #[must_use]
-    pub fn push(&mut self, service: Service, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    pub fn push(&mut self, service: ParcelService, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         let mut refused = Vec::new();
         for payload in payloads {
             let bytes = self.bytes + payload.len() + ENTRY_BYTES;
@@ -47,8 +47,8 @@ impl Outbox {
     }
 
     /// Returns the payloads whose last piece was not taken, so that the peer cannot have received them.
-    pub fn into_unsent(self) -> BTreeMap<Service, Vec<Vec<u8>>> {
-        let mut unsent = BTreeMap::<Service, Vec<Vec<u8>>>::new();
+    pub fn into_unsent(self) -> BTreeMap<ParcelService, Vec<Vec<u8>>> {
+        let mut unsent = BTreeMap::<ParcelService, Vec<Vec<u8>>>::new();
         for (service, payload) in self.queue {
             unsent.entry(service).or_default().push(payload);
         }
@@ -69,7 +69,7 @@ impl Outbox {
     ///
     /// Only a frame's first payload is ever split, so even a busy stream often reaches a payload
     /// boundary.
-    pub fn take_frame(&mut self) -> Vec<Piece> {
+    pub fn take_frame(&mut self) -> Vec<ParcelPiece> {
         let (mut pieces, mut room) = (Vec::new(), PARCEL_FRAME_BYTES);
         while pieces.len() < PARCEL_PIECES_MAX
             && let Some((service, payload)) = self.queue.front_mut()
@@ -77,7 +77,11 @@ impl Outbox {
             let (service, rest) = (*service, &payload[self.offset..]);
             if rest.len() > room {
                 if pieces.is_empty() {
-                    pieces.push(Piece { service, is_last: false, bytes: rest[..room].to_vec() });
+                    pieces.push(ParcelPiece {
+                        service,
+                        is_last: false,
+                        bytes: rest[..room].to_vec(),
+                    });
                     self.offset += room;
                 }
                 break;
@@ -85,7 +89,7 @@ impl Outbox {
             room -= rest.len();
             self.bytes -= payload.len() + ENTRY_BYTES;
             payload.drain(..std::mem::take(&mut self.offset));
-            pieces.push(Piece { service, is_last: true, bytes: std::mem::take(payload) });
+            pieces.push(ParcelPiece { service, is_last: true, bytes: std::mem::take(payload) });
             self.queue.pop_front();
         }
         pieces
@@ -93,23 +97,26 @@ impl Outbox {
 }
 
 /// Consecutive payloads for one service.
-pub type Run = (Service, Vec<Vec<u8>>);
+pub type ServicePayloads = (ParcelService, Vec<Vec<u8>>);
 
 /// Reassembles the payloads of one stream.
 #[derive(Debug, Default)]
-pub struct Inbox {
-    partial: Option<Piece>,
+pub struct ParcelInbox {
+    partial: Option<ParcelPiece>,
 }
 
-impl Inbox {
+impl ParcelInbox {
     /// Returns the payloads that a frame completes, in order.
     ///
     /// # Errors
     /// Returns an error if a payload is too large or changes its service. Close the stream then.
-    pub fn receive(&mut self, pieces: Vec<Piece>) -> Result<Vec<Run>, StreamError> {
-        let mut runs: Vec<Run> = Vec::new();
+    pub fn receive(
+        &mut self,
+        pieces: Vec<ParcelPiece>,
+    ) -> Result<Vec<ServicePayloads>, StreamError> {
+        let mut runs: Vec<ServicePayloads> = Vec::new();
         for mut piece in pieces {
-            if let Some(Piece { service, mut bytes, .. }) = self.partial.take() {
+            if let Some(ParcelPiece { service, mut bytes, .. }) = self.partial.take() {
                 if service != piece.service {
                     return Err(StreamError::Unexpected("a payload names two services"));
                 }
@@ -176,7 +183,7 @@ impl Progress {
 
 /// Why a stream failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum StreamFailure {
     /// The stream could not be opened, or it broke or stalled.
     Broken,
     /// The peer's wire version has no such streams.
@@ -201,12 +208,18 @@ impl Backoffs {
     }
 
     /// Records a failure.
-    pub fn fail(&mut self, now: Instant, peer: &NodeId, generation: Generation, failure: Failure) {
+    pub fn fail(
+        &mut self,
+        now: Instant,
+        peer: &NodeId,
+        generation: Generation,
+        failure: StreamFailure,
+    ) {
         self.0.retain(|_, last| now < last.until + PARCEL_BACKOFF_MEMORY);
         let delay = match (failure, self.0.get(peer).filter(|last| last.generation == generation)) {
-            (Failure::OldPeer, _) => PARCEL_OLD_PEER_BACKOFF,
-            (Failure::Broken, Some(last)) => (2 * last.delay).min(PARCEL_BACKOFF_MAX),
-            (Failure::Broken, None) => PARCEL_BACKOFF_MIN,
+            (StreamFailure::OldPeer, _) => PARCEL_OLD_PEER_BACKOFF,
+            (StreamFailure::Broken, Some(last)) => (2 * last.delay).min(PARCEL_BACKOFF_MAX),
+            (StreamFailure::Broken, None) => PARCEL_BACKOFF_MIN,
         };
         self.0.insert(peer.clone(), Backoff { generation, delay, until: now + delay });
     }
@@ -227,11 +240,12 @@ mod tests {
         let sizes = [0, 1, 300, PARCEL_FRAME_BYTES, PARCEL_FRAME_BYTES + 1, 3 * PARCEL_FRAME_BYTES];
         for seed in 0..20 {
             let mut rng = fastrand::Rng::with_seed(seed);
-            let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
+            let (mut outbox, mut inbox) = (ParcelOutbox::default(), ParcelInbox::default());
             let (mut sent, mut received) = (Vec::new(), Vec::new());
             while sent.len() < 30 || !outbox.is_empty() {
                 if sent.len() < 30 && rng.bool() {
-                    let service = rng.choice([Service::Actors, Service::Singletons]).unwrap();
+                    let service =
+                        rng.choice([ParcelService::Actors, ParcelService::Singletons]).unwrap();
                     let mut payload = vec![0; rng.choice(sizes).unwrap()];
                     rng.fill(&mut payload);
                     assert!(outbox.push(service, vec![payload.clone()]).is_empty());
@@ -251,40 +265,45 @@ mod tests {
 
     #[test]
     fn outbox_bounds_large_and_empty_payloads() {
-        let mut outbox = Outbox::default();
-        assert!(!outbox.push(Service::Actors, vec![vec![0; PARCEL_BYTES_MAX + 1]]).is_empty());
+        let mut outbox = ParcelOutbox::default();
+        assert!(
+            !outbox.push(ParcelService::Actors, vec![vec![0; PARCEL_BYTES_MAX + 1]]).is_empty()
+        );
         assert!(outbox.is_empty());
         let room = PARCEL_QUEUE_BYTES_MAX / ENTRY_BYTES;
-        assert!(outbox.push(Service::Actors, vec![Vec::new(); room]).is_empty());
-        assert!(!outbox.push(Service::Actors, vec![Vec::new()]).is_empty());
+        assert!(outbox.push(ParcelService::Actors, vec![Vec::new(); room]).is_empty());
+        assert!(!outbox.push(ParcelService::Actors, vec![Vec::new()]).is_empty());
         assert_eq!(outbox.take_frame().len(), PARCEL_PIECES_MAX);
-        assert!(outbox.push(Service::Actors, vec![Vec::new()]).is_empty());
+        assert!(outbox.push(ParcelService::Actors, vec![Vec::new()]).is_empty());
     }
 
     #[test]
     fn payload_is_unsent_until_its_last_piece_is_taken() {
         let payloads = vec![vec![1], vec![2; PARCEL_FRAME_BYTES + 1], vec![3; PARCEL_FRAME_BYTES]];
         for (frames, sent) in [(0, 0), (1, 1), (2, 1), (3, 2)] {
-            let mut outbox = Outbox::default();
-            assert!(outbox.push(Service::Actors, payloads.clone()).is_empty());
+            let mut outbox = ParcelOutbox::default();
+            assert!(outbox.push(ParcelService::Actors, payloads.clone()).is_empty());
             (0..frames).for_each(|_| drop(outbox.take_frame()));
-            assert!(outbox.into_unsent()[&Service::Actors] == payloads[sent..], "{frames} frames");
+            assert!(
+                outbox.into_unsent()[&ParcelService::Actors] == payloads[sent..],
+                "{frames} frames"
+            );
         }
     }
 
     #[test]
     fn inbox_refuses_oversized_and_mixed_payloads() {
-        let piece = |service, len| Piece { service, is_last: false, bytes: vec![0; len] };
-        for next in [piece(Service::Actors, 1), piece(Service::Singletons, 0)] {
-            let mut inbox = Inbox::default();
-            let quarters = vec![piece(Service::Actors, PARCEL_BYTES_MAX / 4); 4];
+        let piece = |service, len| ParcelPiece { service, is_last: false, bytes: vec![0; len] };
+        for next in [piece(ParcelService::Actors, 1), piece(ParcelService::Singletons, 0)] {
+            let mut inbox = ParcelInbox::default();
+            let quarters = vec![piece(ParcelService::Actors, PARCEL_BYTES_MAX / 4); 4];
             assert_eq!(inbox.receive(quarters), Ok(Vec::new()));
             assert!(inbox.receive(vec![next]).is_err());
         }
     }
 
     #[test]
-    fn only_receipts_that_keep_up_prevent_a_stall() {
+    fn stream_stalls_unless_receipts_confirm_outstanding_frames() {
         for (sent, frames, is_stalled) in [(0, 0, false), (2, 1, false), (2, 0, true), (2, 3, true)]
         {
             let mut progress = Progress::new(at(0));
@@ -300,7 +319,7 @@ mod tests {
         let (mut backoffs, peer, mut now) = (Backoffs::default(), NodeId::new("b").unwrap(), 0);
         let doubling = [50, 100, 200, 400, 800, 1_000, 1_000].map(|delay| (0, delay));
         for (healthy, delay) in doubling.into_iter().chain([(10_000, 50)]) {
-            backoffs.fail(at(now + healthy), &peer, Generation(1), Failure::Broken);
+            backoffs.fail(at(now + healthy), &peer, Generation(1), StreamFailure::Broken);
             now += healthy + delay;
             assert!(!backoffs.may_connect(at(now - 1), &peer, Generation(1)));
             assert!(backoffs.may_connect(at(now - 1), &peer, Generation(2)));

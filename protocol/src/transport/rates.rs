@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_gets_its_share_and_others_theirs() {
+    fn flood_is_limited_without_affecting_other_senders() {
         let mut rates = SourceRates::default();
         let second = Duration::from_secs(1);
         let now = Instant::ZERO + second;
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn any_number_of_addresses_is_remembered_within_a_bound() {
+    fn number_of_tracked_addresses_is_bounded() {
         let mut rates = SourceRates::default();
         let flood: u32 = (0..3 * SOURCES_MAX)
             .map(|port| admitted(&mut rates, Instant::ZERO, addr(port), 1))

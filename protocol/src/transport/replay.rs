@@ -66,7 +66,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_number_passes_once_unless_a_whole_window_has_overtaken_it(
+        fn sequence_number_is_accepted_once_unless_older_than_window(
             numbers in prop::collection::vec(0..200_u64, 0..400),
         ) {
             let (mut window, mut passed) = (Window::default(), BTreeSet::new());
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn any_number_of_senders_stays_within_the_bound_and_one_that_goes_on_is_remembered() {
+    fn windows_are_bounded_and_active_sender_is_kept() {
         let mut windows = ReplayWindows::default();
         assert!(windows.admit(&sender(0), 0));
         for n in 1..5 * REPLAY_SENDERS_MAX {

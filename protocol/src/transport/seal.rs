@@ -32,7 +32,7 @@ const _: () = assert!(SEAL_BYTES == NONCE_BYTES + 2 * NUMBER_BYTES + TAG_BYTES);
 
 /// The contents of a decrypted datagram.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Opened<'a> {
+pub struct DecryptedDatagram<'a> {
     /// The key that the datagram was encrypted with.
     pub key: KeyId,
     /// The datagram's sequence number within the sender's process.
@@ -75,7 +75,7 @@ pub fn open<'a>(
     label: impl Into<Label>,
     me: &NodeId,
     bytes: &'a mut [u8],
-) -> Result<Opened<'a>, DatagramError> {
+) -> Result<DecryptedDatagram<'a>, DatagramError> {
     let (_, byte, _) = datagram::split_header(label.into(), bytes)?;
     let mut keys = keyring.candidates(byte).peekable();
     keys.peek().ok_or(DatagramError::Key(byte))?;
@@ -94,7 +94,12 @@ pub fn open<'a>(
         let (sequence, rest) = text.split_first_chunk()?;
         let (generation, message) = rest.split_first_chunk()?;
         let for_generation = Generation(from_number(generation));
-        Some(Opened { key: key.id(), sequence: from_number(sequence), for_generation, message })
+        Some(DecryptedDatagram {
+            key: key.id(),
+            sequence: from_number(sequence),
+            for_generation,
+            message,
+        })
     };
     opened().ok_or(DatagramError::Unauthentic)
 }
@@ -138,7 +143,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn another_implementation_opens_what_is_sealed(
+        fn independent_implementation_decrypts_sealed_datagrams(
             key: [u8; 32],
             random: Nonce,
             name in "[a-z]{1,40}",

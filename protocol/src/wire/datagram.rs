@@ -101,17 +101,17 @@ impl MeshIdentity {
     }
 
     /// Returns the first setting in which `peer` differs, if any.
-    pub(crate) fn difference(&self, peer: &Self) -> Option<Difference> {
+    pub(crate) fn difference(&self, peer: &Self) -> Option<MeshMismatch> {
         if peer.name != self.name {
-            Some(Difference::Name)
+            Some(MeshMismatch::Name)
         } else if peer.store != self.store {
-            Some(Difference::Store { ours: self.store, theirs: peer.store })
+            Some(MeshMismatch::Store { ours: self.store, theirs: peer.store })
         } else if peer.virtual_nodes != self.virtual_nodes {
             let (ours, theirs) = (self.virtual_nodes, peer.virtual_nodes);
-            Some(Difference::VirtualNodes { ours, theirs })
+            Some(MeshMismatch::VirtualNodes { ours, theirs })
         } else {
             let (ours, theirs) = (self.lease_ms, peer.lease_ms);
-            (ours != theirs).then_some(Difference::LeaseTerm { ours, theirs })
+            (ours != theirs).then_some(MeshMismatch::LeaseTerm { ours, theirs })
         }
     }
 }
@@ -123,7 +123,7 @@ fn low(hash: u64) -> u32 {
 /// The setting in which a peer's mesh differs from this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "named in the messages")]
-pub enum Difference {
+pub enum MeshMismatch {
     /// The mesh names differ.
     #[error("the peer's mesh has another name: set the same mesh_name on all nodes of a mesh")]
     Name,
@@ -173,7 +173,7 @@ pub struct Datagram {
     /// The sender.
     pub from: Sender,
     /// The main message.
-    pub body: Body,
+    pub body: DatagramBody,
     /// Piggybacked membership updates, most urgent first.
     #[serde(deserialize_with = "codec::bounded::<DATAGRAM_ITEMS_MAX, _, _>")]
     pub updates: Vec<Member>,
@@ -185,7 +185,7 @@ pub struct Datagram {
 /// The main message of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Body {
+pub enum DatagramBody {
     /// A liveness probe. Only the node `to` answers, because another node may have taken over the
     /// address.
     Ping {
@@ -327,7 +327,7 @@ pub(crate) fn split_header(
 ///
 /// # Panics
 /// Panics if the result exceeds [`DATAGRAM_BYTES_MAX`], which cannot happen for a message from a
-/// [`Writer`].
+/// [`DatagramWriter`].
 pub fn to_clear(label: impl Into<Label>, message: &[u8]) -> Vec<u8> {
     let bytes = [&header(None, label.into()), message].concat();
     assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram of {} bytes", bytes.len());
@@ -345,7 +345,7 @@ pub fn from_clear(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError>
     }
 }
 
-/// Decodes a message from the [`Writer`] of a node with this wire version.
+/// Decodes a message from the [`DatagramWriter`] of a node with this wire version.
 ///
 /// # Errors
 /// Returns [`DatagramError::Decode`] if the message is malformed.
@@ -360,18 +360,18 @@ pub(crate) fn sender_of(message: &[u8]) -> Result<Sender, DatagramError> {
 
 /// Fills a datagram up to its budget, measuring each part before it goes in.
 #[derive(Debug)]
-pub struct Writer {
+pub struct DatagramWriter {
     datagram: Datagram,
     left: usize,
 }
 
-impl Writer {
+impl DatagramWriter {
     /// Starts a datagram that contains only its body.
     ///
     /// # Panics
     /// Panics if the body alone exceeds the size limit, which is impossible within its documented
     /// bounds.
-    pub fn new(from: Sender, body: Body) -> Self {
+    pub fn new(from: Sender, body: DatagramBody) -> Self {
         let datagram = Datagram { from, body, updates: Vec::new(), loads: Vec::new() };
         // Fewer than 251 items fit, so each list's length prefix stays one byte long.
         let left = DATAGRAM_BODY_BYTES_MAX.checked_sub(codec::encoded_len(&datagram));
@@ -381,7 +381,7 @@ impl Writer {
     /// Adds a member's record, or returns `false` if it does not fit. Tags are omitted unless the
     /// member is alive.
     pub fn update(&mut self, member: &Member) -> bool {
-        let told = member.as_told();
+        let told = member.for_datagram();
         let fits = self.take(codec::encoded_len(&*told));
         if fits {
             self.datagram.updates.push(told.into_owned());

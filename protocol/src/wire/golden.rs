@@ -10,8 +10,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{decode, encode, encoded_len};
-use super::datagram::{Body, Datagram, MeshId, MeshIdentity, Sender, Writer, from_clear, to_clear};
-use super::parcel::{ParcelFrame, Piece, Receipt, Service};
+use super::datagram::{
+    Datagram, DatagramBody, DatagramWriter, MeshId, MeshIdentity, Sender, from_clear, to_clear,
+};
+use super::parcel::{ParcelFrame, ParcelPiece, ParcelReceipt, ParcelService};
 use super::stream::{GossipFrame, Hello, Offer, OfferedJob, StealFrame, encode_frame};
 use crate::handlers::HandlersDigest;
 use crate::id::{
@@ -22,7 +24,7 @@ use crate::limits::FRAME_DECODE_BYTES_MAX;
 use crate::links::LinkReport;
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
-use crate::survey::{JobScope, Survey, Tally};
+use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::tags::Tags;
 
 fn hex(bytes: &[u8]) -> String {
@@ -124,7 +126,7 @@ fn job(key: Option<&str>) -> ClaimedJob {
 }
 
 #[test]
-fn integers_take_one_byte_up_to_250_and_then_a_mark_and_their_width() {
+fn integers_use_one_byte_up_to_250_and_a_width_marker_above() {
     golden(Generation(0), "00");
     golden(Generation(250), "fa");
     golden(Generation(251), "fbfb00");
@@ -136,52 +138,58 @@ fn integers_take_one_byte_up_to_250_and_then_a_mark_and_their_width() {
 }
 
 #[test]
-fn every_body_of_a_datagram() {
+fn datagram_bodies_match_golden_bytes() {
     let scope = |tenant| JobScope::new(HandlerName::new("h").unwrap(), tenant);
-    let (tenant, tally) = (Tenant::new("t").ok(), Tally { succeeded: 2, failed: 3 });
+    let (tenant, tally) = (Tenant::new("t").ok(), AttemptTally { succeeded: 2, failed: 3 });
     golden(Survey::Report { scope: scope(tenant), tally }, "01 0168 01 0174 02 03");
     golden(LinkReport::ConnectFailed, "01");
     golden(LinkReport::NoStreams, "02");
     let bodies = [
-        (Body::Ping { seq: 7, to: node("b") }, "00070162"),
-        (Body::Ack { seq: 7 }, "0107"),
-        (Body::Nack { seq: 300 }, "02fb2c01"),
-        (Body::PingReq { seq: 7, target: node("b"), addr: v4() }, "03070162007f000001fb0a1f"),
-        (Body::AckRelay { seq: 7, target: sender() }, "040702616203"),
-        (Body::Leave, "05"),
-        (Body::Nudge { priority: -1, due_in_ms: 7 }, "06 01 07"),
-        (Body::SurplusHint { stealable: 12 }, "070c"),
-        (Body::Finished { jobs: vec![job_id()] }, "0801 30313233343536373839616263646566"),
-        (Body::Cancelled, "09"),
-        (Body::Updates, "0a"),
-        (Body::Survey(Survey::Request { scope: scope(None), within_ms: 7 }), "0b 00 0168 00 07"),
-        (Body::Unlinked(LinkReport::Unreachable), "0c 00"),
+        (DatagramBody::Ping { seq: 7, to: node("b") }, "00070162"),
+        (DatagramBody::Ack { seq: 7 }, "0107"),
+        (DatagramBody::Nack { seq: 300 }, "02fb2c01"),
+        (
+            DatagramBody::PingReq { seq: 7, target: node("b"), addr: v4() },
+            "03070162007f000001fb0a1f",
+        ),
+        (DatagramBody::AckRelay { seq: 7, target: sender() }, "040702616203"),
+        (DatagramBody::Leave, "05"),
+        (DatagramBody::Nudge { priority: -1, due_in_ms: 7 }, "06 01 07"),
+        (DatagramBody::SurplusHint { stealable: 12 }, "070c"),
+        (DatagramBody::Finished { jobs: vec![job_id()] }, "0801 30313233343536373839616263646566"),
+        (DatagramBody::Cancelled, "09"),
+        (DatagramBody::Updates, "0a"),
+        (
+            DatagramBody::Survey(Survey::Request { scope: scope(None), within_ms: 7 }),
+            "0b 00 0168 00 07",
+        ),
+        (DatagramBody::Unlinked(LinkReport::Unreachable), "0c 00"),
     ];
     for (number, (body, bytes)) in bodies.into_iter().enumerate() {
         // This exhaustive match fails to compile for a new variant, as a reminder to add its bytes
         // above.
-        let place = match body {
-            Body::Ping { .. } => 0,
-            Body::Ack { .. } => 1,
-            Body::Nack { .. } => 2,
-            Body::PingReq { .. } => 3,
-            Body::AckRelay { .. } => 4,
-            Body::Leave => 5,
-            Body::Nudge { .. } => 6,
-            Body::SurplusHint { .. } => 7,
-            Body::Finished { .. } => 8,
-            Body::Cancelled => 9,
-            Body::Updates => 10,
-            Body::Survey(_) => 11,
-            Body::Unlinked(_) => 12,
+        let index = match body {
+            DatagramBody::Ping { .. } => 0,
+            DatagramBody::Ack { .. } => 1,
+            DatagramBody::Nack { .. } => 2,
+            DatagramBody::PingReq { .. } => 3,
+            DatagramBody::AckRelay { .. } => 4,
+            DatagramBody::Leave => 5,
+            DatagramBody::Nudge { .. } => 6,
+            DatagramBody::SurplusHint { .. } => 7,
+            DatagramBody::Finished { .. } => 8,
+            DatagramBody::Cancelled => 9,
+            DatagramBody::Updates => 10,
+            DatagramBody::Survey(_) => 11,
+            DatagramBody::Unlinked(_) => 12,
         };
-        assert_eq!(place, number);
+        assert_eq!(index, number);
         golden(body, bytes);
     }
 }
 
 #[test]
-fn members_in_every_state() {
+fn member_states_match_golden_bytes() {
     golden(
         member(MemberState::Alive),
         "0163 02 01 00 00 007f000001fb0a1f 0120010db800000000000000000000000150 07 00",
@@ -201,7 +209,7 @@ fn members_in_every_state() {
 }
 
 #[test]
-fn a_member_with_accusers_and_tags() {
+fn member_with_accusers_and_tags_matches_golden_bytes() {
     let accusers = [node("a"), node("bc")].into_iter().collect();
     let tags = Tags::new([("k", "v")]).unwrap();
     golden(
@@ -212,14 +220,14 @@ fn a_member_with_accusers_and_tags() {
 }
 
 #[test]
-fn the_load_report() {
+fn load_report_matches_golden_bytes() {
     golden(load(), "026162 03 09 01 02 03 04 fb204e 05");
 }
 
 #[test]
-fn whole_datagrams_and_their_header() {
-    let ping = Body::Ping { seq: 7, to: node("b") };
-    let mut writer = Writer::new(sender(), ping.clone());
+fn whole_datagram_and_header_match_golden_bytes() {
+    let ping = DatagramBody::Ping { seq: 7, to: node("b") };
+    let mut writer = DatagramWriter::new(sender(), ping.clone());
     assert!(writer.update(&member(MemberState::Suspect)));
     assert!(writer.load(&load()));
     let datagram = Datagram {
@@ -246,14 +254,14 @@ fn whole_datagrams_and_their_header() {
 }
 
 #[test]
-fn the_greeting_and_the_frame_around_it() {
+fn hello_and_its_frame_match_golden_bytes() {
     let hello = Hello { mesh: mesh(), from: sender(), sends_with: None };
     golden(hello.clone(), "fca1bac8bb 09 96 fb983a 026162 03 00");
     assert_eq!(hex(&encode_frame(&hello).unwrap()), "0000000ffca1bac8bb0996fb983a0261620300");
 }
 
 #[test]
-fn every_frame_of_the_gossip_port() {
+fn gossip_frames_match_golden_bytes() {
     let alive = || member(MemberState::Alive);
     let frames = [
         (
@@ -272,7 +280,7 @@ fn every_frame_of_the_gossip_port() {
         (GossipFrame::Sync { digest: 300 }, "07fb2c01"),
     ];
     for (number, (frame, bytes)) in frames.into_iter().enumerate() {
-        let place = match frame {
+        let index = match frame {
             GossipFrame::Join(_) => 0,
             GossipFrame::Tell => 1,
             GossipFrame::Chunk { .. } => 2,
@@ -282,7 +290,7 @@ fn every_frame_of_the_gossip_port() {
             GossipFrame::Pong => 6,
             GossipFrame::Sync { .. } => 7,
         };
-        assert_eq!(place, number);
+        assert_eq!(index, number);
         golden(frame, bytes);
     }
     golden(GossipFrame::Chunk { members: vec![], last: false }, "020000");
@@ -290,7 +298,7 @@ fn every_frame_of_the_gossip_port() {
 }
 
 #[test]
-fn every_frame_of_the_steal_port() {
+fn steal_frames_match_golden_bytes() {
     let empty = Offer { seq: 1, offer: 0, expires_ms: 5_000, jobs: vec![], load: None };
     let offer = Offer {
         offer: 2,
@@ -328,13 +336,13 @@ fn every_frame_of_the_steal_port() {
         (StealFrame::Parcels, "03"),
     ];
     for (number, (frame, bytes)) in frames.into_iter().enumerate() {
-        let place = match frame {
+        let index = match frame {
             StealFrame::Request { .. } => 0,
             StealFrame::Offer(_) => 1,
             StealFrame::Settle { .. } => 2,
             StealFrame::Parcels => 3,
         };
-        assert_eq!(place, number);
+        assert_eq!(index, number);
         golden(frame, bytes);
     }
     golden(StealFrame::Offer(empty), "010100fb88130000");
@@ -347,12 +355,12 @@ fn every_frame_of_the_steal_port() {
 }
 
 #[test]
-fn every_frame_of_application_traffic() {
+fn parcel_frames_match_golden_bytes() {
     let pieces = vec![
-        Piece { service: Service::Actors, is_last: true, bytes: vec![0xff, 7] },
-        Piece { service: Service::Singletons, is_last: false, bytes: vec![] },
+        ParcelPiece { service: ParcelService::Actors, is_last: true, bytes: vec![0xff, 7] },
+        ParcelPiece { service: ParcelService::Singletons, is_last: false, bytes: vec![] },
     ];
     golden(ParcelFrame::Pieces(pieces), "00 02 00 01 02ff07 01 00 00");
     golden(ParcelFrame::Close, "01");
-    golden(Receipt { frames: 300, has_lost: true }, "fb2c01 01");
+    golden(ParcelReceipt { frames: 300, has_lost: true }, "fb2c01 01");
 }

@@ -7,7 +7,7 @@ use crate::wire::codec;
 
 /// The part of a node that a payload is for. Each service has its own encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Service {
+pub enum ParcelService {
     /// The host of durable actors.
     Actors,
     /// The singletons.
@@ -20,16 +20,18 @@ pub enum Service {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ParcelFrame {
     /// Payloads, or parts of them.
-    Pieces(#[serde(deserialize_with = "codec::bounded::<PARCEL_PIECES_MAX, _, _>")] Vec<Piece>),
+    Pieces(
+        #[serde(deserialize_with = "codec::bounded::<PARCEL_PIECES_MAX, _, _>")] Vec<ParcelPiece>,
+    ),
     /// Ends the stream without a loss. The receiver confirms it at once.
     Close,
 }
 
 /// A payload, or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct ParcelPiece {
     /// The receiving service.
-    pub service: Service,
+    pub service: ParcelService,
     /// Whether this piece completes its payload. Otherwise the next piece continues it.
     pub is_last: bool,
     /// The contents.
@@ -39,7 +41,7 @@ pub struct Piece {
 
 /// A frame from the node that has accepted the stream, sent at regular intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct ParcelReceipt {
     /// The number of [`ParcelFrame`]s that the accepting node has read.
     pub frames: u64,
     /// Whether the accepting node may have lost payloads for the opposite direction since the

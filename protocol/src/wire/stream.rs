@@ -18,7 +18,7 @@ use crate::limits::{
 use crate::load::{Load, LoadReport};
 use crate::member::Member;
 use crate::wire::codec::{self, DecodeError};
-use crate::wire::datagram::{Difference, MeshIdentity, Sender};
+use crate::wire::datagram::{MeshIdentity, MeshMismatch, Sender};
 use crate::wire::version::VersionGap;
 
 /// The size of a frame's length prefix.
@@ -51,14 +51,14 @@ impl Request {
     ///
     /// The handshake identifies the peer one round trip sooner than a frame could, so a ping gets
     /// no response frame.
-    pub fn answer_of_handshake(&self) -> Option<Response> {
-        (*self == Self::Ping).then_some(Response::Pong)
+    pub fn implied_response(&self) -> Option<GossipResponse> {
+        (*self == Self::Ping).then_some(GossipResponse::Pong)
     }
 }
 
 /// The response to a [`Request`]. The stream's handshake identifies the responder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Response {
+pub enum GossipResponse {
     /// The response to a join, or to a sync whose digest differs.
     State {
         /// The responder's member table.
@@ -91,7 +91,7 @@ pub enum StreamError {
     Version(#[from] VersionGap),
     /// The other side is of another mesh.
     #[error(transparent)]
-    OtherMesh(#[from] Difference),
+    OtherMesh(#[from] MeshMismatch),
     /// The peer reports that it does not have this node's sending key.
     #[error(
         "the peer does not have key {0}, which this node sends with: give both nodes the same \
@@ -299,16 +299,16 @@ pub fn request_frames(request: &Request) -> Vec<GossipFrame> {
 }
 
 /// Returns the frames that carry `answer`, in order.
-pub fn response_frames(answer: &Response) -> Vec<GossipFrame> {
+pub fn response_frames(answer: &GossipResponse) -> Vec<GossipFrame> {
     match answer {
-        Response::State { members, highest } => {
+        GossipResponse::State { members, highest } => {
             let mut frames = Vec::new();
             push_chunks(&mut frames, members);
             frames.push(GossipFrame::End { highest: *highest });
             frames
         }
-        Response::Refused { holder } => vec![GossipFrame::Refused { holder: *holder }],
-        Response::Pong => vec![GossipFrame::Pong],
+        GossipResponse::Refused { holder } => vec![GossipFrame::Refused { holder: *holder }],
+        GossipResponse::Pong => vec![GossipFrame::Pong],
     }
 }
 
@@ -365,7 +365,7 @@ impl RequestReader {
     }
 }
 
-/// Reassembles a [`Response`] from its frames.
+/// Reassembles a [`GossipResponse`] from its frames.
 ///
 /// After an error, and after the answer is complete, every frame is refused.
 #[derive(Debug, Default)]
@@ -386,14 +386,14 @@ impl ResponseReader {
     ///
     /// # Errors
     /// Returns the same errors as [`RequestReader::frame`].
-    pub fn frame(&mut self, frame: GossipFrame) -> Result<Option<Response>, StreamError> {
+    pub fn frame(&mut self, frame: GossipFrame) -> Result<Option<GossipResponse>, StreamError> {
         let table = match (std::mem::replace(&mut self.0, ResponseState::Done), frame) {
             (ResponseState::Start, GossipFrame::Refused { holder }) => {
-                return Ok(Some(Response::Refused { holder }));
+                return Ok(Some(GossipResponse::Refused { holder }));
             }
-            (ResponseState::Start, GossipFrame::Pong) => return Ok(Some(Response::Pong)),
+            (ResponseState::Start, GossipFrame::Pong) => return Ok(Some(GossipResponse::Pong)),
             (ResponseState::Whole(members), GossipFrame::End { highest }) => {
-                return Ok(Some(Response::State { members, highest }));
+                return Ok(Some(GossipResponse::State { members, highest }));
             }
             (ResponseState::Start, GossipFrame::Chunk { members, last }) => {
                 (extended(Vec::new(), members, last)?, last)

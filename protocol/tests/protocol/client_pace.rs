@@ -57,7 +57,7 @@ impl Client {
 }
 
 #[test]
-fn lookups_follow_the_recent_jobs_of_each_handler() {
+fn lookup_timing_adapts_to_recent_durations_per_handler() {
     let (mut client, mut rng) = (Client::new(), fastrand::Rng::with_seed(1));
     for mean_us in [3_000, 12_000, 1_000, 300_000, 3_000] {
         let mut call = || {

@@ -11,9 +11,11 @@ use meshwork_protocol::load::Load;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Encryption;
-use meshwork_protocol::wire::datagram::{Body, MeshId, Sender, Writer, from_clear, to_clear};
+use meshwork_protocol::wire::datagram::{
+    DatagramBody, DatagramWriter, MeshId, Sender, from_clear, to_clear,
+};
 use meshwork_protocol::wire::stream::{
-    GossipFrame, Request, Response, StealFrame, encode_frame, request_frames, response_frames,
+    GossipFrame, GossipResponse, Request, StealFrame, encode_frame, request_frames, response_frames,
 };
 use meshwork_test_support::sized;
 use proptest::prelude::*;
@@ -54,19 +56,23 @@ fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
     }
     if of == "datagram" {
         let bodies = [
-            ("ping", Body::Ping { seq: 7, to: node("b") }),
-            ("ack", Body::Ack { seq: 300 }),
+            ("ping", DatagramBody::Ping { seq: 7, to: node("b") }),
+            ("ack", DatagramBody::Ack { seq: 300 }),
             (
                 "ping_req",
-                Body::PingReq { seq: 7, target: node("b"), addr: "10.0.0.1:1".parse().unwrap() },
+                DatagramBody::PingReq {
+                    seq: 7,
+                    target: node("b"),
+                    addr: "10.0.0.1:1".parse().unwrap(),
+                },
             ),
-            ("ack_relay", Body::AckRelay { seq: 7, target: sender() }),
-            ("updates", Body::Updates),
-            ("nudge", Body::Nudge { priority: -1, due_in_ms: 70_000 }),
+            ("ack_relay", DatagramBody::AckRelay { seq: 7, target: sender() }),
+            ("updates", DatagramBody::Updates),
+            ("nudge", DatagramBody::Nudge { priority: -1, due_in_ms: 70_000 }),
         ];
         return bodies
             .map(|(name, body)| {
-                let mut writer = Writer::new(sender(), body);
+                let mut writer = DatagramWriter::new(sender(), body);
                 writer.update(&member("c", MemberState::Suspect));
                 writer.update(&member("d", MemberState::Left));
                 (name, to_clear(MeshId(1), &writer.finish()))
@@ -83,7 +89,7 @@ fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("tell", frames(request_frames(&Request::Tell { members: members() }))),
         (
             "state",
-            frames(response_frames(&Response::State {
+            frames(response_frames(&GossipResponse::State {
                 members: members(),
                 highest: Some(Generation(9)),
             })),
@@ -100,7 +106,7 @@ fn folder(of: &str) -> PathBuf {
 }
 
 #[test]
-fn each_seed_is_as_the_wire_has_it_now() {
+fn seeds_match_current_wire_format() {
     for of in ["datagram", "frame", "handshake"] {
         for (name, bytes) in seeds(of) {
             let path = folder(of).join(name);
@@ -136,17 +142,17 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: sized(500, 4_000), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_damaged_datagram_is_refused_or_another_one(bytes in damaged("datagram")) {
+    fn corrupt_datagram_is_rejected_or_round_trips(bytes in damaged("datagram")) {
         check::datagram(&bytes);
     }
 
     #[test]
-    fn a_damaged_handshake_fails_where_it_is_sealed(bytes in damaged("handshake")) {
+    fn corrupt_handshake_fails_if_encrypted(bytes in damaged("handshake")) {
         check::handshake(&bytes);
     }
 
     #[test]
-    fn damaged_frames_are_refused_or_others(bytes in damaged("frame")) {
+    fn corrupt_frames_are_rejected_or_round_trip(bytes in damaged("frame")) {
         check::frames(&bytes);
     }
 }

@@ -6,10 +6,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::pass_heap::{Heap, Ring};
-use meshwork_protocol::passes::blame::Death;
-use meshwork_protocol::passes::board::{LOW_TURN, Recovered, Walker};
-use meshwork_protocol::passes::frame::Call;
-use meshwork_protocol::passes::ring::Claim;
+use meshwork_protocol::passes::blame::WorkerDeath;
+use meshwork_protocol::passes::board::{LOW_PRIORITY_EVERY, Recovered, Walker};
+use meshwork_protocol::passes::frame::CallDescriptor;
+use meshwork_protocol::passes::ring::SlotClaim;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClosureId, PassId, Priority, WorkerIndex};
 use proptest::prelude::*;
@@ -30,12 +30,19 @@ fn heap_at(slots: u32, cells: usize, position: u64) -> Words {
     Heap::new(slots, cells, position, AtomicU64::new)
 }
 
-fn call(closure: ClosureId) -> Call {
-    Call { closure, bytes: 8, attempts: 3, priority: Priority::High, timed: false, traced: false }
+fn call(closure: ClosureId) -> CallDescriptor {
+    CallDescriptor {
+        closure,
+        bytes: 8,
+        attempts: 3,
+        priority: Priority::High,
+        timed: false,
+        traced: false,
+    }
 }
 
-fn low(closure: ClosureId) -> Call {
-    Call { priority: Priority::Low, ..call(closure) }
+fn low(closure: ClosureId) -> CallDescriptor {
+    CallDescriptor { priority: Priority::Low, ..call(closure) }
 }
 
 fn anything(_: ClosureId) -> bool {
@@ -57,7 +64,7 @@ fn finish(heap: &Words) {
     for slot in 0..heap.words.len() as u32 {
         let word = heap.state(slot);
         if word.state() == Some(SlotState::Claimed) {
-            assert!(heap.board().complete(Claim { slot, word }));
+            assert!(heap.board().complete(SlotClaim { slot, word }));
             heap.board().collect(slot, heap.state(slot)).expect("it is done");
         }
     }
@@ -86,7 +93,7 @@ mod order {
     use super::*;
 
     #[test]
-    fn a_worker_takes_passes_of_all_its_closures_as_they_came() {
+    fn worker_claims_in_fifo_order_across_closures() {
         let heap = heap(6, 16);
         for slot in [3, 1, 4, 0, 5, 2] {
             heap.submit(slot, call(if slot % 2 == 0 { RED } else { BLUE }));
@@ -95,7 +102,7 @@ mod order {
     }
 
     #[test]
-    fn a_worker_walks_past_what_it_cannot_run_and_another_takes_it() {
+    fn worker_leaves_unknown_closures_for_other_workers() {
         let heap = heap(6, 16);
         for slot in [3, 1, 4, 0, 5, 2] {
             heap.submit(slot, call(if slot % 2 == 0 { RED } else { BLUE }));
@@ -106,7 +113,7 @@ mod order {
     }
 
     #[test]
-    fn a_worker_with_one_closure_more_looks_again() {
+    fn rewind_finds_passes_of_newly_registered_closure() {
         let heap = heap(2, 4);
         heap.submit(0, call(BLUE));
         heap.submit(1, call(RED));
@@ -118,12 +125,12 @@ mod order {
     }
 
     #[test]
-    fn the_next_pass_of_a_slot_does_not_take_the_place_of_one_taken_back() {
+    fn reused_slot_does_not_inherit_position_of_cancelled_pass() {
         let heap = heap(3, 8);
         let taken_back = heap.submit(0, call(RED));
         heap.submit(1, call(RED));
-        assert_eq!(format!("{:?}", heap.board().take_back(0, taken_back)), "Some(FREE(1))");
-        assert_eq!(heap.board().take_back(0, taken_back), None);
+        assert_eq!(format!("{:?}", heap.board().withdraw(0, taken_back)), "Some(FREE(1))");
+        assert_eq!(heap.board().withdraw(0, taken_back), None);
         heap.submit(2, call(RED));
         heap.submit(0, call(RED));
         assert_eq!(claims(&heap, &mut Walker::default(), anything), [1, 2, 0]);
@@ -131,7 +138,7 @@ mod order {
     }
 
     #[test]
-    fn ends_that_a_process_left_behind_are_moved_by_the_next() {
+    fn next_process_advances_stale_head_and_tail() {
         let heap = heap(2, 4);
         let mut walker = Walker::default();
         heap.submit(0, call(RED));
@@ -152,21 +159,21 @@ mod order {
     }
 
     #[test]
-    fn a_claimed_call_is_not_taken_back() {
+    fn claimed_pass_cannot_be_cancelled() {
         let heap = heap(1, 2);
         let ready = heap.submit(0, call(RED));
         assert_eq!(claims(&heap, &mut Walker::default(), anything), [0]);
-        assert_eq!(heap.board().take_back(0, ready), None);
+        assert_eq!(heap.board().withdraw(0, ready), None);
         assert_eq!(format!("{:?}", heap.state(0)), "CLAIMED(1, 0, by 1)");
     }
 
     #[test]
-    fn every_eighth_claim_looks_at_low_priority_first() {
+    fn every_eighth_claim_prefers_low_priority() {
         let heap = heap(24, 64);
         for slot in 0..24 {
             heap.submit(slot, if slot < 20 { call(RED) } else { low(RED) });
         }
-        assert_eq!(LOW_TURN, 8);
+        assert_eq!(LOW_PRIORITY_EVERY, 8);
         assert_eq!(
             claims(&heap, &mut Walker::default(), anything),
             [0, 1, 2, 3, 4, 5, 6, 20, 7, 8, 9, 10, 11, 12, 13, 21, 14, 15, 16, 17, 18, 19, 22, 23]
@@ -191,7 +198,7 @@ mod order {
         let heap = heap(4, 8);
         let taken_back = |slot| {
             let ready = heap.submit(slot, call(RED));
-            heap.board().take_back(slot, ready).expect("nobody has claimed it");
+            heap.board().withdraw(slot, ready).expect("nobody has claimed it");
         };
         heap.submit(0, call(BLUE));
         taken_back(3);
@@ -206,7 +213,7 @@ mod order {
     }
 
     #[test]
-    fn one_pass_that_nobody_can_run_leaves_room_for_all_others() {
+    fn unrunnable_pass_does_not_block_ring() {
         let heap = heap(2, 4);
         heap.submit(0, call(BLUE));
         let mut walker = Walker::default();
@@ -221,7 +228,7 @@ mod order {
     }
 
     #[test]
-    fn a_ring_full_of_passes_that_wait_stays_as_it_is() {
+    fn ring_full_of_valid_hints_is_not_overwritten() {
         let heap = heap(3, 2);
         heap.submit(0, call(RED));
         heap.submit(1, call(RED));
@@ -234,7 +241,7 @@ mod order {
     /// If the head stayed behind all workers, wraparound would eventually make it appear to be
     /// ahead.
     #[test]
-    fn the_head_follows_workers_that_have_looked_past_it() {
+    fn head_advances_after_workers_have_skipped_it() {
         let heap = heap(2, 4);
         let foreign = heap.submit(0, call(BLUE));
         let mut walker = Walker::default();
@@ -245,7 +252,7 @@ mod order {
         };
         round();
         assert_eq!(ends(&heap.high), (0, 2));
-        heap.board().take_back(0, foreign).expect("nobody can run it");
+        heap.board().withdraw(0, foreign).expect("nobody can run it");
         (0..1_000).for_each(|_| round());
         assert_eq!(ends(&heap.high), (1_002, 1_002));
         heap.submit(1, call(RED));
@@ -256,7 +263,7 @@ mod order {
     proptest! {
         /// Lap numbers are truncated to 24 bits.
         #[test]
-        fn order_holds_where_numbers_wrap(
+        fn order_is_preserved_across_wraparound(
             shift in 1u32..4,
             back in 0u64..40,
             ends_at in prop::sample::select(vec![1u64 << 24, 1 << 23]),
@@ -292,7 +299,7 @@ mod recovery {
         let (mut poisoned, mut announced) = (Vec::new(), Vec::new());
         let recovered = heap.board().recover(
             dead,
-            Death::Alone,
+            WorkerDeath::Alone,
             |slot, _| poisoned.push(slot),
             |slot| announced.push(slot),
         );
@@ -305,7 +312,7 @@ mod recovery {
     fn after_a_death() -> Words {
         let heap = heap(5, 16);
         heap.submit(0, low(RED));
-        heap.submit(1, Call { attempts: 1, ..call(RED) });
+        heap.submit(1, CallDescriptor { attempts: 1, ..call(RED) });
         heap.submit(2, call(RED));
         heap.submit(3, call(RED));
         let mut walker = Walker::default();
@@ -331,7 +338,7 @@ mod recovery {
     }
 
     #[test]
-    fn a_dead_workers_passes_wait_again_or_are_poisoned_and_nothing_else_is_touched() {
+    fn recovery_requeues_or_poisons_only_passes_of_dead_worker() {
         let heap = after_a_death();
         let (recovered, poisoned, announced) = recover(&heap, FIRST);
         let expected = Recovered { requeued: vec![pass(0)], poisoned: vec![pass(1)], announced: 1 };
@@ -354,7 +361,7 @@ mod recovery {
     }
 
     #[test]
-    fn recovering_again_only_announces_again() {
+    fn repeated_recovery_only_repeats_announcements() {
         let heap = after_a_death();
         recover(&heap, FIRST);
         let before = states(&heap);
@@ -365,7 +372,7 @@ mod recovery {
     }
 
     #[test]
-    fn attempts_are_as_many_as_the_call_says() {
+    fn pass_is_retried_up_to_its_attempt_limit() {
         let heap = heap(1, 2);
         heap.submit(0, call(RED));
         for (attempt, requeued) in [(0, 1), (1, 1), (2, 0)] {
@@ -377,7 +384,7 @@ mod recovery {
     }
 
     #[test]
-    fn a_claim_that_was_taken_from_its_worker_is_not_completed() {
+    fn revoked_claim_cannot_be_completed() {
         let heap = heap(1, 2);
         heap.submit(0, call(RED));
         let claim = heap.board().claim(&mut Walker::default(), FIRST, anything).expect("it waits");
@@ -389,14 +396,14 @@ mod recovery {
     }
 
     /// Marks a slot ready without writing a hint, as if the client was killed in between.
-    fn submit_unhinted(heap: &Words, slot: u32, call: Call) {
+    fn submit_unhinted(heap: &Words, slot: u32, call: CallDescriptor) {
         heap.calls[slot as usize].store(call.to_bits(), Relaxed);
         let ready = heap.state(slot).ready().expect("the slot is free");
         heap.words[slot as usize].store(ready.bits(), Relaxed);
     }
 
     #[test]
-    fn exactly_what_waits_without_a_hint_is_hinted_in_its_ring() {
+    fn rehint_adds_only_missing_hints_to_matching_ring() {
         let heap = heap(6, 16);
         heap.submit(0, call(RED));
         submit_unhinted(&heap, 1, call(RED));
@@ -404,7 +411,7 @@ mod recovery {
         submit_unhinted(&heap, 5, call(RED));
         // The stale hint of the slot's previous pass does not count for the new pass.
         let before = heap.submit(3, call(RED));
-        heap.board().take_back(3, before).expect("nobody has claimed it");
+        heap.board().withdraw(3, before).expect("nobody has claimed it");
         submit_unhinted(&heap, 3, call(RED));
         assert_eq!(heap.board().rehint(0..5), 3);
         assert_eq!(heap.board().rehint(0..5), 0);
@@ -415,7 +422,7 @@ mod recovery {
     }
 
     #[test]
-    fn a_look_at_the_slots_finds_what_is_not_hinted() {
+    fn scan_finds_unhinted_passes() {
         let heap = heap(3, 8);
         submit_unhinted(&heap, 1, call(BLUE));
         submit_unhinted(&heap, 2, call(RED));
@@ -428,7 +435,7 @@ mod recovery {
 
     /// A scan may already be past the first pass's slot when that pass is submitted.
     #[test]
-    fn a_look_at_the_slots_does_not_overtake_what_is_hinted() {
+    fn scan_does_not_overtake_hinted_passes() {
         let heap = heap(4, 8);
         heap.submit(1, call(RED));
         heap.submit(3, call(RED));
@@ -443,7 +450,7 @@ mod sleepers {
     use super::*;
 
     #[test]
-    fn each_sleeper_that_may_run_it_is_taken_once() {
+    fn each_eligible_sleeper_is_selected_once() {
         let mut heap = heap(1, 2);
         heap.sleepers.push(AtomicU64::new(0));
         let board = heap.board();
@@ -459,7 +466,7 @@ mod sleepers {
     }
 
     #[test]
-    fn a_worker_that_wakes_by_itself_knows_whether_it_was_being_woken() {
+    fn waking_worker_detects_concurrent_wake_up() {
         let heap = heap(1, 2);
         let board = heap.board();
         board.fall_asleep(FIRST);
@@ -470,7 +477,7 @@ mod sleepers {
     }
 
     #[test]
-    fn a_worker_without_a_bit_sleeps_by_its_time_out_alone() {
+    fn worker_outside_sleeper_bitmap_is_never_woken() {
         let heap = heap(1, 2);
         heap.board().fall_asleep(WorkerIndex(64));
         assert!(!heap.board().wake_up(WorkerIndex(64)));
@@ -498,7 +505,7 @@ fn word() -> impl Strategy<Value = u64> {
 
 proptest! {
     #[test]
-    fn nothing_in_memory_makes_it_panic_hang_or_claim_what_is_not_there(
+    fn corrupt_memory_causes_no_panic_hang_or_invalid_claim(
         shift in 0u32..4,
         words in prop::collection::vec(word(), 3),
         calls in prop::collection::vec(word(), 3),
@@ -527,13 +534,13 @@ proptest! {
             claimed += 1;
         }
         prop_assert!(claimed <= 3);
-        board.recover(WorkerIndex(0), Death::Alone, |slot, _| assert!(slot < 3), |slot| assert!(slot < 3));
-        board.recover(FIRST, Death::InCompany, |slot, _| assert!(slot < 3), |slot| assert!(slot < 3));
+        board.recover(WorkerIndex(0), WorkerDeath::Alone, |slot, _| assert!(slot < 3), |slot| assert!(slot < 3));
+        board.recover(FIRST, WorkerDeath::WithOtherPasses, |slot, _| assert!(slot < 3), |slot| assert!(slot < 3));
         board.rehint(0..heap.words.len() as u32 + 9);
         for slot in 0..3 {
             let word = heap.state(slot);
-            let _ = (board.publish(slot, word, Priority::Low, ends[3]), board.take_back(slot, word));
-            let _ = (board.done(slot), board.complete(Claim { slot, word }));
+            let _ = (board.publish(slot, word, Priority::Low, ends[3]), board.withdraw(slot, word));
+            let _ = (board.done(slot), board.complete(SlotClaim { slot, word }));
         }
         while board.take_sleeper(|_| true).is_some() {}
         let mut walker = Walker::default();
@@ -548,11 +555,11 @@ proptest! {
 
 /// One step of a process.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum Action {
     /// A client submits a pass. If `hinted` is false, it is killed before it writes the hint.
     Submit {
         client: usize,
-        call: Call,
+        call: CallDescriptor,
         hinted: bool,
     },
     TakeBack {
@@ -584,28 +591,30 @@ const CLIENTS: usize = 2;
 const CLIENT_SLOTS: u32 = 3;
 const WORKERS: usize = 3;
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Action> {
     let call =
-        (prop::bool::weighted(0.7), any::<bool>(), 1u8..4).prop_map(|(red, low, attempts)| Call {
-            closure: if red { RED } else { BLUE },
-            bytes: 0,
-            attempts,
-            priority: if low { Priority::Low } else { Priority::High },
-            timed: false,
-            traced: false,
+        (prop::bool::weighted(0.7), any::<bool>(), 1u8..4).prop_map(|(red, low, attempts)| {
+            CallDescriptor {
+                closure: if red { RED } else { BLUE },
+                bytes: 0,
+                attempts,
+                priority: if low { Priority::Low } else { Priority::High },
+                timed: false,
+                traced: false,
+            }
         });
     prop_oneof![
         5 => (0..CLIENTS, call, prop::bool::weighted(0.8))
-            .prop_map(|(client, call, hinted)| Step::Submit { client, call, hinted }),
-        2 => (0..CLIENTS as u32 * CLIENT_SLOTS).prop_map(|slot| Step::TakeBack { slot }),
-        3 => (0..CLIENTS).prop_map(|client| Step::Collect { client }),
+            .prop_map(|(client, call, hinted)| Action::Submit { client, call, hinted }),
+        2 => (0..CLIENTS as u32 * CLIENT_SLOTS).prop_map(|slot| Action::TakeBack { slot }),
+        3 => (0..CLIENTS).prop_map(|client| Action::Collect { client }),
         5 => (0..WORKERS, prop::bool::weighted(0.9))
-            .prop_map(|(worker, hinted)| Step::Claim { worker, hinted }),
+            .prop_map(|(worker, hinted)| Action::Claim { worker, hinted }),
         4 => (0..WORKERS, prop::bool::weighted(0.8))
-            .prop_map(|(worker, told)| Step::Complete { worker, told }),
-        2 => (0..WORKERS).prop_map(|worker| Step::Kill { worker }),
-        2 => (0..WORKERS).prop_map(|worker| Step::Recover { worker }),
-        1 => Just(Step::Rehint),
+            .prop_map(|(worker, told)| Action::Complete { worker, told }),
+        2 => (0..WORKERS).prop_map(|worker| Action::Kill { worker }),
+        2 => (0..WORKERS).prop_map(|worker| Action::Recover { worker }),
+        1 => Just(Action::Rehint),
     ]
 }
 
@@ -621,7 +630,7 @@ enum Outcome {
 #[derive(Default)]
 struct Worker {
     walker: Walker,
-    claim: Option<Claim>,
+    claim: Option<SlotClaim>,
     dead: bool,
 }
 
@@ -662,21 +671,21 @@ impl World {
         }
     }
 
-    fn apply(&mut self, step: Step) {
+    fn apply(&mut self, step: Action) {
         match step {
-            Step::Submit { client, call, hinted } => self.submit(client, call, hinted),
-            Step::TakeBack { slot } => {
+            Action::Submit { client, call, hinted } => self.submit(client, call, hinted),
+            Action::TakeBack { slot } => {
                 let ready = self.heap.state(slot);
-                if self.heap.board().take_back(slot, ready).is_some() {
+                if self.heap.board().withdraw(slot, ready).is_some() {
                     self.end(pass(slot, ready), Outcome::TakenBack);
                 }
             }
-            Step::Collect { client } => self.collect(client),
-            Step::Claim { worker, hinted } => self.claim(worker, hinted),
-            Step::Complete { worker, told } => self.complete(worker, told),
-            Step::Kill { worker } => self.kill(worker),
-            Step::Recover { worker } => self.recover(worker),
-            Step::Rehint => {
+            Action::Collect { client } => self.collect(client),
+            Action::Claim { worker, hinted } => self.claim(worker, hinted),
+            Action::Complete { worker, told } => self.complete(worker, told),
+            Action::Kill { worker } => self.kill(worker),
+            Action::Recover { worker } => self.recover(worker),
+            Action::Rehint => {
                 self.heap.board().rehint(0..self.heap.words.len() as u32);
             }
         }
@@ -687,7 +696,7 @@ impl World {
         assert_eq!(self.outcomes.insert(pass, outcome), None, "{pass} ended twice");
     }
 
-    fn submit(&mut self, client: usize, call: Call, hinted: bool) {
+    fn submit(&mut self, client: usize, call: CallDescriptor, hinted: bool) {
         let range = client as u32 * CLIENT_SLOTS..(client as u32 + 1) * CLIENT_SLOTS;
         let is_free = |slot: &u32| self.heap.state(*slot).state() == Some(SlotState::Free);
         let Some(slot) = range.clone().find(is_free) else { return };
@@ -730,7 +739,8 @@ impl World {
             board.scan(0..u32::MAX, &mut Walker::default(), index, knows(worker))
         };
         if let Some(claim) = claim {
-            let call = Call::from_bits(self.heap.calls[claim.slot as usize].load(Relaxed));
+            let call =
+                CallDescriptor::from_bits(self.heap.calls[claim.slot as usize].load(Relaxed));
             assert!(knows(worker)(call.closure));
             let deaths = self.deaths.get(&pass(claim.slot, claim.word)).copied().unwrap_or(0);
             assert_eq!(claim.word.attempt(), deaths);
@@ -743,7 +753,7 @@ impl World {
             pass(claim.slot, claim.word).fencing_token(claim.word.attempt());
         assert!(self.heap.board().complete(claim), "a living worker was robbed");
         if told {
-            tell(&self.heap, &self.completions, claim.slot);
+            notify_client(&self.heap, &self.completions, claim.slot);
         } else {
             self.workers[worker].dead = true;
         }
@@ -764,9 +774,9 @@ impl World {
         let replies = &mut self.replies;
         self.heap.board().recover(
             WorkerIndex(worker as u16),
-            Death::Alone,
+            WorkerDeath::Alone,
             |slot, _| replies[slot as usize] = POISON,
-            |slot| tell(&self.heap, &self.completions, slot),
+            |slot| notify_client(&self.heap, &self.completions, slot),
         );
         self.workers[worker] = Worker::default();
     }
@@ -802,7 +812,7 @@ impl World {
     }
 }
 
-fn tell(heap: &Words, completions: &[AtomicU64], slot: u32) {
+fn notify_client(heap: &Words, completions: &[AtomicU64], slot: u32) {
     let completions = &completions[(slot / CLIENT_SLOTS) as usize];
     heap.board().announce(completions, 1 << slot, &AtomicU64::new(0));
 }
@@ -811,7 +821,7 @@ proptest! {
     /// In any sequence of operations and crashes, every accepted pass finishes once, with its own
     /// reply. It is poisoned only after using all its attempts.
     #[test]
-    fn every_accepted_pass_ends_once(steps in prop::collection::vec(step(), 1..200)) {
+    fn every_accepted_pass_finishes_once(steps in prop::collection::vec(step(), 1..200)) {
         let mut world = World::new();
         for step in steps {
             world.apply(step);

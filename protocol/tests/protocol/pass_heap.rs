@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use meshwork_protocol::passes::atomic::AtomicWord;
 use meshwork_protocol::passes::board::{Board, Memory, Walker};
-use meshwork_protocol::passes::frame::Call;
-use meshwork_protocol::passes::ring::{HintRing, Slots};
+use meshwork_protocol::passes::frame::CallDescriptor;
+use meshwork_protocol::passes::ring::{HintRing, PassSlots};
 use meshwork_protocol::passes::slot::SlotWord;
 use meshwork_protocol::passes::{Priority, WorkerIndex};
 
@@ -30,8 +30,8 @@ impl<W: AtomicWord> Ring<W> {
     /// Creates an empty ring whose head and tail are at `position`.
     fn at(position: u64, cells: usize, word: &impl Fn(u64) -> W) -> Self {
         let cell = |index: usize| {
-            let turns = u64::from((index as u64) < position % cells as u64);
-            let lap = (position / cells as u64).wrapping_add(turns);
+            let extra_lap = u64::from((index as u64) < position % cells as u64);
+            let lap = (position / cells as u64).wrapping_add(extra_lap);
             word(lap << 40)
         };
         Self { head: word(position), tail: word(position), cells: (0..cells).map(cell).collect() }
@@ -79,7 +79,7 @@ impl<W: AtomicWord> Heap<W> {
     }
 
     /// Asserts that the slots are free, and that new passes can still cycle through the whole ring.
-    pub(crate) fn assert_works(&self, call: Call) {
+    pub(crate) fn assert_works(&self, call: CallDescriptor) {
         let mut walker = Walker::default();
         for round in 0..=2 * self.high.cells.len() as u32 {
             let slot = round % self.count();
@@ -99,7 +99,7 @@ impl<W: AtomicWord> Heap<W> {
 
     /// Writes a call into a free slot and publishes it, as a client would. Returns the slot's new
     /// state word.
-    pub(crate) fn submit(&self, slot: u32, call: Call) -> SlotWord {
+    pub(crate) fn submit(&self, slot: u32, call: CallDescriptor) -> SlotWord {
         let free = self.state(slot);
         self.call(slot).store(call.to_bits(), Relaxed);
         self.board().publish(slot, free, call.priority, 0).expect("the slot is free");
@@ -107,7 +107,7 @@ impl<W: AtomicWord> Heap<W> {
     }
 }
 
-impl<W: AtomicWord> Slots for Heap<W> {
+impl<W: AtomicWord> PassSlots for Heap<W> {
     type Word = W;
 
     fn count(&self) -> u32 {

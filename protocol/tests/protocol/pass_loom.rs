@@ -18,11 +18,11 @@ use loom::cell::Cell;
 use loom::sync::atomic::{AtomicU64, fence};
 use loom::thread::{self, JoinHandle};
 use meshwork_protocol::passes::atomic::AtomicWord;
-use meshwork_protocol::passes::blame::Death;
+use meshwork_protocol::passes::blame::WorkerDeath;
 use meshwork_protocol::passes::board::{Board, Recovered, Walker};
-use meshwork_protocol::passes::completions::{Completions, gather};
-use meshwork_protocol::passes::frame::Call;
-use meshwork_protocol::passes::ring::Claim;
+use meshwork_protocol::passes::completions::{CompletionBitmap, take_announced};
+use meshwork_protocol::passes::frame::CallDescriptor;
+use meshwork_protocol::passes::ring::SlotClaim;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClosureId, Priority, WorkerIndex};
 use meshwork_test_support::sized;
@@ -98,21 +98,21 @@ impl AtomicWord for Word {
 
 /// The step before which a thread is killed, and whether any interleaving reached that step.
 #[derive(Clone)]
-struct Fate {
+struct KillPoint {
     steps: u32,
-    met: Arc<AtomicBool>,
+    reached: Arc<AtomicBool>,
 }
 
-impl Fate {
+impl KillPoint {
     /// Runs `body` and returns its result, or `None` if it reaches the kill point first.
-    fn befall<T>(&self, body: impl FnOnce() -> T) -> Option<T> {
+    fn run<T>(&self, body: impl FnOnce() -> T) -> Option<T> {
         STEPS_LEFT.with(|left| left.set(Some(self.steps)));
         let end = catch_unwind(AssertUnwindSafe(body));
         STEPS_LEFT.with(|left| left.set(None));
         match end {
             Ok(value) => Some(value),
             Err(cause) if cause.is::<Killed>() => {
-                self.met.store(true, Relaxed);
+                self.reached.store(true, Relaxed);
                 None
             }
             Err(cause) => resume_unwind(cause),
@@ -122,7 +122,10 @@ impl Fate {
 
 /// Runs the model in every interleaving with at most `preemptions` preemptions. Returns the number
 /// of interleavings.
-fn in_every_order(preemptions: Option<usize>, model: impl Fn() + Send + Sync + 'static) -> usize {
+fn in_every_interleaving(
+    preemptions: Option<usize>,
+    model: impl Fn() + Send + Sync + 'static,
+) -> usize {
     let orders = Arc::new(AtomicUsize::new(0));
     let count = orders.clone();
     let start = std::time::Instant::now();
@@ -143,14 +146,14 @@ fn in_every_order(preemptions: Option<usize>, model: impl Fn() + Send + Sync + '
 /// kill point that no interleaving reaches.
 fn killed_at_every_step(
     preemptions: Option<usize>,
-    model: impl Fn(&Fate) + Clone + Send + Sync + 'static,
+    model: impl Fn(&KillPoint) + Clone + Send + Sync + 'static,
 ) {
     let mut orders = 0;
     for steps in 0.. {
-        let fate = Fate { steps, met: Arc::default() };
-        let (model, its_fate) = (model.clone(), fate.clone());
-        orders += in_every_order(preemptions, move || model(&its_fate));
-        if !fate.met.load(Relaxed) {
+        let kill_point = KillPoint { steps, reached: Arc::default() };
+        let (model, model_kill_point) = (model.clone(), kill_point.clone());
+        orders += in_every_interleaving(preemptions, move || model(&model_kill_point));
+        if !kill_point.reached.load(Relaxed) {
             assert!(steps > 1, "nothing was ever killed");
             println!("killed before each of {steps} steps, {orders} orders in all");
             return;
@@ -170,8 +173,15 @@ const BLUE: ClosureId = ClosureId(2);
 const REPLY: u64 = 100;
 const POISON: u64 = 999;
 
-fn call(closure: ClosureId) -> Call {
-    Call { closure, bytes: 8, attempts: 3, priority: Priority::High, timed: false, traced: false }
+fn call(closure: ClosureId) -> CallDescriptor {
+    CallDescriptor {
+        closure,
+        bytes: 8,
+        attempts: 3,
+        priority: Priority::High,
+        timed: false,
+        traced: false,
+    }
 }
 
 fn anything(_: ClosureId) -> bool {
@@ -211,20 +221,20 @@ impl Host {
         self.submit_call(slot, argument, call(RED))
     }
 
-    fn submit_call(&self, slot: u32, argument: u64, call: Call) -> SlotWord {
+    fn submit_call(&self, slot: u32, argument: u64, call: CallDescriptor) -> SlotWord {
         self.arguments[slot as usize].set(argument);
         self.heap.submit(slot, call)
     }
 
     /// Runs a claimed pass. Returns its argument, and whether its client must be woken.
-    fn run(&self, claim: Claim) -> (u64, bool) {
+    fn run(&self, claim: SlotClaim) -> (u64, bool) {
         let argument = self.arguments[claim.slot as usize].get();
         self.replies[claim.slot as usize].set(argument + REPLY);
         assert!(self.board().complete(claim), "a living worker was robbed");
-        (argument, self.tell(claim.slot))
+        (argument, self.notify_client(claim.slot))
     }
 
-    fn tell(&self, slot: u32) -> bool {
+    fn notify_client(&self, slot: u32) -> bool {
         self.board().announce(&self.completions, 1 << slot, &self.sleeping)
     }
 
@@ -253,10 +263,10 @@ impl Host {
     fn recover(&self, dead: WorkerIndex) -> Recovered {
         self.board().recover(
             dead,
-            Death::Alone,
+            WorkerDeath::Alone,
             |slot, _| self.replies[slot as usize].set(POISON),
             |slot| {
-                self.tell(slot);
+                self.notify_client(slot);
             },
         )
     }
@@ -297,10 +307,10 @@ fn end<T>(thread: JoinHandle<T>) -> T {
 }
 
 #[test]
-fn the_checker_tries_a_write_before_another_threads_read() {
+fn loom_explores_both_orders_of_write_and_read() {
     let read = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
     let its_read = read.clone();
-    in_every_order(None, move || {
+    in_every_interleaving(None, move || {
         let host = Host::new(1, 2);
         let writer = spawn(&host, |host| {
             let ready = host.heap.state(0).ready().expect("the slot is free");
@@ -314,7 +324,7 @@ fn the_checker_tries_a_write_before_another_threads_read() {
 
 #[test]
 fn one_of_two_workers_claims_a_pass_and_sees_its_call() {
-    in_every_order(Some(3), || {
+    in_every_interleaving(Some(3), || {
         let host = Host::new(1, 2);
         let first = spawn(&host, |host| host.work(&mut Walker::default(), FIRST));
         let second = spawn(&host, |host| host.work(&mut Walker::default(), SECOND));
@@ -328,12 +338,12 @@ fn one_of_two_workers_claims_a_pass_and_sees_its_call() {
 }
 
 #[test]
-fn a_submitter_killed_at_any_step_is_in_nobodys_way() {
-    killed_at_every_step(Some(2), |fate| {
+fn submitter_killed_at_any_step_does_not_block_others() {
+    killed_at_every_step(Some(2), |kill_point| {
         let host = Host::new(2, 4);
-        let fate = fate.clone();
+        let kill_point = kill_point.clone();
         let killed = spawn(&host, move |host| {
-            fate.befall(|| host.submit(0, 5));
+            kill_point.run(|| host.submit(0, 5));
         });
         let other = spawn(&host, |host| {
             host.submit(1, 6);
@@ -357,12 +367,12 @@ fn a_submitter_killed_at_any_step_is_in_nobodys_way() {
 }
 
 #[test]
-fn a_pass_whose_submitter_was_killed_is_found_among_the_slots() {
-    killed_at_every_step(None, |fate| {
+fn scan_finds_pass_of_killed_submitter() {
+    killed_at_every_step(None, |kill_point| {
         let host = Host::new(2, 4);
-        let fate = fate.clone();
+        let kill_point = kill_point.clone();
         let killed = spawn(&host, move |host| {
-            fate.befall(|| host.submit(0, 5));
+            kill_point.run(|| host.submit(0, 5));
         });
         let mut ran = host.work_off(FIRST);
         ran.extend(host.work_off_unhinted(FIRST));
@@ -376,14 +386,14 @@ fn a_pass_whose_submitter_was_killed_is_found_among_the_slots() {
 }
 
 #[test]
-fn a_worker_killed_at_any_step_costs_no_pass() {
-    killed_at_every_step(Some(2), |fate| {
+fn worker_killed_at_any_step_loses_no_pass() {
+    killed_at_every_step(Some(2), |kill_point| {
         let host = Host::new(2, 4);
         host.submit(0, 5);
         host.submit(1, 6);
-        let fate = fate.clone();
+        let kill_point = kill_point.clone();
         let killed = spawn(&host, move |host| {
-            fate.befall(|| host.work(&mut Walker::default(), FIRST));
+            kill_point.run(|| host.work(&mut Walker::default(), FIRST));
         });
         let other = spawn(&host, |host| host.work(&mut Walker::default(), SECOND));
         end(killed);
@@ -396,22 +406,22 @@ fn a_worker_killed_at_any_step_costs_no_pass() {
 }
 
 #[test]
-fn a_recoverer_killed_at_any_step_is_followed_by_another() {
-    killed_at_every_step(Some(3), |fate| {
+fn recovery_killed_at_any_step_can_be_repeated() {
+    killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(3, 4);
         let mut walker = Walker::default();
         // The worker dies with three passes: one running, one on its last attempt, and one done but
         // unannounced.
         host.submit(0, 5);
-        host.submit_call(1, 6, Call { attempts: 1, ..call(RED) });
+        host.submit_call(1, 6, CallDescriptor { attempts: 1, ..call(RED) });
         host.submit(2, 7);
-        let claims: Vec<Claim> =
+        let claims: Vec<SlotClaim> =
             (0..3).filter_map(|_| host.board().claim(&mut walker, FIRST, anything)).collect();
         host.replies[2].set(7 + REPLY);
         assert!(host.board().complete(claims[2]));
-        let fate = fate.clone();
+        let kill_point = kill_point.clone();
         let killed = spawn(&host, move |host| {
-            fate.befall(|| host.recover(FIRST));
+            kill_point.run(|| host.recover(FIRST));
         });
         let worker = spawn(&host, |host| {
             let ran = host.work_off(SECOND);
@@ -432,7 +442,7 @@ fn a_recoverer_killed_at_any_step_is_followed_by_another() {
 }
 
 /// The state of a worker after it has polled for work.
-enum Rest {
+enum WorkerStatus {
     /// The worker runs a pass that never finishes. Contains the worker to which it forwarded its
     /// wake-up, if any.
     Busy(Option<WorkerIndex>),
@@ -440,32 +450,32 @@ enum Rest {
 }
 
 /// Polls for work once before the worker announces that it sleeps, and once after.
-fn look_and_sleep(
+fn poll_and_sleep(
     host: &Host,
     worker: WorkerIndex,
-    mut look: impl FnMut(&Host) -> Option<Claim>,
-) -> Rest {
-    if look(host).is_some() { Rest::Busy(None) } else { announce_sleep(host, worker, look) }
+    mut poll: impl FnMut(&Host) -> Option<SlotClaim>,
+) -> WorkerStatus {
+    if poll(host).is_some() { WorkerStatus::Busy(None) } else { announce_sleep(host, worker, poll) }
 }
 
 fn announce_sleep(
     host: &Host,
     worker: WorkerIndex,
-    mut look: impl FnMut(&Host) -> Option<Claim>,
-) -> Rest {
+    mut poll: impl FnMut(&Host) -> Option<SlotClaim>,
+) -> WorkerStatus {
     host.board().fall_asleep(worker);
-    if look(host).is_none() {
-        return Rest::Asleep;
+    if poll(host).is_none() {
+        return WorkerStatus::Asleep;
     }
     if host.board().wake_up(worker) {
-        return Rest::Busy(None);
+        return WorkerStatus::Busy(None);
     }
-    Rest::Busy(host.board().take_sleeper(|_| true))
+    WorkerStatus::Busy(host.board().take_sleeper(|_| true))
 }
 
 #[test]
-fn no_worker_sleeps_while_a_hint_stands_unless_it_is_being_woken() {
-    in_every_order(Some(3), || {
+fn worker_never_misses_wake_up_for_hinted_pass() {
+    in_every_interleaving(Some(3), || {
         let host = Host::new(2, 4);
         let publish = |slot| {
             move |host: &Host| {
@@ -475,19 +485,19 @@ fn no_worker_sleeps_while_a_hint_stands_unless_it_is_being_woken() {
         };
         let (first, second) = (spawn(&host, publish(0)), spawn(&host, publish(1)));
         let mut walker = Walker::default();
-        let look = |host: &Host| host.board().claim(&mut walker, FIRST, anything);
-        let rest = look_and_sleep(&host, FIRST, look);
+        let poll = |host: &Host| host.board().claim(&mut walker, FIRST, anything);
+        let rest = poll_and_sleep(&host, FIRST, poll);
         let woken = [end(first), end(second)].into_iter().flatten().next();
         match rest {
-            Rest::Asleep => assert_eq!(woken, Some(FIRST)),
-            Rest::Busy(_) => assert_eq!(host.work_off(LAST), [5]),
+            WorkerStatus::Asleep => assert_eq!(woken, Some(FIRST)),
+            WorkerStatus::Busy(_) => assert_eq!(host.work_off(LAST), [5]),
         }
     });
 }
 
 #[test]
-fn a_worker_woken_for_a_pass_while_it_takes_another_wakes_the_next() {
-    in_every_order(None, || {
+fn busy_worker_forwards_its_wake_up() {
+    in_every_interleaving(None, || {
         let host = Host::new(2, 4);
         host.board().fall_asleep(SECOND);
         // This pass arrives just after the first worker polled, and its submitter is killed before
@@ -500,18 +510,18 @@ fn a_worker_woken_for_a_pass_while_it_takes_another_wakes_the_next() {
         host.submit(1, 6);
         let mut woken = Vec::from_iter(host.board().take_sleeper(|_| true));
         let rest = end(first);
-        if let Rest::Busy(next) = rest {
+        if let WorkerStatus::Busy(next) = rest {
             woken.extend(next);
         }
         let waits = (0..2).any(|slot| host.heap.state(slot).is_ready());
-        let first_comes = matches!(rest, Rest::Asleep) && woken.contains(&FIRST);
+        let first_comes = matches!(rest, WorkerStatus::Asleep) && woken.contains(&FIRST);
         assert!(!waits || first_comes || woken.contains(&SECOND), "a pass waits beside a sleeper");
     });
 }
 
 #[test]
-fn no_client_sleeps_on_a_reply_unless_it_is_being_woken() {
-    in_every_order(Some(3), || {
+fn client_never_misses_wake_up_for_reply() {
+    in_every_interleaving(Some(3), || {
         let host = Host::new(2, 4);
         host.submit(0, 5);
         host.submit(1, 6);
@@ -533,8 +543,8 @@ fn no_client_sleeps_on_a_reply_unless_it_is_being_woken() {
 }
 
 #[test]
-fn a_client_that_looks_at_the_slot_sees_the_reply() {
-    in_every_order(None, || {
+fn client_that_sees_done_slot_sees_reply() {
+    in_every_interleaving(None, || {
         let host = Host::new(1, 2);
         host.submit(0, 5);
         let worker = spawn(&host, |host| host.work(&mut Walker::default(), FIRST));
@@ -554,12 +564,12 @@ fn a_client_that_looks_at_the_slot_sees_the_reply() {
 }
 
 #[test]
-fn a_call_is_taken_back_or_claimed_and_its_hint_stands_for_no_other() {
-    in_every_order(Some(4), || {
+fn cancel_and_claim_are_exclusive_and_stale_hint_is_ignored() {
+    in_every_interleaving(Some(4), || {
         let host = Host::new(2, 4);
         let client = spawn(&host, |host| {
             let ready = host.submit(0, 5);
-            let taken_back = host.board().take_back(0, ready).is_some();
+            let taken_back = host.board().withdraw(0, ready).is_some();
             host.submit(1, 6);
             if taken_back {
                 host.submit(0, 7);
@@ -585,8 +595,8 @@ fn full_of_blue(slots: u32) -> Rc<Host> {
 }
 
 #[test]
-fn a_pass_that_no_ring_has_room_for_is_seen_before_sleep() {
-    in_every_order(Some(3), || {
+fn sleeping_worker_does_not_miss_pass_when_ring_is_full() {
+    in_every_interleaving(Some(3), || {
         let host = full_of_blue(3);
         let submitter = spawn(&host, |host| {
             host.submit(2, 7);
@@ -594,21 +604,21 @@ fn a_pass_that_no_ring_has_room_for_is_seen_before_sleep() {
         });
         let mut walker = Walker::default();
         let red = |closure| closure == RED;
-        let rest = look_and_sleep(&host, FIRST, |host| {
+        let rest = poll_and_sleep(&host, FIRST, |host| {
             let hinted = host.board().claim(&mut walker, FIRST, red);
             hinted.or_else(|| host.board().scan(host.all(), &mut walker, FIRST, red))
         });
         let woken = end(submitter);
         let waits = host.heap.state(2).is_ready();
-        assert!(!matches!(rest, Rest::Asleep) || !waits || woken == Some(FIRST));
+        assert!(!matches!(rest, WorkerStatus::Asleep) || !waits || woken == Some(FIRST));
         let ran = host.work_off_unhinted(LAST);
         assert_eq!(ran, if waits { vec![5, 6, 7] } else { vec![5, 6] });
     });
 }
 
 #[test]
-fn two_that_make_room_at_once_lose_no_pass() {
-    in_every_order(Some(1), || {
+fn concurrent_ring_compactions_lose_no_pass() {
+    in_every_interleaving(Some(1), || {
         let host = full_of_blue(4);
         let other = spawn(&host, |host| {
             host.submit(2, 7);
@@ -628,15 +638,15 @@ fn two_that_make_room_at_once_lose_no_pass() {
 
 #[test]
 fn a_submitter_killed_while_it_makes_room_loses_no_pass() {
-    killed_at_every_step(Some(3), |fate| {
+    killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(3, 2);
         // The ring holds a valid hint, followed by a cancelled pass's stale hint, which can be
         // dropped to make room.
         host.submit_call(0, 5, call(BLUE));
         let ready = host.submit(1, 6);
-        host.board().take_back(1, ready).expect("nobody has claimed it");
-        let fate = fate.clone();
-        let killed = spawn(&host, move |host| fate.befall(|| host.submit(2, 7)).is_none());
+        host.board().withdraw(1, ready).expect("nobody has claimed it");
+        let kill_point = kill_point.clone();
+        let killed = spawn(&host, move |host| kill_point.run(|| host.submit(2, 7)).is_none());
         let red = |closure| closure == RED;
         let claim = host.board().claim(&mut Walker::default(), FIRST, red);
         let mut ran: Vec<u64> = claim.into_iter().map(|claim| host.run(claim).0).collect();
@@ -654,14 +664,14 @@ fn a_submitter_killed_while_it_makes_room_loses_no_pass() {
 }
 
 #[test]
-fn a_hint_that_a_worker_cannot_use_is_in_nobodys_way() {
-    killed_at_every_step(Some(3), |fate| {
+fn unusable_hint_does_not_block_other_passes() {
+    killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(2, 4);
         host.submit_call(0, 5, call(BLUE));
         host.submit(1, 6);
-        let fate = fate.clone();
+        let kill_point = kill_point.clone();
         let killed = spawn(&host, move |host| {
-            fate.befall(|| {
+            kill_point.run(|| {
                 let claim = host.board().claim(&mut Walker::default(), FIRST, |id| id == BLUE);
                 host.run(claim.expect("nobody else knows blue"));
             });
@@ -677,8 +687,8 @@ fn a_hint_that_a_worker_cannot_use_is_in_nobodys_way() {
 }
 
 #[test]
-fn submitters_and_a_worker_go_round_a_ring_of_two() {
-    in_every_order(Some(3), || {
+fn two_cell_ring_wraps_under_concurrent_use() {
+    in_every_interleaving(Some(3), || {
         let host = Host::new(2, 2);
         let submitter = |slot, argument| move |host: &Host| host.submit(slot, argument);
         let mut walker = Walker::default();
@@ -704,7 +714,7 @@ struct TwoWords {
     done: [[Word; 2]; 2],
 }
 
-impl Completions for TwoWords {
+impl CompletionBitmap for TwoWords {
     type Word = Word;
 
     fn word(&self, index: usize) -> &Word {
@@ -721,11 +731,11 @@ impl Completions for TwoWords {
 }
 
 #[test]
-fn with_a_reply_a_client_finds_all_that_its_worker_announced_before() {
+fn client_sees_replies_of_one_worker_in_order() {
     let slots = [(0, 0), (0, 1), (1, 0), (1, 1)];
     let pairs = slots.into_iter().flat_map(|first| slots.map(|second| [first, second]));
     for (replies, stale) in pairs.filter(|[a, b]| a != b).flat_map(|pair| [(pair, 0), (pair, 1)]) {
-        in_every_order(Some(3), move || {
+        in_every_interleaving(Some(3), move || {
             let (words, done) =
                 ([stale; 2].map(Word::new), [[0; 2]; 2].map(|it| it.map(Word::new)));
             let completions = Rc::new(TwoWords { words, done });
@@ -737,13 +747,13 @@ fn with_a_reply_a_client_finds_all_that_its_worker_announced_before() {
                 }
             });
             let mut found = [0; 2];
-            let mut look = || {
-                gather(&*completions, &mut found);
+            let mut poll = || {
+                take_announced(&*completions, &mut found);
                 replies.map(|(index, bit)| found[index] >> bit & 1 == 1)
             };
-            assert_ne!(look(), [false, true], "{replies:?}");
+            assert_ne!(poll(), [false, true], "{replies:?}");
             end(worker);
-            assert_eq!(look(), [true, true], "{replies:?}");
+            assert_eq!(poll(), [true, true], "{replies:?}");
         });
     }
 }

@@ -3,25 +3,25 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_protocol::durable::roster::{ActorCursor, ActorQuery, Listing};
-use meshwork_protocol::store::roster::{ActorRow, Position};
+use meshwork_protocol::durable::roster::{ActorCursor, ActorListing, ActorQuery};
+use meshwork_protocol::store::roster::{ActorRow, KeyPosition};
 use meshwork_protocol::store::turns::State;
 
 /// Lists all pages of actors whose records are `bytes` long. Returns the actors, and the number of
 /// requests for each page.
 fn list(
-    keys: &BTreeSet<Position>,
+    keys: &BTreeSet<KeyPosition>,
     query: &ActorQuery,
     max: usize,
     bytes: usize,
-) -> (Vec<Position>, Vec<usize>) {
+) -> (Vec<KeyPosition>, Vec<usize>) {
     let row = ActorRow {
         state: State { version: 1, record: Some("x".repeat(bytes).into()) },
         ..ActorRow::default()
     };
     let (mut found, mut costs, mut cursor) = (Vec::new(), Vec::new(), None);
     loop {
-        let (mut listing, mut requests) = (Listing::new(query, cursor, max), 0);
+        let (mut listing, mut requests) = (ActorListing::new(query, cursor, max), 0);
         while let Some(it) = listing.next_keys() {
             listing.listed(
                 keys.range(it.from..).take(it.max).map(|key| (key.clone(), true)).collect(),

@@ -15,7 +15,7 @@ use meshwork_protocol::transport::handshake::{
 };
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring, KeyringError, key_text};
 use meshwork_protocol::wire::datagram::{
-    Addressee, Body, Datagram, DatagramError, MeshIdentity, Sender,
+    Addressee, Datagram, DatagramBody, DatagramError, MeshIdentity, Sender,
 };
 use meshwork_protocol::wire::stream::StreamError;
 use meshwork_protocol::wire::version::{VERSION, VersionGap, WireVersion};
@@ -64,7 +64,7 @@ impl Node {
         self.datagrams.outgoing(&self.local.keyring, &to, message, || [7; 16])
     }
 
-    fn send(&mut self, to: &Self, body: Body) -> Vec<u8> {
+    fn send(&mut self, to: &Self, body: DatagramBody) -> Vec<u8> {
         self.seal(to, &message(&self.local.me, body, &[member("c")]))
     }
 
@@ -165,7 +165,7 @@ fn a_key_is_read_from_base64_and_shown_by_its_id_alone() {
 /// See serf issue 579. Both keys are identified by the same header byte, which happens for one pair
 /// in 255.
 #[test]
-fn nodes_one_stage_apart_understand_each_other_and_a_skipped_stage_fails_the_handshake() {
+fn only_adjacent_key_rollout_phases_interoperate() {
     let (old, new) = (key(1), lookalike(&key(1)));
     let of = |keys: &[&Key]| Keyring::new(keys.iter().copied().cloned()).unwrap();
     let [accept, send, require] = Encryption::ALL.map(|it| of(&[&old]).with_encryption(it));
@@ -175,7 +175,8 @@ fn nodes_one_stage_apart_understand_each_other_and_a_skipped_stage_fails_the_han
         for (i, j) in (0..4_usize).flat_map(|i| (0..4).map(move |j| (i, j))) {
             let (mut a, mut b) =
                 (Node::new("a", stages[i].clone()), Node::new("b", stages[j].clone()));
-            let (there, back) = (a.send(&b, Body::Updates), b.send(&a, Body::Updates));
+            let (there, back) =
+                (a.send(&b, DatagramBody::Updates), b.send(&a, DatagramBody::Updates));
             let understood =
                 [b.receive(&there).is_ok() && a.receive(&back).is_ok(), handshake(&a, &b).is_ok()];
             assert_eq!(understood, [i.abs_diff(j) <= 1; 2], "{} and {}", stages[i], stages[j]);
@@ -184,7 +185,7 @@ fn nodes_one_stage_apart_understand_each_other_and_a_skipped_stage_fails_the_han
 }
 
 #[test]
-fn the_side_that_connects_is_told_which_key_is_missing_where() {
+fn initiator_error_identifies_missing_key() {
     for (ours, theirs, error) in [
         (Keyring::default(), keyring(&[1]), StreamError::KeyRequired),
         (keyring(&[1]), Keyring::default(), StreamError::KeyRefused(key(1).id())),
@@ -197,7 +198,7 @@ fn the_side_that_connects_is_told_which_key_is_missing_where() {
 }
 
 #[test]
-fn a_peer_of_another_kind_is_refused_at_the_greeting() {
+fn incompatible_peer_is_rejected_in_handshake() {
     let [a, mut b] = pair();
     let with = |at: usize, byte| {
         let change =
@@ -224,7 +225,7 @@ fn nodes_work_together_if_they_are_at_most_one_wire_version_apart() {
         for (i, j) in (0..3).flat_map(|i| (0..3).map(move |j| (i, j))) {
             let (mut a, mut b) =
                 (Node::ahead("a", keys.clone(), i), Node::ahead("b", keys.clone(), j));
-            let bytes = a.send(&b, Body::Updates);
+            let bytes = a.send(&b, DatagramBody::Updates);
             let (datagram, stream) = (b.receive(&bytes), handshake(&a, &b));
             if i.abs_diff(j) > 1 {
                 let gap =
@@ -244,8 +245,8 @@ fn nodes_work_together_if_they_are_at_most_one_wire_version_apart() {
 #[test]
 fn only_a_newer_version_may_append_to_a_message() {
     let [mut old, mut new] = [0, 1].map(|ahead| Node::ahead("a", Keyring::default(), ahead));
-    let mut bytes = new.send(&old, Body::Updates);
-    assert!(bytes.len() > old.send(&new, Body::Updates).len());
+    let mut bytes = new.send(&old, DatagramBody::Updates);
+    assert!(bytes.len() > old.send(&new, DatagramBody::Updates).len());
     bytes[2] = VERSION;
     assert!(matches!(old.receive(&bytes), Err(DatagramError::Decode(_))));
     let mut sealing = Node::ahead("a", keyring(&[1]), 1);
@@ -265,14 +266,14 @@ fn the_wire_versions_of_both_sides_are_authenticated() {
             };
             assert!(handshake_over(&a.local, &b.local, change).is_err(), "{i}, {j}, frame {at}");
         }
-        let mut bytes = a.send(&b, Body::Updates);
+        let mut bytes = a.send(&b, DatagramBody::Updates);
         bytes[2] = VERSION + 1 - i;
         assert_eq!(b.receive(&bytes), Err(DatagramError::Unauthentic));
     }
 }
 
 #[test]
-fn the_largest_messages_fit_and_show_no_name() {
+fn largest_messages_fit_and_leak_no_node_name() {
     let name = "n".repeat(NAME_BYTES_MAX);
     let me = Sender { generation: Generation(u64::MAX), ..sender(&name) };
     let [mut a, b] = [(); 2].map(|()| Node::of(me.clone(), keyring(&[1])));
@@ -284,7 +285,7 @@ fn the_largest_messages_fit_and_show_no_name() {
 }
 
 #[test]
-fn a_datagram_counts_whole_at_one_node_once() {
+fn datagram_is_accepted_only_intact_once_and_by_its_addressee() {
     let [mut a, mut b] = pair();
     let mut c = Node::new("c", keyring(&[1]));
     for body in bodies(&b.local.me.node) {
@@ -301,44 +302,45 @@ fn a_datagram_counts_whole_at_one_node_once() {
 }
 
 #[test]
-fn of_what_was_for_its_last_generation_a_node_takes_bare_pings_once() {
+fn restarted_node_accepts_only_pings_for_previous_generation() {
     let [mut a, b] = pair();
     let mut restarted =
         Node::of(Sender { generation: Generation(3), ..sender("b") }, keyring(&[1]));
     for body in bodies(&b.local.me.node) {
         let bytes = a.send(&b, body.clone());
-        let is_ping = matches!(body, Body::Ping { .. });
+        let is_ping = matches!(body, DatagramBody::Ping { .. });
         let bare = Datagram { from: sender("a"), body, updates: Vec::new(), loads: Vec::new() };
         assert_eq!(restarted.receive(&bytes).ok(), is_ping.then_some(bare));
         assert_eq!(restarted.receive(&bytes), Err(DatagramError::Replayed));
     }
-    let pings =
-        (0..2 * SOURCE_RATE_MAX).map(|seq| a.send(&b, Body::Ping { seq, to: sender("b").node }));
+    let pings = (0..2 * SOURCE_RATE_MAX)
+        .map(|seq| a.send(&b, DatagramBody::Ping { seq, to: sender("b").node }));
     let answered = pings.filter(|ping| restarted.receive(ping).is_ok()).count();
     assert_eq!(1 + answered, STALE_PINGS_RATE_MAX as usize);
-    restarted.receive(&a.send(&restarted, Body::Updates)).expect("its rate is untouched");
+    restarted.receive(&a.send(&restarted, DatagramBody::Updates)).expect("its rate is untouched");
 }
 
 #[test]
-fn what_is_forged_or_replayed_from_a_members_address_uses_none_of_its_rate() {
+fn forged_and_replayed_datagrams_do_not_consume_member_rate() {
     let [mut a, mut b] = pair();
-    let seen = a.send(&b, Body::Updates);
+    let seen = a.send(&b, DatagramBody::Updates);
     b.receive(&seen).unwrap();
-    let clear = Node::new("a", Keyring::default()).send(&b, Body::Updates);
+    let clear = Node::new("a", Keyring::default()).send(&b, DatagramBody::Updates);
     for bytes in [&seen[..], &seen[..seen.len() - 1], &clear] {
         assert!((0..2 * SOURCE_RATE_MAX).all(|_| b.receive(bytes).is_err()));
     }
-    b.receive(&a.send(&b, Body::Updates)).unwrap();
+    b.receive(&a.send(&b, DatagramBody::Updates)).unwrap();
 }
 
 #[test]
-fn neither_new_names_nor_new_addresses_pass_the_rate() {
+fn changing_name_or_address_does_not_bypass_rate_limit() {
     let passed = |sent: u32, name: fn(u32) -> u32, addr: fn(u32) -> (u32, u32)| {
         let [mut a, mut b] = pair();
         let passes = |n: &u32| {
             a.local.me = sender(&name(*n).to_string());
             let (ip, port) = addr(*n);
-            b.receive_from((ip.to_be_bytes(), port as u16).into(), &a.send(&b, Body::Leave)).is_ok()
+            b.receive_from((ip.to_be_bytes(), port as u16).into(), &a.send(&b, DatagramBody::Leave))
+                .is_ok()
         };
         (0..sent).filter(passes).count() as u32
     };
@@ -367,7 +369,7 @@ fn no_handshake_survives_a_change_of_any_frame() {
 }
 
 #[test]
-fn a_recorded_handshake_convinces_neither_side_nor_the_other_port() {
+fn replayed_or_wrong_port_handshake_is_rejected() {
     let [a, mut b] = pair();
     let recorded = recording(&a, &b);
     let responder = Responder::read(&b.local, &[50; 32].into(), &recorded[0]).unwrap();
@@ -380,7 +382,7 @@ fn a_recorded_handshake_convinces_neither_side_nor_the_other_port() {
 }
 
 #[test]
-fn frames_of_any_length_open_whole_in_order_once() {
+fn frames_of_any_length_decrypt_only_once_and_in_order() {
     let [a, b] = pair();
     // These lengths straddle the ends of the first two records. The string's length prefix takes 3
     // bytes at the first boundary, and 5 at the second.
@@ -399,7 +401,7 @@ fn frames_of_any_length_open_whole_in_order_once() {
 }
 
 #[test]
-fn a_damaged_frame_of_any_kind_fails_at_its_seal() {
+fn corrupt_frame_of_any_kind_fails_authentication() {
     let [a, b] = pair();
     let [mut near, mut far] = handshake(&a, &b).unwrap();
     let mut frames: Vec<_> = meshwork_test_support::specimens::gossip_frames("a")

@@ -19,14 +19,14 @@ use meshwork_protocol::member::{Accusers, Member, MemberState};
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::wire::codec::{self, DecodeError};
 use meshwork_protocol::wire::datagram::{
-    Body, Datagram, DatagramError, MeshId, Sender, Writer, from_clear, to_clear,
+    Datagram, DatagramBody, DatagramError, DatagramWriter, MeshId, Sender, from_clear, to_clear,
 };
 use meshwork_protocol::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, Hello, Offer, OfferedJob, RequestReader, ResponseReader,
     StealFrame, StreamError, decode_frame, encode_frame, frame_len, request_frames,
     response_frames,
 };
-use meshwork_protocol::wire::stream::{Request, Response};
+use meshwork_protocol::wire::stream::{GossipResponse, Request};
 use meshwork_protocol::wire::version::{VERSION, VersionGap};
 use meshwork_test_support::sized;
 use proptest::prelude::*;
@@ -115,25 +115,25 @@ fn claim() -> impl Strategy<Value = Claim> {
     (job_id(), number()).prop_map(|(job, token)| Claim { job, token: FencingToken(token) })
 }
 
-fn body() -> impl Strategy<Value = Body> {
+fn body() -> impl Strategy<Value = DatagramBody> {
     prop_oneof![
-        (small(), node_id()).prop_map(|(seq, to)| Body::Ping { seq, to }),
-        small().prop_map(|seq| Body::Ack { seq }),
-        small().prop_map(|seq| Body::Nack { seq }),
-        (small(), node_id(), addr()).prop_map(|(seq, target, addr)| Body::PingReq {
+        (small(), node_id()).prop_map(|(seq, to)| DatagramBody::Ping { seq, to }),
+        small().prop_map(|seq| DatagramBody::Ack { seq }),
+        small().prop_map(|seq| DatagramBody::Nack { seq }),
+        (small(), node_id(), addr()).prop_map(|(seq, target, addr)| DatagramBody::PingReq {
             seq,
             target,
             addr
         }),
-        (small(), sender()).prop_map(|(seq, target)| Body::AckRelay { seq, target }),
-        Just(Body::Leave),
-        Just(Body::Updates),
+        (small(), sender()).prop_map(|(seq, target)| DatagramBody::AckRelay { seq, target }),
+        Just(DatagramBody::Leave),
+        Just(DatagramBody::Updates),
         (any::<i16>(), small())
-            .prop_map(|(priority, due_in_ms)| Body::Nudge { priority, due_in_ms }),
-        small().prop_map(|stealable| Body::SurplusHint { stealable }),
+            .prop_map(|(priority, due_in_ms)| DatagramBody::Nudge { priority, due_in_ms }),
+        small().prop_map(|stealable| DatagramBody::SurplusHint { stealable }),
         prop::collection::vec(job_id(), 0..=FINISHED_IDS_MAX)
-            .prop_map(|jobs| Body::Finished { jobs }),
-        Just(Body::Cancelled),
+            .prop_map(|jobs| DatagramBody::Finished { jobs }),
+        Just(DatagramBody::Cancelled),
     ]
 }
 
@@ -141,7 +141,7 @@ fn datagram() -> impl Strategy<Value = Datagram> {
     let updates = prop::collection::vec(member(), 0..8);
     let loads = prop::collection::vec(load_report(), 0..4);
     (sender(), body(), updates, loads).prop_map(|(from, body, updates, loads)| {
-        let mut writer = Writer::new(from.clone(), body.clone());
+        let mut writer = DatagramWriter::new(from.clone(), body.clone());
         let updates = updates.into_iter().filter(|member| writer.update(member)).collect();
         let loads = loads.into_iter().filter(|report| writer.load(report)).collect();
         Datagram { from, body, updates, loads }
@@ -305,7 +305,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(sized(24, 128)))]
 
     #[test]
-    fn datagrams_are_read_as_they_were_sent(datagram in datagram(), bit: prop::sample::Index) {
+    fn datagrams_round_trip(datagram in datagram(), bit: prop::sample::Index) {
         let message = codec::encode(&datagram);
         prop_assert_eq!(codec::encoded_len(&datagram), message.len());
         let whole = to_clear(MESH, &message);
@@ -316,7 +316,7 @@ proptest! {
     }
 
     #[test]
-    fn gossip_frames_are_read_as_they_were_sent(frame in gossip_frame(), bit: prop::sample::Index) {
+    fn gossip_frames_round_trip(frame in gossip_frame(), bit: prop::sample::Index) {
         let bytes = encode_frame(&frame).unwrap();
         let (header, payload) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>().unwrap();
         prop_assert_eq!(frame_len(*header), Ok(payload.len()));
@@ -325,7 +325,7 @@ proptest! {
     }
 
     #[test]
-    fn steal_frames_are_read_as_they_were_sent(frame in steal_frame(), bit: prop::sample::Index) {
+    fn steal_frames_round_trip(frame in steal_frame(), bit: prop::sample::Index) {
         let bytes = encode_frame(&frame).unwrap();
         let (header, payload) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>().unwrap();
         prop_assert_eq!(frame_len(*header), Ok(payload.len()));
@@ -334,7 +334,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_do_no_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_random_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(from_clear(MESH, &bytes).is_err());
         // With a valid header, random bytes may happen to form a message, which must then
         // round-trip.
@@ -356,7 +356,7 @@ proptest! {
             0..150,
         ),
     ) {
-        let mut writer = Writer::new(from.clone(), body.clone());
+        let mut writer = DatagramWriter::new(from.clone(), body.clone());
         let (mut updates, mut loads) = (Vec::new(), Vec::new());
         for item in items {
             let left = writer.left();
@@ -384,32 +384,32 @@ proptest! {
     }
 
     #[test]
-    fn asks_and_answers_survive_their_frames(
+    fn requests_and_responses_round_trip_through_frames(
         members in prop::collection::vec(member(), 0..40),
         highest in prop::option::of(number()),
         me in member(),
         holder in addr(),
     ) {
         for request in [Request::Join { me }, Request::Tell { members: members.clone() }, Request::Sync { digest: 7 }, Request::Ping] {
-            prop_assert_eq!(read_ask(&request_frames(&request)), Ok(request));
+            prop_assert_eq!(read_request(&request_frames(&request)), Ok(request));
         }
-        let state = Response::State { members, highest: highest.map(Generation) };
-        for answer in [state, Response::Refused { holder }, Response::Pong] {
-            prop_assert_eq!(read_answer(&response_frames(&answer)), Ok(answer));
+        let state = GossipResponse::State { members, highest: highest.map(Generation) };
+        for answer in [state, GossipResponse::Refused { holder }, GossipResponse::Pong] {
+            prop_assert_eq!(read_response(&response_frames(&answer)), Ok(answer));
         }
     }
 
     /// For any sequence of frames, a reader yields either a message built from correctly ordered
     /// frames, or an error. It accepts no frames after that.
     #[test]
-    fn readers_take_no_frame_out_of_place(frames in prop::collection::vec(gossip_frame(), 1..6)) {
+    fn readers_accept_frames_only_in_order(frames in prop::collection::vec(gossip_frame(), 1..6)) {
         let mut reader = RequestReader::default();
         let mut done = false;
         for (i, frame) in frames.iter().enumerate() {
             match reader.frame(frame.clone()) {
                 Ok(Some(request)) => {
                     prop_assert!(!done);
-                    prop_assert_eq!(read_ask(&request_frames(&request)), Ok(request.clone()));
+                    prop_assert_eq!(read_request(&request_frames(&request)), Ok(request.clone()));
                     prop_assert_eq!(matches!(request, Request::Tell { .. }), frames[0] == GossipFrame::Tell);
                     done = true;
                 }
@@ -433,7 +433,7 @@ proptest! {
     }
 }
 
-fn read_ask(frames: &[GossipFrame]) -> Result<Request, StreamError> {
+fn read_request(frames: &[GossipFrame]) -> Result<Request, StreamError> {
     let mut reader = RequestReader::default();
     let (last, before) = frames.split_last().expect("an request has frames");
     for frame in before {
@@ -444,7 +444,7 @@ fn read_ask(frames: &[GossipFrame]) -> Result<Request, StreamError> {
     Ok(request)
 }
 
-fn read_answer(frames: &[GossipFrame]) -> Result<Response, StreamError> {
+fn read_response(frames: &[GossipFrame]) -> Result<GossipResponse, StreamError> {
     let mut reader = ResponseReader::default();
     let (last, before) = frames.split_last().expect("an answer has frames");
     for frame in before {
@@ -456,7 +456,7 @@ fn read_answer(frames: &[GossipFrame]) -> Result<Response, StreamError> {
 }
 
 #[test]
-fn the_widest_records_are_as_wide_as_the_limits_say() {
+fn largest_records_match_size_limits() {
     assert_eq!(codec::encoded_len(&widest_member(0)), MEMBER_BYTES_MAX);
     assert_eq!(codec::encoded_len(&plain_member(0)), PLAIN_MEMBER_BYTES_MAX);
     let report = codec::encoded_len(&widest_report(0));
@@ -464,19 +464,19 @@ fn the_widest_records_are_as_wide_as_the_limits_say() {
 }
 
 #[test]
-fn the_widest_bodies_leave_room_for_the_senders_load() {
+fn largest_bodies_leave_room_for_sender_load_report() {
     let addr = widest_member(0).gossip;
     let id = JobId::from_bytes([0xff; 16]);
     for body in [
-        Body::Ping { seq: u32::MAX, to: widest_name(1) },
-        Body::Ack { seq: u32::MAX },
-        Body::PingReq { seq: u32::MAX, target: widest_name(1), addr },
-        Body::AckRelay { seq: u32::MAX, target: widest_sender() },
-        Body::Finished { jobs: vec![id; FINISHED_IDS_MAX] },
+        DatagramBody::Ping { seq: u32::MAX, to: widest_name(1) },
+        DatagramBody::Ack { seq: u32::MAX },
+        DatagramBody::PingReq { seq: u32::MAX, target: widest_name(1), addr },
+        DatagramBody::AckRelay { seq: u32::MAX, target: widest_sender() },
+        DatagramBody::Finished { jobs: vec![id; FINISHED_IDS_MAX] },
     ] {
-        let mut writer = Writer::new(widest_sender(), body.clone());
+        let mut writer = DatagramWriter::new(widest_sender(), body.clone());
         assert!(writer.load(&widest_report(0)), "{body:?}");
-        if !matches!(body, Body::Finished { .. }) {
+        if !matches!(body, DatagramBody::Finished { .. }) {
             let updates = (0..).take_while(|&i| writer.update(&plain_member(i))).count();
             assert!(updates >= 7, "{updates} updates beside {body:?}");
         }
@@ -485,10 +485,10 @@ fn the_widest_bodies_leave_room_for_the_senders_load() {
 }
 
 #[test]
-fn counts_never_need_a_second_byte() {
-    let mut writer = Writer::new(
+fn datagram_item_counts_fit_in_one_byte() {
+    let mut writer = DatagramWriter::new(
         Sender { node: NodeId::new("a").unwrap(), generation: Generation(0) },
-        Body::Leave,
+        DatagramBody::Leave,
     );
     let smallest = LoadReport {
         node: NodeId::new("b").unwrap(),
@@ -504,7 +504,7 @@ fn counts_never_need_a_second_byte() {
 }
 
 #[test]
-fn the_header_says_why_a_datagram_is_not_for_this_node() {
+fn invalid_datagram_header_returns_specific_error() {
     let good = to_clear(MESH, &codec::encode(&0_u8));
     let with = |at: usize, byte: u8| {
         let mut bytes = good.clone();
@@ -522,7 +522,7 @@ fn the_header_says_why_a_datagram_is_not_for_this_node() {
 
 /// Decoding must fail at the length prefix, before it reads or allocates that many items.
 #[test]
-fn an_announced_length_is_not_believed() {
+fn oversized_length_prefix_is_rejected() {
     let long = [0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
     let behind = |start: &[u8]| to_clear(MESH, &[start, &long].concat());
     // Sender "a", generation 0 and `Leave`, followed by a huge number of updates.
@@ -550,7 +550,7 @@ fn an_announced_length_is_not_believed() {
 /// Each string claims to be a petabyte long, which the limit allows. The test could not finish if
 /// the decoder allocated that much.
 #[test]
-fn a_text_is_read_from_the_bytes_that_are_there() {
+fn string_length_prefix_causes_no_allocation() {
     const NO_LIMIT: usize = 1 << 60;
     let text = |announced: u64| [&[0xfd][..], &announced.to_le_bytes(), b"a"].concat();
     let name = codec::decode::<NodeId, NO_LIMIT>(&text(1 << 50)).unwrap_err();
@@ -564,7 +564,7 @@ fn a_text_is_read_from_the_bytes_that_are_there() {
 }
 
 #[test]
-fn a_name_that_is_none_does_not_decode() {
+fn invalid_name_fails_to_decode() {
     for (bytes, why) in [(&[0][..], "must not be empty"), (&[2, b'a', b' '], "visible text")] {
         let error = codec::decode::<NodeId, DATAGRAM_DECODE_BYTES_MAX>(bytes).unwrap_err();
         assert!(error.to_string().contains(why), "{error}");
@@ -574,8 +574,8 @@ fn a_name_that_is_none_does_not_decode() {
 #[test]
 fn a_list_one_longer_than_its_bound_is_refused() {
     let finished = |n: usize| {
-        let body = Body::Finished { jobs: vec![JobId::from_bytes([0; 16]); n] };
-        codec::decode::<Body, DATAGRAM_DECODE_BYTES_MAX>(&codec::encode(&body))
+        let body = DatagramBody::Finished { jobs: vec![JobId::from_bytes([0; 16]); n] };
+        codec::decode::<DatagramBody, DATAGRAM_DECODE_BYTES_MAX>(&codec::encode(&body))
     };
     assert!(finished(FINISHED_IDS_MAX).is_ok());
     assert!(finished(FINISHED_IDS_MAX + 1).is_err());
@@ -596,7 +596,7 @@ fn a_list_one_longer_than_its_bound_is_refused() {
 }
 
 #[test]
-fn a_full_table_travels_in_frames_that_fit_and_a_fuller_one_is_refused() {
+fn largest_member_table_fits_frames_and_larger_one_is_rejected() {
     let mut members: Vec<Member> = (0..MEMBERS_MAX).map(widest_member).collect();
     let request = Request::Tell { members: members.clone() };
     let frames = request_frames(&request);
@@ -604,18 +604,18 @@ fn a_full_table_travels_in_frames_that_fit_and_a_fuller_one_is_refused() {
     for frame in &frames {
         assert!(encode_frame(frame).unwrap().len() <= FRAME_HEADER_BYTES + FRAME_BYTES_MAX);
     }
-    assert_eq!(read_ask(&frames), Ok(request));
+    assert_eq!(read_request(&frames), Ok(request));
 
     members.push(widest_member(MEMBERS_MAX));
     let over = Err(StreamError::Unexpected("the member table exceeds the size limit"));
-    assert_eq!(read_ask(&request_frames(&Request::Tell { members: members.clone() })), over);
-    let answer = Response::State { members, highest: None };
+    assert_eq!(read_request(&request_frames(&Request::Tell { members: members.clone() })), over);
+    let answer = GossipResponse::State { members, highest: None };
     let over = Err(StreamError::Unexpected("the member table exceeds the size limit"));
-    assert_eq!(read_answer(&response_frames(&answer)), over);
+    assert_eq!(read_response(&response_frames(&answer)), over);
 }
 
 #[test]
-fn a_reader_refuses_what_has_no_place() {
+fn reader_rejects_unexpected_frames() {
     let chunk = |n: usize, last| GossipFrame::Chunk { members: vec![widest_member(n)], last };
     let end = GossipFrame::End { highest: None };
     let empty = GossipFrame::Chunk { members: vec![], last: false };
@@ -646,7 +646,7 @@ fn a_reader_refuses_what_has_no_place() {
 }
 
 #[test]
-fn a_frame_too_long_is_neither_sent_nor_read() {
+fn oversized_frame_is_neither_sent_nor_read() {
     assert_eq!(frame_len([0, 0x10, 0, 0]), Ok(FRAME_BYTES_MAX));
     assert_eq!(frame_len([0, 0x10, 0, 1]), Err(StreamError::TooLong(FRAME_BYTES_MAX + 1)));
     assert_eq!(frame_len([0xff; 4]), Err(StreamError::TooLong(u32::MAX as usize)));
@@ -708,7 +708,7 @@ fn the_largest_offers_fit_a_frame() {
 /// The scope of a link-local address names an interface of this machine and means nothing to
 /// others, so it is not sent.
 #[test]
-fn the_scope_of_an_ipv6_address_stays_at_home() {
+fn ipv6_scope_id_is_not_sent() {
     let ip = "fe80::1".parse().unwrap();
     let local = SocketAddr::V6(SocketAddrV6::new(ip, 80, 1, 2));
     let sent = codec::encode(&GossipFrame::Refused { holder: local });

@@ -69,7 +69,7 @@ pub(crate) struct ActorArgs {
 }
 
 pub(crate) fn run_actor(args: &ActorArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let text = match args.if_version {
             Some(expected) => change(admin, args, expected).await?,
             None => show(admin, args).await?,

@@ -58,7 +58,7 @@ pub(crate) fn run_actors(args: &ActorsArgs) -> ExitCode {
     let mut query = ActorQuery::new().key_prefix(args.prefix.clone().unwrap_or_default());
     (query.name, query.tenant) = (args.name.clone(), args.tenant.clone());
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let (mut cursor, mut listed) = (args.cursor.clone(), 0);
         while listed < limit {
             let page = admin.actors(&query, cursor, limit - listed).await?;
@@ -91,7 +91,7 @@ fn next_timer(timers: &[ActorTimer], now_ms: u64) -> Option<String> {
     };
     let others =
         if timers.len() > 1 { format!(", {} more", timers.len() - 1) } else { String::new() };
-    Some(format!("{} {when}{others}", show::in_a_line(name)))
+    Some(format!("{} {when}{others}", show::one_line(name)))
 }
 
 fn table(actors: &[ActorSummary], now_ms: u64) -> String {
@@ -108,7 +108,7 @@ fn table(actors: &[ActorSummary], now_ms: u64) -> String {
     ]);
     for actor in actors {
         let first = actor.first_message.as_ref().map(|job| {
-            let error = job.error.as_deref().map(|error| format!(": {}", show::in_a_line(error)));
+            let error = job.error.as_deref().map(|error| format!(": {}", show::one_line(error)));
             format!("{} is {}{}", job.handler, job.status, error.unwrap_or_default())
         });
         table.add_row([

@@ -172,11 +172,11 @@ pub(crate) struct JobsArgs {
     /// Only jobs enqueued within this period, such as 30m, 2h or 7d, or since this date or time, such as
     /// 2030-01-31 or 2030-01-31T06:00 (in UTC, unless it has an offset)
     #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
-    pub(crate) since: Option<Past>,
+    pub(crate) since: Option<PastTime>,
 
     /// Only jobs enqueued more than this long ago, or before this date or time
     #[arg(long, value_name = "AGE|DATE", value_parser = parse_past)]
-    pub(crate) older_than: Option<Past>,
+    pub(crate) older_than: Option<PastTime>,
 
     /// Maximum number of jobs to list; 0 lists all
     #[arg(long, value_name = "N", default_value_t = 20)]
@@ -457,12 +457,12 @@ fn state_among(text: &str, states: &[JobState]) -> Result<JobState, String> {
 
 /// A point in time, given as an age or as a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Past {
+pub(crate) enum PastTime {
     Ago(Duration),
     At { unix_ms: u64 },
 }
 
-impl Past {
+impl PastTime {
     pub(crate) fn unix_ms(self, now_ms: u64) -> u64 {
         match self {
             Self::Ago(age) => now_ms.saturating_sub(age.as_millis() as u64),
@@ -473,12 +473,13 @@ impl Past {
 
 /// Parses an age or a date. A time without an offset is in UTC, like the times that the commands
 /// print.
-fn parse_past(text: &str) -> Result<Past, String> {
+fn parse_past(text: &str) -> Result<PastTime, String> {
     let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     // jiff would accept a zone name such as `[Europe/Paris]` without an offset, and ignore it.
     let time = text.parse().ok().or_else(|| in_utc().filter(|_| !text.contains('[')));
-    let at = |time: Timestamp| Past::At { unix_ms: time.as_millisecond().max(0).unsigned_abs() };
-    parse_duration(text).ok().map(Past::Ago).or(time.map(at)).ok_or_else(|| {
+    let at =
+        |time: Timestamp| PastTime::At { unix_ms: time.as_millisecond().max(0).unsigned_abs() };
+    parse_duration(text).ok().map(PastTime::Ago).or(time.map(at)).ok_or_else(|| {
         "expected an age such as 30m, 2h or 7d, or a date such as 2030-01-31, 2030-01-31T06:00 or \
          2030-01-31T08:00+02:00"
             .into()

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use meshwork::JobId;
-use meshwork_actors::admin::{Admin, Pruned, Pruning};
+use meshwork_actors::admin::{Admin, PruneOptions, Pruned};
 use meshwork_actors::store::limits::REWRITE_BYTES_MAX;
 use meshwork_actors::store::sqlite::{Rewrite, make_shrinkable};
 use meshwork_protocol::store::BulkAction;
@@ -15,12 +15,12 @@ use serde_json::json;
 use crate::cli::database::{self, Database, Fallible};
 use crate::cli::jobs::args::{CancelArgs, PruneArgs};
 use crate::cli::output;
-use crate::cli::signals::{self, Signals};
+use crate::cli::signals::{self, ShutdownSignals};
 use crate::cli::text::print;
 
 /// Cancels jobs.
 pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let done = admin.apply(BulkAction::Cancel, args.ids.clone()).await?;
         report(admin, BulkAction::Cancel, &args.ids, &done, args.store.json).await
     })
@@ -97,10 +97,10 @@ fn print_pruned(args: &PruneArgs, Pruned { removed, kept }: Pruned, nodes: Optio
 /// Deletes old jobs and frees their disk space.
 pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
     let has_pruned = Cell::new(false);
-    let status = database::ask(args.store.db.as_ref(), async |admin| {
-        let mut signals =
-            Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
-        let pruning = Pruning {
+    let status = database::with_admin(args.store.db.as_ref(), async |admin| {
+        let mut signals = ShutdownSignals::new()
+            .map_err(|e| format!("failed to install signal handlers: {e}"))?;
+        let pruning = PruneOptions {
             states: &args.state,
             age: args.older_than,
             includes_kept: args.include_forever,

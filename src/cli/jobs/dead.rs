@@ -17,7 +17,7 @@ use crate::cli::text::{new_table, push};
 
 /// Prints the dead jobs, grouped by handler and error.
 pub(crate) fn run(args: &DeadArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let mut pages = admin.pages(args.of.query(&[JobState::Dead]));
         let mut grouper = Grouper::default();
         while let Some(jobs) = pages.next(LIST_MAX).await? {
@@ -58,7 +58,7 @@ fn summaries(errors: &[&str]) -> Vec<String> {
     let summary = |error: &&str| {
         let usual = show::error_line(error);
         let filled = error.lines().rev().filter(|line| !line.trim().is_empty());
-        match filled.min_by_key(|line| lines[line]).map(|line| show::in_a_line(line.trim())) {
+        match filled.min_by_key(|line| lines[line]).map(|line| show::one_line(line.trim())) {
             Some(rarest) if alike[&usual] > 1 && rarest != usual => format!("{usual}\n{rarest}"),
             _ => usual,
         }

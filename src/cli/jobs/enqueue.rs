@@ -10,20 +10,20 @@ use serde_json::json;
 use crate::cli::database;
 use crate::cli::jobs::args::EnqueueArgs;
 use crate::cli::jobs::import;
-use crate::cli::jobs::spec::Maker;
+use crate::cli::jobs::spec::JobFactory;
 use crate::cli::output;
 
 /// Runs `meshwork enqueue`.
 pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let store = admin.store();
         let flags = JobJson::parse(&serde_json::to_vec(&args.options)?)?;
         let flags = JobJson { handler: args.handler.clone(), ..flags };
-        let maker = Maker::new(flags, store.call(Leases).await?);
+        let maker = JobFactory::new(flags, store.call(Leases).await?);
         Ok(match &args.from {
             None => {
                 let arguments = args.arguments.as_deref().unwrap_or("null");
-                one(store, &maker, arguments, args.store.json).await?
+                enqueue_one(store, &maker, arguments, args.store.json).await?
             }
             Some(from) => import::run(store, maker, from, args).await?,
         })
@@ -31,9 +31,9 @@ pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
 }
 
 /// Stores one job, and prints its id.
-async fn one(
+async fn enqueue_one(
     store: &StoreHandle,
-    maker: &Maker,
+    maker: &JobFactory,
     arguments: &str,
     json: bool,
 ) -> Result<ExitCode, String> {

@@ -3,7 +3,7 @@
 use clap::builder::{TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use meshwork::JobId;
-use meshwork_protocol::options::{Fields, JobOption, Kind, OPTIONS};
+use meshwork_protocol::options::{Fields, JobOption, OPTIONS, OptionKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -25,25 +25,25 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
             .conflicts_with_all((option.identifies_job && !OF_SCHEDULE).then_some("from"));
         let text = move |text: &str| match option.kind {
             // `schedules add` reports a bad duration with the schedule's other errors, and status 1.
-            Kind::Duration if OF_SCHEDULE => Ok(text.into()),
+            OptionKind::Duration if OF_SCHEDULE => Ok(text.into()),
             _ => checked(option.name, text),
         };
         match option.kind {
-            Kind::Id => flag.value_name("UUID").value_parser(text),
-            Kind::Name => flag.value_name("NAME").value_parser(text),
-            Kind::Text => flag.value_name("TEXT").value_parser(text),
-            Kind::Duration | Kind::Time => flag.value_name("TIME").value_parser(text),
-            Kind::Integer { min, max } => flag
+            OptionKind::Id => flag.value_name("UUID").value_parser(text),
+            OptionKind::Name => flag.value_name("NAME").value_parser(text),
+            OptionKind::Text => flag.value_name("TEXT").value_parser(text),
+            OptionKind::Duration | OptionKind::Time => flag.value_name("TIME").value_parser(text),
+            OptionKind::Integer { min, max } => flag
                 .value_name("N")
                 .allow_negative_numbers(min < 0)
                 .value_parser(value_parser!(i64).range(min..=max).map(Value::from)),
-            Kind::Map => flag.value_name("JSON").value_parser(|text: &str| {
+            OptionKind::Map => flag.value_name("JSON").value_parser(|text: &str| {
                 let example = r#"expected an object of strings, such as {"locale": "de"}"#;
                 let map = serde_json::from_str::<meshwork::Metadata>(text);
                 map.map(|map| json!(map)).map_err(|error| format!("{error}; {example}"))
             }),
-            Kind::Switch => flag.action(ArgAction::SetTrue),
-            Kind::Jobs => flag
+            OptionKind::Switch => flag.action(ArgAction::SetTrue),
+            OptionKind::Jobs => flag
                 .value_name("UUID")
                 .action(ArgAction::Append)
                 .value_delimiter(',')
@@ -73,8 +73,10 @@ impl<const OF_SCHEDULE: bool> FromArgMatches for JobFlags<OF_SCHEDULE> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let field = |&JobOption { name, kind, .. }| {
             let value = match kind {
-                Kind::Switch => matches.get_flag(name).then_some(true)?.into(),
-                Kind::Jobs => matches.get_many::<JobId>(name)?.map(|job| json!(job)).collect(),
+                OptionKind::Switch => matches.get_flag(name).then_some(true)?.into(),
+                OptionKind::Jobs => {
+                    matches.get_many::<JobId>(name)?.map(|job| json!(job)).collect()
+                }
                 _ => matches.get_one::<Value>(name)?.clone(),
             };
             Some((name.to_owned(), value))

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use futures_util::TryStreamExt;
 use meshwork::live::OutputUpdate;
 use meshwork::{Client, Job, JobId, Outcome, Ticket};
-use meshwork_protocol::redaction::{Part, Redact, Redaction, Redactor};
+use meshwork_protocol::redaction::{DataKind, Redact, Redaction, Redactor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -13,7 +13,7 @@ use crate::cli::database::Fallible;
 use crate::cli::jobs::show::to_json;
 use crate::cli::text::print_exactly;
 
-type Json = Box<RawValue>;
+type RawJson = Box<RawValue>;
 
 /// A placeholder type for a job of any handler.
 #[derive(Serialize, Deserialize)]
@@ -21,17 +21,17 @@ struct AnyJob;
 
 impl Job for AnyJob {
     const NAME: &'static str = "any";
-    type Output = Json;
+    type Output = RawJson;
 }
 
-struct Printed<'a>(&'a mut OutputUpdate<Json, Json>);
+struct Printed<'a>(&'a mut OutputUpdate<RawJson, RawJson>);
 
 impl Redact for Printed<'_> {
     fn redact(&mut self, redactor: &mut Redactor<'_>) {
         match &mut *self.0 {
             OutputUpdate::Item(item) => redactor.item(item, AnyJob::NAME),
             OutputUpdate::Finished(Outcome::Succeeded(result)) => {
-                redactor.raw(result, AnyJob::NAME, Part::Result);
+                redactor.raw(result, AnyJob::NAME, DataKind::Result);
             }
             OutputUpdate::Finished(
                 Outcome::Failed { error, .. } | Outcome::Interrupted { error, .. },
@@ -50,7 +50,7 @@ pub(super) async fn run(
 ) -> Fallible<ExitCode> {
     let mut redaction = Redaction::default();
     redaction.add_fields(hidden.iter().map(String::as_str).map(str::trim));
-    let mut output = client.output::<Json, _>(&Ticket::<AnyJob>::of(job), 0);
+    let mut output = client.output::<RawJson, _>(&Ticket::<AnyJob>::of(job), 0);
     let mut code = ExitCode::SUCCESS;
     while let Some(mut update) = output.try_next().await? {
         redaction.apply(Printed(&mut update));
@@ -69,17 +69,19 @@ pub(super) async fn run(
     Ok(code)
 }
 
-fn text(update: OutputUpdate<Json, Json>) -> String {
-    let place = |offset: u64, step: Option<&str>| match step {
+fn text(update: OutputUpdate<RawJson, RawJson>) -> String {
+    let position = |offset: u64, step: Option<&str>| match step {
         Some(step) => format!("{offset} {step}"),
         None => offset.to_string(),
     };
     match update {
-        OutputUpdate::Item(it) => format!("{}: {}", place(it.offset, it.step.as_deref()), it.value),
+        OutputUpdate::Item(it) => {
+            format!("{}: {}", position(it.offset, it.step.as_deref()), it.value)
+        }
         OutputUpdate::Reset(it) => {
             format!(
                 "{}: runs again, which replaces its items from {} on",
-                place(it.offset, it.step.as_deref()),
+                position(it.offset, it.step.as_deref()),
                 it.from
             )
         }

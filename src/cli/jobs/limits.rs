@@ -28,14 +28,14 @@ use crate::cli::text::{align, new_table, push};
 )]
 pub(crate) struct LimitsArgs {
     #[command(subcommand)]
-    change: Option<Change>,
+    change: Option<LimitCommand>,
 
     #[command(flatten)]
     store: StoreArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Change {
+enum LimitCommand {
     Set(SetArgs),
     Remove(RemoveArgs),
 }
@@ -96,11 +96,11 @@ struct TargetArgs {
 
     /// What the pattern is compared with
     #[arg(long, value_enum, value_name = "SCOPE", default_value = "key")]
-    of: Scope,
+    of: ScopeArg,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Scope {
+enum ScopeArg {
     /// The limit key, from `meshwork enqueue --limit`.
     Key,
     /// The tenant.
@@ -114,10 +114,10 @@ enum Scope {
 impl TargetArgs {
     fn target(&self) -> LimitTarget {
         let scope = match self.of {
-            Scope::Key => LimitScope::Key,
-            Scope::Tenant => LimitScope::Tenant,
-            Scope::Queue => LimitScope::Queue,
-            Scope::Handler => LimitScope::Handler,
+            ScopeArg::Key => LimitScope::Key,
+            ScopeArg::Tenant => LimitScope::Tenant,
+            ScopeArg::Queue => LimitScope::Queue,
+            ScopeArg::Handler => LimitScope::Handler,
         };
         LimitTarget::new(scope, &self.pattern)
     }
@@ -145,13 +145,15 @@ fn parse_rate(text: &str) -> Result<(u32, Duration), String> {
 pub(crate) fn run(args: &LimitsArgs) -> ExitCode {
     match &args.change {
         None => list(&args.store),
-        Some(Change::Set(set)) => change(&set.target.target(), Some(set.limit()), &args.store),
-        Some(Change::Remove(remove)) => change(&remove.target.target(), None, &args.store),
+        Some(LimitCommand::Set(set)) => {
+            change(&set.target.target(), Some(set.limit()), &args.store)
+        }
+        Some(LimitCommand::Remove(remove)) => change(&remove.target.target(), None, &args.store),
     }
 }
 
 fn list(args: &StoreArgs) -> ExitCode {
-    database::ask(args.db.as_ref(), async |admin| {
+    database::with_admin(args.db.as_ref(), async |admin| {
         let (limits, none) =
             (admin.limits(None).await?, "no limits; add one with `meshwork limits set`");
         show::list(&limits, args.json, none, || table(&limits))
@@ -163,7 +165,7 @@ fn change(target: &LimitTarget, limit: Option<Limit>, args: &StoreArgs) -> ExitC
         output::err(&format!("error: {error}"));
         return ExitCode::from(2);
     }
-    database::ask(args.db.as_ref(), async |admin| {
+    database::with_admin(args.db.as_ref(), async |admin| {
         let has_changed = admin.set_limit(target.clone(), limit).await?;
         admin.mark(has_changed, format!("the limit of {target} was changed")).await;
         if limit.is_none() && !has_changed {

@@ -24,13 +24,13 @@ pub(crate) fn run(args: &JobsArgs) -> ExitCode {
             follow::run(client, id, &args.redact, args.store.json).await
         });
     }
-    database::ask(args.store.db.as_ref(), async |admin| match args.id {
-        Some(id) => one(admin, id, args.store.json).await,
+    database::with_admin(args.store.db.as_ref(), async |admin| match args.id {
+        Some(id) => show_one(admin, id, args.store.json).await,
         None => list(admin, args).await,
     })
 }
 
-async fn one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode> {
+async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode> {
     // The text lists the prerequisites only once, with their states.
     let found = admin.inspect(job, if json { usize::MAX } else { 0 }).await?;
     let found = found.ok_or_else(|| format!("the store has no job {job}"))?;
@@ -40,14 +40,14 @@ async fn one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode> {
     let outcome = row.filter(|row| row.state == summary.state).and_then(|row| row.recorded);
     let after =
         admin.prerequisites(summary.id, if json { usize::MAX } else { AWAITED_SHOWN }).await?;
-    let standing = admin.standing(&found).await?;
+    let traced_job = admin.traced_job(&found).await?;
     let text = if json {
         let described = admin.describe(Describe::Jobs(vec![summary.id])).await?.pop();
         let status = described.map(|job| job.status);
-        format!("{}\n", show::record_json(&found, &standing, status, outcome.as_ref(), &after))
+        format!("{}\n", show::record_json(&found, &traced_job, status, outcome.as_ref(), &after))
     } else {
-        let tree = tree::read(admin, summary, &standing.trace).await?;
-        show::record(&found, &standing, &tree, outcome.as_ref(), &after)
+        let tree = tree::read(admin, summary, &traced_job.trace).await?;
+        show::record(&found, &traced_job, &tree, outcome.as_ref(), &after)
     };
     print(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)

@@ -64,7 +64,7 @@ pub(crate) struct DrainArgs {
 
 /// Lists the nodes.
 pub(crate) fn run_nodes(args: &NodesArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let nodes = admin.nodes().await?;
         show::list(&nodes, args.store.json, "no node is running", || table(&nodes, unix_ms()))
     })
@@ -73,7 +73,7 @@ pub(crate) fn run_nodes(args: &NodesArgs) -> ExitCode {
 /// Drains a node.
 pub(crate) fn run_drain(args: &DrainArgs) -> ExitCode {
     let node = &args.node;
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let unknown = || format!("no node named `{node}` is running; see `meshwork nodes`");
         let before = find(admin, node).await?.ok_or_else(unknown)?;
         if !admin.drain(node).await? {
@@ -140,12 +140,12 @@ fn table(nodes: &[NodeStatus], now_ms: u64) -> String {
     ]);
     for node in nodes {
         let error = node.last_error.as_deref().zip(node.last_error_ms).map(|(error, at_ms)| {
-            format!("{} ago, {}", show::age(now_ms, at_ms), show::in_a_line(error))
+            format!("{} ago, {}", show::age(now_ms, at_ms), show::one_line(error))
         });
         table.add_row([
             node.node.to_string(),
             node.state.name().into(),
-            show::in_a_line(node.version.as_deref().unwrap_or_default()),
+            show::one_line(node.version.as_deref().unwrap_or_default()),
             format!("{}/{}", node.running, node.slots),
             format!("{:.2}", node.succeeded_per_s),
             format!("{:.2}", node.failed_per_s),

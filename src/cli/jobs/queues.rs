@@ -8,7 +8,7 @@ use meshwork::{QueueName, QueueOverview, Workload};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::compose;
-use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::store::{JobStatus, StoreResult};
 use serde::Serialize;
 use serde_json::json;
@@ -21,13 +21,13 @@ use crate::cli::text::{new_table, push};
 
 /// One queue in the output.
 #[derive(Serialize)]
-struct Line {
+struct QueueLine {
     #[serde(flatten)]
     row: QueueOverview,
     waiting: u64,
 }
 
-impl Line {
+impl QueueLine {
     fn is_waiting(&self) -> bool {
         self.waiting > 0 || self.row.paused_ms.is_some()
     }
@@ -39,21 +39,22 @@ impl Line {
 
 /// Counts the jobs of each queue. Takes a fresh census instead of using the shared one, so the
 /// counts are current and no write access is needed.
-async fn count(admin: Admin<'_>) -> StoreResult<(Vec<Line>, u64)> {
+async fn count(admin: Admin<'_>) -> StoreResult<(Vec<QueueLine>, u64)> {
     let listed = admin.queues().await?;
     let paused = listed.iter().filter_map(|it| Some((it.queue.clone(), it.paused_ms?)));
     let paused: Vec<_> = paused.collect();
     let names: Vec<_> = listed.iter().map(|it| it.queue.clone()).collect();
-    let found = take_census(admin.store(), Budget::default(), &paused, &names).await?;
+    let found = take_census(admin.store(), CensusBudget::default(), &paused, &names).await?;
     let rows = compose::queues(&found.queues, &paused, &admin.nodes().await?, true);
     let waiting: BTreeMap<_, _> = listed.into_iter().map(|it| (it.queue, it.waiting)).collect();
-    let line = |row: QueueOverview| Line { waiting: *waiting.get(&row.queue).unwrap_or(&0), row };
+    let line =
+        |row: QueueOverview| QueueLine { waiting: *waiting.get(&row.queue).unwrap_or(&0), row };
     Ok((rows.into_iter().map(line).collect(), found.counted_ms))
 }
 
 /// Shows the queues.
 pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let (mut lines, now_ms) = count(admin).await?;
         // Scripts may take an empty list to mean that the backlog is gone.
         lines.retain(|it| args.all || it.is_waiting() || !args.store.json && it.has_jobs());
@@ -73,7 +74,7 @@ pub(crate) fn run_resume(args: &ResumeArgs) -> ExitCode {
 }
 
 fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode {
-    database::ask(args.db.as_ref(), async |admin| {
+    database::with_admin(args.db.as_ref(), async |admin| {
         let (has_changed, is_unknown) = admin.set_paused_checked(queue.clone(), is_paused).await?;
         let state = if is_paused { "paused" } else { "resumed" };
         admin.mark(has_changed, format!("queue {queue} is {state}")).await;
@@ -93,12 +94,12 @@ fn set_paused(queue: &QueueName, is_paused: bool, args: &StoreArgs) -> ExitCode 
     })
 }
 
-fn table(lines: &[Line], now_ms: u64) -> String {
+fn table(lines: &[QueueLine], now_ms: u64) -> String {
     let statuses = Workload::STATUSES.map(JobStatus::name);
     let rest = ["oldest", "in/s", "ok/s", "fail/s", "paused"];
     let mut table = new_table();
     table.set_header(["queue", "waiting"].into_iter().chain(statuses).chain(rest));
-    for Line { row, waiting } in lines {
+    for QueueLine { row, waiting } in lines {
         let jobs = &row.jobs;
         let mut cells = vec![row.queue.to_string(), waiting.to_string()];
         cells.extend(Workload::STATUSES.map(|status| {

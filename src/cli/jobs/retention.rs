@@ -30,14 +30,14 @@ use crate::cli::text::{align, new_table, push};
 )]
 pub(crate) struct RetentionArgs {
     #[command(subcommand)]
-    change: Option<Change>,
+    change: Option<RetentionCommand>,
 
     #[command(flatten)]
     store: StoreArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Change {
+enum RetentionCommand {
     #[command(
         about = "Set a retention rule",
         long_about = "Sets a retention rule, which takes precedence over the nodes' settings for the \
@@ -84,20 +84,20 @@ fn parse_age(selector: &str, text: &str) -> Result<Option<Duration>, String> {
 
 /// Runs the command.
 pub(crate) fn run(RetentionArgs { change, store }: &RetentionArgs) -> ExitCode {
-    database::ask(store.db.as_ref(), async |admin| {
+    database::with_admin(store.db.as_ref(), async |admin| {
         let (selector, has_changed) = match change {
             None => {
                 let rules = admin.retention().await?;
                 return show::list(&rules, store.json, "no rules", || table(&rules));
             }
-            Some(Change::Set { selector, age }) => match parse_age(selector, age) {
+            Some(RetentionCommand::Set { selector, age }) => match parse_age(selector, age) {
                 Ok(age) => (selector, admin.set_retention(selector, age).await?),
                 Err(error) => {
                     output::err(&format!("error: {error}"));
                     return Ok(ExitCode::from(2));
                 }
             },
-            Some(Change::Remove { selector }) => {
+            Some(RetentionCommand::Remove { selector }) => {
                 if !admin.remove_retention(selector).await? {
                     let remedy = "`meshwork retention` lists the rules";
                     return Err(format!("no rule for {selector} is stored; {remedy}").into());

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use meshwork::{JobId, JobState};
-use meshwork_actors::admin::{Admin, Retried, Retry, Skipped};
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_actors::admin::{Admin, Retried, RetrySelection, Skipped};
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, StoreError};
 use serde_json::json;
 
@@ -20,7 +20,7 @@ const REFUSALS_SHOWN: usize = 20;
 const OFFERED_MAX: usize = 1_000;
 
 pub(crate) fn run(args: &RetryArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         if args.now {
             let due = admin.apply_all(BulkAction::RunNow, args.ids.clone()).await?;
             return change::report(admin, BulkAction::RunNow, &args.ids, &due, args.store.json)
@@ -73,13 +73,13 @@ async fn rewind(admin: Admin<'_>, args: &RetryArgs, step: &str) -> Fallible<Exit
     Ok(if complaints.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn selection(args: &RetryArgs) -> Retry {
+fn selection(args: &RetryArgs) -> RetrySelection {
     let (query, with_dependants) = (args.of.query(&[]), args.dependants);
     match args.ids[..] {
-        [] if args.dead => Retry::Dead { query, with_dependants },
-        [] if args.halted => Retry::Halted(query),
-        [] => Retry::Dependants(query),
-        _ => Retry::Jobs { jobs: args.ids.clone(), with_dependants },
+        [] if args.dead => RetrySelection::Dead { query, with_dependants },
+        [] if args.halted => RetrySelection::Halted(query),
+        [] => RetrySelection::Dependants(query),
+        _ => RetrySelection::Jobs { jobs: args.ids.clone(), with_dependants },
     }
 }
 
@@ -94,11 +94,13 @@ fn explain(args: &RetryArgs, left: Vec<(JobId, Option<Skipped>)>) -> (Vec<String
             return is_named.then(|| format!("{id} was not found"));
         };
         let is_expected = match refusal {
-            Some(Refusal::Replaced(_)) if !is_named => {
+            Some(RetryRefusal::Replaced(_)) if !is_named => {
                 replaced += 1;
                 false
             }
-            Some(Refusal::PrerequisiteFailed(..) | Refusal::PrerequisiteMissing) => !is_sweep,
+            Some(RetryRefusal::PrerequisiteFailed(..) | RetryRefusal::PrerequisiteMissing) => {
+                !is_sweep
+            }
             Some(_) => true,
             None => {
                 matches!(state, JobState::Dead | JobState::Cancelled)

@@ -6,10 +6,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use meshwork::AttemptRecord;
 use meshwork::{JobId, JobState, QueueName, Recorded, TraceContext};
-use meshwork_actors::admin::{Inspection, Listed, Standing};
+use meshwork_actors::admin::{Inspection, Listed, TracedJob};
 use meshwork_protocol::flow::trace::Trace;
 use meshwork_protocol::options::OPTIONS;
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary};
 use serde::Serialize;
 use serde_json::Value;
@@ -47,19 +47,19 @@ struct AwaitedLine {
 
 pub(super) fn record_json(
     job: &Inspection,
-    standing: &Standing,
+    traced_job: &TracedJob,
     status: Option<JobStatus>,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
     let after = after.iter().map(|&(id, state)| AwaitedLine { id, state }).collect();
-    let trace = (!standing.trace.bars.is_empty()).then_some(&standing.trace);
+    let trace = (!traced_job.trace.bars.is_empty()).then_some(&traced_job.trace);
     to_json(&RecordLine {
         job,
         status,
         outcome: recorded.map(outcome),
         after,
-        parent: standing.parent,
+        parent: traced_job.parent,
         trace,
     })
 }
@@ -111,7 +111,7 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
             job.tenant.to_string(),
             format!("{}/{}", job.attempts, job.max_attempts),
             format!("{} ago", age(now_ms, job.accepted_ms)),
-            then(listed, now_ms),
+            detail_text(listed, now_ms),
             job.error.as_deref().map(error_line).unwrap_or_default(),
         ]);
     }
@@ -125,9 +125,9 @@ pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
 
 fn paragraph(listed @ Listed { summary: job, .. }: &Listed, now_ms: u64) -> String {
     let JobSummary { id, handler, tenant, attempts, max_attempts, .. } = job;
-    let (accepted, then) = (age(now_ms, job.accepted_ms), then(listed, now_ms));
+    let (accepted, detail_text) = (age(now_ms, job.accepted_ms), detail_text(listed, now_ms));
     let more = format!(
-        "tenant {tenant}, attempts {attempts}/{max_attempts}, accepted {accepted} ago, {then}"
+        "tenant {tenant}, attempts {attempts}/{max_attempts}, accepted {accepted} ago, {detail_text}"
     );
     let error =
         job.error.as_deref().map(|it| format!("    {}\n", error_line(it))).unwrap_or_default();
@@ -141,22 +141,22 @@ fn state_name(job: &JobSummary, is_halted: bool) -> &'static str {
 
 /// Returns `true` if a flow waits for a signal or for children. Its due time then says nothing about when
 /// it will run, and is a placeholder if the wait has no timeout.
-fn has_event(waits: &[Wait]) -> bool {
+fn has_event(waits: &[WaitReason]) -> bool {
     waits.iter().any(|wait| wait.event().is_some())
 }
 
 /// Returns the `detail` column: what the job waits for, when it finished, or where it runs.
-fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) -> String {
+fn detail_text(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) -> String {
     if *halted {
         return "waits for an operator".into();
     }
     let due = job.due_in.filter(|due| !due.is_zero() && !has_event(waits_for));
     let due = due.map(|due| format!("due in {}", short(due)));
     let wait = waits_for.first().map(|wait| match wait {
-        Wait::Snooze { reason } if wait.event().is_none() => {
-            format!("snoozed: {}", in_a_line(reason))
+        WaitReason::Snooze { reason } if wait.event().is_none() => {
+            format!("snoozed: {}", one_line(reason))
         }
-        Wait::Snooze { .. } => format!("waits for {}", in_a_line(&wait.to_string())),
+        WaitReason::Snooze { .. } => format!("waits for {}", one_line(&wait.to_string())),
         wait => format!("waits for {wait}"),
     });
     if due.is_some() || wait.is_some() {
@@ -173,7 +173,7 @@ fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) ->
 /// Formats a job's details, one field per line, followed by its prerequisites, trace and attempts.
 pub(super) fn record(
     Inspection { job, halted, waits_for, started_attempts, .. }: &Inspection,
-    standing: &Standing,
+    traced_job: &TracedJob,
     tree: &str,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
@@ -199,11 +199,11 @@ pub(super) fn record(
     let is_due = summary.due_in == Some(Duration::ZERO) && waits_for.is_empty();
     let waits: Vec<String> = waits_for.iter().map(|wait| clean(&wait.to_string())).collect();
     let remedy = "fix the cause, then resume it with `meshwork retry`; cancelling compensates it";
-    let stop = standing.trace.stop.as_ref().map(|stop| {
+    let stop = traced_job.trace.stop.as_ref().map(|stop| {
         format!("{} the step `{}`", if stop.is_after { "after" } else { "at" }, clean(&stop.step))
     });
     let optional = [
-        ("parent", standing.parent.map(|id| id.to_string())),
+        ("parent", traced_job.parent.map(|id| id.to_string())),
         ("run", (job.run > 1 || job.version.is_some()).then(|| job.run.to_string())),
         ("version", job.version.map(|n| n.to_string())),
         ("tick", job.tick_ms.map(time)),
@@ -285,11 +285,11 @@ pub(super) fn clean(text: &str) -> String {
 /// Summarises an error by its beginning, or a Python traceback by its last line.
 pub(super) fn error_line(error: &str) -> String {
     let last = error.trim_end().lines().next_back();
-    in_a_line(last.filter(|_| error.contains("\n  File \"")).unwrap_or(error))
+    one_line(last.filter(|_| error.contains("\n  File \"")).unwrap_or(error))
 }
 
 /// Truncates `text` and puts it on one line.
-pub(super) fn in_a_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     let mut line: String = text.chars().take(ERROR_CHARS_MAX).collect();
     if line.len() < text.len() {
         line.pop();
@@ -362,21 +362,21 @@ mod tests {
         let detail = |due_s, waits_for| {
             let due_in = Some(Duration::from_secs(due_s));
             let summary = JobSummary { due_in, ..job(1, JobState::Scheduled) };
-            then(&Listed { waits_for, ..listed(summary) }, 0)
+            detail_text(&Listed { waits_for, ..listed(summary) }, 0)
         };
-        let paused = Wait::PausedQueue { queue: "mail".parse().unwrap() };
-        let snooze = Wait::Snooze { reason: "not\npaid".into() };
+        let paused = WaitReason::PausedQueue { queue: "mail".parse().unwrap() };
+        let snooze = WaitReason::Snooze { reason: "not\npaid".into() };
         assert_eq!(detail(0, vec![]), "due now");
         assert_eq!(detail(0, vec![paused, snooze.clone()]), "waits for paused queue mail");
         assert_eq!(detail(60, vec![snooze]), "due in 60s, snoozed: not paid");
         for event in ["signal `paid`", "children of `ship`"] {
-            let wait = Wait::Snooze { reason: format!("waiting for the {event}") };
+            let wait = WaitReason::Snooze { reason: format!("waiting for the {event}") };
             assert_eq!(detail(365 * 86_400, vec![wait]), format!("waits for the {event}"));
         }
     }
 
     #[test]
-    fn a_list_is_a_table_for_people() {
+    fn job_list_is_formatted_as_a_table() {
         let failed = JobSummary {
             due_in: Some(Duration::from_secs(7_300)),
             error: Some("no\nanswer\u{1b}[2J".into()),

@@ -84,7 +84,7 @@ impl SignalArgs {
 }
 
 pub(crate) fn run_signal(args: &SignalArgs) -> ExitCode {
-    database::ask(args.store.db.as_ref(), async |admin| {
+    database::with_admin(args.store.db.as_ref(), async |admin| {
         let payload: &RawValue = serde_json::from_str(&args.payload)
             .map_err(|e| format!("the payload is not JSON: {e}; a string needs double quotes"))?;
         let signal = SendSignal::untyped(args.receiver(), &args.name, &payload);

@@ -35,7 +35,7 @@ pub(crate) struct SingletonsArgs {
 }
 
 pub(crate) fn run_singletons(SingletonsArgs { name, resume, store }: &SingletonsArgs) -> ExitCode {
-    database::ask(store.db.as_ref(), async |admin| {
+    database::with_admin(store.db.as_ref(), async |admin| {
         if let Some(name) = name.as_ref().filter(|_| *resume) {
             let has_changed = admin.resume_singleton(name).await? == Some(true);
             admin.mark(has_changed, format!("singleton {name} is resumed")).await;
@@ -72,7 +72,7 @@ fn table(singletons: &[SingletonStatus], now_ms: u64) -> String {
             (None, None) if it.failures > 0 => "failing".into(),
             (None, None) => "waiting for a node".into(),
         };
-        let error = show::in_a_line(it.error.as_deref().unwrap_or_default());
+        let error = show::one_line(it.error.as_deref().unwrap_or_default());
         table.add_row([
             it.name.clone(),
             state,
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_singleton_is_told_apart_from_one_without_a_node() {
+    fn table_distinguishes_failing_from_waiting_singletons() {
         for (failures, state) in [(0, "waiting for a node"), (1, "failing")] {
             let holder = Holder { failures, ..Holder::default() };
             let text = table(&[SingletonStatus::of("feed".into(), holder, &[])], 0);

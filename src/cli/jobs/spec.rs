@@ -7,13 +7,13 @@ use meshwork_protocol::store::{LeaseRow, NewJob};
 use serde_json::value::RawValue;
 
 /// Builds the jobs to insert from flags and input lines.
-pub(super) struct Maker {
+pub(super) struct JobFactory {
     /// The job that the flags describe, which supplies the defaults of each line.
     flags: JobJson,
     placer: Placer,
 }
 
-impl Maker {
+impl JobFactory {
     pub(super) fn new(flags: JobJson, leases: Vec<LeaseRow>) -> Self {
         Self { flags, placer: Placer::new(leases) }
     }
@@ -82,12 +82,12 @@ mod tests {
 
     use super::*;
 
-    fn maker(flags: &str) -> Maker {
-        Maker::new(JobJson::parse(flags.as_bytes()).unwrap(), Vec::new())
+    fn maker(flags: &str) -> JobFactory {
+        JobFactory::new(JobJson::parse(flags.as_bytes()).unwrap(), Vec::new())
     }
 
     #[test]
-    fn a_line_says_what_it_wants_otherwise_than_the_flags() {
+    fn line_options_override_flags() {
         let maker = maker(
             r#"{"handler":"resize","tenant":"acme","at":"1970-01-01T00:00:00.007Z","priority":3}"#,
         );
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_those_of_the_line_and_else_of_the_flags() {
+    fn terms_come_from_the_line_and_default_to_the_flags() {
         let maker = maker(
             r#"{"handler":"resize","at_most_once":true,"expires_in":"60s","serial":"s","timeout":"2500us"}"#,
         );
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_reads_times_like_the_settings() {
+    fn line_parses_times_like_the_settings() {
         let due = |field: &str, text: &str| {
             let line = serde_json::json!({ "handler": "a", field: text }).to_string();
             maker("{}").of_line(line.as_bytes()).unwrap().spec.due
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_job_says_why() {
+    fn invalid_line_is_rejected_with_a_reason() {
         let maker = maker(r#"{"delay":"0s"}"#);
         for (line, says) in [
             ("", "EOF while parsing a value"),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_leads_to_the_node_that_owns_it_and_others_are_spread() {
+    fn keyed_jobs_go_to_the_key_owner_and_others_are_spread() {
         let lease = |name: &str| {
             let owner = Owner { node: NodeId::new(name).unwrap(), generation: Default::default() };
             LeaseRow {
@@ -194,7 +194,7 @@ mod tests {
             }
         };
         let leases = vec![lease("a"), lease("b"), lease("c")];
-        let maker = Maker::new(JobJson::parse(br#"{"handler":"h"}"#).unwrap(), leases);
+        let maker = JobFactory::new(JobJson::parse(br#"{"handler":"h"}"#).unwrap(), leases);
         let ring = HashRing::from_members(["a", "b", "c"].map(|n| NodeId::new(n).unwrap()), 150);
         let keyed = maker.of_line(br#"{"key":"tenant/42"}"#).unwrap();
         assert_eq!(Some(&keyed.affinity), ring.owner_of("tenant/42"));

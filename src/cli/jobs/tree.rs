@@ -5,11 +5,11 @@ use std::time::Duration;
 use meshwork::JobId;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::flow::trace::{Bar, BarKind, BarStatus, Shown, Trace};
+use meshwork_protocol::flow::trace::{Bar, BarKind, BarStatus, Trace, TracedValue};
 use meshwork_protocol::store::{JobSummary, StoreResult};
 use serde::Serialize;
 
-use super::show::{clean, error_line, in_a_line, short, to_json};
+use super::show::{clean, error_line, one_line, short, to_json};
 
 /// The maximum number of children and groups to expand. Each costs several requests.
 const EXPANDED_MAX: usize = 25;
@@ -88,7 +88,7 @@ impl Tree<'_> {
             return Ok(Some((flow, page.bars, page.total.saturating_sub(SIBLINGS_MAX))));
         };
         let Some(found) = self.admin.inspect(job, 0).await? else { return Ok(None) };
-        Ok(Some((job, self.admin.standing(&found).await?.trace.bars, 0)))
+        Ok(Some((job, self.admin.traced_job(&found).await?.trace.bars, 0)))
     }
 }
 
@@ -112,7 +112,9 @@ fn label(bar: &Bar, now_ms: u64) -> String {
         let verb = if bar.kind == BarKind::Sleep { "wakes" } else { "times out" };
         parts.push(format!("{verb} in {}", length(left_ms)));
     }
-    parts.extend(bar.value.as_ref().map(Shown::json).filter(|json| *json != "null").map(in_a_line));
+    parts.extend(
+        bar.value.as_ref().map(TracedValue::json).filter(|json| *json != "null").map(one_line),
+    );
     parts.extend(bar.error.as_deref().map(error_line));
     clean(&format!("{} {}: {}", word(&bar.kind), bar.name, parts.join(", ")))
 }

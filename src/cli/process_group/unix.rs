@@ -22,9 +22,9 @@ const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
 const EXPENDABLE: &str = "{ echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null;";
 
 /// The initial delay between checks of whether a group is empty. It doubles after each check.
-const CHECK_PAUSE: Duration = Duration::from_millis(10);
+const CHECK_BACKOFF: Duration = Duration::from_millis(10);
 /// The maximum delay between checks. Each check lists all processes.
-const CHECK_PAUSE_MAX: Duration = Duration::from_millis(200);
+const CHECK_BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 /// Whether the shell runs every line of a script.
 pub(crate) const RUNS_MANY_LINES: bool = true;
@@ -84,7 +84,7 @@ impl Group {
                 return;
             }
             if !is_empty {
-                actix_rt::time::sleep(backoff(CHECK_PAUSE, checks, CHECK_PAUSE_MAX)).await;
+                actix_rt::time::sleep(backoff(CHECK_BACKOFF, checks, CHECK_BACKOFF_MAX)).await;
             }
             (was_empty, checks) = (is_empty, checks.saturating_add(1));
         }

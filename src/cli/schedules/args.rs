@@ -24,7 +24,7 @@ use crate::cli::jobs::flags::JobFlags;
 )]
 pub(crate) struct SchedulesArgs {
     #[command(subcommand)]
-    pub(super) change: Option<Change>,
+    pub(super) change: Option<ScheduleCommand>,
 
     /// Job database: a SQLite file, or a PostgreSQL URL such as postgres://user@host/database [default: the
     /// value of MESHWORK_STORE if set, otherwise meshwork.db]
@@ -37,7 +37,7 @@ pub(crate) struct SchedulesArgs {
 }
 
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum Change {
+pub(super) enum ScheduleCommand {
     /// Add a schedule, or replace the one with this name
     Add(Box<AddArgs>),
     /// Stop enqueueing a schedule's jobs, on all nodes

@@ -10,14 +10,14 @@ use meshwork::commands::{ScheduleAdmin, Template, Triggered};
 use meshwork_actors::admin::Admin;
 use serde_json::json;
 
-use self::args::{Change, Named, SchedulesArgs};
+use self::args::{Named, ScheduleCommand, SchedulesArgs};
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::show;
 use crate::cli::output;
 
 /// Lists the schedules, or applies the change that the arguments name.
 pub(crate) fn run(args: &SchedulesArgs) -> ExitCode {
-    database::ask(args.db.as_ref(), async |admin| {
+    database::with_admin(args.db.as_ref(), async |admin| {
         let admin = ScheduleAdmin(admin.store());
         if let Some(change) = &args.change {
             return apply(admin, change, args.json).await.map(|()| ExitCode::SUCCESS);
@@ -27,10 +27,10 @@ pub(crate) fn run(args: &SchedulesArgs) -> ExitCode {
     })
 }
 
-async fn apply(admin: ScheduleAdmin<'_>, change: &Change, json: bool) -> Fallible<()> {
+async fn apply(admin: ScheduleAdmin<'_>, change: &ScheduleCommand, json: bool) -> Fallible<()> {
     let mut rest = String::new();
     let (name, state, has_changed) = match change {
-        Change::Add(add) => {
+        ScheduleCommand::Add(add) => {
             let schedule =
                 add.cron.clone().in_zone(&add.zone).map_err(|e| format!("--zone: {e}"))?;
             let job = Template::parse(&serde_json::to_string(&add.job)?);
@@ -41,9 +41,13 @@ async fn apply(admin: ScheduleAdmin<'_>, change: &Change, json: bool) -> Fallibl
                 admin.add(&add.name, &schedule.catch_up(add.catch_up)?, job).await?,
             )
         }
-        Change::Pause(Named { name }) => (name, "paused", admin.set_paused(name, true).await?),
-        Change::Resume(Named { name }) => (name, "resumed", admin.set_paused(name, false).await?),
-        Change::Remove(Named { name }) => {
+        ScheduleCommand::Pause(Named { name }) => {
+            (name, "paused", admin.set_paused(name, true).await?)
+        }
+        ScheduleCommand::Resume(Named { name }) => {
+            (name, "resumed", admin.set_paused(name, false).await?)
+        }
+        ScheduleCommand::Remove(Named { name }) => {
             if !admin.remove(name).await? {
                 return Err(ScheduleChangeError::Unknown(name.clone()).into());
             }
@@ -56,7 +60,7 @@ async fn apply(admin: ScheduleAdmin<'_>, change: &Change, json: bool) -> Fallibl
             }
             (name, "removed", true)
         }
-        Change::Trigger(Named { name }) => return trigger(admin, name, json).await,
+        ScheduleCommand::Trigger(Named { name }) => return trigger(admin, name, json).await,
     };
     Admin::new(admin.0, None).mark(has_changed, format!("schedule {name} is {state}")).await;
     output::out(&if json {

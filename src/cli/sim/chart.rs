@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use super::report::Run;
+use super::report::SimRun;
 use crate::cli::plot::{Axis, Curve, Plot, image};
 
 /// Draws the curves of all runs over each other.
-pub(crate) fn draw(runs: &[Run], period: Duration) -> String {
+pub(crate) fn draw(runs: &[SimRun], period: Duration) -> String {
     let periods = |time: Duration| time.as_secs_f64() / period.as_secs_f64();
     let joining = runs.iter().map(|run| {
         let curve = run.forecast.joining.iter();
@@ -44,14 +44,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_has_a_curve_in_each_panel_and_one_without_results_none() {
+    fn only_runs_with_results_get_a_curve_in_each_panel() {
         let ms = Duration::from_millis;
         let forecast = Forecast {
             joining: vec![(ms(0), 0.1), (ms(500), 0.5), (ms(1_000), 1.0)],
             heard: vec![ms(9_000), ms(10_000)],
             ..Forecast::default()
         };
-        let run = |forecast| Run { forecast, wall: ms(1) };
+        let run = |forecast| SimRun { forecast, wall: ms(1) };
         let svg = draw(&[run(forecast), run(Forecast::default())], ms(500));
         assert!(svg.contains("class=\"c0\" d=\"M48.0 264.0L"), "from a tenth on: {svg}");
         assert_eq!(

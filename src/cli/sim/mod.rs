@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::membership::parts::Parts;
-use meshwork_protocol::sim::forecast::{self, Cluster, Progress};
+use meshwork_protocol::sim::forecast::{self, Cluster, ForecastProgress};
 
 use self::args::SimArgs;
-use self::report::{Report, Run};
+use self::report::{SimReport, SimRun};
 use crate::cli::output;
 use crate::cli::text::print;
 
@@ -60,7 +60,7 @@ fn forecast(args: &SimArgs) -> Result<(), String> {
     let (bar, mut runs) = (bar(args.runs.into()), Vec::new());
     for nth in 0..args.runs {
         let began = Instant::now();
-        let mut tell = |Progress { doing, done }: Progress| {
+        let mut on_progress = |ForecastProgress { doing, done }: ForecastProgress| {
             bar.set_message(format!(
                 "run {} of {}: {doing}, {:.0} %",
                 nth + 1,
@@ -68,8 +68,9 @@ fn forecast(args: &SimArgs) -> Result<(), String> {
                 done * 100.0
             ));
         };
-        let forecast = forecast::run(&cluster, args.seed.wrapping_add(nth.into()), &mut tell);
-        runs.push(Run { forecast, wall: began.elapsed() });
+        let forecast =
+            forecast::run(&cluster, args.seed.wrapping_add(nth.into()), &mut on_progress);
+        runs.push(SimRun { forecast, wall: began.elapsed() });
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -77,7 +78,7 @@ fn forecast(args: &SimArgs) -> Result<(), String> {
         let chart = chart::draw(&runs, period);
         file.write_all(chart.as_bytes()).map_err(|e| failed(path, &e))?;
     }
-    let report = Report::new(&runs, period);
+    let report = SimReport::new(&runs, period);
     let text = if args.json { format!("{}\n", report.to_json(args)) } else { report.to_text(args) };
     print(text.as_bytes()).map(drop)
 }

@@ -10,7 +10,7 @@ use crate::cli::text::{align, new_table, push};
 
 /// One run, and how long it took.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct SimRun {
     pub(crate) forecast: Forecast,
     pub(crate) wall: Duration,
 }
@@ -21,7 +21,7 @@ pub(crate) struct Run {
 struct Figure(Vec<f64>);
 
 impl Figure {
-    fn of<'a>(runs: impl Iterator<Item = &'a Run>, of: impl Fn(&Run) -> Option<f64>) -> Self {
+    fn of<'a>(runs: impl Iterator<Item = &'a SimRun>, of: impl Fn(&SimRun) -> Option<f64>) -> Self {
         let mut values: Vec<f64> = runs.map(|run| of(run).unwrap_or(f64::INFINITY)).collect();
         values.sort_by(f64::total_cmp);
         Self(values)
@@ -41,25 +41,27 @@ impl Figure {
     }
 
     fn text(&self, decimals: usize) -> String {
-        self.median().map_or_else(|| "-".into(), |median| told(median, decimals))
+        self.median().map_or_else(|| "-".into(), |median| format_value(median, decimals))
     }
 
     /// Formats the minimum and maximum over all runs.
     fn spread(&self, decimals: usize) -> String {
         match self.0[..] {
-            [low, .., high] => format!("{} to {}", told(low, decimals), told(high, decimals)),
+            [low, .., high] => {
+                format!("{} to {}", format_value(low, decimals), format_value(high, decimals))
+            }
             _ => String::new(),
         }
     }
 }
 
-fn told(value: f64, decimals: usize) -> String {
+fn format_value(value: f64, decimals: usize) -> String {
     if value.is_finite() { format!("{value:.decimals$}") } else { "never".into() }
 }
 
 /// The results of `meshwork sim`. Times are in protocol periods.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub(crate) struct SimReport {
     period: Duration,
     full_membership: Figure,
     detect_mean: Figure,
@@ -76,8 +78,8 @@ pub(crate) struct Report {
     peak_mb: Option<f64>,
 }
 
-impl Report {
-    pub(crate) fn new(runs: &[Run], period: Duration) -> Self {
+impl SimReport {
+    pub(crate) fn new(runs: &[SimRun], period: Duration) -> Self {
         let periods = |time: Duration| time.as_secs_f64() / period.as_secs_f64();
         // A run that never reached full membership measured nothing else.
         let met = || runs.iter().filter(|run| run.forecast.full_membership.is_some());
@@ -202,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_median_is_in_the_middle_and_none_is_never() {
+    fn figure_formats_its_median_and_shows_infinity_as_never() {
         let figure = |values: &[f64]| Figure(values.to_vec());
         assert_eq!(figure(&[1.0, 2.0, 9.0]).text(1), "2.0");
         assert_eq!(figure(&[1.0, 2.0]).text(1), "1.5");

@@ -1,37 +1,37 @@
 //! Applies interventions to a running demo: `--kill`, and the buttons on the web page.
 
 use actix_rt::time::timeout;
-use meshwork::control::protocol::{Arrangement, Peer, Request};
+use meshwork::control::protocol::{Arrangement, ControlRequest, DemoPeer};
 use meshwork::control::service::now_us;
 use meshwork::{JobId, QueueName};
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::store::{BulkAction, StoreResult};
 
-use super::{KillAt, Life, Node, Run, STORE_LIMIT, Stop};
+use super::{DemoNode, DemoRun, KillAt, ProcessStatus, RunError, STORE_LIMIT};
 use crate::cli::args::JOBS_MAX;
-use crate::demo::page::Pressed;
+use crate::demo::page::PageAction;
 use crate::demo::plan;
 use crate::demo::report::{counted, grouped};
 
-impl Run {
+impl DemoRun {
     /// Applies an action from the web page. The reply is dropped if the client has disconnected.
-    pub(super) async fn pressed(&mut self, pressed: Pressed) -> Result<(), Stop> {
+    pub(super) async fn on_page_action(&mut self, pressed: PageAction) -> Result<(), RunError> {
         match pressed {
-            Pressed::Control { action, of, answer } => {
+            PageAction::Control { action, of, answer } => {
                 let done = self.control(&action, &of);
                 done.iter().try_for_each(|done| self.parts.screen.live(done))?;
                 self.show_scene();
                 let _ = answer.send(done);
             }
-            Pressed::Retry(jobs, answer) => drop(answer.send(self.retry(jobs).await)),
-            Pressed::Cancel(jobs, answer) => drop(answer.send(self.cancel(jobs).await)),
+            PageAction::Retry(jobs, answer) => drop(answer.send(self.retry(jobs).await)),
+            PageAction::Cancel(jobs, answer) => drop(answer.send(self.cancel(jobs).await)),
         }
         Ok(())
     }
 
     /// Returns whether a paused queue or a limit holds jobs back, and prints a note if so. The demo
     /// does not lift them, because they may belong to the user's `--db` database.
-    pub(super) async fn report_hold(&mut self) -> Result<bool, Stop> {
+    pub(super) async fn report_blockers(&mut self) -> Result<bool, RunError> {
         let admin = Admin::new(&self.parts.store, None);
         let read = async { tokio::try_join!(admin.queues(), admin.limits(None)) };
         let is_held = matches!(timeout(STORE_LIMIT, read).await, Ok(Ok((queues, limits)))
@@ -53,7 +53,7 @@ impl Run {
             ("kill", _) => self.kill(node?),
             ("revive", _) => self.revive(node?),
             ("stealing" | "latency", "on" | "off") => {
-                let super::Parts { stealing, latency, .. } = &mut self.parts;
+                let super::RunParts { stealing, latency, .. } = &mut self.parts;
                 *if action == "stealing" { stealing } else { latency } = of == "on";
                 self.arrange(|_| None);
                 Ok(format!("{action} is {of}"))
@@ -69,8 +69,8 @@ impl Run {
     /// Sends each running node its peers' addresses and the stealing and latency switches. `seed`
     /// chooses the node through which it joins.
     pub(super) fn arrange(&mut self, seed: impl Fn(usize) -> Option<usize>) {
-        let peer = |(node, name): (&Node, &String)| {
-            node.addresses.map(|(gossip, steal)| Peer { region: name.clone(), gossip, steal })
+        let peer = |(node, name): (&DemoNode, &String)| {
+            node.addresses.map(|(gossip, steal)| DemoPeer { region: name.clone(), gossip, steal })
         };
         let peers: Vec<_> = self.nodes.iter().zip(&self.parts.names).filter_map(peer).collect();
         let (latency, stealing) = (self.parts.latency, self.parts.stealing);
@@ -78,26 +78,26 @@ impl Run {
             let seed = seed(node).and_then(|seed| self.nodes.get(seed)?.addresses);
             let seeds = seed.iter().map(|(gossip, _)| gossip.to_string()).collect();
             let arrangement = Arrangement { peers: peers.clone(), seeds, latency, stealing };
-            self.nodes[node].arranging = Some(self.ask(node, Request::Arrange(arrangement)));
+            self.nodes[node].arranging = Some(self.ask(node, ControlRequest::Arrange(arrangement)));
         }
     }
 
-    fn expect(&self, node: usize, life: Life) -> Result<(), String> {
-        let is = self.nodes[node].life;
-        if is == life {
+    fn expect(&self, node: usize, status: ProcessStatus) -> Result<(), String> {
+        let is = self.nodes[node].process_status;
+        if is == status {
             Ok(())
         } else {
             Err(format!(
                 "node {} is {}, but this action requires a node that is {}",
                 self.parts.names[node],
                 is.name(),
-                life.name()
+                status.name()
             ))
         }
     }
 
     fn burst(&mut self, node: usize) -> Result<String, String> {
-        self.expect(node, Life::Up)?;
+        self.expect(node, ProcessStatus::Up)?;
         let jobs = plan::burst(self.parts.work);
         if self.parts.ledger.jobs.len() + jobs > JOBS_MAX as usize {
             return Err(format!(
@@ -115,7 +115,7 @@ impl Run {
         Ok(format!("{} gets a burst of {}", self.parts.names[node], counted(jobs as u64, "job")))
     }
 
-    pub(super) fn kill_when_due(&mut self) -> Result<(), Stop> {
+    pub(super) fn kill_when_due(&mut self) -> Result<(), RunError> {
         let done = self.parts.ledger.done;
         if let Some(KillAt { node, .. }) = self.parts.kill.take_if(|kill| done >= kill.done) {
             let (Ok(said) | Err(said)) = self.kill(node);
@@ -127,20 +127,20 @@ impl Run {
     /// Kills a node, and sends its unsent and unacknowledged batches to the next node. Job ids
     /// prevent duplicates.
     fn kill(&mut self, node: usize) -> Result<String, String> {
-        self.expect(node, Life::Up)?;
+        self.expect(node, ProcessStatus::Up)?;
         let mut others = (node + 1..self.nodes.len()).chain(0..node);
-        let next = others.find(|other| self.nodes[*other].life == Life::Up);
+        let next = others.find(|other| self.nodes[*other].process_status == ProcessStatus::Up);
         let next = next.ok_or("cannot kill the last node: no other node could run its jobs")?;
         self.parts.fleet.kill(node);
         self.parts.ledger.nodes[node].was_killed = true;
-        self.nodes[node].life = Life::Ending;
-        (self.killed, self.untold) = (Some(node), Some(node));
+        self.nodes[node].process_status = ProcessStatus::Ending;
+        (self.killed, self.unreported) = (Some(node), Some(node));
         if self.observer == node {
             self.observer = next;
         }
         let mut batches = std::mem::take(&mut self.parts.batches[node]);
         for (_, (_, batch)) in self.unanswered.extract_if(|_, (to, _)| *to == node) {
-            self.parts.ledger.taken_back(node, batch.seqs.len());
+            self.parts.ledger.undo_sent(node, batch.seqs.len());
             batches.push_back(batch);
         }
         self.parts.batches[next].extend(batches);
@@ -152,9 +152,9 @@ impl Run {
     }
 
     fn revive(&mut self, node: usize) -> Result<String, String> {
-        self.expect(node, Life::Down)?;
+        self.expect(node, ProcessStatus::Down)?;
         self.parts.fleet.restart(node).map_err(|e| format!("failed to restart the node: {e}"))?;
-        self.nodes[node] = Node::default();
+        self.nodes[node] = DemoNode::default();
         Ok(format!("{} is restarting", self.parts.names[node]))
     }
 
@@ -167,7 +167,7 @@ impl Run {
     async fn cancel(&mut self, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         // No node reports the cancellation of a job that it has not started, so enable database
         // lookups.
-        self.untold.get_or_insert(self.observer);
+        self.unreported.get_or_insert(self.observer);
         Admin::new(&self.parts.store, None).apply(BulkAction::Cancel, jobs).await
     }
 }

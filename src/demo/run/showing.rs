@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
-use meshwork::control::protocol::{Change, Request};
+use meshwork::control::protocol::{Change, ControlRequest};
 use meshwork::web::source::{MemberView, Reading};
 use meshwork::{HashRing, MemberState, NodeId};
 use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES;
 use serde_json::json;
 
-use super::{Life, Run};
+use super::{DemoRun, ProcessStatus};
 use crate::demo::regions;
 
 /// How often each of up to [`NODES_READ`] nodes is asked for its figures; more nodes are asked less often.
 const READ_EVERY: Duration = Duration::from_millis(200);
 const NODES_READ: usize = 16;
 
-impl Run {
+impl DemoRun {
     /// Requests the nodes' figures, with at most one such request in flight per node.
     pub(super) fn ask_readings(&mut self) {
         if self.parts.page.is_none() || self.read.elapsed() < READ_EVERY {
@@ -33,7 +33,7 @@ impl Run {
         due.retain(|node| !self.nodes[*node].is_read);
         due.sort_by_key(|node| self.nodes[*node].last_read);
         for node in due.into_iter().take(NODES_READ) {
-            let request = self.ask(node, Request::Read { members: node == self.observer });
+            let request = self.ask(node, ControlRequest::Read { members: node == self.observer });
             (self.nodes[node].is_read, self.nodes[node].last_read) = (true, request);
         }
     }
@@ -43,19 +43,26 @@ impl Run {
             self.switches = (self.parts.stealing, self.parts.latency);
         }
         let Some(page) = &self.parts.page else { return };
-        let lives =
-            self.parts.names.iter().map(String::as_str).zip(self.nodes.iter().map(|it| it.life));
-        let lives: BTreeMap<_, _> = lives.collect();
-        let node = |(name, life): (&&str, &Life)| {
-            ((*name).to_owned(), json!({ "life": life.name(), "region": regions::region_of(name) }))
+        let statuses = self
+            .parts
+            .names
+            .iter()
+            .map(String::as_str)
+            .zip(self.nodes.iter().map(|it| it.process_status));
+        let statuses: BTreeMap<_, _> = statuses.collect();
+        let node = |(name, status): (&&str, &ProcessStatus)| {
+            (
+                (*name).to_owned(),
+                json!({ "life": status.name(), "region": regions::region_of(name) }),
+            )
         };
         // Take the totals from the ledger. A killed node's last counts are missing, which would
         // look like lost jobs.
         let ledger = &self.parts.ledger;
         let mut seen = page.seen();
-        seen.readings.retain(|name, _| lives.get(name.as_str()) == Some(&Life::Up));
+        seen.readings.retain(|name, _| statuses.get(name.as_str()) == Some(&ProcessStatus::Up));
         seen.demo = Some(json!({
-            "nodes": lives.iter().map(node).collect::<BTreeMap<_, _>>(),
+            "nodes": statuses.iter().map(node).collect::<BTreeMap<_, _>>(),
             "totals": {
                 "enqueued": ledger.nodes.iter().map(|node| node.enqueued).sum::<u64>(),
                 "started": ledger.starts,
@@ -63,7 +70,7 @@ impl Run {
                 "stolen": ledger.stolen,
             },
             "regions": regions::REGIONS,
-            "places": regions::PLACES,
+            "places": regions::POSITIONS,
             "one_way_ms": regions::ONE_WAY_MS,
             "stealing": self.switches.0,
             "latency": self.switches.1,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
-use meshwork_actors::jobs::runner::{Attempt, Runner};
+use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::runtime::guard::Guarded;
-use meshwork_actors::store::notices::Mailroom;
-use meshwork_protocol::flow::polls::Polls;
-use meshwork_protocol::flow::{Blame, Fault, Journal, Stop};
+use meshwork_actors::store::notices::MailRouter;
+use meshwork_protocol::flow::polls::WaitPolls;
+use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
 use meshwork_protocol::store::runs::{Continue, Continued};
 
@@ -17,13 +17,13 @@ use super::kin::check_result;
 use super::state::{self, flow, now_ms, store_notes};
 use super::store::{NodeFlows, StepStore};
 use super::undecodable::pass_on;
-use crate::handler::not_begun::not_begun;
+use crate::handler::not_begun::not_started;
 use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError};
 
 /// Runs an attempt as the outermost layer of every handler.
 pub(crate) fn layer(
-    runner: Arc<dyn Runner>,
+    runner: Arc<dyn HandlerRunner>,
     attempt: Attempt,
 ) -> LocalBoxFuture<'static, AttemptEnd> {
     Box::pin(async move {
@@ -51,14 +51,14 @@ pub(crate) fn layer(
 async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
     let (job, node) = (&cx.0.job, cx.0.extensions.get::<NodeFlows>());
     // Subscribe before the read. A quiet wait is not polled, so it must not miss any hint.
-    let hints = cx.0.extensions.get::<Mailroom>().map(|mailroom| mailroom.subscribe(cx.id()));
+    let hints = cx.0.extensions.get::<MailRouter>().map(|mailroom| mailroom.subscribe(cx.id()));
     let known = match StepStore::of_job(cx).ok()?.load(job, node.as_deref()).await {
         Ok(known) => known,
         Err(error) => return Some(store_failure(cx, &format!("read the job's steps: {error}"))),
     };
     let has_output = known.flow.has_output;
     let too_new = {
-        let polls = Polls::new(&known, job.spec.terms.serial.is_some());
+        let polls = WaitPolls::new(&known, job.spec.terms.serial.is_some());
         let hints = hints.filter(|_| !known.quiet.is_empty());
         let flow = &mut *cx.0.steps.get_or_init(|| Journal::new(known.flow, version));
         (flow.polls, flow.hints) = (polls, hints);
@@ -111,7 +111,7 @@ async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> At
         let flow = &mut *flow(cx);
         let is_postponed = matches!(end, AttemptEnd::Retry { .. } | AttemptEnd::Snoozed { .. });
         if is_postponed && flow.journal.is_late(now_ms(cx)) {
-            flow.journal.stop(Stop::Deadline);
+            flow.journal.stop(FlowStop::Deadline);
             end = state::stop(flow).into_end();
         }
         let error = JobError::of_end(&end);
@@ -161,7 +161,7 @@ async fn begin_next_run(cx: &JobContext) -> AttemptEnd {
         let journal = &flow(cx).journal;
         (journal.run, journal.stopped().cloned())
     };
-    let (Some(Stop::Continue(arguments)), Ok(store)) = (stop, StepStore::of_job(cx)) else {
+    let (Some(FlowStop::Continue(arguments)), Ok(store)) = (stop, StepStore::of_job(cx)) else {
         return AttemptEnd::Cancelled;
     };
     match store.continue_flow(Continue { claim: cx.0.job.claim(), run, arguments }).await {
@@ -177,5 +177,5 @@ async fn begin_next_run(cx: &JobContext) -> AttemptEnd {
 /// Returns an outcome that uses up no attempt, so that a store failure does not trigger the flow's
 /// compensations.
 fn store_failure(cx: &JobContext, what: &str) -> AttemptEnd {
-    not_begun(cx.0.job.spec.terms.at_most_once, format!("failed to {what}"))
+    not_started(cx.0.job.spec.terms.at_most_once, format!("failed to {what}"))
 }

@@ -8,12 +8,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures_util::task::AtomicWaker;
 
 #[derive(Default)]
-pub(super) struct Bell {
-    is_rung: AtomicBool,
+pub(super) struct FlagWaker {
+    is_woken: AtomicBool,
     listener: AtomicWaker,
 }
 
-impl Bell {
+impl FlagWaker {
     pub(super) fn new() -> Arc<Self> {
         Arc::default()
     }
@@ -32,16 +32,16 @@ impl Bell {
     }
 
     pub(super) fn reset(&self) {
-        self.is_rung.store(false, Ordering::SeqCst);
+        self.is_woken.store(false, Ordering::SeqCst);
     }
 
-    pub(super) fn is_rung(&self) -> bool {
-        self.is_rung.load(Ordering::SeqCst)
+    pub(super) fn is_woken(&self) -> bool {
+        self.is_woken.load(Ordering::SeqCst)
     }
 
-    pub(super) fn poll_rung(&self, task: &Context<'_>) -> Poll<()> {
+    pub(super) fn poll_woken(&self, task: &Context<'_>) -> Poll<()> {
         self.listener.register(task.waker());
-        if self.is_rung() { Poll::Ready(()) } else { Poll::Pending }
+        if self.is_woken() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Lets other tasks run. Unlike tokio's `yield_now`, this does not wait for the runtime to poll
@@ -59,9 +59,9 @@ impl Bell {
     }
 }
 
-impl Wake for Bell {
+impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
-        self.is_rung.store(true, Ordering::SeqCst);
+        self.is_woken.store(true, Ordering::SeqCst);
         self.listener.wake();
     }
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::flow::{Found, Kind};
+use meshwork_protocol::flow::{StepKind, StepLookup};
 use meshwork_protocol::store::StepValue;
-use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::mailbox::ChildKind;
 use meshwork_protocol::time::micros;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::running::{reach, refusal};
-use super::scope::Scope;
+use super::scope::StepScope;
 use crate::handler::{JobContext, JobError};
 
 impl JobContext {
@@ -74,11 +74,11 @@ impl JobContext {
         name: &str,
         work: impl Future<Output = Result<T, JobError>>,
     ) -> Result<T, JobError> {
-        let step = reach(self, name, Kind::Work).await?;
+        let step = reach(self, name, StepKind::Work).await?;
         if let Some(json) = step.stored() {
             return step.replay(json).await;
         }
-        step.save(step.run(work).await?, Vec::new(), Tie::default()).await
+        step.save(step.run(work).await?, Vec::new(), ChildKind::default()).await
     }
 
     /// Runs two futures, and stores the result of the one that finishes first as a [step](Self::step).
@@ -122,7 +122,7 @@ impl JobContext {
             }
         };
         // The scope has to be taken inside the step, so that the race encloses the steps of its branches.
-        self.step(name, async { Scope::of_race(self).enter(winner).await }).await
+        self.step(name, async { StepScope::of_race(self).enter(winner).await }).await
     }
 
     /// Pauses the job for at least `duration`, without occupying a slot or using up an attempt.
@@ -167,14 +167,14 @@ impl JobContext {
                 ),
             ));
         }
-        let step = reach(self, name, Kind::Sleep(duration)).await?;
+        let step = reach(self, name, StepKind::Sleep(duration)).await?;
         let left = match step.found {
-            Found::New => {
+            StepLookup::New => {
                 let sleep = StepValue::SleepMs(micros(duration).div_ceil(1_000));
                 step.send(step.request(sleep)).await?;
                 duration
             }
-            Found::Sleep(left) => left,
+            StepLookup::Sleep(left) => left,
             _ => Duration::ZERO,
         };
         if !left.is_zero() {

@@ -4,16 +4,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use meshwork_actors::output::appender::Appender;
-use meshwork_protocol::output::writer::Writer;
+use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::output::ReadOutput;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::oneshot;
 
-use super::scope::Scope;
+use super::scope::StepScope;
 use super::state::flow;
-use super::store::{StepStore, ask};
+use super::store::{StepStore, call_with_retries};
 use crate::handler::{JobContext, JobError};
 
 impl JobContext {
@@ -51,7 +51,7 @@ impl JobContext {
 
     /// Returns a handle that emits for the current step from another task or from a blocking thread.
     pub fn emitter(&self) -> Emitter {
-        let (step, commits_itself) = Scope::innermost(self);
+        let (step, commits_itself) = StepScope::innermost(self);
         Emitter { cx: self.clone(), step, commits_itself }
     }
 }
@@ -107,7 +107,7 @@ impl Emitter {
         json: serde_json::Result<Box<RawValue>>,
     ) -> Result<Option<oneshot::Receiver<()>>, JobError> {
         let attempt = &self.cx.0;
-        if attempt.seat.is_some() {
+        if attempt.chunk_position.is_some() {
             return Err(JobError::permanent(
                 "a batch handler or a durable actor has no output; enqueue a job that emits it",
             ));
@@ -124,7 +124,7 @@ impl Emitter {
         };
         let output = attempt.steps.output.get_or_init(|| {
             let run = attempt.steps.get().map_or(1, |flow| flow.journal.run);
-            appender.open(attempt.job.claim(), Writer::new(run, attempt.job.attempt))
+            appender.open(attempt.job.claim(), OutputWriter::new(run, attempt.job.attempt))
         });
         let is_ahead = output.change(|it| it.emit(self.step.clone(), json).map(|()| it.is_ahead()));
         let waits = is_ahead.map_err(JobError::permanent)? || self.commits_itself;
@@ -149,10 +149,12 @@ pub(super) async fn resume(cx: &JobContext) -> StoreResult<()> {
     let (Some(StepStore::Node(store)), Some(appender)) = (store.as_deref(), appender) else {
         return Ok(());
     };
-    let mut writer = Writer::new(flow(cx).journal.run, cx.attempt());
+    let mut writer = OutputWriter::new(flow(cx).journal.run, cx.attempt());
     let fresh_run = flow(cx).journal.fresh_run;
     writer
-        .load(cx.id(), fresh_run, async |read: ReadOutput| ask(&store.read_output, read).await)
+        .load(cx.id(), fresh_run, async |read: ReadOutput| {
+            call_with_retries(&store.read_output, read).await
+        })
         .await?;
     let output = cx.0.steps.output.get_or_init(|| appender.open(cx.0.job.claim(), writer));
     output.change(|writer| writer.resume(&flow(cx).journal));

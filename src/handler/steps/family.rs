@@ -4,11 +4,11 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
-use meshwork_protocol::flow::{Fault, Kind};
+use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::{CHILDREN_BYTES_MAX, CHILDREN_MAX};
-use meshwork_protocol::store::mailbox::{Source, Tie};
+use meshwork_protocol::store::mailbox::{ChildKind, MailSource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -19,7 +19,7 @@ use crate::handler::{JobContext, JobError};
 
 /// The children that one step has started. Await them with [`JobContext::outcomes`].
 pub struct Children<J: Job> {
-    pub(super) source: Source,
+    pub(super) source: MailSource,
     parent: Parent,
     count: usize,
     job: PhantomData<fn() -> J>,
@@ -41,14 +41,14 @@ impl<J: Job> Children<J> {
 
     /// Iterates over the tickets of the children, by which you can signal or cancel them.
     pub fn tickets(&self) -> impl Iterator<Item = Ticket<J>> {
-        (0..self.count).map(|nth| Ticket::of(tied_id(self.parent, &self.source, nth)))
+        (0..self.count).map(|nth| Ticket::of(step_job_id(self.parent, &self.source, nth)))
     }
 }
 
 impl<J: Job> Child<J> {
     /// Returns the ticket of the child, by which you can signal or cancel it.
     pub fn ticket(&self) -> Ticket<J> {
-        Ticket::of(tied_id(self.0.parent, &self.0.source, 0))
+        Ticket::of(step_job_id(self.0.parent, &self.0.source, 0))
     }
 }
 
@@ -74,7 +74,11 @@ struct Parent {
     run: Option<u32>,
 }
 
-fn tied_id(Parent { id, enqueued_ms, run }: Parent, Source(source): &Source, nth: usize) -> JobId {
+fn step_job_id(
+    Parent { id, enqueued_ms, run }: Parent,
+    MailSource(source): &MailSource,
+    nth: usize,
+) -> JobId {
     let run = run.map(|run| format!("\n{run}")).unwrap_or_default();
     id.child(&format!("\n{source}\n{nth}\n{enqueued_ms}{run}"))
 }
@@ -109,7 +113,7 @@ impl JobContext {
         name: &str,
         job: Enqueue<J>,
     ) -> Result<Child<J>, JobError> {
-        self.start(name, [job], Tie::Attached).await.map(Child)
+        self.start(name, [job], ChildKind::Attached).await.map(Child)
     }
 
     /// Like [`start_child`](Self::start_child), but the child is not cancelled with this job.
@@ -121,7 +125,7 @@ impl JobContext {
         name: &str,
         job: Enqueue<J>,
     ) -> Result<Child<J>, JobError> {
-        self.start(name, [job], Tie::Detached).await.map(Child)
+        self.start(name, [job], ChildKind::Detached).await.map(Child)
     }
 
     /// Starts many [children](Self::start_child) in one step, all or none.
@@ -148,17 +152,17 @@ impl JobContext {
         name: &str,
         jobs: impl IntoIterator<Item = Enqueue<J>>,
     ) -> Result<Children<J>, JobError> {
-        self.start(name, jobs, Tie::Attached).await
+        self.start(name, jobs, ChildKind::Attached).await
     }
 
     async fn start<J: Job>(
         &self,
         name: &str,
         jobs: impl IntoIterator<Item = Enqueue<J>>,
-        tie: Tie,
+        tie: ChildKind,
     ) -> Result<Children<J>, JobError> {
         #[derive(Serialize, serde::Deserialize)]
-        struct Started {
+        struct StartedChildren {
             children: usize,
             #[serde(skip_serializing_if = "Option::is_none")]
             run: Option<u32>,
@@ -168,22 +172,22 @@ impl JobContext {
             let counted = flow(self).journal.count_children(name, children);
             counted.map_err(|error| refusal(self, error))
         };
-        let (step, parent) = (reach(self, name, Kind::Work).await?, self.as_parent());
-        let Started { children, run } = if let Some(json) = step.stored() {
-            let started: Started = step.replay(json).await?;
+        let (step, parent) = (reach(self, name, StepKind::Work).await?, self.as_parent());
+        let StartedChildren { children, run } = if let Some(json) = step.stored() {
+            let started: StartedChildren = step.replay(json).await?;
             count(started.children)?;
             started
         } else {
-            let jobs = self.tie(name, jobs.into_iter().take(CHILDREN_MAX + 1), tie);
+            let jobs = self.prepare_step_jobs(name, jobs.into_iter().take(CHILDREN_MAX + 1), tie);
             let jobs = jobs.map_err(|error| refusal(self, error))?;
             count(jobs.len())?;
             if subscribe(self) {
                 let flow = &mut *flow(self);
-                flow.polls.starting(flow.now(), &Source::of_step(name, tie));
+                flow.polls.starting(flow.now(), &MailSource::of_step(name, tie));
             }
-            step.save(Started { children: jobs.len(), run: parent.run }, jobs, tie).await?
+            step.save(StartedChildren { children: jobs.len(), run: parent.run }, jobs, tie).await?
         };
-        let (source, parent) = (Source::of_step(name, tie), Parent { run, ..parent });
+        let (source, parent) = (MailSource::of_step(name, tie), Parent { run, ..parent });
         Ok(Children { source, parent, count: children, job: PhantomData })
     }
 
@@ -232,16 +236,18 @@ impl JobContext {
     /// ```
     #[doc(alias = "saga", alias = "rollback")]
     pub async fn compensate<J: Job>(&self, name: &str, undo: Enqueue<J>) -> Result<(), JobError> {
-        let step = reach(self, name, Kind::Compensation).await?;
+        let step = reach(self, name, StepKind::Compensation).await?;
         if let Some(json) = step.stored() {
             return step.replay(json).await;
         }
-        let undo = self.tie(name, [undo], Tie::Undo).map_err(|error| refusal(self, error))?;
+        let undo = self
+            .prepare_step_jobs(name, [undo], ChildKind::Undo)
+            .map_err(|error| refusal(self, error))?;
         let spec = undo[0].spec.clone();
         match check_compensation(&step, &spec, false).await? {
             KeyCheck::Refused(error) => return Err(refusal(self, error)),
-            KeyCheck::Safe => return step.save((), undo, Tie::Undo).await,
-            KeyCheck::SafeSoFar => step.store((), undo, Tie::Undo).await?,
+            KeyCheck::Safe => return step.save((), undo, ChildKind::Undo).await,
+            KeyCheck::SafeSoFar => step.store((), undo, ChildKind::Undo).await?,
         }
         // Check again after storing. If two jobs of a family store compensations concurrently, at
         // least one now sees the other's.
@@ -281,19 +287,20 @@ impl JobContext {
         undo: impl FnOnce(&T) -> Enqueue<J>,
     ) -> Result<T, JobError> {
         // A job that can have no compensation is refused before the work has any effect.
-        self.tie::<J>(name, [], Tie::Undo).map_err(|error| refusal(self, error))?;
-        let step = reach(self, name, Kind::Undoable).await?;
+        self.prepare_step_jobs::<J>(name, [], ChildKind::Undo)
+            .map_err(|error| refusal(self, error))?;
+        let step = reach(self, name, StepKind::Undoable).await?;
         if let Some(json) = step.stored() {
             return step.replay(json).await;
         }
         let value = step.run(work).await?;
-        let undo = match self.tie(name, [undo(&value)], Tie::Undo) {
+        let undo = match self.prepare_step_jobs(name, [undo(&value)], ChildKind::Undo) {
             Ok(undo) => undo,
             Err(error) => return step.fault(Fault::Mistake, error).await,
         };
         // The work has had its effect, so its compensation is stored even if it is a mistake.
         let spec = undo[0].spec.clone();
-        let value = step.store(value, undo, Tie::Undo).await?;
+        let value = step.store(value, undo, ChildKind::Undo).await?;
         if let KeyCheck::Refused(error) = check_compensation(&step, &spec, true).await? {
             return step.fault(Fault::Mistake, error).await;
         }
@@ -302,13 +309,13 @@ impl JobContext {
     }
 
     /// Validates and places the jobs of a step.
-    fn tie<J: Job>(
+    fn prepare_step_jobs<J: Job>(
         &self,
         name: &str,
         jobs: impl IntoIterator<Item = Enqueue<J>>,
-        tie: Tie,
+        tie: ChildKind,
     ) -> Result<Vec<NewJob>, String> {
-        let (own, source, mut bytes) = (&self.0.job.spec, Source::of_step(name, tie), 0);
+        let (own, source, mut bytes) = (&self.0.job.spec, MailSource::of_step(name, tie), 0);
         let refuse = |problem: &str| format!("cannot store {source}: {problem}");
         if own.terms.debounce.is_some() {
             return Err(refuse("a newer job could replace this one; remove its debounce key"));
@@ -320,15 +327,15 @@ impl JobContext {
                      `None`; pass arguments that JSON can represent",
                 ));
             }
-            let job = job.into_child(tied_id(self.as_parent(), &source, nth), &own.tenant);
+            let job = job.into_child(step_job_id(self.as_parent(), &source, nth), &own.tenant);
             let job =
                 self.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
             bytes += job.spec.arguments.len();
             let is_behind =
                 (&job.spec.tenant, &job.spec.terms.serial) == (&own.tenant, &own.terms.serial);
-            if is_behind && own.terms.serial.is_some() && tie != Tie::Undo {
+            if is_behind && own.terms.serial.is_some() && tie != ChildKind::Undo {
                 Err(refuse("a child with its parent's serial key cannot start; use another key"))
-            } else if tie == Tie::Undo && job.spec.terms.expires.is_some() {
+            } else if tie == ChildKind::Undo && job.spec.terms.expires.is_some() {
                 Err(refuse("a compensation cannot expire"))
             } else if bytes > CHILDREN_BYTES_MAX {
                 Err(refuse("their arguments exceed 16 MiB; start them in several steps"))

@@ -1,11 +1,11 @@
 //! Checks that depend on a job's ancestors and descendants, which are read from the store.
 
-use meshwork_protocol::flow::{Fault, Stop};
+use meshwork_protocol::flow::{Fault, FlowStop};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::kin::{
-    Descent, Kin, ReadKin, UndoCheck, blocked_key, must_be_undone,
+    Ancestry, DescendantSearch, ReadAncestry, UndoCheck, blocked_key, must_be_undone,
 };
 use meshwork_protocol::store::limits::{
     CHECKED_ANCESTORS_MAX, RESULT_CHECK_BACKOFF, RESULT_CHECKS_MAX,
@@ -13,15 +13,15 @@ use meshwork_protocol::store::limits::{
 use meshwork_protocol::store::mailbox::ReadMailbox;
 use meshwork_protocol::store::runs::ReadFlow;
 
-use super::running::Running;
+use super::running::ActiveStep;
 use super::state::flow;
-use super::store::{StepStore, ask};
+use super::store::{StepStore, call_with_retries};
 use crate::handler::{JobContext, JobError};
 
-async fn read(cx: &JobContext, job: JobId) -> StoreResult<Kin> {
+async fn read(cx: &JobContext, job: JobId) -> StoreResult<Ancestry> {
     match cx.0.extensions.get::<StepStore>().as_deref() {
-        Some(StepStore::Node(store)) => ask(&store.kin, ReadKin { job }).await,
-        _ => Ok(Kin::default()),
+        Some(StepStore::Node(store)) => call_with_retries(&store.kin, ReadAncestry { job }).await,
+        _ => Ok(Ancestry::default()),
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) enum KeyCheck {
 /// Checks whether the compensation `undo` of `step` could deadlock. `is_stored` is set if it has
 /// already been stored.
 pub(super) async fn check_compensation(
-    step: &Running<'_>,
+    step: &ActiveStep<'_>,
     undo: &JobSpec,
     is_stored: bool,
 ) -> Result<KeyCheck, JobError> {
@@ -50,7 +50,11 @@ pub(super) async fn check_compensation(
     }
 }
 
-async fn check_key(step: &Running<'_>, undo: &JobSpec, is_stored: bool) -> StoreResult<KeyCheck> {
+async fn check_key(
+    step: &ActiveStep<'_>,
+    undo: &JobSpec,
+    is_stored: bool,
+) -> StoreResult<KeyCheck> {
     let (cx, own, name) = (step.cx, &step.cx.0.job.spec, step.name);
     let is_own = (&undo.tenant, &undo.terms.serial) == (&own.tenant, &own.terms.serial);
     let Some(key) = undo.terms.serial.as_deref().filter(|_| !is_own) else {
@@ -58,11 +62,11 @@ async fn check_key(step: &Running<'_>, undo: &JobSpec, is_stored: bool) -> Store
     };
     let store = cx.0.extensions.get::<StepStore>();
     let Some(StepStore::Node(store)) = store.as_deref() else { return Ok(KeyCheck::Safe) };
-    let (mut line, mut next) = (Vec::<Kin>::new(), Some(own.id));
+    let (mut line, mut next) = (Vec::<Ancestry>::new(), Some(own.id));
     while let Some(job) = next.filter(|_| line.len() <= CHECKED_ANCESTORS_MAX) {
-        let kin = read(cx, job).await?;
-        next = kin.parent;
-        line.push(kin);
+        let ancestry = read(cx, job).await?;
+        next = ancestry.parent;
+        line.push(ancestry);
     }
     if let Some(blocked) = blocked_key(&line, undo.tenant.as_str(), key) {
         return Ok(KeyCheck::Refused(format!(
@@ -71,15 +75,15 @@ async fn check_key(step: &Running<'_>, undo: &JobSpec, is_stored: bool) -> Store
              another key, or register it in that ancestor"
         )));
     }
-    let mut descent = Descent::new(own.id, &line, key, is_stored);
+    let mut descent = DescendantSearch::new(own.id, &line, key, is_stored);
     // Only a job between this flow and the ancestor with the key can concurrently add a second key.
     let has_distant_key =
         line.iter().skip(2).any(|it| it.key.as_ref().is_some_and(|it| it.1 == key));
     let may_race = has_distant_key || descent.next_job().is_some();
     while let Some(job) = descent.next_job() {
-        let kin = read(cx, job).await?;
-        let mail = ask(&store.mailbox, ReadMailbox { job }).await?;
-        if let Some(held) = descent.visit(&kin, &mail) {
+        let ancestry = read(cx, job).await?;
+        let mail = call_with_retries(&store.mailbox, ReadMailbox { job }).await?;
+        if let Some(held) = descent.visit(&ancestry, &mail) {
             return Ok(KeyCheck::Refused(format!(
                 "the compensation of `{name}` would wait for a descendant's, which has an ancestor's \
                  serial key {held:?}, and block the key {key:?} meanwhile, which can deadlock; remove \
@@ -97,10 +101,10 @@ async fn check_undo(cx: &JobContext) -> StoreResult<bool> {
     let (job, mut line, mut has_compensations) = (cx.id(), Vec::new(), None);
     loop {
         match must_be_undone(job, &line, has_compensations) {
-            UndoCheck::NeedsKin(next) => line.push(read(cx, next).await?),
+            UndoCheck::NeedsAncestry(next) => line.push(read(cx, next).await?),
             UndoCheck::NeedsCompensations => {
                 has_compensations =
-                    Some(ask(&store.flow, ReadFlow { job }).await?.has_compensations);
+                    Some(call_with_retries(&store.flow, ReadFlow { job }).await?.has_compensations);
             }
             UndoCheck::Decided(answer) => return Ok(answer),
         }
@@ -114,7 +118,7 @@ async fn is_child(cx: &JobContext) -> StoreResult<bool> {
     loop {
         match read(cx, cx.id()).await {
             Err(error) if error.is_retryable() && checks < RESULT_CHECKS_MAX => checks += 1,
-            answer => return answer.map(|kin| kin.parent.is_some()),
+            answer => return answer.map(|ancestry| ancestry.parent.is_some()),
         }
         actix_rt::time::sleep(RESULT_CHECK_BACKOFF).await;
     }
@@ -125,7 +129,7 @@ async fn is_child(cx: &JobContext) -> StoreResult<bool> {
 /// known not to be a child.
 pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
     let is_cancelled = cx.0.steps.get().is_some_and(|it| {
-        matches!(it.journal.stopped(), Some(Stop::Cancelled)) || cx.is_cancelled()
+        matches!(it.journal.stopped(), Some(FlowStop::Cancelled)) || cx.is_cancelled()
     });
     // If the check fails, the cancellation takes effect.
     if is_cancelled
@@ -148,8 +152,10 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
             format!("failed to check whether a parent reads the job's result ({error})"),
         ),
     };
-    let stop =
-        Stop::Fault(fault, format!("{error}: {problem}; return a value that JSON can represent"));
+    let stop = FlowStop::Fault(
+        fault,
+        format!("{error}: {problem}; return a value that JSON can represent"),
+    );
     let end = stop.end();
     if let Some(mut flow) = cx.0.steps.get() {
         flow.journal.stop(stop);

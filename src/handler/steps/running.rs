@@ -8,26 +8,26 @@ use std::task::Poll;
 use std::time::Duration;
 
 use meshwork_protocol::flow::json::read_back;
-use meshwork_protocol::flow::{Circumstances, Fault, Found, Kind, StepError, Stop};
+use meshwork_protocol::flow::{Circumstances, Fault, FlowStop, StepError, StepKind, StepLookup};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::limits::WAIT_POLL_EVERY;
-use meshwork_protocol::store::mailbox::{Source, Tie};
+use meshwork_protocol::store::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::scope::Scope;
+use super::scope::StepScope;
 use super::state::{self, check, flow, now_ms, store_notes, suspension, verdict, write};
-use super::store::{Ephemeral, StepStore};
+use super::store::{HasEphemeralStore, StepStore};
 use crate::handler::{JobContext, JobError, polling};
 
 /// An active step of the handler. Dropping it before it is saved frees its name.
-pub(super) struct Running<'a> {
+pub(super) struct ActiveStep<'a> {
     pub(super) cx: &'a JobContext,
     pub(super) name: &'a str,
     /// The journal's record of the step. It is never a failure.
-    pub(super) found: Found,
-    kind: Kind,
+    pub(super) found: StepLookup,
+    kind: StepKind,
     /// Whether the step is polled as part of the handler's future, which is dropped when the
     /// attempt ends. An unsupervised step, for example in a spawned task, must return an error
     /// instead.
@@ -47,8 +47,8 @@ pub(crate) struct RenewsAttempts;
 pub(super) async fn reach<'a>(
     cx: &'a JobContext,
     name: &'a str,
-    kind: Kind,
-) -> Result<Running<'a>, JobError> {
+    kind: StepKind,
+) -> Result<ActiveStep<'a>, JobError> {
     reach_with(cx, name, kind, &[]).await
 }
 
@@ -56,28 +56,30 @@ pub(super) async fn reach<'a>(
 pub(super) async fn reach_with<'a>(
     cx: &'a JobContext,
     name: &'a str,
-    kind: Kind,
-    sources: &[Source],
-) -> Result<Running<'a>, JobError> {
-    let mut step = Running::enter(cx, name, kind)?;
+    kind: StepKind,
+    sources: &[MailSource],
+) -> Result<ActiveStep<'a>, JobError> {
+    let mut step = ActiveStep::enter(cx, name, kind)?;
     // A sleep in a race does not queue among the missed events, because an expired timeout must win
     // before the other branch starts a step.
-    if matches!(kind, Kind::Sleep(_) | Kind::Wait)
+    if matches!(kind, StepKind::Sleep(_) | StepKind::Wait)
         && step.is_supervised
-        && !Scope::is_racing(cx)
+        && !StepScope::is_racing(cx)
         && matches!(*StepStore::of_job(cx)?, StepStore::Node(_))
     {
         let flow = &mut *flow(cx);
         flow.journal.expect(name, flow.polls.maybe_ready(sources), now_ms(cx));
     }
-    step.turn().await;
+    step.wait_while_parked().await;
     let found = {
         let mut flow = flow(cx);
         let now = state::store_now(cx, &flow);
         flow.journal.take(now, name, kind)
     };
     step.found = match found {
-        Ok(Found::Failure(failure, setback)) => return Err(JobError::replayed(failure).of(setback)),
+        Ok(StepLookup::Failure(failure, observed_failure)) => {
+            return Err(JobError::replayed(failure).of(observed_failure));
+        }
         Ok(found) => found,
         Err(e @ StepError::InDoubt(_)) => return step.fault(Fault::Store, e).await,
         Err(e @ StepError::OtherKind(_)) => return step.fault(Fault::Undecodable, e).await,
@@ -92,17 +94,17 @@ pub(super) async fn reach_with<'a>(
 /// Records and returns the error for an invalid step, which has had no effect.
 pub(crate) fn refusal(cx: &JobContext, error: impl Display) -> JobError {
     let (error, within) =
-        (JobError::permanent(error), Scope::current(cx).unwrap_or_default().steps);
-    let setback = flow(cx).journal.refuse(error.message(), within);
-    error.of(setback)
+        (JobError::permanent(error), StepScope::current(cx).unwrap_or_default().steps);
+    let observed_failure = flow(cx).journal.refuse(error.message(), within);
+    error.of(observed_failure)
 }
 
-impl<'a> Running<'a> {
-    fn enter(cx: &'a JobContext, name: &'a str, kind: Kind) -> Result<Self, JobError> {
+impl<'a> ActiveStep<'a> {
+    fn enter(cx: &'a JobContext, name: &'a str, kind: StepKind) -> Result<Self, JobError> {
         StepStore::of_job(cx)?;
         polling::attribute(None);
         verdict(cx).map_or(Ok(()), Err)?;
-        let scope = Scope::current(cx);
+        let scope = StepScope::current(cx);
         let is_supervised = scope.is_some();
         let entered = {
             let mut flow = flow(cx);
@@ -113,7 +115,7 @@ impl<'a> Running<'a> {
         Ok(Self {
             cx,
             name,
-            found: Found::New,
+            found: StepLookup::New,
             kind,
             is_supervised,
             is_announced: false,
@@ -122,7 +124,7 @@ impl<'a> Running<'a> {
     }
 
     /// Waits while the step is parked.
-    async fn turn(&self) {
+    async fn wait_while_parked(&self) {
         poll_fn(|task| {
             let mut flow = flow(self.cx);
             if !flow.journal.branches.is_parked(self.name) {
@@ -137,7 +139,7 @@ impl<'a> Running<'a> {
     /// Checks that the flow may start the step, and stores the pending notes.
     async fn begin(&mut self) -> Result<(), JobError> {
         self.admit().await?;
-        if self.kind == Kind::Undoable {
+        if self.kind == StepKind::Undoable {
             flow(self.cx).journal.begin_undoable(self.name);
             self.is_announced = true;
         }
@@ -145,14 +147,17 @@ impl<'a> Running<'a> {
         // The store may have reported a cancellation.
         self.admit().await?;
         self.is_announced = false;
-        self.began_ms = matches!(self.kind, Kind::Work | Kind::Undoable).then(|| now_ms(self.cx));
+        self.began_ms =
+            matches!(self.kind, StepKind::Work | StepKind::Undoable).then(|| now_ms(self.cx));
         Ok(())
     }
 
     async fn admit(&self) -> Result<(), JobError> {
         let cx = self.cx;
-        let can_resume =
-            || !cx.0.job.spec.terms.at_most_once && cx.0.extensions.get::<Ephemeral>().is_none();
+        let can_resume = || {
+            !cx.0.job.spec.terms.at_most_once
+                && cx.0.extensions.get::<HasEphemeralStore>().is_none()
+        };
         let circumstances = Circumstances {
             is_cancelled: cx.is_cancelled(),
             // Stopping a step in another task would cut the handler's own steps short.
@@ -186,13 +191,13 @@ impl<'a> Running<'a> {
             let is_retry = fault == Fault::Store;
             return Err(if is_retry { JobError::retry(error) } else { refusal(self.cx, error) });
         }
-        flow(self.cx).journal.suspects.blame(self.name);
-        flow(self.cx).journal.stop(Stop::Fault(fault, error.to_string()));
+        flow(self.cx).journal.failed_steps.blame(self.name);
+        flow(self.cx).journal.stop(FlowStop::Fault(fault, error.to_string()));
         self.block().await
     }
 
     pub(super) fn stored(&self) -> Option<&Arc<str>> {
-        if let Found::Result(json) = &self.found { Some(json) } else { None }
+        if let StepLookup::Result(json) = &self.found { Some(json) } else { None }
     }
 
     /// Returns the result that an earlier attempt has stored.
@@ -222,7 +227,7 @@ impl<'a> Running<'a> {
         if let Some(output) = self.cx.0.steps.output.get() {
             output.change(|writer| writer.begin_step(self.name));
         }
-        let returned = Scope::of_step(self.cx, self.name).enter(work).await;
+        let returned = StepScope::of_step(self.cx, self.name).enter(work).await;
         let is_spoiled = flow(self.cx).journal.branches.is_spoiled(self.name);
         if is_spoiled {
             return self.block().await;
@@ -244,14 +249,14 @@ impl<'a> Running<'a> {
         if flow.verdict.is_some() {
             return error;
         }
-        if self.kind == Kind::Undoable {
+        if self.kind == StepKind::Undoable {
             flow.journal.abort_undoable(self.name);
         }
-        let setback = flow.journal.fail(self.name, error.failure(), error.origin());
+        let observed_failure = flow.journal.fail(self.name, error.failure(), error.origin());
         if let Some(ran_ms) = self.ran_ms() {
             flow.journal.time_failure(now_ms(self.cx), ran_ms);
         }
-        error.of(setback)
+        error.of(observed_failure)
     }
 
     /// Serializes a result and reserves room for it. Returns the JSON text, and the value that later
@@ -276,7 +281,12 @@ impl<'a> Running<'a> {
 
     /// Stores `value` as the step's result, together with `jobs`. Returns the value as later
     /// attempts will decode it.
-    pub(super) async fn save<T>(&self, value: T, jobs: Vec<NewJob>, tie: Tie) -> Result<T, JobError>
+    pub(super) async fn save<T>(
+        &self,
+        value: T,
+        jobs: Vec<NewJob>,
+        tie: ChildKind,
+    ) -> Result<T, JobError>
     where
         T: Serialize + DeserializeOwned,
     {
@@ -288,7 +298,7 @@ impl<'a> Running<'a> {
         &self,
         value: T,
         jobs: Vec<NewJob>,
-        tie: Tie,
+        tie: ChildKind,
     ) -> Result<T, JobError>
     where
         T: Serialize + DeserializeOwned,
@@ -297,7 +307,12 @@ impl<'a> Running<'a> {
             Ok(encoded) => encoded,
             Err(error) => return self.fault(Fault::Mistake, error).await,
         };
-        self.send(SaveStep { jobs, tie, ..self.request(StepValue::Result(json.clone())) }).await?;
+        self.send(SaveStep {
+            jobs,
+            child_kind: tie,
+            ..self.request(StepValue::Result(json.clone()))
+        })
+        .await?;
         self.renew(json).await;
         Ok(value)
     }
@@ -344,9 +359,9 @@ impl<'a> Running<'a> {
 
     /// Notes that the handler gets the step's result now. The argument is set if the result is an
     /// observed failure.
-    pub(super) fn pass(&self, setback: Option<usize>) {
+    pub(super) fn pass(&self, observed_failure: Option<usize>) {
         flow(self.cx).journal.pass(self.name);
-        polling::attribute(setback);
+        polling::attribute(observed_failure);
     }
 
     /// Waits for the rest of a sleep, or until a wait should be polled again. Usually the handler is
@@ -354,10 +369,10 @@ impl<'a> Running<'a> {
     pub(super) async fn pause(&self, left: Duration) -> Result<(), JobError> {
         {
             let flow = &mut *flow(self.cx);
-            let (now, is_racing) = (flow.now(), Scope::is_racing(self.cx));
+            let (now, is_racing) = (flow.now(), StepScope::is_racing(self.cx));
             flow.journal.wait(now, self.name, left, is_racing);
             // The event of a wait may depend on another step.
-            let may_suspend = || self.kind != Kind::Wait || flow.journal.branches.is_idle();
+            let may_suspend = || self.kind != StepKind::Wait || flow.journal.branches.is_idle();
             if !self.is_supervised
                 && may_suspend()
                 && let Some((reason, delay)) = suspension(self.cx, flow)
@@ -368,7 +383,7 @@ impl<'a> Running<'a> {
             }
         }
         if self.is_supervised {
-            self.turn().await;
+            self.wait_while_parked().await;
         } else {
             actix_rt::time::sleep(left.min(WAIT_POLL_EVERY)).await;
             verdict(self.cx).map_or(Ok(()), Err)?;
@@ -377,7 +392,7 @@ impl<'a> Running<'a> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for ActiveStep<'_> {
     fn drop(&mut self) {
         let mut flow = flow(self.cx);
         let now = flow.now();

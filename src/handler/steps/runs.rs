@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Job, UntypedEnqueue};
 use meshwork_protocol::flow::json::read_back;
-use meshwork_protocol::flow::{DEADLINE_STEP, Kind, Stop};
+use meshwork_protocol::flow::{DEADLINE_STEP, FlowStop, StepKind};
 use meshwork_protocol::time::micros;
 
 use super::running::{reach, refusal};
@@ -72,8 +72,8 @@ impl JobContext {
         if let Some((_, problem)) = problems.iter().find(|(applies, _)| *applies) {
             return Err(refuse(problem));
         }
-        let step = reach(self, "(continue)", Kind::Continue).await?;
-        flow(self).journal.stop(Stop::Continue(arguments));
+        let step = reach(self, "(continue)", StepKind::Continue).await?;
+        flow(self).journal.stop(FlowStop::Continue(arguments));
         step.block().await
     }
 

@@ -6,11 +6,11 @@ use tokio::task::futures::TaskLocalFuture;
 
 use crate::handler::JobContext;
 
-tokio::task_local!(static SCOPE: Scope);
+tokio::task_local!(static SCOPE: StepScope);
 
 /// The position of a future in its handler. The default is outside of any handler.
 #[derive(Clone, Default)]
-pub(super) struct Scope {
+pub(super) struct StepScope {
     /// Identifies the attempt by the address of its journal, because a handler may call another
     /// handler with a test context.
     attempt: usize,
@@ -22,7 +22,7 @@ pub(super) struct Scope {
     commits_itself: bool,
 }
 
-impl Scope {
+impl StepScope {
     pub(super) fn of_handler(cx: &JobContext) -> Self {
         Self { attempt: Arc::as_ptr(&cx.0.steps).addr(), ..Self::default() }
     }

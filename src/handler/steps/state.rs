@@ -4,14 +4,14 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use meshwork_actors::jobs::steps::{FlowState, Write};
-use meshwork_actors::store::notices::Mailroom;
-use meshwork_protocol::flow::{Journal, Question, Stop};
+use meshwork_actors::jobs::steps::{FlowState, StepWrite};
+use meshwork_actors::store::notices::MailRouter;
+use meshwork_protocol::flow::{EventTimesQuery, FlowStop, Journal};
 use meshwork_protocol::store::runs::StoredFlow;
 use meshwork_protocol::store::{SaveStep, Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 
-use super::store::{NodeFlows, StepStore, UnderTest, ask};
+use super::store::{NodeFlows, StepStore, UnderTest, call_with_retries};
 use crate::handler::{JobContext, JobError};
 
 /// Locks the attempt's flow state, and creates an empty one if needed. Any stored steps were loaded
@@ -46,10 +46,10 @@ pub(super) fn store_now(cx: &JobContext, flow: &FlowState) -> Instant {
 
 /// Ends an attempt with the journal's stop reason, and returns the corresponding error.
 pub(super) fn stop(flow: &mut FlowState) -> JobError {
-    let stop = flow.journal.stopped().unwrap_or(&Stop::Draining);
+    let stop = flow.journal.stopped().unwrap_or(&FlowStop::Draining);
     let end = stop.end();
     let error = JobError::of_end(&end).expect("no stop is a success");
-    if !matches!(stop, Stop::Fault(..)) {
+    if !matches!(stop, FlowStop::Fault(..)) {
         flow.verdict = Some(end);
     }
     error
@@ -57,27 +57,29 @@ pub(super) fn stop(flow: &mut FlowState) -> JobError {
 
 /// Subscribes to the store's hints for the job. Returns `false` if the store sends none.
 pub(super) fn subscribe(cx: &JobContext) -> bool {
-    let Some(mailroom) = cx.0.extensions.get::<Mailroom>() else { return false };
+    let Some(mailroom) = cx.0.extensions.get::<MailRouter>() else { return false };
     flow(cx).hints.get_or_insert_with(|| mailroom.subscribe(cx.id()));
     true
 }
 
 /// Reads the times of the events that the flow has missed. If the read fails, the flow starts no
 /// further step.
-pub(super) async fn read_events(cx: &JobContext, question: Question) {
+pub(super) async fn read_events(cx: &JobContext, question: EventTimesQuery) {
     let events = match cx.0.extensions.get::<StepStore>().as_deref() {
-        Some(StepStore::Node(store)) => ask(&store.read_events, question.request(cx.id())).await,
+        Some(StepStore::Node(store)) => {
+            call_with_retries(&store.read_events, question.request(cx.id())).await
+        }
         _ => Ok(Default::default()),
     };
-    flow(cx).journal.learn(question, events);
+    flow(cx).journal.record_event_times(question, events);
 }
 
 /// Prepares a write that the attempt completes even if the handler drops its step.
-pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> Write {
+pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> StepWrite {
     let store = cx.0.extensions.get::<StepStore>().expect("the first step has checked it");
     let attempt = cx.0.job.attempt;
     let write = match cx.0.extensions.get::<NodeFlows>().filter(|_| step.may_claim()) {
-        Some(node) => async move { ask(&node.deque, step).await }.boxed().shared(),
+        Some(node) => async move { call_with_retries(&node.deque, step).await }.boxed().shared(),
         None => async move { store.save(attempt, step).await }.boxed().shared(),
     };
     flow.writes.retain(|earlier| earlier.peek().is_none());
@@ -89,7 +91,7 @@ pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> Wr
 /// outcome is unknown.
 pub(super) fn check(cx: &JobContext, answer: StoreResult<Saved>) -> Result<Saved, String> {
     if matches!(answer, Ok(Saved::Last | Saved::Cancelled)) {
-        flow(cx).journal.stop(Stop::Cancelled);
+        flow(cx).journal.stop(FlowStop::Cancelled);
     }
     match answer.map_err(|error| error.to_string())? {
         Saved::NotOwner => Err("this attempt no longer owns the job".into()),
@@ -107,7 +109,7 @@ pub(super) async fn store_notes(cx: &JobContext) -> Result<(), String> {
             check(cx, latest.clone().await)?;
         }
         let flow = &mut *flow(cx);
-        let is_stored = |it: &Write| matches!(it.peek(), Some(Ok(Saved::Stored | Saved::Last)));
+        let is_stored = |it: &StepWrite| matches!(it.peek(), Some(Ok(Saved::Stored | Saved::Last)));
         if flow.notes.as_ref().is_none_or(is_stored) {
             let Some(batch) = flow.journal.next_batch(cx.0.job.claim(), needed) else {
                 return Ok(());

@@ -45,7 +45,7 @@ pub(crate) struct UnderTest;
 
 /// Marks the attempts of a node whose store does not outlive it, so that no flow could resume after
 /// a drain.
-pub(crate) struct Ephemeral;
+pub(crate) struct HasEphemeralStore;
 
 impl StepStore {
     pub(crate) fn of(store: &StoreHandle) -> Self {
@@ -53,7 +53,7 @@ impl StepStore {
     }
 
     pub(super) fn of_job(cx: &JobContext) -> Result<Arc<Self>, JobError> {
-        if cx.0.seat.is_some() {
+        if cx.0.chunk_position.is_some() {
             return Err(JobError::permanent(
                 "a batch handler or a durable actor cannot have steps; enqueue a job that has them",
             ));
@@ -79,7 +79,8 @@ impl StepStore {
             Self::Node(store) if job.has_steps => {
                 known = node.map_or(known, |node| lock(&node.cache).take(job));
                 loop {
-                    let changes = ask(&store.resume_flow, known.request(job.spec.id)).await?;
+                    let changes =
+                        call_with_retries(&store.resume_flow, known.request(job.spec.id)).await?;
                     if known.update(job.token, changes) {
                         break;
                     }
@@ -96,7 +97,7 @@ impl StepStore {
     /// Stores a step. A test context discards the step's jobs.
     pub(super) async fn save(&self, attempt: u32, step: SaveStep) -> StoreResult<Saved> {
         match (self, &step.value) {
-            (Self::Node(store), _) => ask(&store.save_step, step).await,
+            (Self::Node(store), _) => call_with_retries(&store.save_step, step).await,
             (Self::Test(_), StepValue::Wait { .. }) => Err(no_mailbox()),
             (Self::Test(flow), value) => {
                 let (result, wakes_in_ms) =
@@ -111,7 +112,7 @@ impl StepStore {
 
     pub(super) async fn continue_flow(&self, request: Continue) -> StoreResult<Continued> {
         match self {
-            Self::Node(store) => ask(&store.continue_flow, request).await,
+            Self::Node(store) => call_with_retries(&store.continue_flow, request).await,
             Self::Test(flow) => {
                 let (flow, run) = (&mut *lock(flow), request.run + 1);
                 (flow.run, flow.fresh_run, flow.steps) = (run, run, Vec::new());
@@ -122,7 +123,8 @@ impl StepStore {
 
     pub(super) async fn signal(&self, post: PostSignal) -> Result<(), SignalError> {
         let Self::Node(store) = self else { return Err(no_mailbox().into()) };
-        SignalError::check(ask(&store.signal, post.clone()).await?, &post.to).map(drop)
+        SignalError::check(call_with_retries(&store.signal, post.clone()).await?, &post.to)
+            .map(drop)
     }
 }
 
@@ -135,7 +137,7 @@ fn no_mailbox() -> StoreError {
 }
 
 /// Sends an idempotent request, and repeats it after a retryable error.
-pub(crate) async fn ask<R: Request + Clone>(
+pub(crate) async fn call_with_retries<R: Request + Clone>(
     store: &Recipient<Call<R>>,
     request: R,
 ) -> StoreResult<R::Response> {

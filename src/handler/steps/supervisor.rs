@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use futures_util::future::maybe_done;
-use meshwork_actors::jobs::messages::Slots;
+use meshwork_actors::jobs::messages::SlotsHandle;
 use meshwork_actors::runtime::throttle::Throttle;
-use meshwork_protocol::flow::{Idle, Next, Sight, Stay, Stop};
+use meshwork_protocol::flow::{BranchAction, FlowStop, Idle, OutsideAwaits, ResidencyPlan};
 use meshwork_protocol::store::limits::{HIDDEN_GRACE, RESIDENCY};
 use meshwork_protocol::time::Instant;
 
-use super::bell::Bell;
-use super::scope::Scope;
+use super::bell::FlagWaker;
+use super::scope::StepScope;
 use super::state::{self, flow, is_under_test, store_now, verdict};
 use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError, polling};
@@ -32,15 +32,17 @@ pub(crate) async fn supervise<T>(
     handler: impl Future<Output = Result<T, JobError>> + Unpin,
 ) -> Result<T, JobError> {
     let returned = {
-        let mut handler = pin!(maybe_done(Scope::of_handler(&cx).enter(handler)));
+        let mut handler = pin!(maybe_done(StepScope::of_handler(&cx).enter(handler)));
         let is_flow = poll_fn(|task| match polling::scope(false, || handler.as_mut().poll(task)) {
             Poll::Ready(()) => Poll::Ready(false),
             Poll::Pending if cx.0.steps.get().is_some() => Poll::Ready(true),
             Poll::Pending => Poll::Pending,
         });
         if is_flow.await {
-            Box::pin(Supervisor { cx: &cx, handler: handler.as_mut(), bell: Bell::new() }.run())
-                .await;
+            Box::pin(
+                Supervisor { cx: &cx, handler: handler.as_mut(), flag: FlagWaker::new() }.run(),
+            )
+            .await;
         }
         handler.take_output()
     };
@@ -70,7 +72,7 @@ fn overrule(cx: &JobContext, error: Option<&JobError>) -> Option<JobError> {
     if flow.verdict.is_none() {
         flow.journal.check_replay(false);
     }
-    if matches!(flow.journal.stopped(), Some(Stop::Fault(..))) {
+    if matches!(flow.journal.stopped(), Some(FlowStop::Fault(..))) {
         flow.verdict = None;
         return Some(state::stop(&mut flow));
     }
@@ -80,18 +82,18 @@ fn overrule(cx: &JobContext, error: Option<&JobError>) -> Option<JobError> {
 struct Supervisor<'a> {
     cx: &'a JobContext,
     handler: Pin<&'a mut dyn Future<Output = ()>>,
-    bell: Arc<Bell>,
+    flag: Arc<FlagWaker>,
 }
 
 impl Supervisor<'_> {
     /// Runs until the handler has returned or has to be dropped.
     async fn run(mut self) {
         let cx = self.cx;
-        flow(cx).supervisor = Some(self.bell.clone().into());
+        flow(cx).supervisor = Some(self.flag.clone().into());
         while let Some(next) = self.settle().await {
             match next {
-                Next::Stop => return drop(state::stop(&mut flow(cx))),
-                Next::Idle => {
+                BranchAction::Stop => return drop(state::stop(&mut flow(cx))),
+                BranchAction::Idle => {
                     if self.idle().await.is_none() {
                         return;
                     }
@@ -102,33 +104,35 @@ impl Supervisor<'_> {
     }
 
     /// Polls the handler until no step can be released. Returns `None` if the attempt is over.
-    async fn settle(&mut self) -> Option<Next> {
+    async fn settle(&mut self) -> Option<BranchAction> {
         let mut yields = 0;
         loop {
-            self.poll(&self.bell.clone(), false)?;
+            self.poll(&self.flag.clone(), false)?;
             yields += 1;
-            if !self.bell.is_rung() || yields >= YIELDS_MAX {
+            if !self.flag.is_woken() || yields >= YIELDS_MAX {
                 let now = flow(self.cx).now();
                 let next = flow(self.cx).journal.branches.advance(now);
                 match next {
-                    Next::Release(steps) => self.wake(&steps),
-                    Next::Ask(question) => state::read_events(self.cx, question).await,
+                    BranchAction::Release(steps) => self.wake(&steps),
+                    BranchAction::ReadEventTimes(question) => {
+                        state::read_events(self.cx, question).await
+                    }
                     next => return Some(next),
                 }
                 yields = 0;
             }
-            Bell::yield_now().await;
+            FlagWaker::yield_now().await;
         }
     }
 
     /// Polls the handler once. Returns `None` if the attempt is over.
-    fn poll(&mut self, bell: &Arc<Bell>, is_probe: bool) -> Option<()> {
+    fn poll(&mut self, flag: &Arc<FlagWaker>, is_probe: bool) -> Option<()> {
         // A step in another task may have ended the attempt.
         if verdict(self.cx).is_some() {
             return None;
         }
-        bell.reset();
-        let waker = Waker::from(bell.clone());
+        flag.reset();
+        let waker = Waker::from(flag.clone());
         let poll = || self.handler.as_mut().poll(&mut Context::from_waker(&waker));
         polling::scope(is_probe, poll).is_pending().then_some(())
     }
@@ -145,18 +149,18 @@ impl Supervisor<'_> {
     /// A pending future keeps a clone of the waker that it was last polled with. This method
     /// therefore polls the handler with a new waker, and counts its clones. `FuturesUnordered`
     /// keeps one clone for all its futures, and drops it when one of them is woken.
-    fn probe(&mut self) -> Option<Sight> {
-        let probe = self.bell.relay();
+    fn probe(&mut self) -> Option<OutsideAwaits> {
+        let probe = self.flag.relay();
         self.poll(&probe, true)?;
-        let has_woken_itself = probe.is_rung();
+        let has_woken_itself = probe.is_woken();
         let mut parked = std::mem::take(&mut flow(self.cx).parked);
         parked.retain(|_, waker| !probe.is(waker));
         let is_hidden = !parked.is_empty();
         parked.into_values().for_each(Waker::wake);
         Some(match is_hidden {
-            _ if has_woken_itself || Arc::strong_count(&probe) > 1 => Sight::Foreign,
-            true => Sight::Hidden,
-            false => Sight::Clear,
+            _ if has_woken_itself || Arc::strong_count(&probe) > 1 => OutsideAwaits::Present,
+            true => OutsideAwaits::Hidden,
+            false => OutsideAwaits::Absent,
         })
     }
 
@@ -165,21 +169,24 @@ impl Supervisor<'_> {
     async fn idle(&mut self) -> Option<()> {
         let cx = self.cx;
         let moves = flow(cx).journal.branches.moves();
-        let sight = self.probe()?;
+        let outside_awaits = self.probe()?;
         // Polling again also restores the parked steps' wakers, which the probe has taken.
-        if self.settle().await? != Next::Idle || flow(cx).journal.branches.moves() != moves {
+        if self.settle().await? != BranchAction::Idle || flow(cx).journal.branches.moves() != moves
+        {
             return Some(());
         }
         let (idle, mut stay) = {
             let (flow, is_stopping) = (flow(cx), cx.is_cancelled() || cx.is_shutting_down());
             let (limit, has_hints) = (cx.0.steps.limit(), flow.hints.is_some());
-            let idle = Idle { sight, limit, is_stopping, has_hints };
+            let idle = Idle { outside_awaits, limit, is_stopping, has_hints };
             (idle, flow.journal.branches.stay(flow.now(), idle))
         };
-        if let Some(stay) = stay.as_mut().filter(|_| sight == Sight::Hidden && is_under_test(cx)) {
-            stay.patience = stay.patience.saturating_sub(HIDDEN_GRACE - RESIDENCY);
+        if let Some(stay) =
+            stay.as_mut().filter(|_| outside_awaits == OutsideAwaits::Hidden && is_under_test(cx))
+        {
+            stay.timeout = stay.timeout.saturating_sub(HIDDEN_GRACE - RESIDENCY);
         }
-        let goes_on = match stay.filter(|it| !it.patience.is_zero()) {
+        let goes_on = match stay.filter(|it| !it.timeout.is_zero()) {
             Some(stay) => self.linger(stay).await,
             None => self.poll_postponed(),
         };
@@ -191,9 +198,9 @@ impl Supervisor<'_> {
     }
 
     /// Waits for an event, if possible without a slot. Returns `true` if the handler can be polled.
-    async fn linger(&self, stay: Stay) -> bool {
-        let (claim, event) = (self.cx.0.job.claim(), self.wait(Some(stay.patience), stay.polls));
-        match self.slots().zip(stay.slot_patience) {
+    async fn linger(&self, stay: ResidencyPlan) -> bool {
+        let (claim, event) = (self.cx.0.job.claim(), self.wait(Some(stay.timeout), stay.polls));
+        match self.slots().zip(stay.slot_timeout) {
             Some((slots, limit)) if slots.release(claim).await => {
                 event.await && timeout(limit, slots.acquire(claim)).await == Ok(true)
             }
@@ -204,22 +211,22 @@ impl Supervisor<'_> {
     /// Wakes the waits that have postponed their first poll. Returns `true` if the handler has to
     /// be polled.
     fn poll_postponed(&self) -> bool {
-        let roused = {
+        let woken = {
             let flow = &mut *flow(self.cx);
             let (now, hints) = (flow.now(), flow.polls.take_postponed());
             if hints.is_empty() {
                 return false;
             }
             hints.into_iter().for_each(|digest| flow.hint(digest));
-            flow.journal.branches.rouse(now, false)
+            flow.journal.branches.wake_due(now, false)
         };
-        self.wake(&roused);
-        !roused.is_empty()
+        self.wake(&woken);
+        !woken.is_empty()
     }
 
     /// Returns the handle that releases and reacquires the flow's slot, if the flow can wait
     /// without one.
-    fn slots(&self) -> Option<Arc<Slots>> {
+    fn slots(&self) -> Option<Arc<SlotsHandle>> {
         #[cfg(feature = "postgres")]
         if self.cx.transaction().is_some() {
             return None;
@@ -232,19 +239,19 @@ impl Supervisor<'_> {
     async fn wait(&self, limit: Option<Duration>, polls: bool) -> bool {
         let rest = {
             let flow = flow(self.cx);
-            flow.journal.branches.rest(flow.now(), polls)
+            flow.journal.branches.time_until_wake(flow.now(), polls)
         };
         let event = poll_fn(|task| {
-            let roused = {
+            let woken = {
                 let flow = &mut *flow(self.cx);
                 while let Some(digest) = flow.hints.as_mut().and_then(|it| it.take(task)) {
                     flow.hint(digest);
                 }
                 let now = flow.now();
-                flow.journal.branches.rouse(now, polls)
+                flow.journal.branches.wake_due(now, polls)
             };
-            self.wake(&roused);
-            if roused.is_empty() { self.bell.poll_rung(task) } else { Poll::Ready(()) }
+            self.wake(&woken);
+            if woken.is_empty() { self.flag.poll_woken(task) } else { Poll::Ready(()) }
         });
         // Create no timer for a handler without sleeps, so that it can be tested without a runtime.
         let Some(first) = limit.into_iter().chain(rest).min() else {
@@ -273,17 +280,17 @@ impl Drop for Supervisor<'_> {
     }
 }
 
-fn warn_of(dropped: Sight) {
+fn warn_of(dropped: OutsideAwaits) {
     // Throttle the warning about hidden branches, because most of those joins await only steps.
     thread_local!(static HIDDEN: (Throttle, std::time::Instant) = (Throttle::default(), std::time::Instant::now()));
 
-    if dropped == Sight::Foreign {
+    if dropped == OutsideAwaits::Present {
         tracing::warn!(
             runbook = "docs/RUNBOOK.md#dropped-branch",
             "a flow was suspended while one of its branches awaited something outside a step; \
              that branch begins again when the flow resumes",
         );
-    } else if dropped == Sight::Hidden
+    } else if dropped == OutsideAwaits::Hidden
         && let Some(suppressed) =
             HIDDEN.with(|(it, since)| it.admit(Instant::ZERO + since.elapsed()))
     {

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meshwork_actors::store::postgres::{CommitError, Transactions, step_parameter};
-use meshwork_protocol::flow::{Fault, Kind};
+use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::store::{ReadSteps, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::running::{Running, reach, refusal};
-use super::scope::Scope;
+use super::running::{ActiveStep, reach, refusal};
+use super::scope::StepScope;
 use super::state::is_under_test;
-use super::store::{StepStore, ask};
+use super::store::{StepStore, call_with_retries};
 use crate::handler::transaction::PgTransaction;
 use crate::handler::{JobContext, JobError};
 
@@ -58,7 +58,7 @@ impl JobContext {
         name: &str,
         work: impl AsyncFnOnce(PgTransaction) -> Result<T, JobError>,
     ) -> Result<T, JobError> {
-        let running = reach(self, name, Kind::Work).await?;
+        let running = reach(self, name, StepKind::Work).await?;
         if let Some(json) = running.stored() {
             return running.replay(json).await;
         }
@@ -147,7 +147,7 @@ impl JobContext {
         name: &str,
         work: impl AsyncFnOnce(StepRecorder<'_>) -> Result<StepStatement<T>, JobError>,
     ) -> Result<T, JobError> {
-        let running = reach(self, name, Kind::Work).await?;
+        let running = reach(self, name, StepKind::Work).await?;
         if let Some(json) = running.stored() {
             return running.replay(json).await;
         }
@@ -161,7 +161,7 @@ impl JobContext {
         let transact = async {
             running.store_output().await?;
             let recorder = StepRecorder { running: &running, sql: &sql, has_statement };
-            match Scope::of_own_transaction().enter(work(recorder)).await {
+            match StepScope::of_own_transaction().enter(work(recorder)).await {
                 // The reply to the commit may have been lost.
                 Err(error)
                     if has_statement.load(Ordering::Relaxed)
@@ -188,7 +188,7 @@ impl JobContext {
 
 /// Completes a committed step. The step is sent to the store again, which changes nothing but
 /// reveals a cancellation.
-async fn finish(step: &Running<'_>, json: Arc<str>) -> Result<(), JobError> {
+async fn finish(step: &ActiveStep<'_>, json: Arc<str>) -> Result<(), JobError> {
     step.send(step.request(StepValue::Result(json.clone()))).await?;
     step.renew(json).await;
     step.pass(None);
@@ -196,10 +196,12 @@ async fn finish(step: &Running<'_>, json: Arc<str>) -> Result<(), JobError> {
 }
 
 /// Returns the result that the handler's own transaction has stored for a step.
-async fn committed(step: &Running<'_>) -> Result<Option<Arc<str>>, JobError> {
+async fn committed(step: &ActiveStep<'_>) -> Result<Option<Arc<str>>, JobError> {
     let (store, name) = (StepStore::of_job(step.cx)?, step.name);
     let StepStore::Node(store) = &*store else { return Ok(None) };
-    match ask(&store.steps, ReadSteps { job: step.cx.id(), only: Some(name.into()) }).await {
+    match call_with_retries(&store.steps, ReadSteps { job: step.cx.id(), only: Some(name.into()) })
+        .await
+    {
         Ok(mut steps) => Ok(steps.pop().and_then(|step| step.result)),
         Err(error) => {
             let error = format!("failed to check that the step `{name}` was committed: {error}");
@@ -222,7 +224,7 @@ fn needs_postgres(cx: &JobContext, name: &str) -> JobError {
 ///
 /// See [`JobContext::step_in_own_transaction`] for an example.
 pub struct StepRecorder<'a> {
-    running: &'a Running<'a>,
+    running: &'a ActiveStep<'a>,
     sql: &'a str,
     has_statement: &'a AtomicBool,
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::flow::undecodable::{
-    Undecodable, undecodable_delay, undecodable_patience, undecodable_step,
+    Undecodable, undecodable_delay, undecodable_step, undecodable_timeout,
 };
 use meshwork_protocol::job::{AttemptEnd, Claim};
-use meshwork_protocol::store::mailbox::{PeekSignals, Source};
+use meshwork_protocol::store::mailbox::{MailSource, PeekSignals};
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
 use serde_json::value::RawValue;
 
@@ -22,7 +22,7 @@ use crate::handler::JobContext;
 /// run it. `malformed` has the sources of the signals that did not decode.
 pub(super) async fn pass_on(
     cx: &JobContext,
-    malformed: &[Source],
+    malformed: &[MailSource],
     error: &str,
 ) -> Option<AttemptEnd> {
     let job = &cx.0.job;
@@ -36,17 +36,17 @@ pub(super) async fn pass_on(
     } else {
         Undecodable::Signal
     };
-    let patience = undecodable_patience(&job.spec, what);
+    let timeout = undecodable_timeout(&job.spec, what);
     // If the store fails, assume that the full timeout remains.
-    let left = time_left(store, job.claim(), what, patience).await.unwrap_or(patience);
-    let delay = undecodable_delay(what, patience, left)?;
+    let left = time_left(store, job.claim(), what, timeout).await.unwrap_or(timeout);
+    let delay = undecodable_delay(what, timeout, left)?;
     let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
     Some(AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay })
 }
 
 /// Returns `true` if a rejected signal from one of these sources is followed by an unread signal
 /// that decodes.
-async fn has_correction(cx: &JobContext, store: &StoreHandle, malformed: &[Source]) -> bool {
+async fn has_correction(cx: &JobContext, store: &StoreHandle, malformed: &[MailSource]) -> bool {
     for source in malformed {
         let check = flow(cx).rejected.iter().rfind(|it| it.0 == *source).map(|it| it.1);
         let Some(check) = check else { continue };
@@ -64,7 +64,7 @@ async fn time_left(
     store: &StoreHandle,
     claim: Claim,
     what: Undecodable,
-    patience: Duration,
+    timeout: Duration,
 ) -> StoreResult<Duration> {
     let steps = store.call(ReadSteps::all(claim.job)).await?;
     let name = undecodable_step(&steps, what);
@@ -78,6 +78,6 @@ async fn time_left(
         runbook = "docs/RUNBOOK.md#undecodable-job",
         "failed to decode a job's arguments or steps; leaving the job to other nodes",
     );
-    let deadline = StepValue::SleepMs(patience.as_secs() * 1_000);
-    store.call(SaveStep::new(claim, &name, deadline)).await.map(|_| patience)
+    let deadline = StepValue::SleepMs(timeout.as_secs() * 1_000);
+    store.call(SaveStep::new(claim, &name, deadline)).await.map(|_| timeout)
 }

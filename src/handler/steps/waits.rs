@@ -7,37 +7,40 @@ use std::time::Duration;
 use meshwork_actors::jobs::steps::DecodeCheck;
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
-use meshwork_protocol::flow::{Fault, Kind};
+use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::id::SignalName;
 use meshwork_protocol::store::limits::WAIT_SNOOZE;
-use meshwork_protocol::store::mailbox::{Arrival, Source, Tie, read_outcome};
+use meshwork_protocol::store::mailbox::{Arrival, ChildKind, MailSource, read_outcome};
 use meshwork_protocol::store::{Saved, StepValue};
 use meshwork_protocol::time::micros;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::family::{Child, Children};
-use super::running::{Running, reach, reach_with, refusal};
-use super::scope::Scope;
+use super::running::{ActiveStep, reach, reach_with, refusal};
+use super::scope::StepScope;
 use super::state::{flow, store_now, subscribe};
 use super::store::StepStore;
 use crate::handler::{JobContext, JobError};
 use crate::outcome::Outcome;
 
-type Choice<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + 'a>;
-type SendChoice<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + Send + 'a>;
+type EventMapper<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + 'a>;
+type SendEventMapper<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + Send + 'a>;
 
 /// A source that a wait lists, and the function that checks whether its values decode.
 #[derive(Clone)]
-struct Event {
-    source: Result<Source, String>,
+struct AwaitedEvent {
+    source: Result<MailSource, String>,
     check: DecodeCheck,
 }
 
-impl Event {
+impl AwaitedEvent {
     fn signal<S: Signal>() -> Self {
         let name = SignalName::new(S::NAME).map_err(|e| format!("signal name: {e}"));
-        Self { source: name.map(|it| Source::signal(&it)), check: |it| signal::<S>(it).map(drop) }
+        Self {
+            source: name.map(|it| MailSource::signal(&it)),
+            check: |it| signal::<S>(it).map(drop),
+        }
     }
 
     fn outcomes<J: Job>(children: &Children<J>) -> Self {
@@ -73,7 +76,7 @@ impl Event {
 /// ```
 #[must_use = "pass it to JobContext::first_of"]
 pub struct FirstOf<'a, T> {
-    choices: Vec<(Event, Choice<'a, T>)>,
+    choices: Vec<(AwaitedEvent, EventMapper<'a, T>)>,
     timeout: Option<(Duration, T)>,
 }
 
@@ -85,7 +88,7 @@ impl<'a, T> FirstOf<'a, T> {
 
     /// Adds the arrival of a signal.
     pub fn signal<S: Signal>(mut self, then: impl FnOnce(S) -> T + 'a) -> Self {
-        self.choices.push((Event::signal::<S>(), Box::new(|it| signal(it).map(then))));
+        self.choices.push((AwaitedEvent::signal::<S>(), Box::new(|it| signal(it).map(then))));
         self
     }
 
@@ -96,7 +99,7 @@ impl<'a, T> FirstOf<'a, T> {
         then: impl FnOnce(Outcome<J::Output>) -> T + 'a,
     ) -> Self {
         let choice = |values: &[&RawValue]| outcome(only(values)?).map(then);
-        self.choices.push((Event::outcomes(&child.0), Box::new(choice)));
+        self.choices.push((AwaitedEvent::outcomes(&child.0), Box::new(choice)));
         self
     }
 
@@ -106,7 +109,8 @@ impl<'a, T> FirstOf<'a, T> {
         children: &Children<J>,
         then: impl FnOnce(Vec<Outcome<J::Output>>) -> T + 'a,
     ) -> Self {
-        self.choices.push((Event::outcomes(children), Box::new(|it| outcomes(it).map(then))));
+        self.choices
+            .push((AwaitedEvent::outcomes(children), Box::new(|it| outcomes(it).map(then))));
         self
     }
 
@@ -131,7 +135,7 @@ impl<T> fmt::Debug for FirstOf<'_, T> {
 /// A [`FirstOf`] whose functions are `Send`, for [`JobContext::first_of_send`].
 #[must_use = "pass it to JobContext::first_of_send"]
 pub struct SendFirstOf<'a, T> {
-    choices: Vec<(Event, SendChoice<'a, T>)>,
+    choices: Vec<(AwaitedEvent, SendEventMapper<'a, T>)>,
     timeout: Option<(Duration, T)>,
 }
 
@@ -143,7 +147,7 @@ impl<'a, T> SendFirstOf<'a, T> {
 
     /// Adds the arrival of a signal.
     pub fn signal<S: Signal>(mut self, then: impl FnOnce(S) -> T + Send + 'a) -> Self {
-        self.choices.push((Event::signal::<S>(), Box::new(|it| signal(it).map(then))));
+        self.choices.push((AwaitedEvent::signal::<S>(), Box::new(|it| signal(it).map(then))));
         self
     }
 
@@ -154,7 +158,7 @@ impl<'a, T> SendFirstOf<'a, T> {
         then: impl FnOnce(Outcome<J::Output>) -> T + Send + 'a,
     ) -> Self {
         let choice = |values: &[&RawValue]| outcome(only(values)?).map(then);
-        self.choices.push((Event::outcomes(&child.0), Box::new(choice)));
+        self.choices.push((AwaitedEvent::outcomes(&child.0), Box::new(choice)));
         self
     }
 
@@ -164,7 +168,8 @@ impl<'a, T> SendFirstOf<'a, T> {
         children: &Children<J>,
         then: impl FnOnce(Vec<Outcome<J::Output>>) -> T + Send + 'a,
     ) -> Self {
-        self.choices.push((Event::outcomes(children), Box::new(|it| outcomes(it).map(then))));
+        self.choices
+            .push((AwaitedEvent::outcomes(children), Box::new(|it| outcomes(it).map(then))));
         self
     }
 
@@ -206,7 +211,7 @@ fn signal<S: Signal>(values: &[&RawValue]) -> Result<S, String> {
 /// The position of the event that has answered a wait, and its values. `None` is a timeout.
 type Winner<'a> = Option<(usize, Vec<&'a RawValue>)>;
 
-fn winner<'a>(events: &[Event], answer: &'a str) -> Result<Winner<'a>, String> {
+fn winner<'a>(events: &[AwaitedEvent], answer: &'a str) -> Result<Winner<'a>, String> {
     let arrival: Option<Arrival<'_>> = serde_json::from_str(answer).map_err(|e| e.to_string())?;
     let Some(Arrival { source, values }) = arrival else { return Ok(None) };
     let nth = events.iter().position(|event| event.source.as_ref() == Ok(&source));
@@ -228,8 +233,8 @@ fn choose<T>(
 
 /// Polls a wait until it has an answer. Usually the handler is dropped between two polls.
 async fn poll(
-    step: &Running<'_>,
-    sources: &[Source],
+    step: &ActiveStep<'_>,
+    sources: &[MailSource],
     limit: Option<Duration>,
 ) -> Result<Arc<str>, JobError> {
     let (cx, timeout_ms) = (step.cx, limit.map(|limit| micros(limit).div_ceil(1_000)));
@@ -266,7 +271,10 @@ async fn poll(
 
 /// Answers a wait with the signal that it discarded as malformed, if the current code can decode
 /// it.
-async fn recover(step: &Running<'_>, events: &[Event]) -> Result<Option<Arc<str>>, JobError> {
+async fn recover(
+    step: &ActiveStep<'_>,
+    events: &[AwaitedEvent],
+) -> Result<Option<Arc<str>>, JobError> {
     let decodes = |answer: &Arc<str>| matches!(winner(events, answer), Ok(Some((nth, it))) if (events[nth].check)(&it).is_ok());
     let malformed = flow(step.cx).journal.malformed(step.name);
     let Some(answer) = malformed.filter(decodes) else { return Ok(None) };
@@ -306,7 +314,7 @@ impl JobContext {
         limit: Duration,
     ) -> Result<Option<S>, JobError> {
         let read = |it: Winner<'_>| it.map(|(_, values)| signal(&values)).transpose();
-        self.wait(name, &[Event::signal::<S>()], Some(limit), read).await
+        self.wait(name, &[AwaitedEvent::signal::<S>()], Some(limit), read).await
     }
 
     /// Waits until `child` has finished. A child that fails is an [`Outcome`], not an error.
@@ -319,7 +327,7 @@ impl JobContext {
         child: &Child<J>,
     ) -> Result<Outcome<J::Output>, JobError> {
         let read = |it: Winner<'_>| outcome(only(&it.ok_or(NO_TIMEOUT)?.1)?);
-        self.wait(name, &[Event::outcomes(&child.0)], None, read).await
+        self.wait(name, &[AwaitedEvent::outcomes(&child.0)], None, read).await
     }
 
     /// Waits until all of `children` have finished, and returns their outcomes in their order.
@@ -335,7 +343,7 @@ impl JobContext {
             return Ok(Vec::new());
         }
         let read = |it: Winner<'_>| outcomes(&it.ok_or(NO_TIMEOUT)?.1);
-        self.wait(name, &[Event::outcomes(children)], None, read).await
+        self.wait(name, &[AwaitedEvent::outcomes(children)], None, read).await
     }
 
     /// Waits for the earliest of several events, and stores it as a [step](Self::step) with this `name`.
@@ -412,12 +420,12 @@ impl JobContext {
     async fn wait<T>(
         &self,
         name: &str,
-        events: &[Event],
+        events: &[AwaitedEvent],
         limit: Option<Duration>,
         read: impl FnOnce(Winner<'_>) -> Result<T, String>,
     ) -> Result<T, JobError> {
         let sources = self.sources(name, events).map_err(|error| refusal(self, error))?;
-        let step = reach_with(self, name, Kind::Wait, &sources).await?;
+        let step = reach_with(self, name, StepKind::Wait, &sources).await?;
         let answer = if let Some(answer) = step.stored() {
             answer.clone()
         } else {
@@ -434,28 +442,28 @@ impl JobContext {
         let source = nth.map(|nth| &sources[nth]);
         let error = match winner.and_then(read) {
             Ok(value) => {
-                let setback = flow(self).journal.review_outcomes(name, &answer);
-                step.pass(setback);
+                let observed_failure = flow(self).journal.review_outcomes(name, &answer);
+                step.pass(observed_failure);
                 return Ok(value);
             }
             Err(error) => source.map_or(String::new(), |it| format!("{it}: ")) + &error,
         };
         let error = format!("the wait `{name}` cannot be decoded: {error}");
-        if source.and_then(Source::signal_name).is_none() {
+        if source.and_then(MailSource::signal_name).is_none() {
             let error = format!("{error}; correct the handler, and retry the job");
             return step.fault(Fault::Undecodable, error).await;
         }
         let error =
             format!("{error}; retry the job and send a correct signal, or correct its type");
         flow(self).rejected.extend(nth.map(|nth| (sources[nth].clone(), events[nth].check)));
-        let setback = flow(self).journal.reject(name, answer, &error);
+        let observed_failure = flow(self).journal.reject(name, answer, &error);
         step.pass(None);
-        Err(JobError::permanent(error).of(setback))
+        Err(JobError::permanent(error).of(observed_failure))
     }
 
     /// Returns the sources of a wait, or the reason why the wait is not allowed.
-    fn sources(&self, name: &str, events: &[Event]) -> Result<Vec<Source>, String> {
-        let (terms, is_racing) = (&self.0.job.spec.terms, Scope::is_racing(self));
+    fn sources(&self, name: &str, events: &[AwaitedEvent]) -> Result<Vec<MailSource>, String> {
+        let (terms, is_racing) = (&self.0.job.spec.terms, StepScope::is_racing(self));
         let problems = [
             (events.is_empty(), "has no signal or child; add one, or use JobContext::sleep"),
             (is_racing, "could lose a signal in a race; use JobContext::first_of instead"),
@@ -477,7 +485,7 @@ impl JobContext {
     /// Returns a permanent error if the request is invalid, and a retryable one if the other job has too
     /// many unread signals. Also fails for the same reasons as [`step`](Self::step).
     pub async fn signal(&self, name: &str, signal: SendSignal) -> Result<bool, JobError> {
-        let step = reach(self, name, Kind::Work).await?;
+        let step = reach(self, name, StepKind::Work).await?;
         if let Some(json) = step.stored() {
             return step.replay(json).await;
         }
@@ -490,6 +498,6 @@ impl JobContext {
             Err(SignalError::Store(error)) => return step.fault(Fault::Store, error).await,
             Err(error) => return Err(step.fail(JobError::retry(error))),
         };
-        step.save(is_sent, Vec::new(), Tie::default()).await
+        step.save(is_sent, Vec::new(), ChildKind::default()).await
     }
 }

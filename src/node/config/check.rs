@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use meshwork_protocol::fair::Tenants;
+use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::{NodeId, QueueName, Tenant};
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::limits::SEEDS_MAX;
@@ -17,7 +17,7 @@ use crate::node::config::{Config, ConfigError, address, check_seed, queues, tags
 
 /// The parsed forms of a configuration's text values.
 #[derive(Debug)]
-pub(crate) struct Checked {
+pub(crate) struct CheckedConfig {
     pub(crate) id: NodeId,
     pub(crate) bind: SocketAddr,
     pub(crate) steal_bind: SocketAddr,
@@ -25,14 +25,14 @@ pub(crate) struct Checked {
     pub(crate) keyring: Keyring,
     pub(crate) exposure: Exposure,
     pub(crate) lease: LeaseConfig,
-    pub(crate) tenants: Tenants,
+    pub(crate) tenants: TenantOptionsMap,
     pub(crate) tags: Tags,
     pub(crate) queues: QueueSet,
     pub(crate) queue_slots: BTreeMap<Option<QueueName>, u32>,
 }
 
 /// Checks everything that can be checked without the network.
-pub(crate) fn check(given: &Config) -> Result<Checked, ConfigError> {
+pub(crate) fn check(given: &Config) -> Result<CheckedConfig, ConfigError> {
     let id = NodeId::new(&given.id).map_err(ConfigError::Id)?;
     let bind = address("bind", &given.bind)?;
     let steal_bind = match &given.steal_bind {
@@ -73,7 +73,7 @@ pub(crate) fn check(given: &Config) -> Result<Checked, ConfigError> {
     let (tenants, tags) = (check_tenants(given)?, tags_of(&given.tags)?);
     let (queues, queue_slots) = (queues::served(&given.queues)?, queues::caps(&given.queue_slots)?);
     queues::check_caps_are_served(given)?;
-    Ok(Checked {
+    Ok(CheckedConfig {
         queues,
         queue_slots,
         id,
@@ -88,13 +88,14 @@ pub(crate) fn check(given: &Config) -> Result<Checked, ConfigError> {
     })
 }
 
-fn check_tenants(given: &Config) -> Result<Tenants, ConfigError> {
+fn check_tenants(given: &Config) -> Result<TenantOptionsMap, ConfigError> {
     let wrong = |tenant: &str| {
         let tenant = tenant.to_owned();
         move |error| ConfigError::Tenant { tenant, error }
     };
     given.other_tenants.check().map_err(wrong("others"))?;
-    let mut tenants = Tenants { others: given.other_tenants, ..Tenants::default() };
+    let mut tenants =
+        TenantOptionsMap { others: given.other_tenants, ..TenantOptionsMap::default() };
     for (name, options) in &given.tenants {
         let tenant = Tenant::new(name)
             .map_err(|error| ConfigError::TenantName { name: name.clone(), error })?;
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_setting() {
         assert_eq!(check(|_| {}), "fine");
         assert_eq!(
             check(|c| c.id = "a b".into()),

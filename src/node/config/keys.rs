@@ -10,7 +10,7 @@ use meshwork_protocol::limits::SETTINGS_FILE_BYTES_MAX;
 use meshwork_protocol::transport::keyring::{Key, Keyring};
 use zeroize::Zeroizing;
 
-use crate::node::config::{Config, ConfigError, shown};
+use crate::node::config::{Config, ConfigError, redacted};
 
 /// Reads a keyring from a key file, for use with [`Mesh::set_keyring`](crate::Mesh::set_keyring).
 ///
@@ -27,7 +27,7 @@ pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
     let path = path.as_ref();
     refuse_key_in("key_file", &path.to_string_lossy())?;
     let wrong = |reason: String| ConfigError::KeyFile {
-        path: shown(&path.to_string_lossy()).into(),
+        path: redacted(&path.to_string_lossy()).into(),
         reason,
     };
     let advice = "copy it from another node, or for a new mesh run `meshwork keygen --out FILE`";

@@ -27,7 +27,7 @@ use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::limits::{PASS_NO_WORKER_AFTER, PASS_ORPHANS_AFTER};
 use meshwork_protocol::membership::config::SwimConfig;
-use meshwork_protocol::store::retention_policy::Declared;
+use meshwork_protocol::store::retention_policy::DeclaredPeriods;
 use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::tags::{Tags, TagsError};
 use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
@@ -76,7 +76,7 @@ pub(crate) struct Config {
     pub(crate) cancel_grace: Duration,
     pub(crate) drain_limit: Duration,
     /// The explicitly set retention periods, by state name.
-    pub(crate) retention: Declared,
+    pub(crate) retention: DeclaredPeriods,
     pub(crate) retention_rules: Vec<RetentionRule>,
     pub(crate) of_passes: PassSettings,
     pub(crate) swim: SwimConfig,
@@ -140,7 +140,7 @@ impl Config {
             stall_limit: Duration::from_secs(60),
             cancel_grace: Duration::from_secs(5),
             drain_limit: Duration::from_secs(30),
-            retention: Declared::new(),
+            retention: DeclaredPeriods::new(),
             retention_rules: Vec::new(),
             of_passes: PassSettings {
                 no_worker_after: PASS_NO_WORKER_AFTER,
@@ -285,7 +285,7 @@ pub enum ConfigError {
 
 /// Returns a rejected value for use in an error message, or `***` if it may be a key or a database
 /// URL with a password.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn redacted(text: &str) -> String {
     let has_password = text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
         || text.to_lowercase().contains("password") && text.contains('=');
     if has_password || text.parse::<Key>().is_ok() { "***" } else { text }.into()
@@ -297,7 +297,7 @@ pub(crate) fn address(what: &'static str, text: &str) -> Result<SocketAddr, Conf
         .as_deref()
         .unwrap_or(text)
         .parse()
-        .map_err(|_| ConfigError::Address { what, text: shown(text) })
+        .map_err(|_| ConfigError::Address { what, text: redacted(text) })
 }
 
 /// Validates key-value pairs and converts them to tags.
@@ -311,7 +311,7 @@ pub(crate) fn check_seed(text: &str) -> Result<(), ConfigError> {
     if text.parse::<SocketAddr>().is_ok_and(|addr| addr.port() != 0) {
         return Ok(());
     }
-    let wrong = || ConfigError::Seed(shown(text));
+    let wrong = || ConfigError::Seed(redacted(text));
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
     let visible = !host.is_empty() && !host.contains([':', '[', ']', '/', ' ']);
     let port_is_fine = port.parse::<u16>().is_ok_and(|port| port != 0);

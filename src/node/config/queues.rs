@@ -6,7 +6,7 @@ use meshwork_protocol::id::QueueName;
 use meshwork_protocol::limits::NODE_QUEUES_MAX;
 use meshwork_protocol::store::{QueueSet, unless_default};
 
-use crate::node::config::{Config, ConfigError, shown};
+use crate::node::config::{Config, ConfigError, redacted};
 
 /// The maximum cap of a queue, which equals a node's maximum number of slots.
 const CAP_MAX: usize = 1 << 16;
@@ -49,7 +49,7 @@ pub(super) fn check_caps_are_served(config: &Config) -> Result<(), ConfigError> 
 }
 
 fn queue(what: &str, name: &str) -> Result<Option<QueueName>, ConfigError> {
-    let wrong = |error| ConfigError::Other(format!("{what}: `{}`: {error}", shown(name)));
+    let wrong = |error| ConfigError::Other(format!("{what}: `{}`: {error}", redacted(name)));
     QueueName::new(name).map(unless_default).map_err(wrong)
 }
 

@@ -7,7 +7,7 @@ use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::store::retention_policy::NodeRetention;
 use meshwork_protocol::store::retention_rules::{RetentionRule, check_rule};
 
-use crate::node::config::{Config, ConfigError, shown};
+use crate::node::config::{Config, ConfigError, redacted};
 
 impl Config {
     /// Returns the retention periods that the node stores for the mesh.
@@ -46,7 +46,7 @@ pub(super) fn check(rules: &[RetentionRule]) -> Result<(), ConfigError> {
         };
         Err(ConfigError::Other(format!(
             "retention.rules: `{}`: {problem}",
-            shown(&rule.selector())
+            redacted(&rule.selector())
         )))
     })
 }

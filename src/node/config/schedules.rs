@@ -6,14 +6,14 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::node::schedules::cron::Schedule;
-use crate::node::schedules::declaration::Declaration;
+use crate::node::schedules::declaration::ScheduleDeclaration;
 use crate::node::schedules::template::Template;
 
 /// The keys that describe the timetable. All others describe the job.
 const TIMETABLE: [&str; 3] = ["cron", "zone", "catch_up"];
 
 /// The offset of an error in the file, and its reason.
-type Failure = (usize, String);
+type ErrorAt = (usize, String);
 
 /// A valid `[schedule.NAME]` table.
 #[derive(Clone)]
@@ -25,8 +25,8 @@ pub(crate) struct ScheduleSetting {
 }
 
 impl ScheduleSetting {
-    pub(crate) fn declaration(&self) -> Declaration {
-        Declaration::in_settings(self.name.clone(), &self.schedule, self.job.clone())
+    pub(crate) fn declaration(&self) -> ScheduleDeclaration {
+        ScheduleDeclaration::in_settings(self.name.clone(), &self.schedule, self.job.clone())
     }
 
     pub(super) fn to_toml(&self) -> String {
@@ -39,7 +39,7 @@ impl ScheduleSetting {
 pub(super) fn read(
     settings: &mut Vec<ScheduleSetting>,
     tables: &Spanned<DeValue<'_>>,
-) -> Result<(), Failure> {
+) -> Result<(), ErrorAt> {
     let no_table = |at| (at, "write each schedule as a table, such as [schedule.nightly]".into());
     let DeValue::Table(all) = tables.get_ref() else { return Err(no_table(tables.span().start)) };
     for (name, table) in all {
@@ -53,9 +53,9 @@ pub(super) fn read(
     Ok(())
 }
 
-fn read_one(name: &str, start: usize, table: &DeTable<'_>) -> Result<ScheduleSetting, Failure> {
+fn read_one(name: &str, start: usize, table: &DeTable<'_>) -> Result<ScheduleSetting, ErrorAt> {
     HandlerName::new(name).map_err(|error| (start, error.to_string()))?;
-    let (mut values, mut places) = (Map::new(), Vec::new());
+    let (mut values, mut offsets) = (Map::new(), Vec::new());
     for (key, value) in table {
         let (at, key) = (key.span().start, key.get_ref().as_ref());
         let value = json(value.get_ref()).map_err(|reason| (at, format!("{key}: {reason}")))?;
@@ -63,10 +63,10 @@ fn read_one(name: &str, start: usize, table: &DeTable<'_>) -> Result<ScheduleSet
             return Err((at, format!("{key} takes a string")));
         }
         values.insert(key.into(), value);
-        places.push((key, at));
+        offsets.push((key, at));
     }
     let failed = |key: &str, reason: String| {
-        let at = places.iter().find(|(other, _)| *other == key).map_or(start, |(_, at)| *at);
+        let at = offsets.iter().find(|(other, _)| *other == key).map_or(start, |(_, at)| *at);
         (at, about(key, &reason))
     };
     let text = |key| values.get(key).and_then(Value::as_str);

@@ -26,7 +26,7 @@ use crate::node::config::retention;
 use crate::node::config::store::Store;
 use crate::node::config::{Config, ConfigError};
 #[cfg(feature = "settings")]
-use crate::node::config::{address, check_seed, keys::refuse_key_in, queues, shown, tags_of};
+use crate::node::config::{address, check_seed, keys::refuse_key_in, queues, redacted, tags_of};
 
 /// Stands for an optional value that is not set.
 pub(super) const NONE: &str = "none";
@@ -46,7 +46,7 @@ pub(super) const NONE: &str = "none";
 pub struct Setting {
     key: &'static str,
     alias: Option<&'static str>,
-    field: Field,
+    field: SettingField,
     /// A description of the default, if it is not a fixed value.
     default: Option<&'static str>,
     about: &'static str,
@@ -54,7 +54,7 @@ pub struct Setting {
 
 /// A setting's type, its accessor into `Config`, and its allowed range.
 #[derive(Debug)]
-enum Field {
+enum SettingField {
     Name(fn(&mut Config) -> &mut String),
     Text(fn(&mut Config) -> &mut String),
     Address(fn(&mut Config) -> &mut String),
@@ -87,7 +87,7 @@ impl Setting {
         SETTINGS
     }
 
-    const fn new(key: &'static str, field: Field, about: &'static str) -> Self {
+    const fn new(key: &'static str, field: SettingField, about: &'static str) -> Self {
         Self { key, alias: None, field, default: None, about }
     }
 
@@ -138,59 +138,65 @@ impl Setting {
     /// Returns a short description of the allowed values.
     pub fn range(&self) -> String {
         match &self.field {
-            Field::Name(_) => "1 to 64 bytes of visible text".into(),
-            Field::Text(_) => "any text".into(),
-            Field::Address(_) | Field::OtherAddress(_) => {
+            SettingField::Name(_) => "1 to 64 bytes of visible text".into(),
+            SettingField::Text(_) => "any text".into(),
+            SettingField::Address(_) | SettingField::OtherAddress(_) => {
                 "an IP address or localhost, with a port".into()
             }
-            Field::Path(_) => "a path".into(),
-            Field::Keys(_) => format!("up to {KEYS_MAX} keys, each 32 bytes in base64"),
-            Field::Encryption(_) => "accept, send or require".into(),
-            Field::Seeds(_) => "a list of host:port addresses".into(),
-            Field::Tags(_) => {
+            SettingField::Path(_) => "a path".into(),
+            SettingField::Keys(_) => format!("up to {KEYS_MAX} keys, each 32 bytes in base64"),
+            SettingField::Encryption(_) => "accept, send or require".into(),
+            SettingField::Seeds(_) => "a list of host:port addresses".into(),
+            SettingField::Tags(_) => {
                 format!("key=value pairs such as zone=eu, up to {TAGS_BYTES_MAX} bytes in total")
             }
-            Field::Queues(_) => format!("a list of up to {NODE_QUEUES_MAX} queue names"),
-            Field::Retention(_) => words(&(RETENTION_MIN..=Duration::MAX)),
-            Field::RetentionRules => {
+            SettingField::Queues(_) => format!("a list of up to {NODE_QUEUES_MAX} queue names"),
+            SettingField::Retention(_) => describe_range(&(RETENTION_MIN..=Duration::MAX)),
+            SettingField::RetentionRules => {
                 "rules such as succeeded:handler:ping=1h or dead:queue:mail=none".into()
             }
-            Field::QueueSlots(_) => {
+            SettingField::QueueSlots(_) => {
                 "queue=slots pairs such as mail=2, each with 1 to 65536 slots".into()
             }
-            Field::Store(_) => "a SQLite file, `postgres://user@host/database`, or `memory`".into(),
+            SettingField::Store(_) => {
+                "a SQLite file, `postgres://user@host/database`, or `memory`".into()
+            }
             #[cfg(feature = "sqlite")]
-            Field::Durability(_) => "full or normal".into(),
-            Field::Switch(_) => "true or false".into(),
-            Field::Count(_, range) => words(range),
-            Field::Number(_, range) | Field::Limit(_, range) => words(range),
-            Field::Rate(_) => "jobs per period, such as 100/1s, with a period of 1ms to 1h".into(),
-            Field::Time(_, range) | Field::OptionalTime(_, range) => words(range),
+            SettingField::Durability(_) => "full or normal".into(),
+            SettingField::Switch(_) => "true or false".into(),
+            SettingField::Count(_, range) => describe_range(range),
+            SettingField::Number(_, range) | SettingField::Limit(_, range) => describe_range(range),
+            SettingField::Rate(_) => {
+                "jobs per period, such as 100/1s, with a period of 1ms to 1h".into()
+            }
+            SettingField::Time(_, range) | SettingField::OptionalTime(_, range) => {
+                describe_range(range)
+            }
         }
     }
 
     /// Returns `true` if the setting is a boolean.
     pub fn is_switch(&self) -> bool {
-        matches!(self.field, Field::Switch(_))
+        matches!(self.field, SettingField::Switch(_))
     }
 
     /// Returns `true` if the setting takes a list of values.
     pub fn is_list(&self) -> bool {
         matches!(
             self.field,
-            Field::Seeds(_)
-                | Field::Tags(_)
-                | Field::Keys(_)
-                | Field::Queues(_)
-                | Field::QueueSlots(_)
-                | Field::RetentionRules
+            SettingField::Seeds(_)
+                | SettingField::Tags(_)
+                | SettingField::Keys(_)
+                | SettingField::Queues(_)
+                | SettingField::QueueSlots(_)
+                | SettingField::RetentionRules
         )
     }
 
     /// Returns `true` if the value is a secret. Secrets are never printed, and are not accepted on
     /// the command line, which all users of a machine can read.
     pub fn is_secret(&self) -> bool {
-        matches!(self.field, Field::Keys(_))
+        matches!(self.field, SettingField::Keys(_))
     }
 
     /// Returns the value as TOML. Returns `None` for a secret, for an unset `encryption`, and for a
@@ -202,14 +208,16 @@ impl Setting {
     /// Checks that the value is in range. Text values are validated where they are used.
     pub(super) fn check(&self, config: &mut Config) -> Result<(), ConfigError> {
         match &self.field {
-            Field::Count(at, range) => self.within(*at(config), range),
-            Field::Number(at, range) => self.within(*at(config), range),
-            Field::Limit(at, range) => at(config).map_or(Ok(()), |value| self.within(value, range)),
-            Field::Time(at, range) => self.within(*at(config), range),
-            Field::Retention(state) => retention::period(config, state)
+            SettingField::Count(at, range) => self.within(*at(config), range),
+            SettingField::Number(at, range) => self.within(*at(config), range),
+            SettingField::Limit(at, range) => {
+                at(config).map_or(Ok(()), |value| self.within(value, range))
+            }
+            SettingField::Time(at, range) => self.within(*at(config), range),
+            SettingField::Retention(state) => retention::period(config, state)
                 .map_or(Ok(()), |age| self.within(age, &(RETENTION_MIN..=Duration::MAX))),
-            Field::RetentionRules => retention::check(&config.retention_rules),
-            Field::OptionalTime(at, range) => {
+            SettingField::RetentionRules => retention::check(&config.retention_rules),
+            SettingField::OptionalTime(at, range) => {
                 at(config).map_or(Ok(()), |value| self.within(value, range))
             }
             _ => Ok(()),
@@ -220,7 +228,11 @@ impl Setting {
         if range.contains(&value) {
             return Ok(());
         }
-        Err(ConfigError::OutOfRange { what: self.key, value: value.text(), range: words(range) })
+        Err(ConfigError::OutOfRange {
+            what: self.key,
+            value: value.text(),
+            range: describe_range(range),
+        })
     }
 }
 
@@ -234,46 +246,46 @@ impl Setting {
             refuse_key_in(self.key, text)?;
         }
         match &self.field {
-            Field::Name(at) => {
+            SettingField::Name(at) => {
                 NodeId::new(text).map_err(ConfigError::Id)?;
                 *at(config) = text.into();
             }
-            Field::Text(at) => *at(config) = text.into(),
-            Field::Address(at) => {
+            SettingField::Text(at) => *at(config) = text.into(),
+            SettingField::Address(at) => {
                 address(self.key, text)?;
                 *at(config) = text.into();
             }
-            Field::OtherAddress(at) => {
+            SettingField::OtherAddress(at) => {
                 if is_set {
                     address(self.key, text)?;
                 }
                 *at(config) = is_set.then(|| text.into());
             }
-            Field::Path(at) => *at(config) = is_set.then(|| text.into()),
-            Field::Keys(at) => {
+            SettingField::Path(at) => *at(config) = is_set.then(|| text.into()),
+            SettingField::Keys(at) => {
                 let keys = (1..).zip(text.trim().split([',', '\n'])).map(|(number, key)| {
                     key.parse()
                         .map_err(|e| ConfigError::Other(format!("keys: number {number}: {e}")))
                 });
                 *at(config) = is_set.then(|| keys.collect()).transpose()?;
             }
-            Field::Encryption(at) => {
+            SettingField::Encryption(at) => {
                 let stage = Encryption::ALL.into_iter().find(|stage| stage.name() == text);
                 *at(config) =
                     Some(stage.ok_or_else(|| self.unreadable(text, "accept, send or require"))?);
             }
-            Field::Seeds(at) => {
+            SettingField::Seeds(at) => {
                 let seeds = text.split(',').map(str::trim).filter(|seed| !seed.is_empty());
                 *at(config) = seeds
                     .map(|seed| check_seed(seed).map(|()| seed.to_owned()))
                     .collect::<Result<_, _>>()?;
             }
-            Field::Queues(at) => {
+            SettingField::Queues(at) => {
                 let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
                 *at(config) = names.map(Into::into).collect();
                 queues::served(at(config))?;
             }
-            Field::Retention(state) => {
+            SettingField::Retention(state) => {
                 let wrong = || self.unreadable(text, "a length of time, such as 7d, or `forever`");
                 let age = match text {
                     NONE | "forever" => None,
@@ -281,12 +293,12 @@ impl Setting {
                 };
                 config.retention.insert((*state).into(), age);
             }
-            Field::RetentionRules => {
+            SettingField::RetentionRules => {
                 let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
                 config.retention_rules =
                     rules.map(|rule| self.rule(rule)).collect::<Result<_, _>>()?;
             }
-            Field::QueueSlots(at) => {
+            SettingField::QueueSlots(at) => {
                 let caps = text.split(',').map(str::trim).filter(|cap| !cap.is_empty());
                 *at(config) = caps
                     .map(|cap| {
@@ -297,12 +309,12 @@ impl Setting {
                     .collect::<Result<_, ConfigError>>()?;
                 queues::caps(at(config))?;
             }
-            Field::Store(at) => {
+            SettingField::Store(at) => {
                 let store = text.parse::<Store>();
                 *at(config) =
                     store.map_err(|e| ConfigError::Other(format!("{}: {e}", self.key)))?;
             }
-            Field::Tags(at) => {
+            SettingField::Tags(at) => {
                 let tags = text.split(',').map(str::trim).filter(|tag| !tag.is_empty());
                 *at(config) = tags
                     .map(|tag| {
@@ -314,24 +326,24 @@ impl Setting {
                 tags_of(at(config))?;
             }
             #[cfg(feature = "sqlite")]
-            Field::Durability(at) => {
+            SettingField::Durability(at) => {
                 *at(config) = match text {
                     "full" => Durability::Full,
                     "normal" => Durability::Normal,
                     _ => return Err(self.unreadable(text, "full or normal")),
                 }
             }
-            Field::Switch(at) => *at(config) = self.parse(text, "true or false")?,
-            Field::Count(at, _) => *at(config) = self.number(text)?,
-            Field::Number(at, _) => *at(config) = self.number(text)?,
-            Field::Limit(at, _) => {
+            SettingField::Switch(at) => *at(config) = self.parse(text, "true or false")?,
+            SettingField::Count(at, _) => *at(config) = self.number(text)?,
+            SettingField::Number(at, _) => *at(config) = self.number(text)?,
+            SettingField::Limit(at, _) => {
                 *at(config) = is_set.then(|| self.number(text)).transpose()?;
             }
-            Field::Rate(at) => {
+            SettingField::Rate(at) => {
                 *at(config) = is_set.then(|| self.rate(text)).transpose()?;
             }
-            Field::Time(at, _) => *at(config) = self.time(text)?,
-            Field::OptionalTime(at, _) => {
+            SettingField::Time(at, _) => *at(config) = self.time(text)?,
+            SettingField::OptionalTime(at, _) => {
                 *at(config) = is_set.then(|| self.time(text)).transpose()?;
             }
         }
@@ -357,7 +369,7 @@ impl Setting {
     }
 
     fn unreadable(&self, text: &str, expected: &'static str) -> ConfigError {
-        ConfigError::Unreadable { what: self.key, text: shown(text), expected }
+        ConfigError::Unreadable { what: self.key, text: redacted(text), expected }
     }
 
     fn parse<T: FromStr>(&self, text: &str, expected: &'static str) -> Result<T, ConfigError> {
@@ -377,7 +389,7 @@ impl Setting {
     }
 
     fn time(&self, text: &str) -> Result<Duration, ConfigError> {
-        duration(text).ok_or_else(|| self.unreadable(text, A_TIME))
+        duration(text).ok_or_else(|| self.unreadable(text, DURATION_HINT))
     }
 
     fn rate(&self, text: &str) -> Result<Rate, ConfigError> {
@@ -398,11 +410,11 @@ impl Setting {
 /// Returns a message that describes the expected format if `text` is not a valid duration.
 #[cfg(feature = "settings")]
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    duration(text).ok_or_else(|| format!("expected {A_TIME}"))
+    duration(text).ok_or_else(|| format!("expected {DURATION_HINT}"))
 }
 
 #[cfg(feature = "settings")]
-const A_TIME: &str = "a length of time, such as 500ms, 30s, 5m, 2h or 7d";
+const DURATION_HINT: &str = "a length of time, such as 500ms, 30s, 5m, 2h or 7d";
 
 #[cfg(feature = "settings")]
 fn duration(text: &str) -> Option<Duration> {
@@ -414,7 +426,7 @@ fn duration(text: &str) -> Option<Duration> {
     Duration::try_from(time).ok()
 }
 
-impl Field {
+impl SettingField {
     fn show(&self, config: &mut Config) -> Option<String> {
         Some(match self {
             Self::Name(at) | Self::Text(at) | Self::Address(at) => quoted(at(config)),
@@ -480,13 +492,13 @@ fn quoted(text: &str) -> String {
 /// A type of setting that has a range.
 trait Amount: Copy + PartialOrd {
     /// The upper bound that marks a range as unbounded.
-    const ENDLESS: Self;
+    const UNBOUNDED: Self;
 
     fn text(&self) -> String;
 }
 
 impl Amount for usize {
-    const ENDLESS: Self = Self::MAX;
+    const UNBOUNDED: Self = Self::MAX;
 
     fn text(&self) -> String {
         self.to_string()
@@ -494,7 +506,7 @@ impl Amount for usize {
 }
 
 impl Amount for u32 {
-    const ENDLESS: Self = Self::MAX;
+    const UNBOUNDED: Self = Self::MAX;
 
     fn text(&self) -> String {
         self.to_string()
@@ -502,7 +514,7 @@ impl Amount for u32 {
 }
 
 impl Amount for Duration {
-    const ENDLESS: Self = Self::MAX;
+    const UNBOUNDED: Self = Self::MAX;
 
     /// Formats the duration in the largest unit that divides it, so that it parses back exactly.
     fn text(&self) -> String {
@@ -524,8 +536,8 @@ impl Amount for Duration {
     }
 }
 
-fn words<T: Amount>(range: &RangeInclusive<T>) -> String {
-    if *range.end() == T::ENDLESS {
+fn describe_range<T: Amount>(range: &RangeInclusive<T>) -> String {
+    if *range.end() == T::UNBOUNDED {
         format!("{} or more", range.start().text())
     } else {
         format!("{} to {}", range.start().text(), range.end().text())
@@ -541,21 +553,21 @@ const DAY: Duration = Duration::from_secs(86_400);
 static SETTINGS: &[Setting] = &[
     Setting::new(
         "id",
-        Field::Name(|c| &mut c.id),
+        SettingField::Name(|c| &mut c.id),
         "The node's name, which must be unique in its mesh. Leave it unset for identical \
          replicas. Without it, `meshwork node` also defaults to a free port.",
     )
     .by_default("the host name with a random suffix"),
     Setting::new(
         "mesh_name",
-        Field::Text(|c| &mut c.mesh_name),
+        SettingField::Text(|c| &mut c.mesh_name),
         "The name of the mesh, which must be the same on every node. It keeps different meshes on \
          one network apart.",
     )
     .or("mesh"),
     Setting::new(
         "store",
-        Field::Store(|c| &mut c.store),
+        SettingField::Store(|c| &mut c.store),
         "The database that all nodes of the mesh share. For PostgreSQL, give a URL or key=value \
          pairs as for psql. The password can be in PGPASSWORD, `password_file` or ~/.pgpass instead.",
     )
@@ -563,75 +575,75 @@ static SETTINGS: &[Setting] = &[
     #[cfg(feature = "sqlite")]
     Setting::new(
         "durability",
-        Field::Durability(|c| &mut c.of_store.durability),
+        SettingField::Durability(|c| &mut c.of_store.durability),
         "When a SQLite commit counts as complete. `full` waits for fsync. `normal` only hands the \
          data to the operating system, which is faster, but a power failure can lose the most \
          recent commits.",
     ),
     Setting::new(
         "busy_wait",
-        Field::Time(|c| &mut c.of_store.busy_wait, Duration::from_millis(10)..=HOUR),
+        SettingField::Time(|c| &mut c.of_store.busy_wait, Duration::from_millis(10)..=HOUR),
         "How long a request waits for a slow, unavailable or locked database before it fails. The \
          wait is capped at a third of `lease_term`. A higher value rides out longer outages but \
          reports errors later.",
     ),
     Setting::new(
         "store_wait",
-        Field::Time(|c| &mut c.store_wait, Duration::ZERO..=DAY),
+        SettingField::Time(|c| &mut c.store_wait, Duration::ZERO..=DAY),
         "How long a starting node waits for a PostgreSQL server that is unreachable or starting. A \
          rejected login fails at once.",
     ),
     #[cfg(feature = "postgres")]
     Setting::new(
         "connections",
-        Field::Count(|c| &mut c.of_store.connections, 1..=1 << 10),
+        SettingField::Count(|c| &mut c.of_store.connections, 1..=1 << 10),
         "The maximum number of handlers that hold a PostgreSQL transaction at once. Each uses its \
          own connection, so the server must allow that many.",
     ),
     #[cfg(feature = "postgres")]
     Setting::new(
         "password_file",
-        Field::Path(|c| &mut c.of_store.password_file),
+        SettingField::Path(|c| &mut c.of_store.password_file),
         "A file that holds the PostgreSQL password. It is read for each new connection, so the \
          password can be rotated without a restart.",
     ),
     #[cfg(any(feature = "sqlite", feature = "postgres"))]
     Setting::new(
         "auto_migrate",
-        Field::Switch(|c| &mut c.of_store.auto_migrate),
+        SettingField::Switch(|c| &mut c.of_store.auto_migrate),
         "Whether the node creates and upgrades the store's tables when it starts. If this is off, \
          the node refuses to start until `meshwork migrate` has done so.",
     ),
     #[cfg(feature = "sqlite")]
     Setting::new(
         "shared_file",
-        Field::Switch(|c| &mut c.of_store.shared_file),
+        SettingField::Switch(|c| &mut c.of_store.shared_file),
         "Whether the SQLite file also holds an application's tables. A new store then gets names \
          that start with `meshwork_`. An existing store keeps its names.",
     ),
     Setting::new(
         "bind",
-        Field::Address(|c| &mut c.bind),
+        SettingField::Address(|c| &mut c.bind),
         "The address on which the node listens for gossip, over UDP and TCP. Port 0 picks a free \
          port, which makes the node unsuitable as a seed.",
     ),
     Setting::new(
         "steal_bind",
-        Field::OtherAddress(|c| &mut c.steal_bind),
+        SettingField::OtherAddress(|c| &mut c.steal_bind),
         "The TCP address on which the node serves work-stealing requests. Set a fixed port if a \
          firewall needs one.",
     )
     .by_default("a free port on the IP address of `bind`"),
     Setting::new(
         "advertise",
-        Field::OtherAddress(|c| &mut c.advertise),
+        SettingField::OtherAddress(|c| &mut c.advertise),
         "The gossip address that other nodes use to reach this node. Set it if it differs from \
          `bind`, for example behind NAT or in a container. Port 0 stands for the bound port.",
     )
     .by_default("the address in `bind`"),
     Setting::new(
         "key_file",
-        Field::Path(|c| &mut c.key_file),
+        SettingField::Path(|c| &mut c.key_file),
         "The file that holds the mesh's encryption keys. It has one key per line and needs mode \
          0600; create it with `meshwork keygen`. The node encrypts with the first key and accepts \
          all of them. Without a key, the node binds only loopback addresses unless `insecure` is \
@@ -639,14 +651,14 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         "keys",
-        Field::Keys(|c| &mut c.keys),
+        SettingField::Keys(|c| &mut c.keys),
         "The encryption keys themselves, as an alternative to `key_file`. A settings file that \
          contains keys needs mode 0600.",
     )
     .or("key"),
     Setting::new(
         "encryption",
-        Field::Encryption(|c| &mut c.encryption),
+        SettingField::Encryption(|c| &mut c.encryption),
         "How strictly a node that has keys enforces encryption. To add the first key to a running \
          mesh, move all nodes through three stages: `accept` (still sends plaintext), `send` \
          (encrypts, but still accepts plaintext) and `require`. Only `require` keeps out processes \
@@ -655,118 +667,118 @@ static SETTINGS: &[Setting] = &[
     .by_default("`require` if there is a key"),
     Setting::new(
         "insecure",
-        Field::Switch(|c| &mut c.insecure),
+        SettingField::Switch(|c| &mut c.insecure),
         "Allows binding a non-loopback address without requiring a key. Any process that can \
          reach the address can then join the mesh.",
     ),
     Setting::new(
         "seeds",
-        Field::Seeds(|c| &mut c.seeds),
+        SettingField::Seeds(|c| &mut c.seeds),
         "The gossip addresses of nodes through which to join the mesh. Two or three long-lived \
          nodes are enough. Unreachable seeds are retried. Nodes with a key need none.",
     )
     .or("seed"),
     Setting::new(
         "tags",
-        Field::Tags(|c| &mut c.tags),
+        SettingField::Tags(|c| &mut c.tags),
         "Key-value labels that all members can see, such as a zone, role or version. A program \
          can change them while the node runs.",
     )
     .or("tag"),
     Setting::new(
         "slots",
-        Field::Count(|c| &mut c.slots, 0..=1 << 16),
+        SettingField::Count(|c| &mut c.slots, 0..=1 << 16),
         "The number of jobs that this node runs concurrently. Use more for I/O-bound handlers and \
          fewer for CPU-bound ones. With 0, the node only enqueues jobs.",
     )
     .by_default("the number of CPUs"),
     Setting::new(
         "queues",
-        Field::Queues(|c| &mut c.queues),
+        SettingField::Queues(|c| &mut c.queues),
         "The queues whose jobs this node runs, or an empty list for all queues. Include `default` \
          for jobs that are in no other queue. The node can still enqueue into any queue.",
     )
     .or("queue"),
     Setting::new(
         "queue_slots",
-        Field::QueueSlots(|c| &mut c.queue_slots),
+        SettingField::QueueSlots(|c| &mut c.queue_slots),
         "The maximum number of slots that the jobs of a queue use on this node. A queue without a \
          cap may use all slots.",
     ),
     Setting::new(
         "blocking_threads",
-        Field::Count(|c| &mut c.blocking_threads, 1..=1 << 10),
+        SettingField::Count(|c| &mut c.blocking_threads, 1..=1 << 10),
         "The number of threads for blocking handlers. Each thread uses memory while it has work.",
     )
     .by_default("the number of CPUs"),
     Setting::new(
         "buffer",
-        Field::Count(|c| &mut c.buffer, 1..=DEQUE_CAPACITY_MAX),
+        SettingField::Count(|c| &mut c.buffer, 1..=DEQUE_CAPACITY_MAX),
         "The maximum number of claimed jobs that wait in the node's local run queue. A larger \
          buffer hides a slow store. A smaller one leaves more jobs for nodes that become free \
          sooner.",
     ),
     Setting::new(
         "front_every",
-        Field::Number(|c| &mut c.front_every, 0..=u32::MAX),
+        SettingField::Number(|c| &mut c.front_every, 0..=u32::MAX),
         "How often the oldest queued job starts regardless of its priority. With a value of N, \
          every Nth start that would skip the oldest job takes it instead. Lower values serve \
          low-priority jobs sooner. With 0, they can starve.",
     ),
     Setting::new(
         "front_age_max",
-        Field::Time(|c| &mut c.front_age_max, Duration::ZERO..=Duration::MAX),
+        SettingField::Time(|c| &mut c.front_age_max, Duration::ZERO..=Duration::MAX),
         "How long newer jobs may overtake an older job of the same priority. With 0s, jobs start \
          first in, first out. Otherwise the newest job starts first, because its data is likely to \
          be cached, until the oldest has waited this long.",
     ),
     Setting::new(
         "affinity_wait",
-        Field::Time(|c| &mut c.affinity_wait, Duration::ZERO..=Duration::from_secs(60)),
+        SettingField::Time(|c| &mut c.affinity_wait, Duration::ZERO..=Duration::from_secs(60)),
         "How long a job with a key waits for the key's owner while another node has a free slot. \
          The next two nodes on the ring may take the job after half of this time. Choose about \
          the time that a cache miss costs. With 0s, any node takes any job at once.",
     ),
     Setting::new(
         "stealing",
-        Field::Switch(|c| &mut c.stealing),
+        SettingField::Switch(|c| &mut c.stealing),
         "Enables work stealing, both by this node and from it. Without it, the load is only as \
          even as the distribution of job keys.",
     ),
     Setting::new(
         "steal_threshold",
-        Field::Count(|c| &mut c.steal_threshold, 0..=DEQUE_CAPACITY_MAX),
+        SettingField::Count(|c| &mut c.steal_threshold, 0..=DEQUE_CAPACITY_MAX),
         "The number of queued jobs at or below which the node looks for more work. It must not \
          exceed `buffer`. A higher value hides network latency, but moves jobs that could have run \
          where they were.",
     ),
     Setting::new(
         "max_steal_batch",
-        Field::Count(|c| &mut c.max_steal_batch, 1..=STEAL_BATCH_MAX),
+        SettingField::Count(|c| &mut c.max_steal_batch, 1..=STEAL_BATCH_MAX),
         "The maximum number of jobs that one steal transfers. Use more for short jobs or long \
          round trips.",
     ),
     Setting::new(
         "steal_rate_limit",
-        Field::Number(|c| &mut c.steal_rate_limit, 0..=STEAL_RATE_MAX),
+        SettingField::Number(|c| &mut c.steal_rate_limit, 0..=STEAL_RATE_MAX),
         "The maximum number of steal requests per second that this node accepts from each peer. 0 \
          means no limit. A lower value reduces the overhead on a busy node.",
     ),
     Setting::new(
         "virtual_nodes",
-        Field::Number(|c| &mut c.virtual_nodes, 1..=VIRTUAL_NODES_MAX),
+        SettingField::Number(|c| &mut c.virtual_nodes, 1..=VIRTUAL_NODES_MAX),
         "The number of points that each member has on the consistent hash ring. It must be the \
          same on every node. More points spread keys more evenly and use more memory.",
     ),
     Setting::new(
         "poll_interval",
-        Field::Time(|c| &mut c.poll_interval, Duration::from_millis(10)..=Duration::MAX),
+        SettingField::Time(|c| &mut c.poll_interval, Duration::from_millis(10)..=Duration::MAX),
         "How often one idle node per set of handlers polls for jobs that it was not notified about. A \
          shorter interval finds them sooner but causes more queries.",
     ),
     Setting::new(
         "lease_term",
-        Field::Time(|c| &mut c.lease_term, Duration::from_millis(100)..=DAY),
+        SettingField::Time(|c| &mut c.lease_term, Duration::from_millis(100)..=DAY),
         "How long a node's lease stays valid after each renewal (the lease TTL). The jobs of a \
          dead node wait up to this long. Nodes link only if they have the same value. The lease \
          is renewed with one write every third of the term. A shorter term recovers jobs sooner \
@@ -774,14 +786,14 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         "crash_budget",
-        Field::Number(|c| &mut c.of_store.crash_rule.crash_budget, 1..=u32::MAX),
+        SettingField::Number(|c| &mut c.of_store.crash_rule.crash_budget, 1..=u32::MAX),
         "How many node crashes a job may cause before it is marked dead. A crash is charged to a \
          job only if no other job was running on that node. A higher value tolerates unreliable \
          machines, but lets a faulty job crash more nodes. Use the same value on every node.",
     ),
     Setting::new(
         "lapse_budget",
-        Field::Number(|c| &mut c.of_store.crash_rule.lapse_budget, 1..=u32::MAX),
+        SettingField::Number(|c| &mut c.of_store.crash_rule.lapse_budget, 1..=u32::MAX),
         "How many times a node's lease may expire while a job is running before that job is \
          marked dead. A lower value gives up sooner on a job that takes its node down without a \
          detectable crash. Machines that are often suspended, such as laptops, need a high value. \
@@ -789,19 +801,19 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         "stall_limit",
-        Field::Time(|c| &mut c.stall_limit, Duration::from_millis(100)..=Duration::MAX),
+        SettingField::Time(|c| &mut c.stall_limit, Duration::from_millis(100)..=Duration::MAX),
         "How long a handler may block its thread without yielding before the node stops. A \
          shorter limit detects a hang sooner, but may mistake an overloaded machine for one.",
     ),
     Setting::new(
         "cancel_grace",
-        Field::Time(|c| &mut c.cancel_grace, Duration::ZERO..=DAY),
+        SettingField::Time(|c| &mut c.cancel_grace, Duration::ZERO..=DAY),
         "How long a handler has to return after its job is cancelled. After this time the handler \
          is dropped at its next await.",
     ),
     Setting::new(
         "drain_limit",
-        Field::Time(|c| &mut c.drain_limit, Duration::ZERO..=DAY),
+        SettingField::Time(|c| &mut c.drain_limit, Duration::ZERO..=DAY),
         "How long running jobs have to finish during a graceful shutdown. Keep it 30s below your \
          supervisor's kill timeout, because the rest of the shutdown can take 15s if the \
          database is unavailable.",
@@ -809,7 +821,7 @@ static SETTINGS: &[Setting] = &[
     .or("drain"),
     Setting::new(
         "protocol_period",
-        Field::Time(
+        SettingField::Time(
             |c| &mut c.swim.protocol_period,
             Duration::from_millis(10)..=Duration::from_secs(60),
         ),
@@ -818,39 +830,39 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         "swim.indirect_ping_count",
-        Field::Count(|c| &mut c.swim.indirect_ping_count, 0..=INDIRECT_PINGS_MAX),
+        SettingField::Count(|c| &mut c.swim.indirect_ping_count, 0..=INDIRECT_PINGS_MAX),
         "The number of members that are asked to ping a node that missed a direct ping. A higher \
          value tolerates more packet loss.",
     ),
     Setting::new(
         "swim.suspicion_multiplier",
-        Field::Number(|c| &mut c.swim.suspicion_multiplier, 1..=64),
+        SettingField::Number(|c| &mut c.swim.suspicion_multiplier, 1..=64),
         "Scales how long a member stays suspected before it is declared dead. With N members, the \
          minimum is this value times `ln(N + 1)` protocol periods. A higher value gives a slow \
          member more time to refute the suspicion, but detects a dead one later.",
     ),
     Setting::new(
         "swim.retransmit_multiplier",
-        Field::Number(|c| &mut c.swim.retransmit_multiplier, 1..=64),
+        SettingField::Number(|c| &mut c.swim.retransmit_multiplier, 1..=64),
         "Scales how often each gossip update is sent. With N members, an update is sent this \
          value times `log2(N + 1)` times. A higher value tolerates more packet loss.",
     ),
     Setting::new(
         "swim.sync_interval",
-        Field::Time(|c| &mut c.swim.sync_interval, Duration::from_millis(10)..=HOUR),
+        SettingField::Time(|c| &mut c.swim.sync_interval, Duration::from_millis(10)..=HOUR),
         "How often the node exchanges its full member table with another node. It must be at \
          least `protocol_period`. A shorter interval repairs lost updates sooner but causes more \
          traffic.",
     ),
     Setting::new(
         "swim.redial_interval_max",
-        Field::Time(|c| &mut c.swim.redial_interval_max, Duration::from_millis(10)..=HOUR),
+        SettingField::Time(|c| &mut c.swim.redial_interval_max, Duration::from_millis(10)..=HOUR),
         "The maximum backoff between attempts to reach a dead member or a seed. It must be at \
          least `protocol_period`. A shorter backoff heals a network partition sooner.",
     ),
     Setting::new(
         "swim.tombstone_retention",
-        Field::Time(
+        SettingField::Time(
             |c| &mut c.swim.tombstone_retention,
             Duration::from_millis(40)..=DAY.saturating_mul(365),
         ),
@@ -860,59 +872,59 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         "retention.succeeded",
-        Field::Retention("succeeded"),
+        SettingField::Retention("succeeded"),
         "How long succeeded jobs and their results are kept. `none` keeps them indefinitely. If \
          unset, the stored period applies.",
     ),
     Setting::new(
         "retention.cancelled",
-        Field::Retention("cancelled"),
+        SettingField::Retention("cancelled"),
         "How long cancelled jobs are kept. `none` keeps them indefinitely.",
     ),
     Setting::new(
         "retention.dead",
-        Field::Retention("dead"),
+        SettingField::Retention("dead"),
         "How long dead jobs are kept for inspection and retry. `none` keeps them indefinitely.",
     ),
     Setting::new(
         "retention.rules",
-        Field::RetentionRules,
+        SettingField::RetentionRules,
         "The periods of single handlers and queues, each as `STATE:handler:NAME=AGE` or \
          `STATE:queue:NAME=AGE`. The age can also be `delivered` or `none`. A handler's rule \
          takes precedence. Omitting a rule does not remove it.",
     ),
     Setting::new(
         "passes.no_worker_after",
-        Field::Time(|c| &mut c.of_passes.no_worker_after, Duration::ZERO..=Duration::MAX),
+        SettingField::Time(|c| &mut c.of_passes.no_worker_after, Duration::ZERO..=Duration::MAX),
         "How long a pass (a call to a worker process) waits if no live worker has registered its \
          closure. A longer wait gives workers time to start but reports the error later.",
     ),
     Setting::new(
         "passes.orphans_after",
-        Field::Time(|c| &mut c.of_passes.orphans_after, Duration::ZERO..=Duration::MAX),
+        SettingField::Time(|c| &mut c.of_passes.orphans_after, Duration::ZERO..=Duration::MAX),
         "How long replies to a dead pass client are kept for a new client with the same name. A \
          longer time lets the client restart, but its place in shared memory stays occupied until \
          then.",
     ),
     Setting::new(
         "tenants.weight",
-        Field::Number(|c| &mut c.other_tenants.weight, 1..=TENANT_WEIGHT_MAX),
+        SettingField::Number(|c| &mut c.other_tenants.weight, 1..=TENANT_WEIGHT_MAX),
         "A tenant's share of the node, relative to the weights of the other tenants that have work.",
     ),
     Setting::new(
         "tenants.concurrency",
-        Field::Limit(|c| &mut c.other_tenants.limits.concurrency, 1..=u32::MAX),
+        SettingField::Limit(|c| &mut c.other_tenants.limits.concurrency, 1..=u32::MAX),
         "The maximum number of jobs that each tenant runs concurrently on this node. The limit \
          applies even if other slots are idle.",
     ),
     Setting::new(
         "tenants.rate",
-        Field::Rate(|c| &mut c.other_tenants.limits.rate),
+        SettingField::Rate(|c| &mut c.other_tenants.limits.rate),
         "The maximum rate at which each tenant's jobs start on this node.",
     ),
     Setting::new(
         "tenants.wait_max",
-        Field::OptionalTime(|c| &mut c.other_tenants.wait_max, MS..=Duration::MAX),
+        SettingField::OptionalTime(|c| &mut c.other_tenants.wait_max, MS..=Duration::MAX),
         "The queueing delay above which a tenant's new jobs are rejected.",
     ),
 ];
@@ -923,7 +935,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retention_rules_that_would_delete_jobs_by_surprise_are_refused() {
+    fn ambiguous_retention_rules_are_rejected() {
         for (rules, problem) in [
             ("dead:queue:a=none,dead:queue:a=1m", "another rule has a different age"),
             ("dead:queue:*=365d", "patterns are not supported"),
@@ -947,7 +959,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_of_time_have_a_unit() {
+    fn durations_require_a_unit() {
         for (text, seconds) in [("30s", 30), ("5m", 300), ("1h 30m", 5_400), ("7d", 604_800)] {
             assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }

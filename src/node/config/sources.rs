@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use crate::node::config::check::check;
 use crate::node::config::keys::{check_private, read_text};
 use crate::node::config::settings::{NONE, Setting};
-use crate::node::config::{Config, ConfigError, shown};
+use crate::node::config::{Config, ConfigError, redacted};
 
 const PREFIX: &str = "MESHWORK_";
 /// The environment variable that names the settings file of `meshwork node`.
@@ -56,7 +56,7 @@ impl SettingError {
 }
 
 /// One key and value of a settings file.
-struct Entry {
+struct FileEntry {
     key: String,
     /// `None` if the file has a list or table where a single value is expected.
     text: Option<Zeroizing<String>>,
@@ -77,7 +77,7 @@ pub(crate) fn apply_file_with(
     take_run: TakeRun<'_>,
 ) -> Result<(), SettingError> {
     let (text, metadata) = read_text(path)
-        .map_err(|error| SettingError::new(shown(&path.to_string_lossy()), error.to_string()))?;
+        .map_err(|error| SettingError::new(redacted(&path.to_string_lossy()), error.to_string()))?;
     read_file(config, &text, &metadata, take_run).map_err(|(at, reason)| {
         let line = text.get(..at).unwrap_or(&text).matches('\n').count() + 1;
         SettingError::new(format_args!("{}:{line}", path.display()), reason)
@@ -100,7 +100,7 @@ pub(crate) fn apply_env(config: &mut Config) -> Result<(), SettingError> {
             }
             let key = name.trim_start_matches(PREFIX).to_lowercase();
             let variables = Setting::all().iter().map(Setting::variable);
-            let meant = called(&key).map(Setting::variable);
+            let meant = by_alias(&key).map(Setting::variable);
             let reason = match meant.or_else(|| nearest(&name, variables)) {
                 Some(meant) => format!("unknown setting; did you mean {meant}?"),
                 None => "unknown setting; see docs/reference/settings.md".into(),
@@ -149,7 +149,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
     for (name, options) in std::mem::take(&mut config.tenants) {
         text.push_str(&format!("\n[{TENANT}.{}]\n", serde_json::Value::from(name)));
         config.other_tenants = options;
-        for (key, setting) in of_tenants() {
+        for (key, setting) in tenant_settings() {
             let value = setting.show(&mut config).unwrap_or_default();
             text.push_str(&format!("{key} = {value}\n"));
         }
@@ -160,7 +160,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
 }
 
 /// Returns the per-tenant settings, each with the last part of its key.
-fn of_tenants() -> impl Iterator<Item = (&'static str, &'static Setting)> {
+fn tenant_settings() -> impl Iterator<Item = (&'static str, &'static Setting)> {
     Setting::all().iter().filter_map(|setting| {
         let (table, key) = setting.key().split_once('.')?;
         (table == TENANTS).then_some((key, setting))
@@ -175,7 +175,7 @@ fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
         let setting = setting.ok_or_else(|| unknown(key))?;
         return setting.read(config, text).map_err(|error| error.to_string());
     };
-    let Some((_, setting)) = of_tenants().find(|(key, _)| *key == option) else {
+    let Some((_, setting)) = tenant_settings().find(|(key, _)| *key == option) else {
         return Err(unknown(key));
     };
     Tenant::new(name).map_err(|error| format!("tenant `{name}`: {error}"))?;
@@ -198,9 +198,9 @@ fn unknown(key: &str) -> String {
     let keys = Setting::all().iter().map(Setting::key).chain(tables).chain([RUN, RUN_TIMEOUT]);
     let of_tenant = key.strip_prefix("tenant.").and_then(|rest| rest.rsplit_once('.'));
     let meant = match of_tenant {
-        Some((name, option)) => nearest(option, of_tenants().map(|(key, _)| key.to_owned()))
+        Some((name, option)) => nearest(option, tenant_settings().map(|(key, _)| key.to_owned()))
             .map(|meant| format!("{TENANT}.{name}.{meant}")),
-        None => called(key)
+        None => by_alias(key)
             .map(|setting| setting.key().to_owned())
             .or_else(|| nearest(key, keys.map(Into::into))),
     };
@@ -214,7 +214,7 @@ fn unknown(key: &str) -> String {
 }
 
 /// Returns the setting that has this alias.
-fn called(alias: &str) -> Option<&'static Setting> {
+fn by_alias(alias: &str) -> Option<&'static Setting> {
     Setting::all().iter().find(|setting| setting.alias() == Some(alias))
 }
 
@@ -255,7 +255,7 @@ fn read_file(
     let mut entries = Vec::new();
     collect(table.get_ref(), "", &mut entries);
     entries.sort_by_key(|entry| entry.at.start);
-    for Entry { key, text, at } in entries {
+    for FileEntry { key, text, at } in entries {
         let taken = match text {
             Some(text) if key == RUN || key == RUN_TIMEOUT => take_run(&key, &text),
             Some(text) if let Some(kind) = key.strip_prefix("run.") => {
@@ -301,7 +301,7 @@ fn is_secret(key: &str) -> bool {
     Setting::all().iter().any(|setting| setting.key() == key && setting.is_secret())
 }
 
-fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
+fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<FileEntry>) {
     for (name, value) in table {
         let key = if of.is_empty() { name.get_ref().to_string() } else { format!("{of}.{name}") };
         let is_run = key.split('.').next() == Some(RUN);
@@ -312,7 +312,7 @@ fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
             }
             // A command may contain commas, so each one is an entry of its own.
             DeValue::Array(commands) if key == RUN => {
-                entries.extend(commands.iter().map(|command| Entry {
+                entries.extend(commands.iter().map(|command| FileEntry {
                     key: key.clone(),
                     text: scalar(command).map(Zeroizing::new),
                     at: command.span(),
@@ -334,7 +334,7 @@ fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
             }
             _ => scalar(value),
         };
-        entries.push(Entry { key, text: text.map(Zeroizing::new), at: name.span() });
+        entries.push(FileEntry { key, text: text.map(Zeroizing::new), at: name.span() });
     }
 }
 
@@ -363,7 +363,7 @@ mod tests {
     use crate::{Mesh, MeshBuilder};
 
     /// Returns a builder with every ranged setting at the bound that `end` picks.
-    fn at_the(end: fn(&str) -> &str) -> MeshBuilder {
+    fn builder_at_bound(end: fn(&str) -> &str) -> MeshBuilder {
         let ranges = Setting::all().iter().map(|setting| (setting.key(), setting.range()));
         ranges.fold(Mesh::builder("a"), |builder, (key, range)| {
             let is_range = range.starts_with(|first: char| first.is_ascii_digit());
@@ -375,11 +375,11 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_all_ranges_can_be_used() {
-        let least = at_the(|range| range.split(' ').next().expect("a word"));
+    fn every_setting_accepts_both_bounds_of_its_range() {
+        let least = builder_at_bound(|range| range.split(' ').next().expect("a word"));
         assert!(least.to_toml().expect("it can start").contains("\nlease_term = \"100ms\"\n"));
         // Use the minimum if the range has no maximum.
-        let most = at_the(|range| match range.split_once(" to ") {
+        let most = builder_at_bound(|range| match range.split_once(" to ") {
             Some((_, most)) => most,
             None => range.split(' ').next().expect("a word"),
         });

@@ -35,10 +35,10 @@ use meshwork_protocol::store::StoreError;
 #[doc(alias = "database")]
 #[doc(alias = "backend")]
 #[derive(Clone)]
-pub struct Store(pub(crate) Kind);
+pub struct Store(pub(crate) StoreKind);
 
 #[derive(Clone)]
-pub(crate) enum Kind {
+pub(crate) enum StoreKind {
     Memory(CrashRule),
     #[cfg(feature = "sqlite")]
     Sqlite {
@@ -93,41 +93,41 @@ impl StoreSettings {
     /// Copies these settings from the options of `store`.
     pub(crate) fn take_from(&mut self, store: &Store) {
         match &store.0 {
-            Kind::Memory(crash_rule) => self.crash_rule = *crash_rule,
+            StoreKind::Memory(crash_rule) => self.crash_rule = *crash_rule,
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite { options, shared_file, .. } => {
+            StoreKind::Sqlite { options, shared_file, .. } => {
                 self.shared_file |= *shared_file;
                 (self.durability, self.busy_wait) = (options.durability, options.busy_wait);
                 (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
             }
             #[cfg(feature = "postgres")]
-            Kind::Postgres(options) => {
+            StoreKind::Postgres(options) => {
                 (self.connections, self.busy_wait) = (options.connections, options.busy_wait);
                 (self.crash_rule, self.auto_migrate) = (options.crash_rule, options.upgrade);
             }
-            Kind::Shared(_) => {}
+            StoreKind::Shared(_) => {}
         }
     }
 
     /// Copies these settings into the options of `store`.
     pub(crate) fn put_into(&self, store: &mut Store) {
         match &mut store.0 {
-            Kind::Memory(crash_rule) => *crash_rule = self.crash_rule,
+            StoreKind::Memory(crash_rule) => *crash_rule = self.crash_rule,
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite { options, shared_file, .. } => {
+            StoreKind::Sqlite { options, shared_file, .. } => {
                 *shared_file = self.shared_file;
                 (options.durability, options.busy_wait) = (self.durability, self.busy_wait);
                 (options.crash_rule, options.upgrade) = (self.crash_rule, self.auto_migrate);
             }
             #[cfg(feature = "postgres")]
-            Kind::Postgres(options) => {
+            StoreKind::Postgres(options) => {
                 if let Some(path) = &self.password_file {
                     **options = PostgresOptions::clone(options).with_password_file(path);
                 }
                 (options.connections, options.busy_wait) = (self.connections, self.busy_wait);
                 (options.crash_rule, options.upgrade) = (self.crash_rule, self.auto_migrate);
             }
-            Kind::Shared(_) => {}
+            StoreKind::Shared(_) => {}
         }
     }
 }
@@ -136,11 +136,11 @@ impl Store {
     /// Keeps jobs in this node's memory, so they are lost when the process exits. Use it for tests
     /// and for jobs that need no durability.
     pub fn memory() -> Self {
-        Self(Kind::Memory(CrashRule::default()))
+        Self(StoreKind::Memory(CrashRule::default()))
     }
 
     pub(crate) fn is_memory(&self) -> bool {
-        matches!(self.0, Kind::Memory(_))
+        matches!(self.0, StoreKind::Memory(_))
     }
 
     /// Keeps jobs in a SQLite file, which all nodes on one machine can share.
@@ -154,7 +154,11 @@ impl Store {
     /// Keeps jobs in a SQLite file, like [`sqlite`](Self::sqlite), with the given options.
     #[cfg(feature = "sqlite")]
     pub fn sqlite_with(path: impl Into<PathBuf>, options: SqliteOptions) -> Self {
-        Self(Kind::Sqlite { path: path.into(), options: Box::new(options), shared_file: false })
+        Self(StoreKind::Sqlite {
+            path: path.into(),
+            options: Box::new(options),
+            shared_file: false,
+        })
     }
 
     /// Keeps jobs in the application's own SQLite file, so that it can
@@ -175,7 +179,7 @@ impl Store {
     /// ```
     #[cfg(feature = "sqlite")]
     pub fn shared_file(path: impl Into<PathBuf>) -> Self {
-        Self(Kind::Sqlite { path: path.into(), options: Box::default(), shared_file: true })
+        Self(StoreKind::Sqlite { path: path.into(), options: Box::default(), shared_file: true })
     }
 
     /// Keeps jobs in a PostgreSQL database, which nodes on many machines can share.
@@ -198,26 +202,26 @@ impl Store {
     /// options.
     #[cfg(feature = "postgres")]
     pub fn postgres_with(options: PostgresOptions) -> Self {
-        Self(Kind::Postgres(Box::new(options)))
+        Self(StoreKind::Postgres(Box::new(options)))
     }
 
     /// Returns the store's path or URL without a password, or `None` for a store that the
     /// application started.
     pub(crate) fn text(&self) -> Option<String> {
         match &self.0 {
-            Kind::Memory(_) => Some("memory".into()),
+            StoreKind::Memory(_) => Some("memory".into()),
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite { path, .. } => Some(path.to_string_lossy().into_owned()),
+            StoreKind::Sqlite { path, .. } => Some(path.to_string_lossy().into_owned()),
             #[cfg(feature = "postgres")]
-            Kind::Postgres(options) => Some(options.url().to_owned()),
-            Kind::Shared(_) => None,
+            StoreKind::Postgres(options) => Some(options.url().to_owned()),
+            StoreKind::Shared(_) => None,
         }
     }
 
     pub(crate) fn is_sqlite(&self) -> bool {
         match &self.0 {
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite { .. } => true,
+            StoreKind::Sqlite { .. } => true,
             _ => false,
         }
     }
@@ -226,7 +230,7 @@ impl Store {
     #[cfg(feature = "postgres")]
     pub(crate) fn schema(&self) -> &str {
         match &self.0 {
-            Kind::Postgres(options) => options.schema(),
+            StoreKind::Postgres(options) => options.schema(),
             _ => meshwork_actors::store::postgres::SCHEMA_DEFAULT,
         }
     }
@@ -234,7 +238,7 @@ impl Store {
     /// Returns the source of handlers' transactions, or `None` if the store is not PostgreSQL.
     #[cfg(feature = "postgres")]
     pub(crate) fn transactions(&self) -> Result<Option<Transactions>, StoreError> {
-        let Kind::Postgres(options) = &self.0 else { return Ok(None) };
+        let StoreKind::Postgres(options) = &self.0 else { return Ok(None) };
         let transactions = Transactions::new(options);
         transactions.map(Some).map_err(|e| StoreError::Unusable(e.to_string()))
     }
@@ -245,7 +249,7 @@ impl Store {
     /// This serves tools that start a store actor of `meshwork-actors` themselves. In an application,
     /// give each node the same file or URL instead.
     pub fn shared(handle: StoreHandle) -> Self {
-        Self(Kind::Shared(Box::new(handle)))
+        Self(StoreKind::Shared(Box::new(handle)))
     }
 }
 

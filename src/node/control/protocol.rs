@@ -28,13 +28,13 @@ pub struct RequestLine {
     #[serde(default)]
     pub id: u64,
     #[serde(flatten)]
-    pub request: Request,
+    pub request: ControlRequest,
 }
 
 /// A request to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "snake_case")]
-pub enum Request {
+pub enum ControlRequest {
     /// Enqueues these jobs atomically.
     Enqueue { jobs: Vec<JobRequest> },
     /// Requests the node's [`Status`].
@@ -54,7 +54,7 @@ pub enum Request {
 /// The addresses of the other demo nodes, and whether latency and stealing are enabled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrangement {
-    pub peers: Vec<Peer>,
+    pub peers: Vec<DemoPeer>,
     /// The seeds to join immediately.
     pub seeds: Vec<String>,
     pub latency: bool,
@@ -77,7 +77,7 @@ pub struct JobRequest {
 
 /// A demo node and the region that it simulates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Peer {
+pub struct DemoPeer {
     pub region: String,
     pub gossip: SocketAddr,
     pub steal: SocketAddr,
@@ -86,7 +86,7 @@ pub struct Peer {
 /// A message from a node: the response to a request, or an event for a watcher.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "snake_case")]
-pub enum Response {
+pub enum ControlResponse {
     /// A demo node has opened its sockets and its store, and is waiting for `arrange`. `requeued`
     /// counts the jobs that were recovered from its previous process.
     Ready { id: NodeId, gossip: SocketAddr, steal: SocketAddr, requeued: u64 },
@@ -98,7 +98,7 @@ pub enum Response {
     /// The response to an `enqueue` request. All of its jobs are stored.
     Enqueued { re: u64, accepted: u32, duplicates: u32 },
     /// The response to a `status` request.
-    Status { re: u64, status: Box<Status> },
+    Status { re: u64, status: Box<ControlStatus> },
     /// The response to a `watch` request. Events follow.
     Watching { re: u64 },
     /// The response to a `reload` request.
@@ -108,7 +108,7 @@ pub enum Response {
     /// A membership change, with the number of members that are present after it.
     Membership { at_us: u64, change: Change, member: Option<NodeId>, present: u32 },
     /// A batch of job events, in order.
-    Jobs { events: Vec<JobNews> },
+    Jobs { events: Vec<ControlJobEvent> },
     /// The watcher fell behind, and this many events were dropped.
     Missed { events: u64 },
     /// The node has stopped for this reason.
@@ -164,7 +164,7 @@ impl From<Change> for crate::Change {
 /// A job event on one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-pub enum JobNews {
+pub enum ControlJobEvent {
     Started {
         at_us: u64,
         job: JobId,
@@ -196,7 +196,7 @@ pub enum JobNews {
 
 /// A node's identity, members, load and counters, as `meshwork status` shows them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Status {
+pub struct ControlStatus {
     pub id: NodeId,
     pub generation: Generation,
     pub gossip: SocketAddr,
@@ -209,7 +209,7 @@ pub struct Status {
     #[serde(default)]
     pub health: LocalHealth,
     #[serde(default)]
-    pub keys: Keys,
+    pub keys: KeyringSummary,
     /// Whether other machines can join without a key.
     #[serde(default)]
     pub insecure: bool,
@@ -244,7 +244,7 @@ pub struct Problem {
 
 /// A summary of a keyring. It lists the key ids, never the keys themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keys {
+pub struct KeyringSummary {
     /// The key ids, with the primary key first.
     pub ids: Vec<String>,
     /// The encryption stage, or `None` if there are no keys.
@@ -253,7 +253,7 @@ pub struct Keys {
     pub summary: String,
 }
 
-impl Keys {
+impl KeyringSummary {
     pub fn of(keyring: &Keyring) -> Self {
         let ids = keyring.ids().map(|id| id.to_string()).collect();
         Self { ids, encryption: keyring.encryption(), summary: keyring.to_string() }
@@ -282,7 +282,7 @@ impl fmt::Display for Reloaded {
 mod tests {
     use super::*;
 
-    fn both_ways<T>(value: &T, line: &str)
+    fn assert_round_trip<T>(value: &T, line: &str)
     where
         T: Serialize + serde::de::DeserializeOwned + PartialEq + fmt::Debug,
     {
@@ -291,9 +291,9 @@ mod tests {
     }
 
     #[test]
-    fn requests_read_as_they_are_written() {
-        both_ways(
-            &RequestLine { id: 7, request: Request::Status },
+    fn requests_round_trip() {
+        assert_round_trip(
+            &RequestLine { id: 7, request: ControlRequest::Status },
             r#"{"id":7,"request":"status"}"#,
         );
         let job = JobRequest {
@@ -303,19 +303,19 @@ mod tests {
             key: None,
             tenant: Some(Tenant::new("acme").unwrap()),
         };
-        both_ways(
-            &RequestLine { id: 1, request: Request::Enqueue { jobs: vec![job] } },
+        assert_round_trip(
+            &RequestLine { id: 1, request: ControlRequest::Enqueue { jobs: vec![job] } },
             r#"{"id":1,"request":"enqueue","jobs":[{"id":"01010101-0101-0101-0101-010101010101","handler":"digest","arguments":{"path":"a"},"tenant":"acme"}]}"#,
         );
-        let peer = Peer {
+        let peer = DemoPeer {
             region: "us-east-1".into(),
             gossip: "127.0.0.1:1".parse().unwrap(),
             steal: "127.0.0.1:2".parse().unwrap(),
         };
-        both_ways(
+        assert_round_trip(
             &RequestLine {
                 id: 2,
-                request: Request::Arrange(Arrangement {
+                request: ControlRequest::Arrange(Arrangement {
                     peers: vec![peer],
                     seeds: vec!["127.0.0.1:1".into()],
                     latency: true,
@@ -325,13 +325,13 @@ mod tests {
             r#"{"id":2,"request":"arrange","peers":[{"region":"us-east-1","gossip":"127.0.0.1:1","steal":"127.0.0.1:2"}],"seeds":["127.0.0.1:1"],"latency":true,"stealing":false}"#,
         );
         let by_hand: RequestLine = serde_json::from_str(r#"{"request":"watch"}"#).unwrap();
-        assert_eq!(by_hand, RequestLine { id: 0, request: Request::Watch });
+        assert_eq!(by_hand, RequestLine { id: 0, request: ControlRequest::Watch });
     }
 
     #[test]
-    fn responses_read_as_they_are_written() {
-        both_ways(
-            &Response::Ready {
+    fn responses_round_trip() {
+        assert_round_trip(
+            &ControlResponse::Ready {
                 requeued: 0,
                 id: NodeId::new("a").unwrap(),
                 gossip: "127.0.0.1:1".parse().unwrap(),
@@ -339,8 +339,8 @@ mod tests {
             },
             r#"{"say":"ready","id":"a","gossip":"127.0.0.1:1","steal":"[::1]:2","requeued":0}"#,
         );
-        both_ways(
-            &Response::Membership {
+        assert_round_trip(
+            &ControlResponse::Membership {
                 at_us: 5,
                 change: Change::Died,
                 member: Some(NodeId::new("b").unwrap()),
@@ -348,9 +348,9 @@ mod tests {
             },
             r#"{"say":"membership","at_us":5,"change":"died","member":"b","present":4}"#,
         );
-        both_ways(
-            &Response::Jobs {
-                events: vec![JobNews::Ended {
+        assert_round_trip(
+            &ControlResponse::Jobs {
+                events: vec![ControlJobEvent::Ended {
                     at_us: 9,
                     job: JobId::from_bytes([2; 16]),
                     attempt: 1,
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_an_error() {
+    fn malformed_requests_are_rejected() {
         for line in ["", "1", "{}", r#"{"request":"dance"}"#, r#"{"request":"enqueue"}"#, "{"] {
             assert!(serde_json::from_str::<RequestLine>(line).is_err(), "{line}");
         }

@@ -21,17 +21,17 @@ use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
 use crate::node::control::protocol::{
-    Arrangement, Change, JobNews, JobRequest, Keys, Problem, Reloaded, Request, RequestLine,
-    Response, Status,
+    Arrangement, Change, ControlJobEvent, ControlRequest, ControlResponse, ControlStatus,
+    JobRequest, KeyringSummary, Problem, Reloaded, RequestLine,
 };
 
 /// The maximum number of job events buffered for a watcher. Further events are dropped and counted.
 const EVENTS_MAX: usize = 1 << 16;
 /// The maximum number of job events in one line.
-const NEWS_MAX: usize = 128;
+const EVENTS_PER_LINE_MAX: usize = 128;
 /// How long events are batched before they are sent. A line costs the watcher more than an event
 /// does.
-const NEWS_EVERY: Duration = Duration::from_millis(10);
+const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The timeout for the store to count its jobs.
 const COUNT_LIMIT: Duration = Duration::from_secs(2);
 /// The maximum number of jobs in one request.
@@ -39,61 +39,70 @@ const JOBS_MAX: usize = 10_000;
 
 /// The channel for responses to one client. It is bounded, so a client that stops reading applies
 /// backpressure.
-pub type Outlet = mpsc::Sender<Response>;
+pub type ResponseSender = mpsc::Sender<ControlResponse>;
 
-/// The callback with which a demo node handles [`Request::Arrange`].
-pub type Start = Rc<dyn Fn(Arrangement)>;
+/// The callback with which a demo node handles [`ControlRequest::Arrange`].
+pub type OnArrange = Rc<dyn Fn(Arrangement)>;
 
-/// The callback with which a standalone node handles [`Request::Reload`].
+/// The callback with which a standalone node handles [`ControlRequest::Reload`].
 pub type Reload = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<Reloaded, String>>>;
 
 /// Handles control requests for one node.
 #[derive(Clone)]
-pub struct Service {
+pub struct ControlService {
     mesh: Mesh,
-    start: Option<Start>,
+    start: Option<OnArrange>,
     reload: Option<Reload>,
 }
 
-impl Service {
+impl ControlService {
     /// Creates the service for a running node. Without `reload`, reload requests are refused.
     pub fn new(mesh: Mesh, reload: Option<Reload>) -> Self {
         Self { mesh, start: None, reload }
     }
 
     /// Creates the service for a demo node, which joins its mesh when it receives
-    /// [`Request::Arrange`].
-    pub fn with_start(mesh: Mesh, start: Start) -> Self {
+    /// [`ControlRequest::Arrange`].
+    pub fn with_start(mesh: Mesh, start: OnArrange) -> Self {
         Self { mesh, start: Some(start), reload: None }
     }
 
     /// Parses one request line and sends the response to `outlet`.
-    pub async fn answer_line(&self, line: &[u8], outlet: &Outlet) {
+    pub async fn answer_line(&self, line: &[u8], outlet: &ResponseSender) {
         match serde_json::from_slice(line) {
             Ok(asked) => self.answer(asked, outlet).await,
             Err(e) => {
-                let said = Response::Error { re: 0, message: e.to_string(), retryable: false };
-                say(outlet, said).await;
+                let response =
+                    ControlResponse::Error { re: 0, message: e.to_string(), retryable: false };
+                respond(outlet, response).await;
             }
         }
     }
 
     /// Sends the response to a request to `outlet`. A watch request keeps sending events until
     /// `outlet` closes.
-    pub async fn answer(&self, RequestLine { id: re, request }: RequestLine, outlet: &Outlet) {
-        let said = match request {
-            Request::Enqueue { jobs } => match self.enqueue(jobs).await {
-                Ok((accepted, duplicates)) => Response::Enqueued { re, accepted, duplicates },
-                Err((message, retryable)) => Response::Error { re, message, retryable },
+    pub async fn answer(
+        &self,
+        RequestLine { id: re, request }: RequestLine,
+        outlet: &ResponseSender,
+    ) {
+        let response = match request {
+            ControlRequest::Enqueue { jobs } => match self.enqueue(jobs).await {
+                Ok((accepted, duplicates)) => {
+                    ControlResponse::Enqueued { re, accepted, duplicates }
+                }
+                Err((message, retryable)) => ControlResponse::Error { re, message, retryable },
             },
-            Request::Status => Response::Status { re, status: Box::new(self.status().await) },
-            Request::Watch => {
+            ControlRequest::Status => {
+                ControlResponse::Status { re, status: Box::new(self.status().await) }
+            }
+            ControlRequest::Watch => {
                 // Send the response before the first event.
-                say(outlet, Response::Watching { re }).await;
+                respond(outlet, ControlResponse::Watching { re }).await;
                 self.watch(outlet);
                 return;
             }
-            Request::Reload => {
+            ControlRequest::Reload => {
                 let reloaded = match &self.reload {
                     Some(reload) => reload().await,
                     None => {
@@ -104,28 +113,32 @@ impl Service {
                     }
                 };
                 match reloaded {
-                    Ok(reloaded) => Response::Reloaded { re, reloaded },
-                    Err(message) => Response::Error { re, message, retryable: false },
+                    Ok(reloaded) => ControlResponse::Reloaded { re, reloaded },
+                    Err(message) => ControlResponse::Error { re, message, retryable: false },
                 }
             }
             #[cfg(feature = "web")]
-            Request::Read { members } => {
+            ControlRequest::Read { members } => {
                 let members =
                     if members { MemberView::all(&self.mesh).await } else { BTreeMap::new() };
-                Response::Read { re, reading: Box::new(Reading::of(&self.mesh).await), members }
+                ControlResponse::Read {
+                    re,
+                    reading: Box::new(Reading::of(&self.mesh).await),
+                    members,
+                }
             }
-            Request::Arrange(arrangement) => match &self.start {
+            ControlRequest::Arrange(arrangement) => match &self.start {
                 Some(start) => {
                     start(arrangement);
-                    Response::Arranged { re }
+                    ControlResponse::Arranged { re }
                 }
                 None => {
                     let message = "only demo nodes accept this request".into();
-                    Response::Error { re, message, retryable: false }
+                    ControlResponse::Error { re, message, retryable: false }
                 }
             },
         };
-        say(outlet, said).await;
+        respond(outlet, response).await;
     }
 
     async fn enqueue(&self, jobs: Vec<JobRequest>) -> Result<(u32, u32), (String, bool)> {
@@ -144,7 +157,7 @@ impl Service {
         Ok(((accepted.len() - duplicates) as u32, duplicates as u32))
     }
 
-    async fn status(&self) -> Status {
+    async fn status(&self) -> ControlStatus {
         let mesh = &self.mesh;
         let counts = timeout(COUNT_LIMIT, mesh.counts()).await;
         let store = counts.ok().and_then(Result::ok).map(|counts| {
@@ -167,7 +180,7 @@ impl Service {
         let round_trips = mesh.round_trips().await.into_iter();
         let metrics = mesh.metrics();
         let counters = metrics.rows().into_iter().map(|(name, n)| (name.into(), n));
-        Status {
+        ControlStatus {
             id: mesh.id().clone(),
             generation: mesh.generation(),
             gossip: mesh.gossip_addr(),
@@ -175,7 +188,7 @@ impl Service {
             members: mesh.members().members.to_vec(),
             round_trips_us: round_trips.map(|(id, took)| (id, micros(took))).collect(),
             health: mesh.health(),
-            keys: Keys::of(&mesh.keyring()),
+            keys: KeyringSummary::of(&mesh.keyring()),
             insecure: mesh.is_insecure(),
             load: mesh.load(),
             counters: counters.collect(),
@@ -188,13 +201,13 @@ impl Service {
         }
     }
 
-    fn watch(&self, outlet: &Outlet) {
-        actix_rt::spawn(tell_membership(self.mesh.clone(), outlet.clone()));
-        actix_rt::spawn(tell_jobs(self.mesh.clone(), outlet.clone()));
+    fn watch(&self, outlet: &ResponseSender) {
+        actix_rt::spawn(send_membership_events(self.mesh.clone(), outlet.clone()));
+        actix_rt::spawn(send_job_events(self.mesh.clone(), outlet.clone()));
         let (mesh, outlet) = (self.mesh.clone(), outlet.clone());
         actix_rt::spawn(async move {
             let reason = mesh.stopped().await.to_string();
-            say(&outlet, Response::Stopped { reason }).await;
+            respond(&outlet, ControlResponse::Stopped { reason }).await;
         });
     }
 }
@@ -206,14 +219,14 @@ fn refusal(error: &EnqueueError) -> (String, bool) {
     (error.to_string(), lease_lost || error.is_retryable())
 }
 
-/// Returns the node's gossip and steal addresses, for [`Response::Ready`].
+/// Returns the node's gossip and steal addresses, for [`ControlResponse::Ready`].
 pub fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
     (mesh.gossip_addr(), mesh.steal_addr())
 }
 
-async fn say(outlet: &Outlet, said: Response) {
+async fn respond(outlet: &ResponseSender, response: ControlResponse) {
     // The client may have disconnected.
-    let _ = outlet.send(said).await;
+    let _ = outlet.send(response).await;
 }
 
 fn untyped(job: JobRequest) -> Result<UntypedEnqueue, EnqueueError> {
@@ -224,7 +237,7 @@ fn untyped(job: JobRequest) -> Result<UntypedEnqueue, EnqueueError> {
     Ok(request)
 }
 
-async fn tell_membership(mesh: Mesh, outlet: Outlet) {
+async fn send_membership_events(mesh: Mesh, outlet: ResponseSender) {
     let mut events = mesh.events();
     let mut present = 0_u32;
     while let Some(delivery) = events.next().await {
@@ -246,32 +259,32 @@ async fn tell_membership(mesh: Mesh, outlet: Outlet) {
                 (event.change.into(), Some(event.member.id))
             }
         };
-        let said = Response::Membership { at_us: now_us(), change, member, present };
-        if outlet.send(said).await.is_err() {
+        let response = ControlResponse::Membership { at_us: now_us(), change, member, present };
+        if outlet.send(response).await.is_err() {
             return;
         }
     }
 }
 
-async fn tell_jobs(mesh: Mesh, outlet: Outlet) {
+async fn send_job_events(mesh: Mesh, outlet: ResponseSender) {
     let mut events = mesh.job_events(EVENTS_MAX);
     while let Some(first) = events.next().await {
-        let mut news = Vec::new();
-        let mut missed = take(first, &mut news);
-        let until = Instant::now() + NEWS_EVERY;
-        while news.len() < NEWS_MAX {
+        let mut pending = Vec::new();
+        let mut missed = take(first, &mut pending);
+        let until = Instant::now() + EVENT_BATCH_DELAY;
+        while pending.len() < EVENTS_PER_LINE_MAX {
             match timeout_at(until, events.next()).await {
-                Ok(Some(event)) => missed += take(event, &mut news),
+                Ok(Some(event)) => missed += take(event, &mut pending),
                 Ok(None) | Err(_) => break,
             }
         }
-        let told = match news.is_empty() {
+        let told = match pending.is_empty() {
             true => Ok(()),
-            false => outlet.send(Response::Jobs { events: news }).await,
+            false => outlet.send(ControlResponse::Jobs { events: pending }).await,
         };
         let missed_told = match missed {
             0 => Ok(()),
-            events => outlet.send(Response::Missed { events }).await,
+            events => outlet.send(ControlResponse::Missed { events }).await,
         };
         if told.and(missed_told).is_err() {
             return;
@@ -279,9 +292,9 @@ async fn tell_jobs(mesh: Mesh, outlet: Outlet) {
     }
 }
 
-/// Appends a delivered event to `news`. Returns the number of missed events that the delivery
+/// Appends a delivered event to `pending`. Returns the number of missed events that the delivery
 /// reports.
-fn take(delivery: JobDelivery, news: &mut Vec<JobNews>) -> u64 {
+fn take(delivery: JobDelivery, pending: &mut Vec<ControlJobEvent>) -> u64 {
     let event = match delivery {
         Delivery::Event(event) => event,
         Delivery::Missed(events) => return events,
@@ -289,17 +302,19 @@ fn take(delivery: JobDelivery, news: &mut Vec<JobNews>) -> u64 {
         Delivery::Snapshot(_) => return 0,
     };
     let at_us = now_us();
-    news.push(match event {
+    pending.push(match event {
         JobEvent::Started { job, attempt, stolen, .. } => {
-            JobNews::Started { at_us, job, attempt, stolen }
+            ControlJobEvent::Started { at_us, job, attempt, stolen }
         }
         JobEvent::Ended { job, attempt, stolen, ran, recorded, error, .. } => {
             let ran_us = u64::try_from(ran.as_micros()).unwrap_or(u64::MAX);
-            JobNews::Ended { at_us, job, attempt, stolen, ran_us, recorded, error }
+            ControlJobEvent::Ended { at_us, job, attempt, stolen, ran_us, recorded, error }
         }
-        JobEvent::StolenIn { from, jobs } => JobNews::Stolen { at_us, from, jobs: jobs as u32 },
+        JobEvent::StolenIn { from, jobs } => {
+            ControlJobEvent::Stolen { at_us, from, jobs: jobs as u32 }
+        }
         JobEvent::Requeued { from, buffered, interrupted, .. } => {
-            JobNews::Requeued { at_us, from: from.node, buffered, interrupted }
+            ControlJobEvent::Requeued { at_us, from: from.node, buffered, interrupted }
         }
         // Skip kinds of event that this protocol does not know.
         _ => return 0,

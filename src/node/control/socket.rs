@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::node::control::ndjson::{read_line, write_line};
-use crate::node::control::service::Service;
+use crate::node::control::service::ControlService;
 use crate::node::handle::mesh::Mesh;
 
 /// The maximum length of a socket path in bytes. Linux allows 107 and macOS 103, but the socket is
@@ -29,7 +29,7 @@ const CONNECTIONS_MAX: usize = 32;
 /// The maximum number of response lines queued per connection.
 const LINES_MAX: usize = 64;
 /// How long to wait for the owner of an existing socket to accept a connection.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a node's control socket could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -126,7 +126,7 @@ pub async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
         Err(e) => return Err(at(path)(e)),
         Ok(false) => return Err(SocketError::NotASocket(path.into())),
         Ok(true) => {
-            let answer = timeout(ANSWER_LIMIT, local_socket::connect(path)).await;
+            let answer = timeout(CONNECT_TIMEOUT, local_socket::connect(path)).await;
             match answer {
                 Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => {
                     fs::remove_file(path).map_err(at(path))?;
@@ -173,15 +173,15 @@ pub(crate) async fn attach(mesh: &Mesh, path: &Path) {
     let mesh = mesh.clone();
     actix_rt::spawn(async move {
         tokio::select! {
-            () = serve(socket, Service::new(mesh.clone(), None)) => {}
+            () = serve(socket, ControlService::new(mesh.clone(), None)) => {}
             _ = mesh.stopped() => {}
         }
     });
 }
 
 /// Serves the socket until the future is dropped.
-pub async fn serve(mut socket: BoundSocket, service: Service) {
-    let mut connections: VecDeque<Connection> = VecDeque::new();
+pub async fn serve(mut socket: BoundSocket, service: ControlService) {
+    let mut connections: VecDeque<ControlConnection> = VecDeque::new();
     loop {
         let stream = match socket.listener.accept().await {
             Ok(stream) => stream,
@@ -209,17 +209,17 @@ pub async fn serve(mut socket: BoundSocket, service: Service) {
                 tracing::debug!(%error, "a control socket connection closed with an error");
             }
         });
-        connections.push_back(Connection { task, has_asked });
+        connections.push_back(ControlConnection { task, has_asked });
     }
 }
 
 /// A connection's task, which is aborted when this is dropped.
-struct Connection {
+struct ControlConnection {
     task: JoinHandle<()>,
     has_asked: Rc<Cell<bool>>,
 }
 
-impl Drop for Connection {
+impl Drop for ControlConnection {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -227,7 +227,7 @@ impl Drop for Connection {
 
 async fn serve_connection(
     stream: ServerStream,
-    service: &Service,
+    service: &ControlService,
     has_asked: &Cell<bool>,
 ) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
@@ -242,8 +242,8 @@ async fn serve_connection(
         Ok::<_, io::Error>(())
     };
     let write = async {
-        while let Some(said) = lines.recv().await {
-            write_line(&mut writer, &said).await?;
+        while let Some(response) = lines.recv().await {
+            write_line(&mut writer, &response).await?;
         }
         Ok::<_, io::Error>(())
     };
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_become_file_names() {
+    fn node_ids_are_escaped_in_file_names() {
         for (id, name) in [
             ("us-east-1", "us-east-1.sock"),
             ("..", "%2E..sock"),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_is_this_users_alone_and_goes_with_its_owner() {
+    async fn socket_is_private_and_removed_on_drop() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.sock");
         let socket = bind(&path).await.unwrap();
@@ -285,7 +285,7 @@ mod tests {
 
     #[cfg(unix)]
     #[tokio::test]
-    async fn one_that_was_left_behind_is_replaced_and_a_file_is_not() {
+    async fn stale_socket_is_replaced_but_regular_file_is_not() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.sock");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_that_is_too_long_is_named() {
+    async fn error_names_an_overlong_path() {
         let path = PathBuf::from(format!("/tmp/{}", "x".repeat(110)));
         let error = bind(&path).await.unwrap_err().to_string();
         assert!(error.starts_with("/tmp/xxx"), "{error}");

@@ -15,7 +15,7 @@ const PLAUSIBLE_FROM_MS: u64 = 1_735_689_600_000;
 /// dashboard clients.
 const OWN_FILES: u64 = 768;
 /// The file descriptors that one slot needs to run a command.
-const FILES_A_SLOT: u64 = 6;
+const FILES_PER_SLOT: u64 = 6;
 
 pub(super) fn clock() -> Finding {
     if unix_ms() >= PLAUSIBLE_FROM_MS {
@@ -31,7 +31,7 @@ pub(super) fn clock() -> Finding {
 }
 
 pub(super) fn open_files(slots: usize) -> Finding {
-    let needed = FILES_A_SLOT.saturating_mul(slots as u64).saturating_add(OWN_FILES);
+    let needed = FILES_PER_SLOT.saturating_mul(slots as u64).saturating_add(OWN_FILES);
     match files::open_files_max().unwrap_or(u64::MAX) {
         limit if limit >= needed => {
             Severity::Ok.of("files", format!("the open-file limit is {limit}"))
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filesystem_of_the_network_or_without_room_is_of_no_use() {
+    fn network_or_full_filesystem_is_unusable() {
         let with = |magic, free_bytes| {
             judge(
                 Filesystem { medium: Medium::of_magic(magic), free_bytes, is_noexec: false },

@@ -10,12 +10,12 @@ mod store;
 use self::finding::{Finding, Severity};
 use crate::node::config::Config;
 use crate::node::config::check::check;
-use crate::node::lifecycle::launch::Program;
+use crate::node::lifecycle::launch::AppParts;
 use crate::node::lifecycle::system;
 
 /// Implements [`MeshBuilder::diagnose`](crate::MeshBuilder::diagnose).
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "passes need Linux"))]
-pub(super) async fn run(config: &Config, program: &Program) -> Vec<Finding> {
+pub(super) async fn run(config: &Config, program: &AppParts) -> Vec<Finding> {
     if let Err(error) = system::on_system_arbiter().await {
         return vec![Severity::Error.of("settings", error)];
     }

@@ -17,17 +17,17 @@ use meshwork_protocol::wire::version::VERSION;
 use tokio::net::TcpStream;
 
 use super::finding::{Finding, Severity};
-use super::store::Known;
+use super::store::StoredMesh;
 use crate::node::config::Config;
-use crate::node::config::check::Checked;
-use crate::node::lifecycle::start::{Ports, leave_out_itself};
+use crate::node::config::check::CheckedConfig;
+use crate::node::lifecycle::start::{Ports, remove_own_seeds};
 
 /// The timeout for resolving a name and connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 /// The maximum number of concurrent handshakes.
-const GREETINGS_MAX: usize = 32;
+const HANDSHAKES_MAX: usize = 32;
 
-pub(super) fn keys(Checked { keyring, exposure, .. }: &Checked) -> Finding {
+pub(super) fn keys(CheckedConfig { keyring, exposure, .. }: &CheckedConfig) -> Finding {
     match exposure.open_at(keyring) {
         Some((_, addr)) => Severity::Warning.of(
             "keys",
@@ -58,14 +58,14 @@ fn links(config: &Config, nodes: &[NodeStatus]) -> Vec<Finding> {
 
 pub(super) async fn examine(
     config: &Config,
-    checked: &Checked,
-    known: Option<Known>,
+    checked: &CheckedConfig,
+    known: Option<StoredMesh>,
 ) -> Vec<Finding> {
     let leases = known.iter().flat_map(|known| &known.leases).filter(|lease| !lease.reaped);
     let of_leases = leases.filter_map(|lease| Some(lease.gossip?.to_string()));
     let mut others: Vec<String> = of_leases.chain(config.seeds.clone()).collect();
     let own = checked.advertise.unwrap_or(checked.bind);
-    leave_out_itself(&mut others, own).await;
+    remove_own_seeds(&mut others, own).await;
     let reported = known.as_ref().map(|it| links(config, &it.nodes)).unwrap_or_default();
     let has_key = checked.keyring.sends_with().is_some();
     // If the store does not exist yet, use a placeholder id. No peer can share that store, so each
@@ -83,7 +83,7 @@ pub(super) async fn examine(
                 checked.bind, checked.steal_bind
             ),
         ),
-        Err(error) => match greet(&me, &own.to_string()).await {
+        Err(error) => match handshake_with(&me, &own.to_string()).await {
             Ok(node) if node == checked.id => Severity::Ok
                 .of("ports", format!("{own} is in use by this node, which is already running")),
             Err(LinkError::Stream(differs))
@@ -96,7 +96,7 @@ pub(super) async fn examine(
         },
     }];
     let judge = async |address: &String| {
-        match greet(&me, address).await {
+        match handshake_with(&me, address).await {
         Ok(node) if node == checked.id => Severity::Warning.of(
             "peers",
             format!(
@@ -131,12 +131,13 @@ pub(super) async fn examine(
         found.push(Severity::Ok.of("peers", text));
     }
     found.extend(reported);
-    found
-        .extend(stream::iter(&others).map(judge).buffered(GREETINGS_MAX).collect::<Vec<_>>().await);
+    found.extend(
+        stream::iter(&others).map(judge).buffered(HANDSHAKES_MAX).collect::<Vec<_>>().await,
+    );
     found
 }
 
-async fn greet(me: &Endpoint, address: &str) -> Result<NodeId, LinkError> {
+async fn handshake_with(me: &Endpoint, address: &str) -> Result<NodeId, LinkError> {
     let stream = timeout(CONNECT_LIMIT, TcpStream::connect(address)).await;
     let stream = stream.map_err(std::io::Error::from)??;
     Ok(me.initiate(Port::Gossip, Box::new(stream)).await?.1.node)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_actors::store::postgres::{Activity, PostgresOptions, ServerFacts};
+use meshwork_actors::store::postgres::{PostgresOptions, ServerActivity, ServerFacts};
 
 use super::finding::{Finding, Severity};
 
@@ -114,8 +114,8 @@ fn clock(offset: Duration) -> Finding {
 
 /// Returns an error if no node could start. A smaller shortage is only a warning, because the node may
 /// be running and holding its connections already.
-fn connections(options: &PostgresOptions, activity: &Activity) -> Option<Finding> {
-    let Activity { free_connections, connection_limit, .. } = activity;
+fn connections(options: &PostgresOptions, activity: &ServerActivity) -> Option<Finding> {
+    let ServerActivity { free_connections, connection_limit, .. } = activity;
     if *free_connections < START_CONNECTIONS {
         let text = format!(
             "too few connections are free ({free_connections}): a node cannot start with fewer than \
@@ -133,8 +133,9 @@ fn connections(options: &PostgresOptions, activity: &Activity) -> Option<Finding
     (!is_enough).then(|| Severity::Warning.of("store", text))
 }
 
-fn replication(activity: &Activity) -> Option<Finding> {
-    let Activity { synchronous_needed: needed, synchronous_connected: connected, .. } = activity;
+fn replication(activity: &ServerActivity) -> Option<Finding> {
+    let ServerActivity { synchronous_needed: needed, synchronous_connected: connected, .. } =
+        activity;
     if connected < needed {
         let text = format!(
             "commits hang, because only {connected} of the {needed} required synchronous standbys \
@@ -154,7 +155,7 @@ fn replication(activity: &Activity) -> Option<Finding> {
     Some(Severity::Ok.of("store", text))
 }
 
-fn snapshot(activity: &Activity) -> Option<Finding> {
+fn snapshot(activity: &ServerActivity) -> Option<Finding> {
     let old = activity.snapshots.iter().find(|snapshot| {
         snapshot.transactions >= SNAPSHOT_TRANSACTIONS_MAX || snapshot.open_for >= SNAPSHOT_AGE_MAX
     })?;

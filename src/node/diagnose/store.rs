@@ -10,7 +10,7 @@ use meshwork_protocol::wire::datagram::MeshIdentity;
 
 use super::finding::{Finding, Severity};
 use crate::node::config::Config;
-use crate::node::config::store::Kind;
+use crate::node::config::store::StoreKind;
 use crate::node::lifecycle::start;
 
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
@@ -38,25 +38,27 @@ fn unmigrated(version: i64) -> String {
 }
 
 /// The mesh identity, leases and nodes read from an existing store.
-pub(super) struct Known {
+pub(super) struct StoredMesh {
     pub(super) mesh: MeshIdentity,
     pub(super) leases: Vec<LeaseRow>,
     pub(super) nodes: Vec<NodeStatus>,
 }
 
-pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option<Known> {
+pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option<StoredMesh> {
     let opened: Result<Option<StoreHandle>, String> = match &config.store.0 {
-        Kind::Memory(_) => {
+        StoreKind::Memory(_) => {
             let text = "the store is in memory, so jobs are lost on exit and no other process can join; \
                  configure a database";
             found.push(Severity::Warning.of("store", text));
             Ok(None)
         }
-        Kind::Shared(handle) => Ok(Some(StoreHandle::clone(handle))),
+        StoreKind::Shared(handle) => Ok(Some(StoreHandle::clone(handle))),
         #[cfg(feature = "sqlite")]
-        Kind::Sqlite { path, options, shared_file } => sqlite(path, options, *shared_file, found),
+        StoreKind::Sqlite { path, options, shared_file } => {
+            sqlite(path, options, *shared_file, found)
+        }
         #[cfg(feature = "postgres")]
-        Kind::Postgres(options) => return postgres(config, options, found).await,
+        StoreKind::Postgres(options) => return postgres(config, options, found).await,
     };
     read(config, opened, found).await
 }
@@ -66,7 +68,7 @@ async fn read(
     config: &Config,
     opened: Result<Option<StoreHandle>, String>,
     found: &mut Vec<Finding>,
-) -> Option<Known> {
+) -> Option<StoredMesh> {
     let store =
         opened.inspect_err(|error| found.push(Severity::Error.of("store", error))).ok()??;
     let known = async {
@@ -78,10 +80,10 @@ async fn read(
         }
         let nodes = store.call(ListNodes).await.map_err(|e| e.to_string())?;
         let mesh = start::identify(&store, config).await;
-        mesh.map(|mesh| Some(Known { mesh, leases, nodes })).map_err(|e| e.to_string())
+        mesh.map(|mesh| Some(StoredMesh { mesh, leases, nodes })).map_err(|e| e.to_string())
     };
     let known = known.await;
-    if !matches!(config.store.0, Kind::Shared(_)) {
+    if !matches!(config.store.0, StoreKind::Shared(_)) {
         store.close().await;
     }
     found.push(match &known {
@@ -150,7 +152,7 @@ async fn postgres(
     config: &Config,
     options: &PostgresOptions,
     found: &mut Vec<Finding>,
-) -> Option<Known> {
+) -> Option<StoredMesh> {
     let facts = match ServerFacts::ask(options).await {
         Ok(facts) => facts,
         Err(error) => {
@@ -163,7 +165,7 @@ async fn postgres(
     read(config, opened, found).await.or_else(|| {
         let mesh = MeshIdentity::new(&config.mesh_name, facts.store_id?, config.virtual_nodes);
         let mesh = mesh.with_lease_term(config.lease_term).with_version(config.wire_version);
-        Some(Known { mesh, leases: Vec::new(), nodes: Vec::new() })
+        Some(StoredMesh { mesh, leases: Vec::new(), nodes: Vec::new() })
     })
 }
 

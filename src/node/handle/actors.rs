@@ -171,6 +171,6 @@ impl Mesh {
     /// # Errors
     /// Returns [`StoreError`] if a store request fails. It is safe to call again.
     pub async fn resume_singleton(&self, name: &str) -> Result<bool, StoreError> {
-        Ok(self.shown(self.admin().resume_singleton(name).await? == Some(true)))
+        Ok(self.invalidate_overview_if(self.admin().resume_singleton(name).await? == Some(true)))
     }
 }

@@ -7,7 +7,7 @@ use actix_rt::time::timeout;
 use futures_util::future::join_all;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
-use meshwork_actors::runtime::overseer::Seeding;
+use meshwork_actors::runtime::overseer::JoinStatus;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::LeaseOf;
 use meshwork_protocol::store::nodes::CheckWrites;
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use crate::node::lifecycle::shutdown::Shutdown;
 
 /// The timeout for an arbiter or the store to respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of [`Mesh::liveness`](crate::Mesh::liveness) or
 /// [`Mesh::readiness`](crate::Mesh::readiness).
@@ -67,7 +67,7 @@ pub(super) async fn liveness(
         (
             ok,
             format!(
-                "these threads did not respond within {ANSWER_LIMIT:?} and may be blocked: {}",
+                "these threads did not respond within {RESPONSE_TIMEOUT:?} and may be blocked: {}",
                 silent.join(", ")
             ),
         )
@@ -79,7 +79,7 @@ pub(super) async fn liveness(
 pub(super) fn membership(
     is_isolated: bool,
     has_unlinked: bool,
-    seeding: &Seeding,
+    seeding: &JoinStatus,
     seeds: usize,
 ) -> &'static str {
     if is_isolated {
@@ -105,7 +105,7 @@ pub(super) async fn readiness(
 ) -> HealthReport {
     let lease = store.call(LeaseOf { node: identity.node.clone() });
     let lease = async { tokio::try_join!(lease, store.call(CheckWrites)) };
-    let (lease, works) = tokio::join!(timeout(ANSWER_LIMIT, lease), answers(work));
+    let (lease, works) = tokio::join!(timeout(RESPONSE_TIMEOUT, lease), answers(work));
     let running = match (shutdown.has_stopped(), shutdown.is_announced()) {
         (true, _) => (false, "the node has stopped"),
         (false, true) => (false, "the node is draining"),
@@ -127,5 +127,5 @@ pub(super) async fn readiness(
 async fn answers(arbiter: &ArbiterHandle) -> bool {
     let (answer, answered) = oneshot::channel();
     arbiter.spawn_fn(move || answer.send(()).unwrap_or_default());
-    matches!(timeout(ANSWER_LIMIT, answered).await, Ok(Ok(())))
+    matches!(timeout(RESPONSE_TIMEOUT, answered).await, Ok(Ok(())))
 }

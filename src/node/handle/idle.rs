@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::jobs::idle::{IdleWatch, READING_PAUSE, Reading};
+use meshwork_protocol::jobs::idle::{IdleReading, IdleWatch, READING_PAUSE};
 use meshwork_protocol::store::{ClaimsOf, Leases, NextDue, StoreError};
 
 use crate::node::handle::mesh::Mesh;
@@ -57,7 +57,7 @@ impl Mesh {
 
     /// Reads the remaining work in the order in which a job moves: other nodes' leases, then the
     /// queue, then this node's claims.
-    async fn read_work(&self) -> Result<Reading, StoreError> {
+    async fn read_work(&self) -> Result<IdleReading, StoreError> {
         let (store, me) = (self.store(), self.id());
         let leases = store.call(Leases).await?;
         let upcoming = store.call(NextDue { node: me.clone(), is_thorough: true }).await?;
@@ -65,7 +65,7 @@ impl Mesh {
         let held = store.call(ClaimsOf { owner }).await?;
         let counters = self.metrics();
         let others = leases.into_iter().filter(|row| !row.reaped && row.owner.node != *me);
-        Ok(Reading {
+        Ok(IdleReading {
             leases: others.map(|row| (row.owner, row.renewals)).collect(),
             upcoming,
             has_claims: !held.unstarted.is_empty() || !held.running.is_empty(),

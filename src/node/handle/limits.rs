@@ -41,7 +41,7 @@ impl Mesh {
         target: impl Into<LimitTarget>,
         limit: Limit,
     ) -> Result<bool, LimitError> {
-        Ok(self.shown(self.admin().set_limit(target.into(), Some(limit)).await?))
+        Ok(self.invalidate_overview_if(self.admin().set_limit(target.into(), Some(limit)).await?))
     }
 
     /// Removes the limit that has exactly this target. Returns `false` if there was none.
@@ -53,7 +53,7 @@ impl Mesh {
     ///
     /// Returns [`LimitError`] if the pattern is invalid or the store request fails.
     pub async fn remove_limit(&self, target: impl Into<LimitTarget>) -> Result<bool, LimitError> {
-        Ok(self.shown(self.admin().set_limit(target.into(), None).await?))
+        Ok(self.invalidate_overview_if(self.admin().set_limit(target.into(), None).await?))
     }
 
     /// Lists the mesh-wide limits with their current use and backlog, sorted by scope and pattern.

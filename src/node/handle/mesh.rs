@@ -28,11 +28,11 @@ use meshwork_actors::membership::messages::{
     SubscribeMembership,
 };
 use meshwork_actors::membership::ring_keeper::RingKeeper;
-use meshwork_actors::output::poller::Poller;
+use meshwork_actors::output::poller::OutputPoller;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
-use meshwork_actors::runtime::overseer::{Joining, Seeding, StopReason};
+use meshwork_actors::runtime::overseer::{JoinStatus, Joining, StopReason};
 use meshwork_actors::runtime::work::is_in_handler;
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
@@ -61,28 +61,28 @@ use crate::node::config::keys::Exposure;
 use crate::node::config::{ConfigError, check_seed};
 use crate::node::handle::health::{self, HealthReport};
 use crate::node::handle::sample::Sample;
-use crate::node::lifecycle::drain::End;
+use crate::node::lifecycle::drain::StopTask;
 use crate::node::lifecycle::error::StartError;
-use crate::node::lifecycle::launch::Started;
-use crate::node::lifecycle::pause::Pause;
+use crate::node::lifecycle::launch::StartedNode;
+use crate::node::lifecycle::pause::StartPause;
 use crate::node::lifecycle::remote_drain::{DrainWatch, RemoteDrain};
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 use crate::node::lifecycle::{join, serve};
 use crate::node::overview::Overviews;
 #[cfg(feature = "periodic")]
 use crate::node::schedules::{
-    declaration::Declaration,
-    scheduler::{SchedulerHandle, Surroundings},
+    declaration::ScheduleDeclaration,
+    scheduler::{SchedulerContext, SchedulerHandle},
 };
-use crate::node::tasks::history::Recorder;
+use crate::node::tasks::history::HistoryRecorder;
 use crate::node::tasks::{progress, report, retention};
 use crate::outcome::Outcome;
-use crate::wiring::placement::Own;
+use crate::wiring::placement::OwnedArbiters;
 use crate::wiring::record::WiringRecord;
 
 /// The number of membership events buffered for a reader of [`Mesh::events`]. A reader that falls
 /// further behind gets a new snapshot.
-const EVENTS_WAITING: usize = 256;
+const EVENTS_CAPACITY: usize = 256;
 
 /// A handle to a running node, used to enqueue jobs, await their outcomes and observe the mesh.
 ///
@@ -123,7 +123,7 @@ struct Inner {
     local: LocalNode,
     overviews: Overviews,
     #[cfg(feature = "web")]
-    history: Arc<Recorder>,
+    history: Arc<HistoryRecorder>,
     enqueuer: Enqueuer,
     stored_calls: broadcast::Sender<JobId>,
     /// Counts the callers that await an outcome. Each holds one clone.
@@ -135,13 +135,13 @@ struct Inner {
     /// The `control` and `work` arbiters, followed by the handlers' arbiters.
     arbiters: Vec<(String, ArbiterHandle)>,
     /// Keeps the connections that handlers have opened alive after a graceful shutdown.
-    _handler_arbiters: Arc<Own>,
+    _handler_arbiters: Arc<OwnedArbiters>,
     drain_limit: Duration,
     exposure: Exposure,
     /// Set right after the handle is created.
     #[cfg(feature = "periodic")]
     scheduler: std::sync::OnceLock<SchedulerHandle>,
-    wired: Handles,
+    wired: ActorHandles,
     shutdown: Shutdown,
     remote_drain: RemoteDrain,
     #[cfg(feature = "metrics")]
@@ -151,15 +151,15 @@ struct Inner {
 /// The sources of the metrics that a [`Sample`] does not have.
 #[cfg(feature = "metrics")]
 pub(crate) struct Instruments {
-    pub(crate) actors: Vec<(&'static str, Arc<meshwork_actors::runtime::fair::Recorder>)>,
+    pub(crate) actors: Vec<(&'static str, Arc<meshwork_actors::runtime::fair::SliceRecorder>)>,
     pub(crate) pruner: watch::Receiver<meshwork_protocol::store::retention::Pruner>,
     pub(crate) handlers: meshwork_protocol::handlers::HandlerSet,
 }
 
-struct Handles {
+struct ActorHandles {
     pause_starts: Recipient<PauseStarts>,
     live: Live,
-    poller: Poller,
+    poller: OutputPoller,
     pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     record: WiringRecord,
@@ -177,16 +177,17 @@ struct Handles {
     ring: Arc<arc_swap::ArcSwap<HashRing>>,
     load: Arc<meshwork_actors::runtime::load_cell::LoadCell>,
     metrics: Arc<meshwork_actors::runtime::metrics::Metrics>,
-    seeding: watch::Receiver<Seeding>,
+    seeding: watch::Receiver<JoinStatus>,
     faults: watch::Receiver<Option<StopReason>>,
 }
 
 impl Mesh {
-    pub(crate) fn new(started: Started) -> Self {
+    pub(crate) fn new(started: StartedNode) -> Self {
         #[cfg(target_os = "linux")]
         let passes = started.passes;
-        let Started { identity, gossip, steal, store, own_store, seeds, wired, arbiters, .. } =
-            started;
+        let StartedNode {
+            identity, gossip, steal, store, own_store, seeds, wired, arbiters, ..
+        } = started;
         let stall_limit = started.stall_limit;
         let drain_limit = started.drain_limit;
         let shutdown = started.shutdown;
@@ -198,7 +199,7 @@ impl Mesh {
         #[cfg(feature = "metrics")]
         let instruments = {
             let actors = wired.running.iter().chain([&wired.lease_keeper]).chain(&own_store);
-            let actors = actors.map(|actor| (actor.name(), actor.turns())).collect();
+            let actors = actors.map(|actor| (actor.name(), actor.slice_stats())).collect();
             Instruments { actors, pruner: pruner.subscribe(), handlers: identity.handlers.clone() }
         };
         let (me, table, metrics) = (identity.clone(), wired.table.clone(), wired.metrics.clone());
@@ -211,9 +212,10 @@ impl Mesh {
                 metrics.unanswered().map_or(0, |at| at.elapsed().as_millis() as u64);
             Viewpoint { node: Some(me.node.clone()), members: members.collect(), unanswered_ms }
         });
-        let history = Recorder::new(identity.node.clone(), store.clone(), wired.metrics.clone());
+        let history =
+            HistoryRecorder::new(identity.node.clone(), store.clone(), wired.metrics.clone());
         let record = history.clone().run(overviews.clone(), wired.ring.clone());
-        let end = End {
+        let end = StopTask {
             history: history.clone(),
             deaths: wired.deaths,
             running: wired.running,
@@ -248,7 +250,7 @@ impl Mesh {
         });
         let shutdown = Shutdown { requested: shutdown, announced: started.announced, stopped };
         let remote_drain = RemoteDrain::new(wired.drain_requested);
-        actix_rt::spawn(remote_drain.clone().obey(shutdown.clone(), drain_limit));
+        actix_rt::spawn(remote_drain.clone().shut_down_on_request(shutdown.clone(), drain_limit));
         let enqueuer = wired.enqueuer;
         let members = wired.table.clone();
         let wake = started.notify.map(|notify| -> Box<dyn Fn() + Send + Sync> {
@@ -260,10 +262,10 @@ impl Mesh {
             })
         });
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
-        let wired = Handles {
+        let wired = ActorHandles {
             pause_starts: wired.pause_starts,
             live: wired.live,
-            poller: Poller::start(&store),
+            poller: OutputPoller::start(&store),
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -296,7 +298,7 @@ impl Mesh {
             #[cfg(feature = "web")]
             history,
             enqueuer,
-            stored_calls: broadcast::Sender::new(EVENTS_WAITING),
+            stored_calls: broadcast::Sender::new(EVENTS_CAPACITY),
             seeds,
             callers: Arc::default(),
             late: started.late,
@@ -328,9 +330,9 @@ impl Mesh {
 
     /// Starts the task that runs schedules until the node begins to shut down.
     #[cfg(feature = "periodic")]
-    pub(crate) fn start_scheduler(&self, declarations: Vec<Declaration>) {
+    pub(crate) fn start_scheduler(&self, declarations: Vec<ScheduleDeclaration>) {
         let Inner { store, enqueuer, wired, shutdown, scheduler, .. } = &*self.0;
-        let node = Surroundings {
+        let node = SchedulerContext {
             store: store.clone(),
             me: self.id().clone(),
             members: wired.table.clone(),
@@ -350,7 +352,7 @@ impl Mesh {
 
     /// Makes the scheduler read the store now. `settings` replaces the schedules of the settings file.
     #[cfg(feature = "periodic")]
-    pub(crate) async fn sweep_schedules(&self, settings: Option<Vec<Declaration>>) {
+    pub(crate) async fn sweep_schedules(&self, settings: Option<Vec<ScheduleDeclaration>>) {
         if let Some(scheduler) = self.0.scheduler.get() {
             scheduler.sweep(settings).await;
         }
@@ -366,7 +368,7 @@ impl Mesh {
     }
 
     #[cfg(feature = "web")]
-    pub(crate) fn history(&self) -> &Recorder {
+    pub(crate) fn history(&self) -> &HistoryRecorder {
         &self.0.history
     }
 
@@ -380,7 +382,7 @@ impl Mesh {
         &self.0.wired.live
     }
 
-    pub(crate) fn poller(&self) -> &Poller {
+    pub(crate) fn poller(&self) -> &OutputPoller {
         &self.0.wired.poller
     }
 
@@ -403,7 +405,7 @@ impl Mesh {
     }
 
     /// Makes the next overview show a change, if there was one. Returns `has_changed`.
-    pub(super) fn shown(&self, has_changed: bool) -> bool {
+    pub(super) fn invalidate_overview_if(&self, has_changed: bool) -> bool {
         if has_changed {
             self.overviews().invalidate();
         }
@@ -898,7 +900,8 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub async fn pause_queue(&self, queue: impl AsRef<str>) -> Result<bool, QueueError> {
-        Ok(self.shown(self.admin().set_paused(QueueName::new(queue)?, true).await?))
+        Ok(self
+            .invalidate_overview_if(self.admin().set_paused(QueueName::new(queue)?, true).await?))
     }
 
     /// Resumes a paused queue. Returns `false` if the queue was not paused.
@@ -909,7 +912,8 @@ impl Mesh {
     ///
     /// Returns [`QueueError`] if the name is invalid or the store request fails.
     pub async fn resume_queue(&self, queue: impl AsRef<str>) -> Result<bool, QueueError> {
-        Ok(self.shown(self.admin().set_paused(QueueName::new(queue)?, false).await?))
+        Ok(self
+            .invalidate_overview_if(self.admin().set_paused(QueueName::new(queue)?, false).await?))
     }
 
     /// Lists the queues that are paused or have waiting jobs, sorted by name.
@@ -977,7 +981,7 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub fn events(&self) -> impl Stream<Item = MembershipDelivery> + Send + Unpin + use<> {
-        let (subscribe, mut receiver) = SubscribeMembership::channel(EVENTS_WAITING);
+        let (subscribe, mut receiver) = SubscribeMembership::channel(EVENTS_CAPACITY);
         self.0.wired.members.do_send(subscribe);
         futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx))
     }
@@ -1239,7 +1243,7 @@ impl Mesh {
         F: Future,
     {
         let Inner { shutdown, wired, callers, .. } = &*self.0;
-        let pause = Pause { shutdown, executor: &wired.pause_starts, callers };
+        let pause = StartPause { shutdown, executor: &wired.pause_starts, callers };
         serve::serve(pause, self.watch_drain(), server, stop, deadline).await
     }
 

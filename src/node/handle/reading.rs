@@ -14,7 +14,7 @@ use crate::node::handle::mesh::Mesh;
 use crate::node::handle::sample::Sample;
 
 /// The timeout for an actor to respond. If the node is stalled, the dashboard omits that data.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state, load and round-trip time of one member of the mesh, as observed by a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl MemberView {
     /// Returns all members of the mesh by node id, as the node `mesh` sees them.
     pub async fn all(mesh: &Mesh) -> BTreeMap<NodeId, Self> {
         let asked = async { tokio::join!(mesh.loads(), mesh.round_trips()) };
-        let (loads, round_trips) = timeout(ANSWER_LIMIT, asked).await.unwrap_or_default();
+        let (loads, round_trips) = timeout(RESPONSE_TIMEOUT, asked).await.unwrap_or_default();
         let view = |member: &meshwork_protocol::member::Member| {
             let round_trip_ms = round_trips.get(&member.id).map(|it| it.as_micros() as f64 / 1e3);
             let load = loads.get(&member.id).copied();
@@ -53,7 +53,7 @@ pub struct Reading {
 impl Reading {
     /// Reads the current metrics and queue depths of the node `mesh`.
     pub async fn of(mesh: &Mesh) -> Self {
-        let depths = timeout(ANSWER_LIMIT, mesh.depths()).await.unwrap_or_default();
+        let depths = timeout(RESPONSE_TIMEOUT, mesh.depths()).await.unwrap_or_default();
         Self { sample: mesh.sample(), depths }
     }
 }

@@ -8,7 +8,7 @@ use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{NewJob, StepRecord, StoreError};
 
-use crate::follow::tail::{Events, events};
+use crate::follow::tail::{TailEvents, events};
 use crate::follow::{JobUpdate, updates};
 use crate::node::handle::mesh::Mesh;
 
@@ -149,7 +149,7 @@ impl Mesh {
         updates(self.tail(ticket.id(), None))
     }
 
-    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> Events {
+    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> TailEvents {
         events(self.poller().clone(), Some(self.live().clone()), job, from)
     }
 

@@ -18,20 +18,20 @@ use meshwork_actors::membership::messages::Leave;
 use meshwork_actors::passes::messages::StopWorkers;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::overseer::StopReason;
-use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::singletons::messages::AwaitSingletons;
 use meshwork_actors::store::messages::{AskStore, Close};
-use meshwork_protocol::jobs::drain::{Answer, Drain, Effect, Input, Report, Step};
-use meshwork_protocol::limits::STOP_STEP_LIMIT;
+use meshwork_protocol::jobs::drain::{Drain, DrainPhase, Effect, Input, PhaseResult, Report};
+use meshwork_protocol::limits::STOP_PHASE_TIMEOUT;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::rules::LeaseEnd;
-use meshwork_protocol::store::{Foretell, Release, Retire};
+use meshwork_protocol::store::{DeclareLeaseEnd, Release, Retire};
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-use crate::node::lifecycle::shutdown::Stopped;
+use crate::node::lifecycle::shutdown::NodeStopped;
 use crate::node::lifecycle::system;
-use crate::node::tasks::history::Recorder;
+use crate::node::tasks::history::HistoryRecorder;
 use crate::node::tasks::pulse;
 use crate::wiring::node::DrainRecipients;
 use crate::wiring::placement::Arbiters;
@@ -40,32 +40,32 @@ use crate::wiring::placement::Arbiters;
 ///
 /// It is a separate task, so that a caller that stops waiting cannot leave the node half stopped.
 /// It outlives the handles, so that dropping them does not stop the node.
-pub(crate) struct End {
-    pub(crate) deaths: Deaths,
-    pub(crate) running: Vec<Running>,
+pub(crate) struct StopTask {
+    pub(crate) deaths: DeathReporter,
+    pub(crate) running: Vec<RunningActor>,
     /// The `LeaseKeeper`, which is stopped first.
-    pub(crate) lease_keeper: Option<Running>,
+    pub(crate) lease_keeper: Option<RunningActor>,
     pub(crate) recipients: DrainRecipients,
     pub(crate) arbiters: Arbiters,
-    pub(crate) history: Arc<Recorder>,
+    pub(crate) history: Arc<HistoryRecorder>,
     /// How long an arbiter may be blocked before the node stops.
     pub(crate) stall_limit: Duration,
     /// The store actor, if this node started it. It is stopped last.
-    pub(crate) store: Option<Running>,
+    pub(crate) store: Option<RunningActor>,
     pub(crate) faults: watch::Receiver<Option<StopReason>>,
     /// The deadline for running handlers, once a shutdown has been requested.
     pub(crate) requested: watch::Receiver<Option<Instant>>,
     /// Whether an operator has asked the node to drain.
     pub(crate) drain_requested: watch::Receiver<bool>,
-    pub(crate) stopped: watch::Sender<Option<Stopped>>,
+    pub(crate) stopped: watch::Sender<Option<NodeStopped>>,
     /// Publishes only the stop reason, for receivers that do not need the shutdown report.
     pub(crate) reason: watch::Sender<Option<StopReason>>,
 }
 
-impl End {
+impl StopTask {
     pub(crate) async fn run(mut self) {
         // If this task is dropped with its `System`, do not report the actors that are dropped too.
-        let _unreported = Unreported(self.deaths.clone());
+        let _unreported = ExpectDeathsOnDrop(self.deaths.clone());
         let mut requested = self.requested.clone();
         let request = async {
             match requested.wait_for(Option::is_some).await {
@@ -98,7 +98,7 @@ impl End {
                 }
             }
         };
-        self.deaths.expect();
+        self.deaths.silence();
         // A stopping `System` takes all actors with it. That first appears as one actor's death, or
         // as a shutdown whose requests fail, so report the real cause.
         let system_ended = system::system_thread().await.is_none();
@@ -122,18 +122,22 @@ impl End {
         if is_crash {
             // Any running handler may have caused the fault. Declare a crash, so that its job
             // cannot keep crashing other nodes.
-            let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, self.foretell(LeaseEnd::Crash)).await;
+            let _ = actix_rt::time::timeout(
+                STOP_PHASE_TIMEOUT,
+                self.declare_lease_end(LeaseEnd::Crash),
+            )
+            .await;
         }
         let mut all_ended = true;
         for actor in self.lease_keeper.into_iter().chain(self.running.into_iter().rev()) {
-            all_ended &= end_actor(actor).await;
+            all_ended &= stop_actor(actor).await;
         }
         if shutdown.is_none() && all_ended {
             // Retire the lease, so that other nodes take over the jobs at once. If an actor did not
             // stop, a handler may still be running, so the lease must expire instead.
             let owner = self.recipients.identity.owner();
             let retired = self.recipients.retire.call(Retire { owner });
-            let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, retired).await;
+            let _ = actix_rt::time::timeout(STOP_PHASE_TIMEOUT, retired).await;
         }
         if shutdown.is_some() {
             self.history.catch_up().await;
@@ -142,8 +146,8 @@ impl End {
             // A timeout is harmless, because every request that the store acknowledged is
             // committed.
             let close = self.recipients.close.send(Close);
-            let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, close).await;
-            end_actor(store).await;
+            let _ = actix_rt::time::timeout(STOP_PHASE_TIMEOUT, close).await;
+            stop_actor(store).await;
         }
         if shutdown.is_none() {
             // After a fault, also stop the tasks that handlers have spawned.
@@ -151,19 +155,19 @@ impl End {
         }
         self.arbiters.stop();
         self.reason.send_replace(Some(reason.clone()));
-        self.stopped.send_replace(Some(Stopped { reason, shutdown }));
+        self.stopped.send_replace(Some(NodeStopped { reason, shutdown }));
     }
 
     /// Declares to the store how the lease will end.
-    fn foretell(&self, end: LeaseEnd) -> impl Future + use<> {
+    fn declare_lease_end(&self, end: LeaseEnd) -> impl Future + use<> {
         let owner = self.recipients.identity.owner();
-        self.recipients.foretell.call(Foretell { owner, end })
+        self.recipients.declare_lease_end.call(DeclareLeaseEnd { owner, end })
     }
 
     /// Drives a [`Drain`] to completion and returns its report.
     async fn shut_down(&mut self) -> Report {
         // Declare the stop first, so that a kill during a slow shutdown does not count as a crash.
-        actix_rt::spawn(self.foretell(LeaseEnd::Stop).map(drop));
+        actix_rt::spawn(self.declare_lease_end(LeaseEnd::Stop).map(drop));
         let (clock, mut drain) = (Clock, Drain::default());
         let mut steps = FuturesUnordered::new();
         let deadline = |requested: Option<Instant>| Input::Begin {
@@ -186,7 +190,7 @@ impl End {
                         let owner = self.recipients.identity.owner();
                         let release = Release { owner, claims };
                         let released = self.recipients.release.call(release);
-                        steps.push(answer(Step::Release, released, Answer::Released));
+                        steps.push(answer(DrainPhase::Release, released, PhaseResult::Released));
                     }
                     Effect::EndLease => self.recipients.identity.end_lease(),
                     Effect::Ended(report) => {
@@ -210,20 +214,22 @@ impl End {
     }
 
     /// Starts a step of the drain. The returned future yields its result as an input.
-    fn step(&mut self, step: Step) -> LocalBoxFuture<'static, Input> {
+    fn step(&mut self, step: DrainPhase) -> LocalBoxFuture<'static, Input> {
         let it = &self.recipients;
-        let done = move |_| Answer::Done(step);
+        let done = move |_| PhaseResult::Done(step);
         // Singletons observe the shutdown request and its deadline themselves, so only wait for
         // them.
         let and_singletons = |handlers: LocalBoxFuture<'static, Result<(), MailboxError>>| {
             let all = try_join(handlers, it.await_singletons.send(AwaitSingletons));
-            answer(step, all, move |_| Answer::Done(step))
+            answer(step, all, move |_| PhaseResult::Done(step))
         };
         match step {
-            Step::CloseDeque => answer(step, it.close_deque.send(CloseDeque), Answer::Closed),
+            DrainPhase::CloseDeque => {
+                answer(step, it.close_deque.send(CloseDeque), PhaseResult::Closed)
+            }
             // This step is started by `Effect::Release` instead, which carries the claims.
-            Step::Release => std::future::pending().boxed_local(),
-            Step::AwaitHandlers => {
+            DrainPhase::Release => std::future::pending().boxed_local(),
+            DrainPhase::AwaitHandlers => {
                 let ended = and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local());
                 let [_, host] = it.await_idle.clone();
                 async move {
@@ -234,36 +240,38 @@ impl End {
                 }
                 .boxed_local()
             }
-            Step::CancelHandlers => and_singletons(ask_all(&it.cancel, || CancelAll).boxed_local()),
+            DrainPhase::CancelHandlers => {
+                and_singletons(ask_all(&it.cancel, || CancelAll).boxed_local())
+            }
             #[cfg(target_os = "linux")]
-            Step::StopWorkers if let Some(workers) = &it.stop_workers => {
+            DrainPhase::StopWorkers if let Some(workers) = &it.stop_workers => {
                 answer(step, workers.send(StopWorkers), done)
             }
-            Step::StopWorkers => Self::nothing(step),
-            Step::StopKeeper => match self.lease_keeper.take() {
+            DrainPhase::StopWorkers => Self::nothing(step),
+            DrainPhase::StopKeeper => match self.lease_keeper.take() {
                 Some(keeper) => {
                     let live = it.live.clone();
                     async move {
                         keeper.stop().await;
                         // Subscribers need the last positions before they see the lease end.
                         live.close().await;
-                        Input::Answered(Answer::Done(step))
+                        Input::Answered(PhaseResult::Done(step))
                     }
                     .boxed_local()
                 }
                 None => Self::nothing(step),
             },
             // If the announcement is lost, the other members detect the departure by probing.
-            Step::AnnounceLeave => answer(step, it.leave.send(Leave), done),
-            Step::Retire => {
+            DrainPhase::AnnounceLeave => answer(step, it.leave.send(Leave), done),
+            DrainPhase::Retire => {
                 let retire = it.retire.call(Retire { owner: it.identity.owner() });
-                answer(step, retire, Answer::Retired)
+                answer(step, retire, PhaseResult::Retired)
             }
         }
     }
 
-    fn nothing(step: Step) -> LocalBoxFuture<'static, Input> {
-        std::future::ready(Input::Answered(Answer::Done(step))).boxed_local()
+    fn nothing(step: DrainPhase) -> LocalBoxFuture<'static, Input> {
+        std::future::ready(Input::Answered(PhaseResult::Done(step))).boxed_local()
     }
 }
 
@@ -277,20 +285,20 @@ fn ask_all<M: Message<Result = ()> + Send + 'static>(
 
 /// Converts a reply into an input for the drain. An error becomes `Input::Failed`.
 fn answer<T, E>(
-    step: Step,
+    step: DrainPhase,
     answer: impl Future<Output = Result<T, E>> + 'static,
-    read: impl FnOnce(T) -> Answer + 'static,
+    read: impl FnOnce(T) -> PhaseResult + 'static,
 ) -> LocalBoxFuture<'static, Input> {
     async move { answer.await.map_or(Input::Failed(step), |got| Input::Answered(read(got))) }
         .boxed_local()
 }
 
 /// A guard that suppresses reports of actor deaths once it is dropped.
-struct Unreported(Deaths);
+struct ExpectDeathsOnDrop(DeathReporter);
 
-impl Drop for Unreported {
+impl Drop for ExpectDeathsOnDrop {
     fn drop(&mut self) {
-        self.0.expect();
+        self.0.silence();
     }
 }
 
@@ -300,9 +308,9 @@ fn overseer_died() -> StopReason {
 }
 
 /// Stops an actor. Returns `false` if it does not stop in time.
-async fn end_actor(actor: Running) -> bool {
+async fn stop_actor(actor: RunningActor) -> bool {
     let name = actor.name();
-    let ended = actix_rt::time::timeout(STOP_STEP_LIMIT, actor.stop()).await.is_ok();
+    let ended = actix_rt::time::timeout(STOP_PHASE_TIMEOUT, actor.stop()).await.is_ok();
     if !ended {
         tracing::error!(
             actor = name,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_actors::runtime::overseer::{Seeding, StopReason};
+use meshwork_actors::runtime::overseer::{JoinStatus, StopReason};
 use meshwork_protocol::id::NodeId;
 use tokio::sync::watch;
 
@@ -19,11 +19,11 @@ const JOIN_LIMIT: Duration = Duration::from_secs(3);
 pub(crate) async fn wait(
     id: &NodeId,
     seeds: usize,
-    mut seeding: watch::Receiver<Seeding>,
+    mut seeding: watch::Receiver<JoinStatus>,
     mut faults: watch::Receiver<Option<StopReason>>,
     shutdown: &Shutdown,
 ) -> Result<(), StartError> {
-    let decided = |it: &Seeding| it.joining.joined || it.joining.unreachable.len() >= seeds;
+    let decided = |it: &JoinStatus| it.joining.joined || it.joining.unreachable.len() >= seeds;
     tokio::select! {
         biased;
         _ = faults.wait_for(Option::is_some) => {}

@@ -18,7 +18,7 @@ use meshwork_actors::runtime::identity::{Identity, Lease};
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::process;
-use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 #[cfg(feature = "postgres")]
@@ -44,7 +44,7 @@ use crate::handler::late::LateData;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 use crate::handler::shutdown::ShutdownRequested;
-use crate::handler::steps::store::Ephemeral;
+use crate::handler::steps::store::HasEphemeralStore;
 use crate::links::{DirectLinks, Links};
 use crate::node::config::Config;
 #[cfg(target_os = "linux")]
@@ -53,29 +53,31 @@ use crate::node::config::check::check;
 use crate::node::config::keys::Exposure;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::machines;
-use crate::node::lifecycle::registrations::{Registered, Registration, Registrations};
-use crate::node::lifecycle::start::{self, Opened, Ports, Waiting};
+use crate::node::lifecycle::registrations::{
+    HandlerRegistration, RegisteredHandlers, Registrations,
+};
+use crate::node::lifecycle::start::{self, OpenedStore, Ports, StartupWait};
 use crate::node::lifecycle::system;
 use crate::node::tasks::retention;
 #[cfg(target_os = "linux")]
 use crate::passes::{PassWorkers, Passes, PassesBuilder, WorkerRunner};
-use crate::wiring::node::{JobSetup, Parts, Wired, wire};
+use crate::wiring::node::{JobSetup, NodeParts, Wired, wire};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::PassParts;
 use crate::wiring::placement::{Arbiters, Placement};
-use crate::wiring::singletons::{Definition, Singletons};
+use crate::wiring::singletons::{SingletonDefinition, Singletons};
 
 /// The code and values that the embedding program supplies, as opposed to its settings.
-pub(crate) struct Program {
+pub(crate) struct AppParts {
     pub(crate) placement: Placement,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiting: StartupWait,
     pub(crate) links: Arc<dyn Links>,
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
     pub(crate) hooks: Vec<Box<dyn Hook>>,
-    pub(crate) singletons: BTreeMap<String, Definition>,
+    pub(crate) singletons: BTreeMap<String, SingletonDefinition>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
-    pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
+    pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> HandlerRegistration + Send>>,
     /// The defaults of mesh-wide limits.
     pub(crate) limits: BTreeMap<LimitTarget, Limit>,
     #[cfg(target_os = "linux")]
@@ -85,11 +87,11 @@ pub(crate) struct Program {
     pub(crate) in_workers: Vec<(&'static str, &'static str, JobOptions)>,
 }
 
-impl Default for Program {
+impl Default for AppParts {
     fn default() -> Self {
         Self {
             placement: Placement::default(),
-            waiting: Waiting::default(),
+            waiting: StartupWait::default(),
             links: Arc::new(DirectLinks),
             data: HashMap::new(),
             handlers: Registrations::default(),
@@ -106,7 +108,7 @@ impl Default for Program {
 }
 
 /// The components needed to run attempts outside the node's actors, as tests do.
-pub(crate) struct Runners {
+pub(crate) struct NodeRunners {
     pub(crate) set: HandlerSet,
     pub(crate) handlers: Arc<Handlers>,
     pub(crate) extensions: Extensions,
@@ -117,7 +119,7 @@ pub(crate) struct Runners {
 }
 
 /// A node whose actors are running, before it has a handle.
-pub(crate) struct Started {
+pub(crate) struct StartedNode {
     pub(crate) late: Weak<LateData>,
     /// Notifies handlers of a shutdown.
     pub(crate) announced: watch::Sender<Option<Instant>>,
@@ -134,7 +136,7 @@ pub(crate) struct Started {
     /// Lets the node send itself the notices that a shared store does not send.
     pub(crate) notify: Option<mpsc::Sender<Notice>>,
     /// The store, if this node started one of its own.
-    pub(crate) own_store: Option<Running>,
+    pub(crate) own_store: Option<RunningActor>,
     /// How many seeds were configured.
     pub(crate) seeds: usize,
     pub(crate) exposure: Exposure,
@@ -155,8 +157,8 @@ pub(crate) struct Started {
 /// Validates the configuration, acquires the ports, the store and a lease, and starts the actors.
 pub(crate) async fn start_actors(
     mut config: Config,
-    mut program: Program,
-) -> Result<(Started, Runners), StartError> {
+    mut program: AppParts,
+) -> Result<(StartedNode, NodeRunners), StartError> {
     let checked = check(&config)?;
     for (target, limit) in &program.limits {
         let checked = target.check().and_then(|()| limit.check());
@@ -186,8 +188,17 @@ pub(crate) async fn start_actors(
     let shutdown = watch::Sender::new(None);
     let (announced, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
-    let Registered { handlers, here, all, known, max_attempts, limits, chunks, types, codecs } =
-        program.handlers.register(&program.data, config.slots)?;
+    let RegisteredHandlers {
+        handlers,
+        here,
+        all,
+        known,
+        max_attempts,
+        limits,
+        chunks,
+        types,
+        codecs,
+    } = program.handlers.register(&program.data, config.slots)?;
     let here = here.in_queues(checked.queues.clone());
     let sharing = Sharing {
         tenants: (*tenants).clone(),
@@ -215,9 +226,9 @@ pub(crate) async fn start_actors(
 
     let has_actors = config.slots > 0 && !codecs.is_empty();
     let arbiters = Arbiters::new(&program.placement, has_actors).map_err(StartError::Arbiter)?;
-    let (deaths, reports) = Deaths::new();
+    let (deaths, reports) = DeathReporter::new();
     let opened = start::open(&config, &arbiters, &deaths, &checked.id, &program.waiting).await;
-    let Opened { handle: store, own: own_store, notices } = match opened {
+    let OpenedStore { handle: store, own: own_store, notices } = match opened {
         Ok(opened) => opened,
         Err(error) => {
             arbiters.stop();
@@ -225,10 +236,10 @@ pub(crate) async fn start_actors(
         }
     };
     if let Some(notices) = &notices {
-        extensions = extensions.with(notices.mailroom());
+        extensions = extensions.with(notices.mail_router());
     }
     if config.store.is_memory() {
-        extensions = extensions.with(Ephemeral);
+        extensions = extensions.with(HasEphemeralStore);
     }
     // A shared store has no listener, so the node writes its own notices.
     let (notify, notices) = match notices {
@@ -269,7 +280,7 @@ pub(crate) async fn start_actors(
         Ok(registered) => registered,
         Err(error) => {
             if let Some(own_store) = own_store {
-                deaths.expect();
+                deaths.silence();
                 own_store.stop().await;
             }
             arbiters.stop();
@@ -291,7 +302,7 @@ pub(crate) async fn start_actors(
         fastrand::u64(..),
         Clock.now(),
     );
-    start::leave_out_itself(&mut config.seeds, advertised_gossip).await;
+    start::remove_own_seeds(&mut config.seeds, advertised_gossip).await;
     let seeds = config.seeds.len();
     let has_key = checked.keyring.sends_with().is_some();
     #[cfg(target_os = "linux")]
@@ -299,14 +310,14 @@ pub(crate) async fn start_actors(
         .as_ref()
         .map(|passes| (passes.client.clone(), passes.registry.clone()))
         .unwrap_or_default();
-    let parts = Parts {
+    let parts = NodeParts {
         #[cfg(target_os = "linux")]
         passes,
         identity: identity.clone(),
         keyring: checked.keyring,
         metrics,
         store: store.clone(),
-        own_store: own_store.as_ref().map(Running::name),
+        own_store: own_store.as_ref().map(RunningActor::name),
         #[cfg(feature = "postgres")]
         schema: config.store.schema().into(),
         links: program.links,
@@ -359,7 +370,7 @@ pub(crate) async fn start_actors(
         let workers = PassWorkers::of_node(registry, worker, watchdog, stopped);
         Some(Passes::new(client?, passes.submitter.clone()?, workers))
     });
-    let runners = Runners {
+    let runners = NodeRunners {
         host: HostConfig { here: all.clone(), sharing: Sharing::default(), ..host },
         host_store: wired.host_store.clone(),
         codecs,
@@ -370,7 +381,7 @@ pub(crate) async fn start_actors(
             .with(wired.live.clone())
             .with(wired.appender.clone()),
     };
-    let started = Started {
+    let started = StartedNode {
         late: Arc::downgrade(&late),
         announced,
         shutdown,
@@ -399,7 +410,7 @@ pub(crate) async fn start_actors(
 
 /// Joins the pass directory, and registers the handlers that run in worker processes.
 #[cfg(target_os = "linux")]
-fn join_passes(config: &Config, program: &mut Program) -> Result<Option<PassParts>, StartError> {
+fn join_passes(config: &Config, program: &mut AppParts) -> Result<Option<PassParts>, StartError> {
     let PassSettings { no_worker_after, orphans_after } = config.of_passes;
     let passes = program.passes.take().map(|passes| {
         passes.no_worker_after(no_worker_after).orphans_after(orphans_after).join(true)
@@ -412,7 +423,7 @@ fn join_passes(config: &Config, program: &mut Program) -> Result<Option<PassPart
         let (max_attempts, limits) = (options.attempts(), options.limits());
         let runner = Arc::new(WorkerRunner::new(name, options, client));
         let (name, needs) = (name.into(), Vec::new());
-        program.handlers.here.push(Registration {
+        program.handlers.here.push(HandlerRegistration {
             name,
             queue,
             runner,

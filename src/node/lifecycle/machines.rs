@@ -104,7 +104,7 @@ pub(crate) fn jobs(
             sharing,
             seed(),
         )
-        .beside_host(hosted),
+        .with_host(hosted),
         thief: Thief::new(node.clone(), steal, seed()),
         rate_limit: RateLimit::new(config.steal_rate_limit),
         leases,

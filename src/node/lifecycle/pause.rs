@@ -17,14 +17,14 @@ use crate::node::lifecycle::shutdown::Shutdown;
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Keeps a node from starting jobs, from [`begin`](Self::begin) until it ends or is dropped.
-pub(crate) struct Pause<'a> {
+pub(crate) struct StartPause<'a> {
     pub(crate) shutdown: &'a Shutdown,
     pub(crate) executor: &'a Recipient<PauseStarts>,
     /// Counts the callers that await an outcome. Each holds one clone.
     pub(crate) callers: &'a Arc<()>,
 }
 
-impl Pause<'_> {
+impl StartPause<'_> {
     /// Notifies the running handlers of the shutdown, and waits until they have returned or a caller
     /// awaits an outcome.
     pub(super) async fn begin(&self, deadline: Instant) {
@@ -59,7 +59,7 @@ impl Pause<'_> {
     }
 }
 
-impl Drop for Pause<'_> {
+impl Drop for StartPause<'_> {
     fn drop(&mut self) {
         self.end();
     }

@@ -13,7 +13,7 @@ pub(super) fn has_exited(lease: &LeaseRow) -> Option<bool> {
 
 /// Waits until `lease` may be replaced, and returns the jobs that this has released. Returns `None`
 /// if the holder is alive. `config` applies if the holder's term is unknown.
-pub(super) async fn outlast(
+pub(super) async fn await_predecessor(
     store: &StoreHandle,
     lease: &LeaseRow,
     config: LeaseConfig,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use meshwork_actors::durable::stage::Codecs;
-use meshwork_actors::jobs::runner::{Handlers, Runner};
+use meshwork_actors::jobs::runner::{HandlerRunner, Handlers};
 use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::handlers::HandlerSet;
@@ -21,24 +21,24 @@ use crate::handler::middleware::{Layer, Wrapped};
 use crate::handler::steps::attempt;
 use crate::node::lifecycle::error::StartError;
 
-pub(crate) struct Registration {
+pub(crate) struct HandlerRegistration {
     pub(crate) name: String,
     pub(crate) queue: &'static str,
-    pub(crate) runner: Arc<dyn Runner>,
+    pub(crate) runner: Arc<dyn HandlerRunner>,
     pub(crate) max_attempts: u32,
     pub(crate) limits: Limits,
     pub(crate) needs: Vec<DataType>,
 }
 
 /// The kind of a handler whose jobs do not take one slot each.
-pub(crate) enum Group {
+pub(crate) enum HandlerGroup {
     Chunks(ChunkRule),
     /// The jobs are messages to the actors with this name and type.
     Actor(&'static str, DataType, Arc<dyn Codec>),
 }
 
 /// The validated handlers of a node, with their options.
-pub(crate) struct Registered {
+pub(crate) struct RegisteredHandlers {
     pub(crate) handlers: Arc<Handlers>,
     /// The handlers that run on this node. Empty if the node has no slots.
     pub(crate) here: HandlerSet,
@@ -57,7 +57,7 @@ pub(crate) struct Registered {
 /// The handlers and middleware given to the builder, not yet validated.
 #[derive(Default)]
 pub(crate) struct Registrations {
-    pub(crate) here: Vec<Registration>,
+    pub(crate) here: Vec<HandlerRegistration>,
     /// The names of the handlers that only other nodes run.
     pub(crate) elsewhere: BTreeSet<String>,
     /// The types of the values that are provided after the start.
@@ -65,11 +65,11 @@ pub(crate) struct Registrations {
     /// The middleware, outermost first.
     pub(crate) layers: Vec<Layer>,
     /// The batch handlers and the messages of actors.
-    groups: BTreeMap<String, Group>,
+    groups: BTreeMap<String, HandlerGroup>,
 }
 
 impl Registrations {
-    pub(crate) fn add_grouped(&mut self, job: Registration, group: Group) {
+    pub(crate) fn add_grouped(&mut self, job: HandlerRegistration, group: HandlerGroup) {
         self.groups.insert(job.name.clone(), group);
         self.here.push(job);
     }
@@ -77,7 +77,7 @@ impl Registrations {
     /// Adds blocking handlers. They run on pool threads, so they cannot take a transaction.
     pub(crate) fn add_blocking(
         &mut self,
-        blocking: impl Iterator<Item = Registration>,
+        blocking: impl Iterator<Item = HandlerRegistration>,
     ) -> Result<(), StartError> {
         for job in blocking {
             #[cfg(feature = "postgres")]
@@ -95,7 +95,7 @@ impl Registrations {
         &mut self,
         data: &HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
         slots: usize,
-    ) -> Result<Registered, StartError> {
+    ) -> Result<RegisteredHandlers, StartError> {
         let mut handlers = Handlers::new();
         let mut max_attempts = BTreeMap::new();
         let mut defaults = BTreeMap::new();
@@ -108,8 +108,8 @@ impl Registrations {
             if let Some(group) = self.groups.get(&job.name) {
                 check_group(&job, group, &self.groups)?;
                 match group {
-                    Group::Chunks(rule) => _ = chunks.insert(handler.clone(), *rule),
-                    Group::Actor(name, _, codec) => {
+                    HandlerGroup::Chunks(rule) => _ = chunks.insert(handler.clone(), *rule),
+                    HandlerGroup::Actor(name, _, codec) => {
                         types.insert(handler.clone(), Arc::from(*name));
                         codecs.insert(Arc::from(*name), codec.clone());
                     }
@@ -160,7 +160,7 @@ impl Registrations {
         }
         let all = HandlerSet::new(handlers.keys().cloned())?.with_defaults(defaults);
         let here = if slots > 0 { all.clone() } else { HandlerSet::default() };
-        Ok(Registered {
+        Ok(RegisteredHandlers {
             handlers: Arc::new(handlers),
             here,
             all,
@@ -175,13 +175,13 @@ impl Registrations {
 }
 
 fn check_group(
-    job: &Registration,
-    group: &Group,
-    all: &BTreeMap<String, Group>,
+    job: &HandlerRegistration,
+    group: &HandlerGroup,
+    all: &BTreeMap<String, HandlerGroup>,
 ) -> Result<(), StartError> {
     let namesake = |name: &str, of: &DataType| {
         all.values().find_map(|it| match it {
-            Group::Actor(same, other, _) if *same == name && other != of => Some(other.name),
+            HandlerGroup::Actor(same, other, _) if *same == name && other != of => Some(other.name),
             _ => None,
         })
     };
@@ -190,17 +190,17 @@ fn check_group(
         _ if job.needs.contains(&crate::handler::TRANSACTIONS) => {
             "a batch handler cannot take a PgTransaction; use a connection of your own".into()
         }
-        Group::Chunks(it)
+        HandlerGroup::Chunks(it)
             if !(1..=CHUNK_JOBS_MAX).contains(&it.max_jobs) || it.max_wait > CHUNK_WAIT_MAX =>
         {
             format!("a chunk has 1 to {CHUNK_JOBS_MAX} jobs, and waits at most {CHUNK_WAIT_MAX:?}")
         }
-        Group::Actor(name, of, _) if let Some(other) = namesake(name, of) => format!(
+        HandlerGroup::Actor(name, of, _) if let Some(other) = namesake(name, of) => format!(
             "the actors {} and {other} are both named {name:?}, so they would overwrite each other's \
              states; give one of them another DurableActor::NAME",
             of.name
         ),
-        Group::Actor(name, ..) if name.contains('/') || HandlerName::new(name).is_err() => {
+        HandlerGroup::Actor(name, ..) if name.contains('/') || HandlerName::new(name).is_err() => {
             format!("its actor's name {name:?} must be 1 to 64 bytes of visible text without `/`")
         }
         _ => return Ok(()),

@@ -29,15 +29,15 @@ impl RemoteDrain {
 
     /// Waits for a drain request, and then requests a shutdown that gives running handlers up to
     /// `limit`. Returns early if the node stops.
-    pub(crate) async fn obey(mut self, shutdown: Shutdown, limit: Duration) {
-        let obey = async {
+    pub(crate) async fn shut_down_on_request(mut self, shutdown: Shutdown, limit: Duration) {
+        let shut_down_on_request = async {
             wait(&mut self.requested).await;
             tracing::info!("an operator has requested a drain of this node; shutting down");
             self.watches.closed().await;
             shutdown.request(limit);
         };
         tokio::select! {
-            () = obey => {}
+            () = shut_down_on_request => {}
             _ = shutdown.wait() => {}
         }
     }

@@ -11,20 +11,20 @@ use futures_util::future::join;
 use meshwork_actors::platform::signals::{Signal, SignalKind};
 use meshwork_actors::runtime::clock::Clock;
 
-use crate::node::lifecycle::pause::Pause;
+use crate::node::lifecycle::pause::StartPause;
 use crate::node::lifecycle::remote_drain::DrainWatch;
 use crate::node::lifecycle::shutdown::ShutdownReport;
 
 /// Implements [`Mesh::serve`](crate::Mesh::serve).
 pub(crate) async fn serve<S: Future, F: Future>(
-    pause: Pause<'_>,
+    pause: StartPause<'_>,
     mut drain: DrainWatch,
     server: S,
     stop: impl FnOnce() -> F,
     deadline: Duration,
 ) -> io::Result<(Option<S::Output>, ShutdownReport)> {
     let shutdown = pause.shutdown;
-    let mut signals = Signals::new()?;
+    let mut signals = ExitSignals::new()?;
     let mut server = std::pin::pin!(server);
     let mut awaits_first_signal = false;
     let mut served = tokio::select! {
@@ -82,12 +82,12 @@ fn may_be_actix_web<S, F>() -> bool {
 }
 
 /// The signals that request a shutdown: SIGINT and SIGTERM.
-struct Signals {
+struct ExitSignals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Signals {
+impl ExitSignals {
     fn new() -> io::Result<Self> {
         let (interrupt, terminate) = (SignalKind::Interrupt, SignalKind::Terminate);
         Ok(Self { interrupt: Signal::new(interrupt)?, terminate: Signal::new(terminate)? })

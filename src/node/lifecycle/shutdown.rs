@@ -59,7 +59,7 @@ impl From<Report> for ShutdownReport {
 
 /// The reason why a node stopped, and the report of a graceful shutdown.
 #[derive(Clone)]
-pub(crate) struct Stopped {
+pub(crate) struct NodeStopped {
     pub(crate) reason: StopReason,
     pub(crate) shutdown: Option<ShutdownReport>,
 }
@@ -71,14 +71,14 @@ pub(crate) struct Shutdown {
     pub(crate) requested: watch::Sender<Option<Instant>>,
     /// The deadline as handlers and the readiness check see it. `serve` may set it before the request.
     pub(crate) announced: watch::Sender<Option<Instant>>,
-    pub(crate) stopped: watch::Receiver<Option<Stopped>>,
+    pub(crate) stopped: watch::Receiver<Option<NodeStopped>>,
 }
 
 impl Shutdown {
     /// Requests a shutdown and waits until the node has stopped.
     pub(crate) async fn run(&self, deadline: Duration) -> ShutdownReport {
         self.request(deadline);
-        let Stopped { reason, shutdown } = self.wait().await;
+        let NodeStopped { reason, shutdown } = self.wait().await;
         match &reason {
             StopReason::ShutDown | StopReason::Drained => return shutdown.unwrap_or_default(),
             StopReason::SystemEnded => tracing::error!(
@@ -115,11 +115,11 @@ impl Shutdown {
     }
 
     /// Waits until the node has stopped, for any reason.
-    pub(crate) async fn wait(&self) -> Stopped {
+    pub(crate) async fn wait(&self) -> NodeStopped {
         let mut stopped = self.stopped.clone();
         let stopped = stopped.wait_for(Option::is_some).await.ok().and_then(|s| s.clone());
         // Without a value, the task that publishes it was dropped with the `System`.
-        stopped.unwrap_or(Stopped { reason: StopReason::SystemEnded, shutdown: None })
+        stopped.unwrap_or(NodeStopped { reason: StopReason::SystemEnded, shutdown: None })
     }
 
     pub(crate) fn is_announced(&self) -> bool {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use meshwork_actors::membership::gossip_socket::{self, Bound};
 use meshwork_actors::runtime::clock::{Clock, unix_ms};
-use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
@@ -33,10 +33,10 @@ use meshwork_protocol::wire::stream::StreamError;
 use tokio::sync::watch;
 
 use crate::node::config::Config;
-use crate::node::config::check::Checked;
-use crate::node::config::store::{Kind, Store};
+use crate::node::config::check::CheckedConfig;
+use crate::node::config::store::{Store, StoreKind};
 use crate::node::lifecycle::error::StartError;
-use crate::node::lifecycle::predecessor::{has_exited, outlast};
+use crate::node::lifecycle::predecessor::{await_predecessor, has_exited};
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::STORE_BOUND;
 
@@ -51,9 +51,9 @@ const HOLDER_WAIT: Duration = Duration::from_millis(500);
 
 /// Shows whether a start is in a long wait, during which it holds no lease and can simply be dropped.
 #[derive(Default)]
-pub(crate) struct Waiting(pub(crate) watch::Sender<bool>);
+pub(crate) struct StartupWait(pub(crate) watch::Sender<bool>);
 
-impl Waiting {
+impl StartupWait {
     async fn during<T>(&self, wait: impl Future<Output = T>) -> T {
         self.0.send_replace(true);
         let output = wait.await;
@@ -71,7 +71,7 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    pub(crate) fn bind(checked: &Checked) -> Result<Self, StartError> {
+    pub(crate) fn bind(checked: &CheckedConfig) -> Result<Self, StartError> {
         let failed = |what, addr| move |source| StartError::Bind { what, addr, source };
         let gossip = gossip_socket::bind(checked.bind).map_err(failed("bind", checked.bind))?;
         let steal_failed = failed("steal_bind", checked.steal_bind);
@@ -83,7 +83,11 @@ impl Ports {
     }
 }
 
-fn advertised(checked: &Checked, bound: SocketAddr, steal_port: u16) -> (SocketAddr, SocketAddr) {
+fn advertised(
+    checked: &CheckedConfig,
+    bound: SocketAddr,
+    steal_port: u16,
+) -> (SocketAddr, SocketAddr) {
     let gossip = match checked.advertise {
         None => bound,
         Some(addr) if addr.port() == 0 => SocketAddr::new(addr.ip(), bound.port()),
@@ -98,10 +102,10 @@ fn advertised(checked: &Checked, bound: SocketAddr, steal_port: u16) -> (SocketA
 }
 
 /// An open store.
-pub(crate) struct Opened {
+pub(crate) struct OpenedStore {
     pub(crate) handle: StoreHandle,
     /// The store's actor, if this node started it.
-    pub(crate) own: Option<Running>,
+    pub(crate) own: Option<RunningActor>,
     pub(crate) notices: Option<Notices>,
 }
 
@@ -113,25 +117,25 @@ pub(crate) struct Opened {
 pub(crate) async fn open(
     config: &Config,
     arbiters: &Arbiters,
-    deaths: &Deaths,
+    deaths: &DeathReporter,
     id: &NodeId,
-    waiting: &Waiting,
-) -> Result<Opened, StartError> {
+    waiting: &StartupWait,
+) -> Result<OpenedStore, StartError> {
     let Config { store, lease_term, .. } = config;
     match &store.0 {
-        Kind::Shared(handle) => {
-            Ok(Opened { handle: StoreHandle::clone(handle), own: None, notices: None })
+        StoreKind::Shared(handle) => {
+            Ok(OpenedStore { handle: StoreHandle::clone(handle), own: None, notices: None })
         }
-        Kind::Memory(crash_rule) => {
+        StoreKind::Memory(crash_rule) => {
             let slot = Unstarted::<MemoryStore>::new("MemoryStore", STORE_BOUND);
             let handle = StoreHandle::of(&slot.addr());
             let mut memory = MemoryStore::new(config.memory_clock.clone(), *crash_rule);
             let notices = Some(memory.notices());
             let running = slot.start(&arbiters.store, deaths, |_| memory);
-            Ok(Opened { handle, own: Some(running), notices })
+            Ok(OpenedStore { handle, own: Some(running), notices })
         }
         #[cfg(feature = "sqlite")]
-        Kind::Sqlite { path, options, shared_file } => {
+        StoreKind::Sqlite { path, options, shared_file } => {
             use meshwork_actors::store::sqlite::SqliteStore;
             let (path, mut options) = (path.clone(), options.clone());
             // A longer wait for other writers could make the lease expire.
@@ -146,10 +150,10 @@ pub(crate) async fn open(
             let handle = StoreHandle::of(&slot.addr());
             let notices = sqlite.notices();
             let running = slot.start(&arbiters.store, deaths, |_| sqlite);
-            Ok(Opened { handle, own: Some(running), notices })
+            Ok(OpenedStore { handle, own: Some(running), notices })
         }
         #[cfg(feature = "postgres")]
-        Kind::Postgres(options) => {
+        StoreKind::Postgres(options) => {
             use meshwork_actors::store::postgres::PostgresStore;
             let mut options = PostgresOptions::clone(options);
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
@@ -160,7 +164,7 @@ pub(crate) async fn open(
             let handle = StoreHandle::of(&slot.addr());
             let notices = Some(postgres.notices(id));
             let running = slot.start(&arbiters.store, deaths, |_| postgres);
-            Ok(Opened { handle, own: Some(running), notices })
+            Ok(OpenedStore { handle, own: Some(running), notices })
         }
     }
 }
@@ -180,11 +184,11 @@ pub(crate) async fn identify(
 /// request, from which the lease counts.
 pub(crate) async fn register(
     store: &StoreHandle,
-    Checked { id, keyring, lease, .. }: &Checked,
+    CheckedConfig { id, keyring, lease, .. }: &CheckedConfig,
     mesh: MeshIdentity,
     (gossip, listener): (SocketAddr, &TcpListener),
     (handlers, slots, process): (HandlerSet, u32, Option<String>),
-    (connector, waiting): (&dyn Connector, &Waiting),
+    (connector, waiting): (&dyn Connector, &StartupWait),
     kind: &Store,
 ) -> Result<(Registered, Instant), StartError> {
     let mut was_overtaken = false;
@@ -210,7 +214,7 @@ pub(crate) async fn register(
                 source,
             })?;
             let outlasted = async {
-                if holder != gossip && answers_to(&me, holder, connector, is_running).await {
+                if holder != gossip && is_id_in_use_at(&me, holder, connector, is_running).await {
                     return Ok(None);
                 }
                 // With SQLite and no process identity, the holder ran on this machine, on a system
@@ -218,7 +222,7 @@ pub(crate) async fn register(
                 if kind.is_sqlite() && row.process.is_none() {
                     return Ok(Some(Reaped::default()));
                 }
-                waiting.during(outlast(store, row, *lease)).await
+                waiting.during(await_predecessor(store, row, *lease)).await
             };
             reaped = tokio::select! {
                 outlasted = outlasted => outlasted?.ok_or_else(in_use)?,
@@ -252,7 +256,7 @@ pub(crate) async fn register(
 }
 
 /// Returns `true` if another node with the same id as `me` responds at `holder`.
-async fn answers_to(
+async fn is_id_in_use_at(
     me: &Endpoint,
     holder: SocketAddr,
     connector: &dyn Connector,
@@ -278,7 +282,7 @@ async fn answers_to(
 
 /// Removes duplicate seeds, and seeds that resolve only to this node's address `me`, since a node
 /// cannot join through itself.
-pub(crate) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
+pub(crate) async fn remove_own_seeds(seeds: &mut Vec<String>, me: SocketAddr) {
     seeds.sort();
     seeds.dedup();
     let are_itself = seeds.iter().map(|seed| async move {

@@ -16,7 +16,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::overview::Overview;
 use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose};
 
-use self::shared::{Published, Shared, Watcher};
+use self::shared::{OverviewConsumer, Published, Shared};
 
 /// How long a caller waits for a current overview. This exceeds the store's response timeout, so
 /// that the result can report an unavailable store.
@@ -35,7 +35,7 @@ impl Overviews {
     /// Returns the cached overview. If that is outdated or was [invalidated](Self::invalidate),
     /// waits up to 2.5 seconds for a new one.
     pub async fn get(&self) -> Arc<Overview> {
-        self.current(Watcher::Viewer).await
+        self.current(OverviewConsumer::Viewer).await
     }
 
     /// Returns an overview of the latest census, which can be a minute old. It causes no count, so a health
@@ -46,12 +46,12 @@ impl Overviews {
 
     /// Prepares a scrape: waits like [`get`](Self::get), so that [`latest`](Self::latest) is current.
     pub async fn prepare_scrape(&self) {
-        self.current(Watcher::Scraper).await;
+        self.current(OverviewConsumer::Scraper).await;
     }
 
     /// Returns the cached overview and its age without waiting, and keeps it fresh for the next scrape.
     pub fn latest(&self) -> Option<(Arc<Overview>, Duration)> {
-        self.watch(Watcher::Scraper);
+        self.watch(OverviewConsumer::Scraper);
         self.0.published.borrow().as_ref().map(|it| (it.overview.clone(), it.at.elapsed()))
     }
 
@@ -73,13 +73,13 @@ impl Overviews {
         }
     }
 
-    fn watch(&self, watcher: Watcher) {
+    fn watch(&self, watcher: OverviewConsumer) {
         if self.0.watch(watcher) {
             refresh::spawn(&self.0);
         }
     }
 
-    async fn current(&self, watcher: Watcher) -> Arc<Overview> {
+    async fn current(&self, watcher: OverviewConsumer) -> Arc<Overview> {
         self.watch(watcher);
         let (changes, mut published) = (self.0.changes(), self.0.published.subscribe());
         let is_current =

@@ -14,14 +14,14 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::overview::actors::add_absent;
 use meshwork_protocol::overview::census::{ABANDONED_MS, Census, claim};
 use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose, onsets};
-use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::overview::{Overview, stalls, stuck};
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
 use meshwork_protocol::store::nodes::{CheckWrites, ListCrashed, ListNodes};
 use tokio::task::JoinSet;
 
-use super::shared::{Published, Shared, Watcher};
+use super::shared::{OverviewConsumer, Published, Shared};
 
 /// The interval between reads of the shared census row, which also lists the paused queues.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const AWAIT_EVERY: Duration = Duration::from_millis(100);
 const NODES_EVERY: Duration = Duration::from_secs(5);
 
 /// A store that takes longer for a small read counts as unavailable, as in the readiness check.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The backoff after a failed count, which may have been expensive.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ pub(super) async fn peek(shared: &Shared) -> Option<Overview> {
 }
 
 /// A census and the result of sharing it, or `None` if another node won the claim.
-type Counted = StoreResult<Option<(Census, StoreResult<()>)>>;
+type CountResult = StoreResult<Option<(Census, StoreResult<()>)>>;
 
 #[derive(Default)]
 struct Refresher {
@@ -80,7 +80,7 @@ struct Refresher {
     read_error: Option<String>,
     count_error: Option<(String, Instant)>,
     /// The count in progress, with the number of invalidations before it began.
-    counting: JoinSet<(u64, Counted)>,
+    counting: JoinSet<(u64, CountResult)>,
 }
 
 impl Refresher {
@@ -91,8 +91,8 @@ impl Refresher {
             let changes = shared.changes();
             let nodes_age_max = match watcher {
                 _ if changes > self.changes => Duration::ZERO,
-                Watcher::Viewer => READ_EVERY,
-                Watcher::Scraper => NODES_EVERY,
+                OverviewConsumer::Viewer => READ_EVERY,
+                OverviewConsumer::Scraper => NODES_EVERY,
             };
             let row = self.read(&shared.store, nodes_age_max).await;
             if let Some(row) = &row {
@@ -120,7 +120,7 @@ impl Refresher {
     /// Reads the shared row, and the nodes if they were last read `nodes_age_max` ago.
     async fn read(&mut self, store: &StoreHandle, nodes_age_max: Duration) -> Option<CensusRow> {
         let wants_nodes = self.nodes_read.is_none_or(|at| at.elapsed() >= nodes_age_max);
-        let read = timeout(ANSWER_LIMIT, async {
+        let read = timeout(RESPONSE_TIMEOUT, async {
             let asked = Instant::now();
             let mut row = store.call(ReadCensus { known: self.version }).await?;
             self.facts.round_trip_ms = Some(asked.elapsed().as_micros() as f64 / 1e3);
@@ -134,7 +134,7 @@ impl Refresher {
         });
         let read = match read.await {
             Ok(read) => read.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no response within {} seconds", ANSWER_LIMIT.as_secs())),
+            Err(_) => Err(format!("no response within {} seconds", RESPONSE_TIMEOUT.as_secs())),
         };
         self.read_error = read.as_ref().err().cloned();
         read.ok()
@@ -179,7 +179,7 @@ impl Refresher {
     }
 
     /// Records the end of a count, and returns `true` if it produced a census.
-    fn counted(&mut self, counted: Counted) -> bool {
+    fn counted(&mut self, counted: CountResult) -> bool {
         let (census, shared) = match counted {
             Ok(None) => return false,
             Ok(Some((census, shared))) => (Some(census), shared),
@@ -219,7 +219,7 @@ async fn count(
     claim: Option<ClaimCensus>,
     mut facts: Facts,
     view: Viewpoint,
-) -> Counted {
+) -> CountResult {
     if let Some(claim) = claim
         && !store.call(claim).await?
     {
@@ -228,7 +228,7 @@ async fn count(
     let began = Instant::now();
     let previous = facts.census.take().unwrap_or_default();
     let mut findings =
-        take_census(&store, Budget::default(), &facts.paused, &previous.labels).await?;
+        take_census(&store, CensusBudget::default(), &facts.paused, &previous.labels).await?;
     add_absent(&mut findings, &previous.absent);
     let blockers = stuck::confirm_blockers(&mut findings, &previous.blockers);
     #[cfg(feature = "periodic")]
@@ -250,8 +250,8 @@ async fn count(
 #[cfg(feature = "periodic")]
 async fn with_schedules(
     store: &StoreHandle,
-    mut findings: meshwork_protocol::overview::count::Findings,
-) -> StoreResult<meshwork_protocol::overview::count::Findings> {
+    mut findings: meshwork_protocol::overview::count::CensusFindings,
+) -> StoreResult<meshwork_protocol::overview::count::CensusFindings> {
     use meshwork_protocol::overview::attention::ITEMS_MAX;
 
     let admin = crate::node::schedules::admin::ScheduleAdmin(store);

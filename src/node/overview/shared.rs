@@ -21,7 +21,7 @@ const CURRENT_FOR: Duration = Duration::from_secs(4);
 
 /// The kind of caller that wants overviews.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Watcher {
+pub(super) enum OverviewConsumer {
     Viewer,
     Scraper,
 }
@@ -46,7 +46,7 @@ impl Published {
 }
 
 #[derive(Default)]
-struct Demand {
+struct OverviewDemand {
     viewed: Option<Instant>,
     scraped: Option<Instant>,
     has_thread: bool,
@@ -63,7 +63,7 @@ pub(super) struct Shared {
     pub(super) wake: Arc<Notify>,
     /// The facts that were published last, so that the next thread can show them if the store is down.
     kept: Mutex<Facts>,
-    demand: Mutex<Demand>,
+    demand: Mutex<OverviewDemand>,
 }
 
 impl Shared {
@@ -72,16 +72,16 @@ impl Shared {
         Self { store, view, published, wake, kept, demand }
     }
 
-    fn demand(&self) -> MutexGuard<'_, Demand> {
+    fn demand(&self) -> MutexGuard<'_, OverviewDemand> {
         self.demand.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a request, and returns `true` if the caller has to start the thread.
-    pub(super) fn watch(&self, watcher: Watcher) -> bool {
+    pub(super) fn watch(&self, watcher: OverviewConsumer) -> bool {
         let mut demand = self.demand();
         match watcher {
-            Watcher::Viewer => demand.viewed = Some(Instant::now()),
-            Watcher::Scraper => demand.scraped = Some(Instant::now()),
+            OverviewConsumer::Viewer => demand.viewed = Some(Instant::now()),
+            OverviewConsumer::Scraper => demand.scraped = Some(Instant::now()),
         }
         if demand.woken_for < demand.changes {
             demand.woken_for = demand.changes;
@@ -99,11 +99,12 @@ impl Shared {
 
     /// Returns the active kind of watcher, preferring viewers. If this returns `None`, the thread
     /// must exit.
-    pub(super) fn watcher(&self) -> Option<Watcher> {
+    pub(super) fn watcher(&self) -> Option<OverviewConsumer> {
         let mut demand = self.demand();
         let is_within = |at: Option<Instant>, time| at.is_some_and(|at| at.elapsed() < time);
-        let viewer = is_within(demand.viewed, VIEWED_FOR).then_some(Watcher::Viewer);
-        let watcher = viewer.or(is_within(demand.scraped, SCRAPED_FOR).then_some(Watcher::Scraper));
+        let viewer = is_within(demand.viewed, VIEWED_FOR).then_some(OverviewConsumer::Viewer);
+        let watcher =
+            viewer.or(is_within(demand.scraped, SCRAPED_FOR).then_some(OverviewConsumer::Scraper));
         demand.has_thread = watcher.is_some();
         watcher
     }

@@ -10,8 +10,10 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId};
 use meshwork_protocol::overview::attention::Attention;
 use meshwork_protocol::schedule::limits::{GRACE, SCHEDULES_MAX};
-use meshwork_protocol::schedule::record::{Fate, edit};
-use meshwork_protocol::schedule::{Definition, Record, Run, ScheduleSource, Timetable};
+use meshwork_protocol::schedule::record::{TickOutcome, edit};
+use meshwork_protocol::schedule::{
+    ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, Timetable,
+};
 use meshwork_protocol::store::{
     Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, StoreError, StoreResult, Swapped,
 };
@@ -27,7 +29,7 @@ const TRIES: usize = 50;
 /// The poll interval while a trigger waits for a node.
 const TRIGGER_READ_EVERY: Duration = Duration::from_millis(100);
 
-type Changed<T> = Result<T, ScheduleChangeError>;
+type ChangeResult<T> = Result<T, ScheduleChangeError>;
 
 /// The outcome of a manual trigger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,8 +86,8 @@ impl ScheduleAdmin<'_> {
         let read = self.0.call(ReadSchedules::default()).await?;
         let live = self.live_nodes().await?;
         let status = |row: &ScheduleRow| {
-            let (handler, name) = Definition::split_key(&row.key);
-            Some(match Record::decode(row) {
+            let (handler, name) = ScheduleDefinition::split_key(&row.key);
+            Some(match ScheduleRecord::decode(row) {
                 Some(it) => ScheduleStatus::new(it, |it| live.contains(it), read.now_ms),
                 None => ScheduleStatus::unreadable(name.into(), handler.parse().ok()?),
             })
@@ -96,7 +98,7 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Adds a schedule, or replaces the one of that name. Returns whether anything changed.
-    pub async fn add(self, name: &str, schedule: &Schedule, job: Template) -> Changed<bool> {
+    pub async fn add(self, name: &str, schedule: &Schedule, job: Template) -> ChangeResult<bool> {
         // Schedules follow the same naming rule as handlers.
         HandlerName::new(name)?;
         let definition =
@@ -118,9 +120,9 @@ impl ScheduleAdmin<'_> {
         // new key.
         let key = definition.key();
         namesakes.retain(|record| record.definition.key() != key);
-        let define = |stored: Option<Record>, now_ms| {
+        let define = |stored: Option<ScheduleRecord>, now_ms| {
             let stored = stored.as_ref().or(namesakes.first());
-            (Some(Record::define(stored, &definition, now_ms)), Vec::new())
+            (Some(ScheduleRecord::define(stored, &definition, now_ms)), Vec::new())
         };
         let has_changed = self.update(key, define).await?.is_some();
         Ok(self.update_all(&namesakes, |_, _| None).await? || has_changed)
@@ -128,12 +130,14 @@ impl ScheduleAdmin<'_> {
 
     /// Removes the schedules called `name` that no running node declares. Returns `false` if there is
     /// no schedule of that name, and fails if all of them are declared.
-    pub async fn remove(self, name: &str) -> Changed<bool> {
+    pub async fn remove(self, name: &str) -> ChangeResult<bool> {
         let (rows, records, _) = self.named(name).await?;
         let (undeclared, refusal) = self.undeclared(&records).await?;
         let mut has_removed = self.update_all(&undeclared, |_, _| None).await?;
         for row in rows {
-            if Definition::split_key(&row.key).1 == name && Record::decode(&row).is_none() {
+            if ScheduleDefinition::split_key(&row.key).1 == name
+                && ScheduleRecord::decode(&row).is_none()
+            {
                 let removal = edit(row.key, Some(row.version), new_version(), None, Vec::new());
                 has_removed |= self.0.call(removal).await? == Swapped::Yes;
             }
@@ -142,8 +146,8 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Pauses or resumes a schedule. Returns whether its state changed.
-    pub async fn set_paused(self, name: &str, is_paused: bool) -> Changed<bool> {
-        let set = |mut record: Record, now_ms| {
+    pub async fn set_paused(self, name: &str, is_paused: bool) -> ChangeResult<bool> {
+        let set = |mut record: ScheduleRecord, now_ms| {
             record.set_paused(is_paused, now_ms);
             Some(record)
         };
@@ -154,11 +158,11 @@ impl ScheduleAdmin<'_> {
     ///
     /// A job that is stored with its schedule is enqueued here. Any other job is created by a node
     /// that declares it, so this awaits `wake_node`, and then waits for that node if one is running.
-    pub async fn trigger(self, name: &str, wake_node: impl Future) -> Changed<Triggered> {
+    pub async fn trigger(self, name: &str, wake_node: impl Future) -> ChangeResult<Triggered> {
         let mut records = self.existing(name).await?;
         let leases = self.0.call(Leases).await?;
         let is_live = |node: &NodeId| leases.iter().any(|lease| lease.owner.node == *node);
-        let is_active = |it: &Record| it.is_run_with(None) || it.is_declared(is_live);
+        let is_active = |it: &ScheduleRecord| it.is_run_with(None) || it.is_declared(is_live);
         // Do not trigger the stale record of a renamed handler in addition to its successor.
         let has_active = records.iter().any(is_active);
         records.retain(|record| is_active(record) == has_active);
@@ -177,13 +181,17 @@ impl ScheduleAdmin<'_> {
 
     /// Enqueues the stored job of a schedule, or else stores a trigger. Returns `None` if the schedule
     /// has been removed.
-    async fn request_run(self, key: &str, placer: &Placer) -> Changed<Option<(Run, Triggered)>> {
+    async fn request_run(
+        self,
+        key: &str,
+        placer: &Placer,
+    ) -> ChangeResult<Option<(ScheduleRun, Triggered)>> {
         let mut requested = None;
-        let request = |stored: Option<Record>, at_ms| {
+        let request = |stored: Option<ScheduleRecord>, at_ms| {
             requested = None;
             let Some(mut record) = stored else { return (None, Vec::new()) };
             let job = JobId::from_parts(at_ms, std::array::from_fn(|_| fastrand::u8(..)));
-            let run = *record.trigger.get_or_insert(Run { at_ms, job });
+            let run = *record.trigger.get_or_insert(ScheduleRun { at_ms, job });
             let stored = record.definition.job.as_ref().and_then(|it| template::decode(it).ok());
             let placed = stored.and_then(|mut request| {
                 request.id = run.job;
@@ -193,7 +201,7 @@ impl ScheduleAdmin<'_> {
                 requested = Some((run, Triggered::Pending(run.job)));
                 return (Some(record), Vec::new());
             };
-            record.settle(run, Fate::Enqueued);
+            record.settle(run, TickOutcome::Enqueued);
             requested = Some((run, Triggered::Enqueued(run.job)));
             (Some(record), vec![run.new_job(Arc::unwrap_or_clone(spec), affinity)])
         };
@@ -206,12 +214,13 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Waits until a node has handled the trigger `run`. Every node polls within [`GRACE`].
-    async fn await_run(self, name: &str, key: String, run: Run) -> Changed<Triggered> {
+    async fn await_run(self, name: &str, key: String, run: ScheduleRun) -> ChangeResult<Triggered> {
         let (mut known, deadline) = (None, Instant::now() + GRACE);
         let record = loop {
             let read = self.0.call(ReadSchedules { known, keys: vec![key.clone()] }).await?;
             known = Some(read.edition);
-            let record = read.rows.iter().find(|row| row.key == key).and_then(Record::decode);
+            let record =
+                read.rows.iter().find(|row| row.key == key).and_then(ScheduleRecord::decode);
             match record.ok_or_else(|| ScheduleChangeError::Unknown(name.into()))? {
                 record if record.trigger != Some(run) => break record,
                 _ if Instant::now() >= deadline => return Ok(Triggered::Pending(run.job)),
@@ -248,19 +257,20 @@ impl ScheduleAdmin<'_> {
 
     /// Returns all rows, the schedules called `name`, and the time. Several programs may declare one
     /// name for different handlers.
-    async fn named(self, name: &str) -> StoreResult<(Vec<ScheduleRow>, Vec<Record>, u64)> {
+    async fn named(self, name: &str) -> StoreResult<(Vec<ScheduleRow>, Vec<ScheduleRecord>, u64)> {
         let read = self.0.call(ReadSchedules::default()).await?;
         let rows = read.rows;
-        let named = rows.iter().filter_map(Record::decode).filter(|it| it.definition.name == name);
+        let named =
+            rows.iter().filter_map(ScheduleRecord::decode).filter(|it| it.definition.name == name);
         let named = named.collect();
         Ok((rows, named, read.now_ms))
     }
 
-    async fn existing(self, name: &str) -> Changed<Vec<Record>> {
+    async fn existing(self, name: &str) -> ChangeResult<Vec<ScheduleRecord>> {
         let (rows, records, _) = self.named(name).await?;
         if !records.is_empty() {
             Ok(records)
-        } else if rows.iter().any(|row| Definition::split_key(&row.key).1 == name) {
+        } else if rows.iter().any(|row| ScheduleDefinition::split_key(&row.key).1 == name) {
             let reason = format!(
                 "the record of the schedule `{name}` is unreadable; add it again, or remove it"
             );
@@ -274,12 +284,12 @@ impl ScheduleAdmin<'_> {
     /// node that declares a schedule right after this check writes its declaration again.
     async fn undeclared(
         self,
-        records: &[Record],
-    ) -> StoreResult<(Vec<Record>, Option<ScheduleChangeError>)> {
+        records: &[ScheduleRecord],
+    ) -> StoreResult<(Vec<ScheduleRecord>, Option<ScheduleChangeError>)> {
         let live = self.live_nodes().await?;
         let (mut declared, undeclared): (Vec<_>, _) =
             records.iter().cloned().partition(|it| it.is_declared(|node| live.contains(node)));
-        let refusal = declared.pop().and_then(|Record { definition, declarer, .. }| {
+        let refusal = declared.pop().and_then(|ScheduleRecord { definition, declarer, .. }| {
             Some(ScheduleChangeError::Declared { name: definition.name, node: declarer? })
         });
         Ok((undeclared, refusal))
@@ -288,12 +298,12 @@ impl ScheduleAdmin<'_> {
     /// Applies `change` to each schedule that still exists. Returns whether any of them changed.
     async fn update_all(
         self,
-        records: &[Record],
-        mut change: impl FnMut(Record, u64) -> Option<Record>,
+        records: &[ScheduleRecord],
+        mut change: impl FnMut(ScheduleRecord, u64) -> Option<ScheduleRecord>,
     ) -> StoreResult<bool> {
         let mut has_changed = false;
         for record in records {
-            let change = |stored: Option<Record>, now_ms| {
+            let change = |stored: Option<ScheduleRecord>, now_ms| {
                 (stored.and_then(|stored| change(stored, now_ms)), Vec::new())
             };
             has_changed |= self.update(record.definition.key(), change).await?.is_some();
@@ -306,14 +316,14 @@ impl ScheduleAdmin<'_> {
     async fn update(
         self,
         key: String,
-        mut change: impl FnMut(Option<Record>, u64) -> (Option<Record>, Vec<NewJob>),
+        mut change: impl FnMut(Option<ScheduleRecord>, u64) -> (Option<ScheduleRecord>, Vec<NewJob>),
     ) -> StoreResult<Option<Swapped>> {
         let mut known = None;
         for _ in 0..TRIES {
             let read = self.0.call(ReadSchedules { known, keys: vec![key.clone()] }).await?;
             known = Some(read.edition);
             let row = read.rows.iter().find(|row| row.key == key);
-            let stored = row.and_then(Record::decode);
+            let stored = row.and_then(ScheduleRecord::decode);
             let (record, jobs) = change(stored.clone(), read.now_ms);
             if record == stored {
                 return Ok(None);

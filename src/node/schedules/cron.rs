@@ -10,7 +10,7 @@ use croner::parser::CronParser;
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::schedule::{CatchUp, Definition, ScheduleSource, Timetable};
+use meshwork_protocol::schedule::{CatchUp, ScheduleDefinition, ScheduleSource, Timetable};
 
 /// The unit of each field of a seven-field expression, and the length of its cycle if that is
 /// constant.
@@ -161,7 +161,7 @@ impl Schedule {
         Ok(Self { catch_up, ..self })
     }
 
-    pub(super) fn of(definition: &Definition) -> Result<Self, ScheduleError> {
+    pub(super) fn of(definition: &ScheduleDefinition) -> Result<Self, ScheduleError> {
         Self::cron(&definition.cron)?.in_zone(&definition.zone)
     }
 
@@ -193,10 +193,10 @@ impl Schedule {
         handler: HandlerName,
         source: ScheduleSource,
         job: Option<String>,
-    ) -> Definition {
+    ) -> ScheduleDefinition {
         let (cron, catch_up) = (self.expression.clone(), self.catch_up);
         let zone = self.zone.iana_name().unwrap_or("UTC").to_owned();
-        Definition { name, handler, cron, zone, catch_up, source, job }
+        ScheduleDefinition { name, handler, cron, zone, catch_up, source, job }
     }
 
     /// Returns the first instant after `time` at which the local clock shows a matching time.
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn schedule_ticks_as_its_expression_says_in_its_zone() {
+    fn schedule_follows_its_expression_in_its_time_zone() {
         let (working, friday) = ("0 3 * * MON-FRI", "2026-12-18T03:00:00.5Z");
         assert_eq!(ticks(working, "UTC", friday, 1), ["2026-12-21T03:00:00Z"]);
         assert_eq!(ticks(working, "Europe/Berlin", friday, 1), ["2026-12-21T02:00:00Z"]);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_of_expression_follows_the_rule_over_both_clock_changes() {
+    fn ticks_match_a_simulated_clock_across_both_clock_changes() {
         // These zones cover clock changes at 02:00 and at midnight, and shifts of 30 minutes, two
         // hours and a whole day.
         let zones = [

@@ -5,21 +5,21 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, UntypedEnqueue};
 use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::schedule::{Definition, ScheduleSource};
+use meshwork_protocol::schedule::{ScheduleDefinition, ScheduleSource};
 
 use super::cron::Schedule;
 
 /// Creates the job for a tick. The argument is the tick's time in milliseconds since the Unix
 /// epoch.
-pub(super) type Make = Box<dyn Fn(u64) -> Result<UntypedEnqueue, EnqueueError> + Send>;
+pub(super) type MakeJob = Box<dyn Fn(u64) -> Result<UntypedEnqueue, EnqueueError> + Send>;
 
-pub(crate) struct Declaration {
-    pub(super) definition: Definition,
+pub(crate) struct ScheduleDeclaration {
+    pub(super) definition: ScheduleDefinition,
     /// The function that creates the job, unless the definition contains the job.
-    pub(super) make: Option<Make>,
+    pub(super) make: Option<MakeJob>,
 }
 
-impl Declaration {
+impl ScheduleDeclaration {
     pub(crate) fn in_code<J: Job>(
         name: String,
         schedule: &Schedule,
@@ -47,7 +47,7 @@ impl Declaration {
 }
 
 /// Returns a name that several of the declarations have, if there is one.
-pub(crate) fn given_twice(declarations: &[Declaration]) -> Option<&str> {
+pub(crate) fn duplicate_name(declarations: &[ScheduleDeclaration]) -> Option<&str> {
     let mut names = BTreeSet::new();
     declarations.iter().map(|it| it.definition.name.as_str()).find(|name| !names.insert(*name))
 }

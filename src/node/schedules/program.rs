@@ -7,23 +7,23 @@ use jiff::Timestamp;
 use meshwork_actors::runtime::guard::guarded;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::job::{JobSpec, schedule_origin};
-use meshwork_protocol::schedule::Definition;
-use meshwork_protocol::schedule::messages::Program;
+use meshwork_protocol::schedule::ScheduleDefinition;
+use meshwork_protocol::schedule::messages::ScheduleEvaluator;
 
 use super::cron::Schedule;
-use super::declaration::Make;
+use super::declaration::MakeJob;
 use super::template;
 
 pub(super) struct NodeProgram {
     /// The functions of the schedules that are declared in code, by key.
-    pub(super) functions: BTreeMap<String, Make>,
+    pub(super) functions: BTreeMap<String, MakeJob>,
     pub(super) max_attempts: Arc<BTreeMap<HandlerName, u32>>,
 }
 
-impl Program for NodeProgram {
+impl ScheduleEvaluator for NodeProgram {
     type Timetable = Schedule;
 
-    fn timetable(&self, definition: &Definition) -> Option<Schedule> {
+    fn timetable(&self, definition: &ScheduleDefinition) -> Option<Schedule> {
         let schedule = Schedule::of(definition)
             .inspect_err(|error| warn_unusable(&definition.key(), &error.to_string()))
             .ok()?;
@@ -39,7 +39,7 @@ impl Program for NodeProgram {
         Some(schedule)
     }
 
-    fn job(&self, definition: &Definition, at_ms: u64, now_ms: u64) -> Option<JobSpec> {
+    fn job(&self, definition: &ScheduleDefinition, at_ms: u64, now_ms: u64) -> Option<JobSpec> {
         let (name, tick, origin) = (&definition.name, shown(at_ms), schedule_origin());
         let made = match &definition.job {
             // The store supplies the handler's defaults, because this node may not have the handler.

@@ -11,19 +11,19 @@ use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::schedule::Scheduler;
-use meshwork_protocol::schedule::messages::{Call, Effect, Input, Warning};
+use meshwork_protocol::schedule::messages::{Effect, Input, ScheduleCall, Warning};
 use meshwork_protocol::store::{Leases, StoreError};
 use meshwork_protocol::time;
 use tokio::sync::{mpsc, oneshot};
 
-use super::declaration::Declaration;
+use super::declaration::ScheduleDeclaration;
 use super::program::{NodeProgram, shown, warn_unusable};
 
 /// The capacity of the request queue. Further callers wait for space.
 const REQUESTS_MAX: usize = 64;
 
 /// The parts of its node that the scheduler uses.
-pub(crate) struct Surroundings {
+pub(crate) struct SchedulerContext {
     pub(crate) store: StoreHandle,
     pub(crate) me: NodeId,
     pub(crate) members: Arc<ArcSwap<MemberTable>>,
@@ -31,20 +31,20 @@ pub(crate) struct Surroundings {
     pub(crate) max_attempts: Arc<BTreeMap<HandlerName, u32>>,
 }
 
-struct Request {
+struct SweepRequest {
     /// Replaces the declarations that came from the settings.
-    settings: Option<Vec<Declaration>>,
+    settings: Option<Vec<ScheduleDeclaration>>,
     swept: oneshot::Sender<()>,
 }
 
 /// The handle to a node's scheduler.
-pub(crate) struct SchedulerHandle(mpsc::Sender<Request>);
+pub(crate) struct SchedulerHandle(mpsc::Sender<SweepRequest>);
 
 impl SchedulerHandle {
     /// Starts the scheduler, which runs until `stop` completes.
     pub(crate) fn spawn(
-        node: Surroundings,
-        declarations: Vec<Declaration>,
+        node: SchedulerContext,
+        declarations: Vec<ScheduleDeclaration>,
         stop: impl Future + 'static,
     ) -> Self {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
@@ -65,9 +65,9 @@ impl SchedulerHandle {
     }
 
     /// Waits for a sweep that starts after this call, whether or not it succeeds.
-    pub(crate) async fn sweep(&self, settings: Option<Vec<Declaration>>) {
+    pub(crate) async fn sweep(&self, settings: Option<Vec<ScheduleDeclaration>>) {
         let (swept, done) = oneshot::channel();
-        if self.0.send(Request { settings, swept }).await.is_ok() {
+        if self.0.send(SweepRequest { settings, swept }).await.is_ok() {
             let _ = done.await;
         }
     }
@@ -75,12 +75,12 @@ impl SchedulerHandle {
 
 async fn run(
     mut scheduler: Scheduler<NodeProgram>,
-    Surroundings { store, members, ring, .. }: &Surroundings,
-    mut requests: mpsc::Receiver<Request>,
+    SchedulerContext { store, members, ring, .. }: &SchedulerContext,
+    mut requests: mpsc::Receiver<SweepRequest>,
 ) {
     let started = Instant::now();
     let now = || time::Instant::ZERO + started.elapsed();
-    let mut waiting: Vec<Request> = Vec::new();
+    let mut waiting: Vec<SweepRequest> = Vec::new();
     loop {
         for settings in waiting.iter_mut().filter_map(|request| request.settings.take()) {
             let definitions = settings.into_iter().map(|it| it.definition).collect();
@@ -91,9 +91,9 @@ async fn run(
         scheduler.handle(now(), Input::Sweep);
         while let Some(effect) = scheduler.poll_effect() {
             let response = match effect {
-                Effect::Call(Call::Read(read)) => Input::Read(store.call(read).await),
-                Effect::Call(Call::Leases) => Input::Leases(store.call(Leases).await),
-                Effect::Call(Call::Swap(swap)) => Input::Swapped(store.call(swap).await),
+                Effect::Store(ScheduleCall::Read(read)) => Input::Read(store.call(read).await),
+                Effect::Store(ScheduleCall::Leases) => Input::Leases(store.call(Leases).await),
+                Effect::Store(ScheduleCall::Swap(swap)) => Input::Swapped(store.call(swap).await),
                 Effect::Warn(warning) => {
                     log(warning);
                     continue;

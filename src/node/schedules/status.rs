@@ -6,7 +6,7 @@ use meshwork_protocol::overview::attention::{
     Attention, Ticks, missed_schedule, unusable_schedule,
 };
 use meshwork_protocol::schedule::limits::GRACE;
-use meshwork_protocol::schedule::{CatchUp, Record, ScheduleSource, Timetable};
+use meshwork_protocol::schedule::{CatchUp, ScheduleRecord, ScheduleSource, Timetable};
 use serde::Serialize;
 
 use super::cron::Schedule;
@@ -60,9 +60,13 @@ pub struct ScheduleStatus {
 }
 
 impl ScheduleStatus {
-    pub(super) fn new(record: Record, is_live: impl Fn(&NodeId) -> bool, now_ms: u64) -> Self {
+    pub(super) fn new(
+        record: ScheduleRecord,
+        is_live: impl Fn(&NodeId) -> bool,
+        now_ms: u64,
+    ) -> Self {
         let is_declared = record.is_declared(is_live);
-        let Record { definition, cursor_ms, paused_ms, last_run, .. } = record;
+        let ScheduleRecord { definition, cursor_ms, paused_ms, last_run, .. } = record;
         let schedule = Schedule::of(&definition);
         let after = |time| schedule.as_ref().ok().filter(|_| paused_ms.is_none())?.after(time);
         let is_late = |tick: &u64| u128::from(now_ms.saturating_sub(*tick)) > GRACE.as_millis();
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duplicate_tick_ends_the_alert_of_a_skipped_one() {
+    fn later_duplicate_tick_clears_the_skipped_tick_alert() {
         let status = |duplicate_ms| ScheduleStatus {
             error: None,
             last_skipped_ms: Some(1_000),

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_option_that_does_not_suit_a_schedule_is_stored() {
+    fn options_unsuitable_for_schedules_are_never_stored() {
         let (id, time) = (JobId::from_parts(1, [1; 10]), "2030-01-01T00:00:00Z");
         let samples = json!({
             "id": id, "delay": "1s", "at": time, "expires_at": time, "after": [id], "tracestate": "a=b",

@@ -13,8 +13,8 @@ use arc_swap::ArcSwap;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_actors::store::rollups::Writer;
-use meshwork_protocol::history::limits::INTERRUPTED_STEP;
+use meshwork_actors::store::rollups::RollupWriter;
+use meshwork_protocol::history::limits::INTERRUPTED_PER_READ;
 use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -36,7 +36,7 @@ enum Offset {
     Reuse,
 }
 
-pub(crate) struct Recorder {
+pub(crate) struct HistoryRecorder {
     node: NodeId,
     store: StoreHandle,
     metrics: Arc<Metrics>,
@@ -45,10 +45,10 @@ pub(crate) struct Recorder {
     /// The store's clock minus this machine's.
     offset_ms: AtomicI64,
     /// The writer of pending additions, and the time of the last collection.
-    writer: tokio::sync::Mutex<(Writer, Instant)>,
+    writer: tokio::sync::Mutex<(RollupWriter, Instant)>,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     pub(crate) fn new(node: NodeId, store: StoreHandle, metrics: Arc<Metrics>) -> Arc<Self> {
         let (marks, offset_ms) = Default::default();
         Arc::new(Self {
@@ -57,7 +57,7 @@ impl Recorder {
             metrics,
             marks,
             offset_ms,
-            writer: (Writer::default(), Instant::now()).into(),
+            writer: (RollupWriter::default(), Instant::now()).into(),
         })
     }
 
@@ -138,7 +138,7 @@ impl Recorder {
     async fn attribute_interrupted(&self) {
         loop {
             let jobs: Vec<_> =
-                self.metrics.interrupted().iter().take(INTERRUPTED_STEP).copied().collect();
+                self.metrics.interrupted().iter().take(INTERRUPTED_PER_READ).copied().collect();
             if jobs.is_empty() {
                 return;
             }

@@ -35,6 +35,6 @@ pub(crate) async fn write(board: Arc<ProgressBoard>, recipients: ProgressRecipie
                 tracing::debug!(%error, "failed to store job progress; dropping these reports");
             }
         }
-        board.rest(EVERY).await;
+        board.finish_write_and_wait(EVERY).await;
     }
 }

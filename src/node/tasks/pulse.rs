@@ -11,18 +11,18 @@ use std::time::Duration;
 use actix_rt::ArbiterHandle;
 
 /// The number of probes that an arbiter may miss before it counts as blocked.
-const BEATS_MISSED_MAX: u32 = 8;
+const PROBES_MISSED_MAX: u32 = 8;
 
-struct Pulse {
+struct ArbiterProbe {
     name: String,
     arbiter: ArbiterHandle,
     /// The number of probe intervals since the arbiter last responded.
     missed: Arc<AtomicU32>,
 }
 
-impl Pulse {
+impl ArbiterProbe {
     /// Sends a probe unless one is outstanding, and returns the number of missed probes.
-    fn beat(&self) -> u32 {
+    fn probe(&self) -> u32 {
         let missed = self.missed.fetch_add(1, Ordering::Relaxed);
         if missed == 0 {
             let answered = Arc::clone(&self.missed);
@@ -38,11 +38,12 @@ pub(crate) async fn first_blocked(
     limit: Duration,
 ) -> String {
     let pulses = arbiters.into_iter();
-    let pulses = pulses.map(|(name, arbiter)| Pulse { name, arbiter, missed: Arc::default() });
-    let pulses: Vec<Pulse> = pulses.collect();
+    let pulses =
+        pulses.map(|(name, arbiter)| ArbiterProbe { name, arbiter, missed: Arc::default() });
+    let pulses: Vec<ArbiterProbe> = pulses.collect();
     loop {
-        actix_rt::time::sleep(limit / BEATS_MISSED_MAX).await;
-        let blocked = pulses.iter().find(|pulse| pulse.beat() >= BEATS_MISSED_MAX);
+        actix_rt::time::sleep(limit / PROBES_MISSED_MAX).await;
+        let blocked = pulses.iter().find(|pulse| pulse.probe() >= PROBES_MISSED_MAX);
         if let Some(blocked) = blocked {
             return blocked.name.clone();
         }
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[actix::test]
-    async fn an_arbiter_that_does_not_turn_is_named() {
+    async fn blocked_arbiter_is_reported_by_name() {
         let (free, blocked) = (Arbiter::new(), Arbiter::new());
         let (release, held) = std::sync::mpsc::channel::<()>();
         blocked.spawn_fn(move || assert!(held.recv().is_err()));

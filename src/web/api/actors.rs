@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::call::{Call, Reply, ok};
-use super::fields::Fields;
+use super::call::{ApiRequest, ApiResult, ok};
+use super::fields::RequestFields;
 use super::search::LISTED_DEFAULT;
 use crate::web::audit;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
-pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
+pub(super) async fn list(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let mut filter =
         ActorQuery::new().key_prefix(query.text::<String>("prefix")?.unwrap_or_default());
     (filter.name, filter.tenant) = (query.text("name")?, query.text("tenant")?);
@@ -29,7 +29,7 @@ pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
     ok(page.redact(found))
 }
 
-pub(super) async fn types(Call { page, query, .. }: Call) -> Reply {
+pub(super) async fn types(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let tenant = query.text("tenant")?;
     let _admitted = page.admit_searcher()?;
     let types = page.scan(async move |admin| admin.actor_types(tenant).await).await?;
@@ -37,7 +37,7 @@ pub(super) async fn types(Call { page, query, .. }: Call) -> Reply {
 }
 
 /// Returns the tenant and the address of the actor that a request names.
-fn target(call: &Call) -> Result<(Tenant, String), Refusal> {
+fn target(call: &ApiRequest) -> Result<(Tenant, String), ApiError> {
     #[derive(Deserialize)]
     struct Path {
         name: String,
@@ -45,14 +45,14 @@ fn target(call: &Call) -> Result<(Tenant, String), Refusal> {
     }
 
     let Path { name, key } =
-        call.request.match_info().load().map_err(|e| Refusal::bad("key", e))?;
+        call.request.match_info().load().map_err(|e| ApiError::bad("key", e))?;
     if name.contains('/') {
-        return Err(Refusal::bad("name", "the name of an actor has no `/`"));
+        return Err(ApiError::bad("name", "the name of an actor has no `/`"));
     }
     Ok((call.query.text("tenant")?.unwrap_or_else(Tenant::default_tenant), address(&name, &key)))
 }
 
-pub(super) async fn read(call: Call) -> Reply {
+pub(super) async fn read(call: ApiRequest) -> ApiResult {
     #[derive(Serialize)]
     struct Body {
         actor: Option<ActorDetails>,
@@ -66,7 +66,7 @@ pub(super) async fn read(call: Call) -> Reply {
     ok(call.page.redact(Body { actor }))
 }
 
-pub(super) async fn mailbox(call: Call) -> Reply {
+pub(super) async fn mailbox(call: ApiRequest) -> ApiResult {
     let (tenant, address) = target(&call)?;
     let found = call
         .page
@@ -75,27 +75,27 @@ pub(super) async fn mailbox(call: Call) -> Reply {
     ok(call.page.redact(found))
 }
 
-fn version(fields: &Fields) -> Result<ActorVersion, Refusal> {
+fn version(fields: &RequestFields) -> Result<ActorVersion, ApiError> {
     let missing =
         || fields.bad("version", "missing; give the version that was read with the actor");
     fields.text("version")?.ok_or_else(missing)
 }
 
-fn refusal(error: ActorError) -> Refusal {
+fn refusal(error: ActorError) -> ApiError {
     match error {
         ActorError::Store(error) => error.into(),
-        ActorError::Conflict { .. } => Refusal::conflict(error.to_string()).of_field("version"),
+        ActorError::Conflict { .. } => ApiError::conflict(error.to_string()).of_field("version"),
         ActorError::TooLarge(_) => {
-            Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()).of_field("state")
+            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()).of_field("state")
         }
-        ActorError::BadAddress(_) => Refusal::bad("key", error),
-        ActorError::NoFormat => Refusal::bad("format", error),
-        _ => Refusal::bad("state", error),
+        ActorError::BadAddress(_) => ApiError::bad("key", error),
+        ActorError::NoFormat => ApiError::bad("format", error),
+        _ => ApiError::bad("state", error),
     }
 }
 
-pub(super) async fn replace(call: Call) -> Reply {
-    /// `Fields` treats `null` as absent, but `null` is a valid actor state.
+pub(super) async fn replace(call: ApiRequest) -> ApiResult {
+    /// `RequestFields` treats `null` as absent, but `null` is a valid actor state.
     #[derive(Deserialize)]
     struct Body {
         state: Box<RawValue>,
@@ -104,9 +104,9 @@ pub(super) async fn replace(call: Call) -> Reply {
     let (tenant, address) = target(&call)?;
     // The parser's error would quote a body that was encoded twice, and the audit log would keep it.
     if !call.body.trim_ascii_start().starts_with(b"{") {
-        return Err(Refusal::new(StatusCode::BAD_REQUEST, "the body must be a JSON object"));
+        return Err(ApiError::new(StatusCode::BAD_REQUEST, "the body must be a JSON object"));
     }
-    let body = Fields::of_body(&call.body, &["version", "format", "state"])?;
+    let body = RequestFields::of_body(&call.body, &["version", "format", "state"])?;
     let (expected, format) = (version(&body)?, body.number("format", 0..=u32::MAX)?);
     audit::describe(&call.request, format!("version: {expected}, format: {}", json!(format)));
     let Body { state } = serde_json::from_slice(&call.body)
@@ -125,7 +125,7 @@ pub(super) async fn replace(call: Call) -> Reply {
     ok(Redacted::public(json!({ "done": done, "version": version })))
 }
 
-pub(super) async fn delete(call: Call) -> Reply {
+pub(super) async fn delete(call: ApiRequest) -> ApiResult {
     let ((tenant, address), expected) = (target(&call)?, version(&call.query)?);
     call.page.admin().delete_actor(&tenant, &address, expected).await.map_err(refusal)?;
     let (has_changed, done) =
@@ -136,15 +136,15 @@ pub(super) async fn delete(call: Call) -> Reply {
     call.confirm(has_changed, done)
 }
 
-pub(super) async fn singletons(Call { page, .. }: Call) -> Reply {
+pub(super) async fn singletons(ApiRequest { page, .. }: ApiRequest) -> ApiResult {
     let singletons = page.look_up(async |admin| Ok(admin.singletons().await?)).await?;
     ok(page.redact(singletons).view(|all| json!({ "singletons": all })))
 }
 
-pub(super) async fn resume_singleton(call: Call) -> Reply {
+pub(super) async fn resume_singleton(call: ApiRequest) -> ApiResult {
     let name: String = call.name()?;
     let unknown =
-        || Refusal::not_found(format!("no singleton called {:?} has started", excerpt(&name)));
+        || ApiError::not_found(format!("no singleton called {:?} has started", excerpt(&name)));
     let has_changed = call.page.admin().resume_singleton(&name).await?.ok_or_else(unknown)?;
     call.changed(has_changed, format!("singleton {name} is resumed"))
 }

@@ -13,43 +13,43 @@ use meshwork_protocol::store::mesh_limits::excerpt;
 use serde::Serialize;
 use serde_json::json;
 
-use super::fields::Fields;
-use super::response::Response;
+use super::fields::RequestFields;
+use super::response::ApiResponse;
 use crate::web::dashboard::Shared;
-use crate::web::refusal::Refusal;
-use crate::web::user::Caller;
+use crate::web::refusal::ApiError;
+use crate::web::user::Principal;
 
-pub(super) type Reply = Result<Response, Refusal>;
+pub(super) type ApiResult = Result<ApiResponse, ApiError>;
 
-pub(super) struct Call {
+pub(super) struct ApiRequest {
     pub(super) page: Arc<Shared>,
-    pub(super) caller: Caller,
+    pub(super) caller: Principal,
     pub(super) request: HttpRequest,
-    pub(super) query: Fields,
+    pub(super) query: RequestFields,
     pub(super) body: Bytes,
 }
 
-impl Call {
+impl ApiRequest {
     /// Returns the `{id}` of the path.
-    pub(super) fn job(&self) -> Result<JobId, Refusal> {
+    pub(super) fn job(&self) -> Result<JobId, ApiError> {
         let id = self.request.match_info().query("id");
-        id.parse().map_err(|_| Refusal::bad("id", format!("{:?} is not a UUID", excerpt(id))))
+        id.parse().map_err(|_| ApiError::bad("id", format!("{:?} is not a UUID", excerpt(id))))
     }
 
     /// Returns the `{name}` of the path, percent-decoded.
-    pub(super) fn name<T: FromStr<Err: Display>>(&self) -> Result<T, Refusal> {
+    pub(super) fn name<T: FromStr<Err: Display>>(&self) -> Result<T, ApiError> {
         #[derive(serde::Deserialize)]
         struct Path {
             name: String,
         }
 
         let Path { name } =
-            self.request.match_info().load().map_err(|e| Refusal::bad("name", e))?;
-        name.parse().map_err(|error| Refusal::bad("name", error))
+            self.request.match_info().load().map_err(|e| ApiError::bad("name", e))?;
+        name.parse().map_err(|error| ApiError::bad("name", error))
     }
 
     /// Responds to an idempotent change, which `done` describes.
-    pub(super) fn changed(&self, has_changed: bool, done: impl Display) -> Reply {
+    pub(super) fn changed(&self, has_changed: bool, done: impl Display) -> ApiResult {
         if has_changed {
             self.page.mark(done.to_string());
         }
@@ -57,13 +57,13 @@ impl Call {
     }
 
     /// Like [`changed`](Self::changed), but does not add a mark to the charts.
-    pub(super) fn confirm(&self, has_changed: bool, done: impl Display) -> Reply {
+    pub(super) fn confirm(&self, has_changed: bool, done: impl Display) -> ApiResult {
         self.page.changed();
         let note = if has_changed { "" } else { " (no change)" };
         ok(Redacted::public(json!({ "done": format!("{done}{note}"), "changed": has_changed })))
     }
 }
 
-pub(super) fn ok(body: Redacted<impl Serialize>) -> Reply {
-    Ok(Response::json(StatusCode::OK, body))
+pub(super) fn ok(body: Redacted<impl Serialize>) -> ApiResult {
+    Ok(ApiResponse::json(StatusCode::OK, body))
 }

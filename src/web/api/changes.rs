@@ -7,33 +7,33 @@ use meshwork_protocol::store::limits::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
 use serde_json::json;
 
-use super::call::{Call, Reply, ok};
-use super::fields::Fields;
+use super::call::{ApiRequest, ApiResult, ok};
+use super::fields::RequestFields;
 use super::filter::{self, FILTER};
 use crate::web::dashboard::Shared;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 use crate::web::{audit, jobs};
 
 pub(super) const ACTIONS: [BulkAction; 4] =
     [BulkAction::Retry, BulkAction::Cancel, BulkAction::RunNow, BulkAction::Delete];
 
-pub(super) async fn retry(call: Call) -> Reply {
+pub(super) async fn retry(call: ApiRequest) -> ApiResult {
     ok(Redacted::public(jobs::change(&call.page, BulkAction::Retry, call.job()?).await?.0))
 }
 
-pub(super) async fn retry_dependants(call: Call) -> Reply {
+pub(super) async fn retry_dependants(call: ApiRequest) -> ApiResult {
     ok(Redacted::public(jobs::retry_dependants_of(&call.page, call.job()?).await?.0))
 }
 
-pub(super) async fn rewind(call: Call) -> Reply {
-    let (job, body) = (call.job()?, Fields::of_body(&call.body, &["from"])?);
+pub(super) async fn rewind(call: ApiRequest) -> ApiResult {
+    let (job, body) = (call.job()?, RequestFields::of_body(&call.body, &["from"])?);
     let step = body.text::<String>("from")?;
     let step = step.ok_or_else(|| body.bad("from", "missing; expected the name of a step"))?;
     audit::describe(&call.request, body.to_string());
     call.page.node("rewind flows")?.rewind(job, &step).await.map_err(|error| match error {
         RewindError::Store(error) => error.into(),
         RewindError::NoSuchJob(job) => jobs::not_found(job),
-        error => Refusal::conflict(error.to_string()),
+        error => ApiError::conflict(error.to_string()),
     })?;
     call.page.changed();
     call.page.mark_job(BulkAction::Retry.mark(&[job]));
@@ -57,21 +57,21 @@ async fn apply(
     done.map(|()| rewound)
 }
 
-pub(super) async fn cancel(call: Call) -> Reply {
+pub(super) async fn cancel(call: ApiRequest) -> ApiResult {
     ok(Redacted::public(jobs::change(&call.page, BulkAction::Cancel, call.job()?).await?.0))
 }
 
-pub(super) async fn run_now(call: Call) -> Reply {
+pub(super) async fn run_now(call: ApiRequest) -> ApiResult {
     ok(Redacted::public(jobs::change(&call.page, BulkAction::RunNow, call.job()?).await?.0))
 }
 
-pub(super) async fn delete(call: Call) -> Reply {
+pub(super) async fn delete(call: ApiRequest) -> ApiResult {
     call.page.node("delete jobs")?;
     ok(Redacted::public(jobs::change(&call.page, BulkAction::Delete, call.job()?).await?.0))
 }
 
-pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
-    let body = Fields::of_body(&body, &["action", "from", "ids", "filter", "cursor"])?;
+pub(super) async fn many(ApiRequest { page, request, body, .. }: ApiRequest) -> ApiResult {
+    let body = RequestFields::of_body(&body, &["action", "from", "ids", "filter", "cursor"])?;
     let action = body.choice("action", &ACTIONS)?;
     let filter = body.object("filter", FILTER)?;
     let filter = filter.map(|it| filter::read(&it, page.access.redaction())).transpose()?;
@@ -94,12 +94,12 @@ pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
         page.node("delete jobs")?;
     }
     let _admitted = page.admit_searcher()?;
-    let _turn = page.bulk.lock().await;
+    let _guard = page.bulk.lock().await;
     let is_by_filter = ids.is_none();
     let change = |jobs| apply(&page, action, from.as_deref(), is_by_filter, jobs);
     let mut progress = BulkProgress::default();
     if let Some(ids) = ids {
-        progress.add(ids.len(), Admin::in_steps(action, ids, change).await?.len());
+        progress.add(ids.len(), Admin::in_batches(action, ids, change).await?.len());
     } else if let Some(filter) = filter {
         progress = page.admin().apply_to_query(action, &filter, cursor, change).await?;
     }

@@ -9,24 +9,24 @@ use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
 use serde_json::json;
 
-use super::call::{Call, Reply, ok};
-use super::fields::Fields;
+use super::call::{ApiRequest, ApiResult, ok};
+use super::fields::RequestFields;
 use crate::web::audit;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The maximum number of waiting jobs counted when listing limits. Operators tend to edit a limit
 /// just when its backlog is longest.
 const WAITING_MAX: u32 = 20_000;
 
-pub(super) async fn pause_queue(call: Call) -> Reply {
+pub(super) async fn pause_queue(call: ApiRequest) -> ApiResult {
     set_paused(call, true).await
 }
 
-pub(super) async fn resume_queue(call: Call) -> Reply {
+pub(super) async fn resume_queue(call: ApiRequest) -> ApiResult {
     set_paused(call, false).await
 }
 
-async fn set_paused(call: Call, is_paused: bool) -> Reply {
+async fn set_paused(call: ApiRequest, is_paused: bool) -> ApiResult {
     let queue: QueueName = call.name()?;
     let mut done = format!("queue {queue} is {}", if is_paused { "paused" } else { "resumed" });
     let (has_changed, is_unknown) = call.page.admin().set_paused_checked(queue, is_paused).await?;
@@ -36,7 +36,7 @@ async fn set_paused(call: Call, is_paused: bool) -> Reply {
     call.changed(has_changed, done)
 }
 
-pub(super) async fn limits(Call { page, .. }: Call) -> Reply {
+pub(super) async fn limits(ApiRequest { page, .. }: ApiRequest) -> ApiResult {
     let _admitted = page.admit_searcher()?;
     let limits = page.scan(async |admin| admin.limits(Some(WAITING_MAX)).await).await?;
     ok(Redacted::public(
@@ -44,38 +44,38 @@ pub(super) async fn limits(Call { page, .. }: Call) -> Reply {
     ))
 }
 
-pub(super) async fn set_limit(call: Call) -> Reply {
+pub(super) async fn set_limit(call: ApiRequest) -> ApiResult {
     let known = ["scope", "pattern", "concurrency", "rate", "per_ms", "burst"];
-    let body = Fields::of_body(&call.body, &known)?;
+    let body = RequestFields::of_body(&call.body, &known)?;
     audit::describe(&call.request, body.to_string());
     let (target, limit) = (target(&body)?, Some(limit(&body)?));
     let done = format!("the limit of {target} is set");
     call.changed(call.page.admin().set_limit(target, limit).await.map_err(refusal)?, done)
 }
 
-pub(super) async fn remove_limit(call: Call) -> Reply {
+pub(super) async fn remove_limit(call: ApiRequest) -> ApiResult {
     let target = target(&call.query)?;
     if !call.page.admin().set_limit(target.clone(), None).await.map_err(refusal)? {
-        return Err(Refusal::not_found(format!("there is no limit of {target}")));
+        return Err(ApiError::not_found(format!("there is no limit of {target}")));
     }
     call.changed(true, format!("the limit of {target} was removed"))
 }
 
-fn refusal(error: LimitError) -> Refusal {
+fn refusal(error: LimitError) -> ApiError {
     match error {
         LimitError::Store(error) => error.into(),
-        error => Refusal::bad("limit", error),
+        error => ApiError::bad("limit", error),
     }
 }
 
-fn target(fields: &Fields) -> Result<LimitTarget, Refusal> {
+fn target(fields: &RequestFields) -> Result<LimitTarget, ApiError> {
     let scope = fields.choice("scope", &LimitScope::ALL)?;
     let target = LimitTarget::new(scope, fields.text::<String>("pattern")?.unwrap_or_default());
     target.check().map_err(|error| fields.bad("pattern", error))?;
     Ok(target)
 }
 
-fn limit(body: &Fields) -> Result<Limit, Refusal> {
+fn limit(body: &RequestFields) -> Result<Limit, ApiError> {
     let count = |name| body.number(name, 1..=LIMIT_COUNT_MAX);
     let per_ms = body.number("per_ms", 1..=LIMIT_PERIOD_MAX.as_secs() * 1_000)?;
     let mut limit = match (count("rate")?, per_ms) {
@@ -90,10 +90,10 @@ fn limit(body: &Fields) -> Result<Limit, Refusal> {
     Ok(limit)
 }
 
-pub(super) async fn drain(call: Call) -> Reply {
+pub(super) async fn drain(call: ApiRequest) -> ApiResult {
     let node: NodeId = call.name()?;
     if !call.page.node("drain a node")?.admin().drain(&node).await? {
-        return Err(Refusal::not_found(format!("no running node is called {node}")));
+        return Err(ApiError::not_found(format!("no running node is called {node}")));
     }
     call.page.changed();
     call.page.mark(format!("node {node} was asked to drain"));

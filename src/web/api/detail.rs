@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_actors::admin::{Admin, Inspection, Standing};
+use meshwork_actors::admin::{Admin, Inspection, TracedJob};
 use meshwork_protocol::classify;
 use meshwork_protocol::flow::trace::{BarStatus, Trace};
 use meshwork_protocol::id::JobId;
@@ -10,7 +10,7 @@ use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::attempts::AttemptRecord;
 use meshwork_protocol::store::limits::CHILDREN_MAX;
 use meshwork_protocol::store::mailbox::MailRecord;
-use meshwork_protocol::store::waits::{Wait, awaits_event};
+use meshwork_protocol::store::waits::{WaitReason, awaits_event};
 use meshwork_protocol::store::{
     AttemptError, BulkAction, Describe, FoundJob, JobDetails, JobStatus, StepRecord,
 };
@@ -18,17 +18,17 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::call::{Call, Reply, ok};
+use super::call::{ApiRequest, ApiResult, ok};
 use super::changes::ACTIONS;
-use super::timeline::{self, Event};
+use super::timeline::{self, TimelineEvent};
 use crate::web::jobs::not_found;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The maximum number of prerequisites listed, and likewise of dependants.
 const RELATED_MAX: usize = 100;
 
 #[derive(Serialize)]
-struct Body<'a> {
+struct JobBody<'a> {
     #[serde(flatten)]
     job: &'a FoundJob,
     arguments: Option<&'a RawValue>,
@@ -49,7 +49,7 @@ struct Body<'a> {
     more_dependants: bool,
     replaced_by: Option<JobId>,
     tick_ms: Option<u64>,
-    timeline: Vec<Event<'a>>,
+    timeline: Vec<TimelineEvent<'a>>,
     actions: Vec<Value>,
     retry_refusal: Option<&'a str>,
     parent: Option<Value>,
@@ -57,10 +57,10 @@ struct Body<'a> {
 }
 
 /// The stored data of a job and its related jobs.
-struct Stored {
+struct JobWithRelations {
     job: FoundJob,
     detail: Inspection,
-    standing: Standing,
+    traced_job: TracedJob,
     parent: Option<FoundJob>,
     prerequisites: Vec<FoundJob>,
     dependants: Vec<FoundJob>,
@@ -70,10 +70,10 @@ struct Stored {
     redacted: bool,
 }
 
-classify! { Stored:
+classify! { JobWithRelations:
     public(has_cancelled_dependants, is_demo),
     detail => nested(),
-    standing => nested(),
+    traced_job => nested(),
     redacted => report(),
     parent => nested(),
     job => nested(),
@@ -81,18 +81,18 @@ classify! { Stored:
     dependants => nested(),
 }
 
-impl Stored {
-    async fn read(admin: Admin<'_>, id: JobId, is_demo: bool) -> Result<Self, Refusal> {
+impl JobWithRelations {
+    async fn read(admin: Admin<'_>, id: JobId, is_demo: bool) -> Result<Self, ApiError> {
         let detail = admin.inspect(id, RELATED_MAX).await?.ok_or_else(|| not_found(id))?;
         let (of, max) = (detail.job.summary.id, RELATED_MAX + 1);
-        let (mut job, prerequisites, dependants, cancelled, standing) = tokio::try_join!(
+        let (mut job, prerequisites, dependants, cancelled, traced_job) = tokio::try_join!(
             admin.describe(Describe::Jobs(vec![of])),
             admin.describe(Describe::Prerequisites { of, max }),
             admin.describe(Describe::Dependants { of, max }),
             admin.cancelled_because_of(std::slice::from_ref(&of), 1),
-            admin.standing(&detail),
+            admin.traced_job(&detail),
         )?;
-        let parent = match standing.parent {
+        let parent = match traced_job.parent {
             Some(parent) => admin.describe(Describe::Jobs(vec![parent])).await?.pop(),
             None => None,
         };
@@ -103,7 +103,7 @@ impl Stored {
         Ok(Self {
             job,
             detail,
-            standing,
+            traced_job,
             parent,
             prerequisites,
             dependants,
@@ -114,15 +114,17 @@ impl Stored {
     }
 }
 
-pub(super) async fn read(call: Call) -> Reply {
+pub(super) async fn read(call: ApiRequest) -> ApiResult {
     let (id, is_demo) = (call.job()?, call.page.source.node().is_none());
-    let stored =
-        call.page.look_up(async move |admin| Stored::read(admin, id, is_demo).await).await?;
+    let stored = call
+        .page
+        .look_up(async move |admin| JobWithRelations::read(admin, id, is_demo).await)
+        .await?;
     let stored = call.page.redact(stored);
     ok(stored.view(body))
 }
 
-pub(super) async fn children(call: Call) -> Reply {
+pub(super) async fn children(call: ApiRequest) -> ApiResult {
     let (id, query) = (call.job()?, &call.query);
     let (step, status) = (query.text::<String>("step")?, query.text::<String>("status")?);
     let only = status.map(|_| query.choice("status", &BarStatus::OF_JOBS)).transpose()?;
@@ -136,16 +138,16 @@ pub(super) async fn children(call: Call) -> Reply {
     ok(call.page.redact(page))
 }
 
-fn body(stored: &Stored) -> Body<'_> {
-    let Stored { job, detail, standing, prerequisites, dependants, .. } = stored;
+fn body(stored: &JobWithRelations) -> JobBody<'_> {
+    let JobWithRelations { job, detail, traced_job, prerequisites, dependants, .. } = stored;
     let Inspection { job: record, waits_for, steps, mailbox, started_attempts, .. } = detail;
     let is_offered = |action: &BulkAction| match action {
         BulkAction::Delete if stored.is_demo => false,
         BulkAction::Delete if job.status.is_final() => {
             dependants.iter().all(|it| it.status.is_final())
         }
-        BulkAction::Retry if standing.retry_refusal.is_some() => false,
-        BulkAction::Cancel if standing.is_cancelled => false,
+        BulkAction::Retry if traced_job.retry_refusal.is_some() => false,
+        BulkAction::Cancel if traced_job.is_cancelled => false,
         BulkAction::RunNow if awaits_event(waits_for, steps) => false,
         _ => job.allows(*action),
     };
@@ -156,7 +158,7 @@ fn body(stored: &Stored) -> Body<'_> {
     {
         actions.push("retry-dependants".into());
     }
-    Body {
+    JobBody {
         job,
         arguments: serde_json::from_str(&record.arguments).ok(),
         result: record.result.as_deref().and_then(|result| serde_json::from_str(result).ok()),
@@ -168,7 +170,7 @@ fn body(stored: &Stored) -> Body<'_> {
         errors: &record.errors,
         started_attempts,
         steps,
-        mailbox: mailbox.iter().map(|entry| mail(entry, &standing.trace)).collect(),
+        mailbox: mailbox.iter().map(|entry| mail(entry, &traced_job.trace)).collect(),
         waits_for: waits_for.iter().map(wait).collect(),
         prerequisites: related(prerequisites),
         more_prerequisites: prerequisites.len() > RELATED_MAX,
@@ -176,11 +178,11 @@ fn body(stored: &Stored) -> Body<'_> {
         more_dependants: dependants.len() > RELATED_MAX,
         replaced_by: record.replaced_by,
         tick_ms: record.tick_ms,
-        timeline: timeline::of(job, &record.errors, steps, &standing.trace.bars),
+        timeline: timeline::of(job, &record.errors, steps, &traced_job.trace.bars),
         actions,
-        retry_refusal: standing.retry_refusal.as_deref(),
+        retry_refusal: traced_job.retry_refusal.as_deref(),
         parent: related(stored.parent.as_slice()).pop(),
-        trace: &standing.trace,
+        trace: &traced_job.trace,
     }
 }
 
@@ -213,7 +215,7 @@ fn mail(entry: &MailRecord, trace: &Trace) -> Value {
     object
 }
 
-fn wait(wait: &Wait) -> Value {
+fn wait(wait: &WaitReason) -> Value {
     let mut object = json!(wait);
     object["text"] = wait.to_string().into();
     object

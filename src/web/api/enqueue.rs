@@ -12,25 +12,25 @@ use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{JobStatus, Leases};
 use serde::Serialize;
 
-use super::call::{Call, Reply};
+use super::call::{ApiRequest, ApiResult};
 use super::new_job;
-use super::outcome::{Outcome, Waiter};
-use super::response::Response;
+use super::outcome::{OutcomeBody, OutcomeWaiter};
+use super::response::ApiResponse;
 use crate::node::Mesh;
 use crate::web::audit;
-use crate::web::dashboard::Waiting;
-use crate::web::refusal::Refusal;
+use crate::web::dashboard::WaiterKind;
+use crate::web::refusal::ApiError;
 
 #[derive(Serialize)]
-struct Enqueued {
+struct EnqueueResponse {
     #[serde(flatten)]
-    outcome: Outcome,
+    outcome: OutcomeBody,
     duplicate: bool,
 }
 
-classify! { Enqueued: public(duplicate), outcome => nested() }
+classify! { EnqueueResponse: public(duplicate), outcome => nested() }
 
-pub(super) async fn enqueue(call: Call) -> Reply {
+pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
     let node = call.page.node("enqueue jobs over HTTP")?;
     let job = new_job::read(&call.body)?;
     let handler = job.handler.clone();
@@ -41,7 +41,7 @@ pub(super) async fn enqueue(call: Call) -> Reply {
         && job.terms.after.is_none();
     check_prerequisites(node, &job).await?;
     // Admit the waiter before storing the job, so that a rejection means that nothing was stored.
-    let waiter = Waiter::admit(&call, Waiting::Producer)?;
+    let waiter = OutcomeWaiter::admit(&call, WaiterKind::Producer)?;
     let Accepted { id, duplicate, .. } = store(node, job).await.map_err(refusal)?;
     let (code, verb) = match duplicate {
         true => (StatusCode::OK, "exists already"),
@@ -50,11 +50,11 @@ pub(super) async fn enqueue(call: Call) -> Reply {
     audit::enqueued(&call.request, code, &format!("job {id} {verb}"));
 
     let status = if is_due { JobStatus::Due } else { JobStatus::Scheduled };
-    let mut outcome = Outcome::unfinished(id, handler, status);
+    let mut outcome = OutcomeBody::unfinished(id, handler, status);
     // Only the store knows the status of a duplicate or delayed job. A new job is already stored,
     // so the client gets its id even if this read fails.
     if duplicate || !is_due {
-        outcome = match Outcome::read(node.admin(), id).await {
+        outcome = match OutcomeBody::read(node.admin(), id).await {
             Ok(stored) => stored,
             // Redaction depends on the existing job's handler, which may differ and is unknown
             // without this read.
@@ -65,11 +65,11 @@ pub(super) async fn enqueue(call: Call) -> Reply {
     if let Some(waiter) = waiter {
         outcome = waiter.wait(outcome).await;
     }
-    Ok(Response::json(code, call.page.redact(Enqueued { outcome, duplicate })))
+    Ok(ApiResponse::json(code, call.page.redact(EnqueueResponse { outcome, duplicate })))
 }
 
 /// Refuses a job that names an unknown prerequisite, as an import does. The store would cancel it.
-async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), Refusal> {
+async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), ApiError> {
     let after: BTreeSet<_> = job.terms.prerequisites().iter().map(|it| it.job).collect();
     let look_up = |jobs| node.admin().lookup(jobs);
     for jobs in Vec::from_iter(after).chunks(PREREQUISITES_PAGE_MAX) {
@@ -79,7 +79,7 @@ async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), Re
             if !look_up(vec![job.id]).await?.is_empty() {
                 break;
             }
-            return Err(Refusal::bad(
+            return Err(ApiError::bad(
                 "after",
                 format!("job {unknown} was not found; enqueue it first, or leave it out"),
             ));
@@ -102,7 +102,7 @@ async fn store(node: &Mesh, job: UntypedEnqueue) -> Result<Accepted, EnqueueErro
     Ok(tickets.accepted()[0])
 }
 
-pub(super) fn refusal(error: EnqueueError) -> Refusal {
+pub(super) fn refusal(error: EnqueueError) -> ApiError {
     let status = match error {
         EnqueueError::TenantBusy { .. } | EnqueueError::Overloaded { .. } => {
             StatusCode::TOO_MANY_REQUESTS
@@ -111,5 +111,5 @@ pub(super) fn refusal(error: EnqueueError) -> Refusal {
         EnqueueError::Busy { .. } | EnqueueError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,
     };
-    Refusal::new(status, error.to_string())
+    ApiError::new(status, error.to_string())
 }

@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use futures_util::stream::{self, StreamExt};
-use meshwork_actors::output::poller::Poller;
+use meshwork_actors::output::poller::OutputPoller;
 use meshwork_protocol::classify;
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::output::entry::{Entry, RawItem};
+use meshwork_protocol::output::entry::{OutputEntry, RawItem};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::redaction::Redacted;
 use serde::Serialize;
 use serde_json::json;
 
-use super::call::{Call, Reply};
-use super::outcome::Outcome;
-use super::response::{Response, ServerEvent};
-use crate::follow::tail::{self, Event};
+use super::call::{ApiRequest, ApiResult};
+use super::outcome::OutcomeBody;
+use super::response::{ApiResponse, ServerEvent};
+use crate::follow::tail::{self, TailEvent};
 use crate::web::access;
-use crate::web::connection::Place;
-use crate::web::dashboard::{Shared, Waiting};
+use crate::web::connection::RequestGuard;
+use crate::web::dashboard::{Shared, WaiterKind};
 
 /// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -28,12 +28,12 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const OUTCOME_ID: &str = "outcome";
 
 #[derive(Serialize)]
-struct Update {
+struct StateUpdate {
     state: JobState,
     progress: Option<Progress>,
 }
 
-classify! { Update: public(state), progress => nested() }
+classify! { StateUpdate: public(state), progress => nested() }
 
 struct Emitted {
     handler: HandlerName,
@@ -42,22 +42,22 @@ struct Emitted {
 
 classify! { Emitted: public(handler), item => item(handler.as_str()) }
 
-pub(super) async fn follow(call: Call) -> Reply {
+pub(super) async fn follow(call: ApiRequest) -> ApiResult {
     let (id, from) = (call.job()?, call.query.number("from", 0..=u64::MAX)?);
     let last = access::header(&call.request, "last-event-id");
     // This status stops an `EventSource`, which otherwise reconnects whenever a stream ends.
     if last == Some(OUTCOME_ID) {
-        return Ok(Response::no_content());
+        return Ok(ApiResponse::no_content());
     }
     // An `EventSource` reconnects with its first URL, so the header wins.
     let from = last.and_then(|id| id.parse::<u64>().ok()?.checked_add(1)).or(from).unwrap_or(0);
     let page = call.page;
-    let places = (page.admit_waiter(Waiting::Reader)?, Place::of(&call.request));
+    let guards = (page.admit_waiter(WaiterKind::Reader)?, RequestGuard::of(&call.request));
     let closed = page.closed();
-    let job = page.look_up(async move |admin| Outcome::read(admin, id).await).await?;
+    let job = page.look_up(async move |admin| OutcomeBody::read(admin, id).await).await?;
     let events = match page.source.node() {
         Some(node) => node.tail(job.id, Some(from)),
-        None => tail::events(Poller::start(page.source.store()), None, job.id, Some(from)),
+        None => tail::events(OutputPoller::start(page.source.store()), None, job.id, Some(from)),
     };
     let events = events.map(move |event| match event {
         Ok(event) => render(&page, &job, event),
@@ -66,32 +66,32 @@ pub(super) async fn follow(call: Call) -> Reply {
             ServerEvent::new("failure", None, &failure)
         }
     });
-    let body = stream::unfold((events, places), async |(mut events, places)| {
+    let body = stream::unfold((events, guards), async |(mut events, guards)| {
         let next = timeout(KEEP_ALIVE, events.next()).await;
-        Some((next.unwrap_or(Some(ServerEvent::comment()))?, (events, places)))
+        Some((next.unwrap_or(Some(ServerEvent::comment()))?, (events, guards)))
     });
-    Ok(Response::events(body.take_until(closed)))
+    Ok(ApiResponse::events(body.take_until(closed)))
 }
 
-fn render(page: &Shared, job: &Outcome, event: Event) -> ServerEvent {
+fn render(page: &Shared, job: &OutcomeBody, event: TailEvent) -> ServerEvent {
     match event {
-        Event::Row(row) if row.recorded.is_some() => {
+        TailEvent::Row(row) if row.recorded.is_some() => {
             let outcome = page.redact(job.clone().with(row.recorded));
             ServerEvent::new("outcome", Some(OUTCOME_ID), &outcome)
         }
-        Event::Row(row) => {
-            let update = page.redact(Update { state: row.state, progress: row.progress });
+        TailEvent::Row(row) => {
+            let update = page.redact(StateUpdate { state: row.state, progress: row.progress });
             ServerEvent::new("update", None, &update)
         }
-        Event::Entry(Entry::Item(item)) => {
+        TailEvent::Entry(OutputEntry::Item(item)) => {
             let id = item.offset.to_string();
             let emitted = page.redact(Emitted { handler: job.handler.clone(), item });
             ServerEvent::new("item", Some(&id), &emitted.view(|it| &it.item))
         }
-        Event::Entry(Entry::Reset(reset)) => {
+        TailEvent::Entry(OutputEntry::Reset(reset)) => {
             ServerEvent::new("reset", Some(&reset.offset.to_string()), &Redacted::public(reset))
         }
-        Event::Missed(count) => {
+        TailEvent::Missed(count) => {
             ServerEvent::new("missed", None, &Redacted::public(json!({ "count": count })))
         }
     }

@@ -12,21 +12,21 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The only query parameter that takes a list.
 const LIST: &str = "status";
 
 /// The members of a JSON object, in their order and with any repetitions.
-pub(super) struct Members<'a>(pub(super) Vec<(String, &'a RawValue)>);
+pub(super) struct JsonMembers<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
-impl<'de> Deserialize<'de> for Members<'de> {
+impl<'de> Deserialize<'de> for JsonMembers<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self(Vec::new()))
     }
 }
 
-impl<'de> Visitor<'de> for Members<'de> {
+impl<'de> Visitor<'de> for JsonMembers<'de> {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,7 +42,7 @@ impl<'de> Visitor<'de> for Members<'de> {
 }
 
 /// Named values, none of which is unknown or repeated. A JSON `null` counts as absent.
-pub(super) struct Fields {
+pub(super) struct RequestFields {
     /// Precedes the names in errors, such as `filter.`.
     prefix: String,
     /// A query's values as they were given, or an object's values as JSON text.
@@ -50,10 +50,10 @@ pub(super) struct Fields {
     is_json: bool,
 }
 
-impl Fields {
-    pub(super) fn of_query(query: &str, known: &[&str]) -> Result<Self, Refusal> {
+impl RequestFields {
+    pub(super) fn of_query(query: &str, known: &[&str]) -> Result<Self, ApiError> {
         let Query::<Vec<(String, String)>>(mut values) =
-            Query::from_query(query).map_err(|e| Refusal::bad("query", e))?;
+            Query::from_query(query).map_err(|e| ApiError::bad("query", e))?;
         // Some generated clients repeat the parameter of a list, whatever the OpenAPI file says.
         let items: Vec<_> =
             values.extract_if(.., |(name, _)| name == LIST).map(|(_, it)| it).collect();
@@ -61,20 +61,20 @@ impl Fields {
         Self { prefix: String::new(), values, is_json: false }.checked(known)
     }
 
-    pub(super) fn of_body(body: &[u8], known: &[&str]) -> Result<Self, Refusal> {
+    pub(super) fn of_body(body: &[u8], known: &[&str]) -> Result<Self, ApiError> {
         let members = serde_json::from_slice(body).map_err(|error| {
             let reason = format!("the body must be a JSON object: {error}");
-            Refusal::new(StatusCode::BAD_REQUEST, reason)
+            ApiError::new(StatusCode::BAD_REQUEST, reason)
         })?;
         Self::of_members(String::new(), members).checked(known)
     }
 
-    fn of_members(prefix: String, Members(members): Members<'_>) -> Self {
+    fn of_members(prefix: String, JsonMembers(members): JsonMembers<'_>) -> Self {
         let values = members.into_iter().map(|(name, value)| (name, value.get().into())).collect();
         Self { prefix, values, is_json: true }
     }
 
-    fn checked(mut self, known: &[&str]) -> Result<Self, Refusal> {
+    fn checked(mut self, known: &[&str]) -> Result<Self, ApiError> {
         for (nth, (name, _)) in self.values.iter().enumerate() {
             if !known.contains(&name.as_str()) {
                 let known = if known.is_empty() { "none".into() } else { known.join(", ") };
@@ -94,8 +94,8 @@ impl Fields {
         format!("{}{name}", self.prefix)
     }
 
-    pub(super) fn bad(&self, name: &str, error: impl Display) -> Refusal {
-        Refusal::bad(&self.path(name), error)
+    pub(super) fn bad(&self, name: &str, error: impl Display) -> ApiError {
+        ApiError::bad(&self.path(name), error)
     }
 
     fn given(&self, name: &str) -> Option<&str> {
@@ -103,14 +103,14 @@ impl Fields {
         (!self.is_json || value != "null").then_some(value)
     }
 
-    fn expected(&self, name: &str, expected: impl Display) -> Refusal {
+    fn expected(&self, name: &str, expected: impl Display) -> ApiError {
         match self.given(name) {
             Some(given) => self.bad(name, format!("expected {expected}, not `{}`", excerpt(given))),
             None => self.bad(name, format!("missing; expected {expected}")),
         }
     }
 
-    fn parse<T: FromStr<Err: Display>>(&self, name: &str, text: &str) -> Result<T, Refusal> {
+    fn parse<T: FromStr<Err: Display>>(&self, name: &str, text: &str) -> Result<T, ApiError> {
         if text.is_empty() {
             return Err(self.bad(name, "must not be empty"));
         }
@@ -118,7 +118,7 @@ impl Fields {
     }
 
     /// Parses a string.
-    pub(super) fn text<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Refusal> {
+    pub(super) fn text<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, ApiError> {
         let Some(given) = self.given(name) else { return Ok(None) };
         if !self.is_json {
             return self.parse(name, given).map(Some);
@@ -133,7 +133,7 @@ impl Fields {
         &self,
         name: &str,
         choices: &[T],
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, ApiError> {
         let given = Value::from(self.text::<String>(name)?);
         let names: Vec<_> = choices.iter().map(|choice| serde_json::json!(choice)).collect();
         let chosen = names.iter().position(|name| *name == given).map(|nth| choices[nth]);
@@ -142,7 +142,7 @@ impl Fields {
     }
 
     /// Reads a condition that is `true` or absent. Ignoring a `false` would widen a filter.
-    pub(super) fn flag(&self, name: &str) -> Result<bool, Refusal> {
+    pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.given(name) {
             None => Ok(false),
             Some("true") => Ok(true),
@@ -155,7 +155,7 @@ impl Fields {
         &self,
         name: &str,
         range: RangeInclusive<T>,
-    ) -> Result<Option<T>, Refusal> {
+    ) -> Result<Option<T>, ApiError> {
         let Some(given) = self.given(name) else { return Ok(None) };
         let number = given.parse().ok().filter(|number| range.contains(number));
         let (min, max) = range.into_inner();
@@ -169,7 +169,7 @@ impl Fields {
         &self,
         name: &str,
         items_max: usize,
-    ) -> Result<Option<Vec<T>>, Refusal> {
+    ) -> Result<Option<Vec<T>>, ApiError> {
         let Some(given) = self.given(name) else { return Ok(None) };
         let items: Vec<String> = if self.is_json {
             serde_json::from_str(given).map_err(|_| self.expected(name, "an array of strings"))?
@@ -184,7 +184,7 @@ impl Fields {
 
     /// Reads a nested JSON object. A `null` in it is refused, because a client's unset variable must not
     /// widen a filter.
-    pub(super) fn object(&self, name: &str, known: &[&str]) -> Result<Option<Self>, Refusal> {
+    pub(super) fn object(&self, name: &str, known: &[&str]) -> Result<Option<Self>, ApiError> {
         let Some(given) = self.given(name) else { return Ok(None) };
         let members = serde_json::from_str(given).map_err(|_| self.expected(name, "an object"))?;
         let object = Self::of_members(self.path(name) + ".", members).checked(known)?;
@@ -196,7 +196,7 @@ impl Fields {
 }
 
 /// Lists a body's values for the log.
-impl Display for Fields {
+impl Display for RequestFields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let compact = |json: &str| serde_json::from_str::<Value>(json).unwrap_or_default();
         let values: Vec<_> =

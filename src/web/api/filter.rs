@@ -6,8 +6,8 @@ use meshwork_protocol::store::limits::NUMBER_MAX;
 use meshwork_protocol::store::search::{GroupId, WaitFilter};
 use meshwork_protocol::store::{JobQuery, JobStatus};
 
-use super::fields::Fields;
-use crate::web::refusal::Refusal;
+use super::fields::RequestFields;
+use crate::web::refusal::ApiError;
 
 pub(super) const FILTER: &[&str] = &[
     "status",
@@ -28,7 +28,7 @@ pub(super) const FILTER: &[&str] = &[
     "metadata",
 ];
 
-pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, Refusal> {
+pub(super) fn read(fields: &RequestFields, redaction: &Redaction) -> Result<JobQuery, ApiError> {
     let mut query = JobQuery::default();
     query.statuses = fields.list("status", JobStatus::ALL.len())?.unwrap_or_default();
     query.queue = fields.text("queue")?;
@@ -59,12 +59,12 @@ pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, R
             "this server redacts {name}, and a search would reveal them; filter by tenant, key or \
              error instead"
         );
-        Refusal::forbidden(reason).of_field(&fields.path(name))
+        ApiError::forbidden(reason).of_field(&fields.path(name))
     })?;
     Ok(query)
 }
 
-fn short_text(fields: &Fields, name: &str) -> Result<Option<String>, Refusal> {
+fn short_text(fields: &RequestFields, name: &str) -> Result<Option<String>, ApiError> {
     let bytes =
         |text: &str| if name == "error" { GroupId::split(text).0.len() } else { text.len() };
     match fields.text::<String>(name)? {

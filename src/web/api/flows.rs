@@ -11,11 +11,11 @@ use meshwork_protocol::store::Leases;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::call::{Call, Reply, ok};
-use super::fields::Fields;
+use super::call::{ApiRequest, ApiResult, ok};
+use super::fields::RequestFields;
 use super::{enqueue, new_job};
 use crate::web::audit;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// Divides a body into the signal and the job that it may start.
 fn split(body: &[u8]) -> serde_json::Result<(SignalJson, Option<&RawValue>)> {
@@ -26,19 +26,20 @@ fn split(body: &[u8]) -> serde_json::Result<(SignalJson, Option<&RawValue>)> {
     }
 }
 
-pub(super) async fn signal(call: Call) -> Reply {
+pub(super) async fn signal(call: ApiRequest) -> ApiResult {
     let known = ["signal", "payload", "id", "job", "handler", "unique", "tenant", "start"];
-    let name = Fields::of_body(&call.body, &known)?.text::<String>("signal")?.unwrap_or_default();
+    let name =
+        RequestFields::of_body(&call.body, &known)?.text::<String>("signal")?.unwrap_or_default();
     audit::describe(&call.request, format!("signal: {name}"));
     let (signal, start) = split(&call.body)
-        .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let sent = match start {
         Some(job) => {
             let node = call.page.node("enqueue jobs over HTTP")?;
             let admin = node.admin();
             let job = new_job::read(job.get().as_bytes()).map_err(|it| it.of_field("start"))?;
             let job = Placer::new(admin.store().call(Leases).await?).place(job);
-            let job = job.map_err(|e| Refusal::bad("start", e))?;
+            let job = job.map_err(|e| ApiError::bad("start", e))?;
             match node.check_start(&job).await {
                 // As with an enqueue, accept an unknown handler, because a client cannot choose a
                 // node that has it.
@@ -59,7 +60,7 @@ pub(super) async fn signal(call: Call) -> Reply {
             SignalError::Rejected(error) => return enqueue::refusal(error),
             _ => StatusCode::BAD_REQUEST,
         };
-        Refusal::new(status, error.to_string())
+        ApiError::new(status, error.to_string())
     })?;
     ok(Redacted::public(json!({ "done": format!("the signal was sent to job {job}"), "job": job })))
 }

@@ -9,22 +9,22 @@ use meshwork_protocol::options::OPTIONS;
 use meshwork_protocol::store::mesh_limits::excerpt;
 use serde_json::Value;
 
-use super::fields::Members;
-use crate::web::refusal::Refusal;
+use super::fields::JsonMembers;
+use crate::web::refusal::ApiError;
 
 /// The maximum number of members examined. It exceeds the number of valid fields, so a longer
 /// object has an unknown or repeated field within this prefix.
 const MEMBERS_MAX: usize = OPTIONS.len() + 3;
 
-pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, Refusal> {
+pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, ApiError> {
     JobJson::parse(body).and_then(JobJson::into_request).map_err(|error| {
-        let refusal = |status| Refusal::new(status, error.to_string());
+        let refusal = |status| ApiError::new(status, error.to_string());
         let members = match serde_json::from_slice(body) {
-            Ok(Members(members)) => members,
+            Ok(JsonMembers(members)) => members,
             // The parser's error would quote a doubly encoded job, which would then end up in the
             // log.
             Err(error) if error.is_data() => {
-                return Refusal::new(StatusCode::BAD_REQUEST, "the body must be a JSON object");
+                return ApiError::new(StatusCode::BAD_REQUEST, "the body must be a JSON object");
             }
             Err(_) => return refusal(StatusCode::BAD_REQUEST),
         };

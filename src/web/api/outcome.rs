@@ -8,24 +8,24 @@ use meshwork_actors::jobs::messages::Await;
 use meshwork_protocol::classify;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::redaction::Part;
+use meshwork_protocol::redaction::DataKind;
 use meshwork_protocol::store::{Describe, JobStatus};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::call::{Call, Reply, ok};
+use super::call::{ApiRequest, ApiResult, ok};
 use crate::node::Mesh;
 use crate::web::connection::ClientWatch;
-use crate::web::dashboard::{Shared, Waiting};
+use crate::web::dashboard::{Shared, WaiterKind};
 use crate::web::jobs::not_found;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The maximum value of `wait_s`. Many proxies and clients give up on a response after a minute.
 const WAIT_S_MAX: u64 = 60;
 
 #[derive(Clone, Serialize)]
-pub(super) struct Outcome {
+pub(super) struct OutcomeBody {
     pub(super) id: JobId,
     status: JobStatus,
     finished: bool,
@@ -38,9 +38,9 @@ pub(super) struct Outcome {
     pub(super) handler: HandlerName,
 }
 
-classify! { Outcome:
+classify! { OutcomeBody:
     public(id, status, finished, halted, handler),
-    result => json(handler.as_str(), Part::Result),
+    result => json(handler.as_str(), DataKind::Result),
     error => error(),
 }
 
@@ -48,12 +48,12 @@ fn embedded<S: Serializer>(json: &Option<Arc<str>>, to: S) -> Result<S::Ok, S::E
     json.as_deref().and_then(|json| serde_json::from_str::<&RawValue>(json).ok()).serialize(to)
 }
 
-impl Outcome {
+impl OutcomeBody {
     pub(super) fn unfinished(id: JobId, handler: HandlerName, status: JobStatus) -> Self {
         Self { id, status, finished: false, halted: false, result: None, error: None, handler }
     }
 
-    pub(super) async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, Refusal> {
+    pub(super) async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, ApiError> {
         let mut job = admin.describe(Describe::Jobs(vec![id])).await?.pop();
         // The id of a duplicate from the inbox is an alias of another job.
         if job.is_none()
@@ -92,7 +92,7 @@ impl Outcome {
 }
 
 /// A request that was admitted to wait for an outcome.
-pub(super) struct Waiter<'a> {
+pub(super) struct OutcomeWaiter<'a> {
     page: &'a Shared,
     node: &'a Mesh,
     limit: Duration,
@@ -100,12 +100,12 @@ pub(super) struct Waiter<'a> {
     _admitted: OwnedSemaphorePermit,
 }
 
-impl<'a> Waiter<'a> {
+impl<'a> OutcomeWaiter<'a> {
     /// Returns `None` if the request does not ask to wait.
     pub(super) fn admit(
-        Call { page, query, request, .. }: &'a Call,
-        kind: Waiting,
-    ) -> Result<Option<Self>, Refusal> {
+        ApiRequest { page, query, request, .. }: &'a ApiRequest,
+        kind: WaiterKind,
+    ) -> Result<Option<Self>, ApiError> {
         let Some(seconds @ 1..) = query.number("wait_s", 0..=WAIT_S_MAX)? else { return Ok(None) };
         let (node, limit) = (page.node("wait for outcomes")?, Duration::from_secs(seconds));
         let client = ClientWatch::new(request);
@@ -114,7 +114,7 @@ impl<'a> Waiter<'a> {
 
     /// Waits until the job finishes, the timeout expires, the client disconnects, or the node or
     /// the dashboard stops. Returns the job's latest known status.
-    pub(super) async fn wait(self, known: Outcome) -> Outcome {
+    pub(super) async fn wait(self, known: OutcomeBody) -> OutcomeBody {
         if known.finished {
             return known;
         }
@@ -128,13 +128,14 @@ impl<'a> Waiter<'a> {
             () = actix_rt::time::sleep(self.limit) => {}
         }
         // Each waiter reads at most once per second, so this read needs no throttling.
-        Outcome::read(self.node.admin(), known.id).await.unwrap_or(known)
+        OutcomeBody::read(self.node.admin(), known.id).await.unwrap_or(known)
     }
 }
 
-pub(super) async fn read(call: Call) -> Reply {
-    let (id, waiter) = (call.job()?, Waiter::admit(&call, Waiting::Reader)?);
-    let mut outcome = call.page.look_up(async move |admin| Outcome::read(admin, id).await).await?;
+pub(super) async fn read(call: ApiRequest) -> ApiResult {
+    let (id, waiter) = (call.job()?, OutcomeWaiter::admit(&call, WaiterKind::Reader)?);
+    let mut outcome =
+        call.page.look_up(async move |admin| OutcomeBody::read(admin, id).await).await?;
     if let Some(waiter) = waiter {
         outcome = waiter.wait(outcome).await;
     }

@@ -1,17 +1,17 @@
 //! The routes that describe the caller and the mesh. They never queue behind searches.
 
-use meshwork_protocol::history::{Period, Selection};
+use meshwork_protocol::history::{HistoryFilter, Period};
 use meshwork_protocol::redaction::Redacted;
 use serde_json::json;
 
-use super::call::{Call, Reply, ok};
+use super::call::{ApiRequest, ApiResult, ok};
 use crate::node::Mesh;
-use crate::web::user::Caller;
+use crate::web::user::Principal;
 
-pub(super) async fn session(Call { page, caller, request, .. }: Call) -> Reply {
+pub(super) async fn session(ApiRequest { page, caller, request, .. }: ApiRequest) -> ApiResult {
     // A local client may view without a token, so its token has not been checked yet.
     let caller = match caller {
-        Caller::Local => page.access.check_token(&request).unwrap_or(Caller::Local),
+        Principal::Local => page.access.check_token(&request).unwrap_or(Principal::Local),
         caller => caller,
     };
     ok(Redacted::public(json!({
@@ -24,24 +24,24 @@ pub(super) async fn session(Call { page, caller, request, .. }: Call) -> Reply {
     })))
 }
 
-pub(super) async fn all(call: Call) -> Reply {
+pub(super) async fn all(call: ApiRequest) -> ApiResult {
     ok(call.page.redact(call.page.source.overviews().get().await))
 }
 
-pub(super) async fn history(Call { page, query, .. }: Call) -> Reply {
+pub(super) async fn history(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let period = query
         .text::<String>("period")?
         .map_or(Ok(Period::Hour), |_| query.choice("period", &Period::ALL))?;
-    let selection = Selection { queue: query.text("queue")?, handler: query.text("handler")? };
+    let selection = HistoryFilter { queue: query.text("queue")?, handler: query.text("handler")? };
     ok(Redacted::public(page.history(period, selection).await?))
 }
 
-pub(super) async fn queues(call: Call) -> Reply {
+pub(super) async fn queues(call: ApiRequest) -> ApiResult {
     let overview = call.page.redact(call.page.source.overviews().get().await);
     ok(overview.view(|it| json!({ "queues": it.queues })))
 }
 
-pub(super) async fn nodes(call: Call) -> Reply {
+pub(super) async fn nodes(call: ApiRequest) -> ApiResult {
     let overview = call.page.redact(call.page.source.overviews().get().await);
     ok(overview.view(|it| json!({ "nodes": it.nodes })))
 }

@@ -9,9 +9,9 @@ use futures_util::{Stream, StreamExt};
 use meshwork_protocol::redaction::Redacted;
 use serde::Serialize;
 
-pub(super) struct Response(HttpResponse);
+pub(super) struct ApiResponse(HttpResponse);
 
-impl Response {
+impl ApiResponse {
     pub(super) fn json(status: StatusCode, body: Redacted<impl Serialize>) -> Self {
         Self(HttpResponse::build(status).json(body))
     }

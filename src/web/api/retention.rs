@@ -8,20 +8,20 @@ use meshwork_protocol::store::retention_policy::RetentionError;
 use meshwork_protocol::store::retention_rules::check_rule;
 use serde_json::json;
 
-use super::call::{Call, Reply, ok};
-use super::fields::Fields;
+use super::call::{ApiRequest, ApiResult, ok};
+use super::fields::RequestFields;
 use crate::web::audit;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 /// The maximum retention period: about 285 years, which is within the range of the settings.
 const AGE_MS_MAX: u64 = 9_000_000_000_000;
 
-pub(super) async fn list(call: Call) -> Reply {
+pub(super) async fn list(call: ApiRequest) -> ApiResult {
     ok(Redacted::public(json!({ "rules": call.page.admin().retention().await? })))
 }
 
-pub(super) async fn set(call: Call) -> Reply {
-    let body = Fields::of_body(&call.body, &["selector", "age_ms"])?;
+pub(super) async fn set(call: ApiRequest) -> ApiResult {
+    let body = RequestFields::of_body(&call.body, &["selector", "age_ms"])?;
     audit::describe(&call.request, body.to_string());
     let selector = selector(&body)?;
     let age_ms = body.number("age_ms", RETENTION_MIN.as_secs() * 1_000..=AGE_MS_MAX)?;
@@ -29,22 +29,22 @@ pub(super) async fn set(call: Call) -> Reply {
     call.changed(set.map_err(refusal)?, format!("the retention of {selector} is set"))
 }
 
-pub(super) async fn remove(call: Call) -> Reply {
+pub(super) async fn remove(call: ApiRequest) -> ApiResult {
     let selector = selector(&call.query)?;
     if !call.page.admin().remove_retention(&selector).await.map_err(refusal)? {
-        return Err(Refusal::not_found(format!("no rule for {selector} is stored")));
+        return Err(ApiError::not_found(format!("no rule for {selector} is stored")));
     }
     call.changed(true, format!("the retention rule {selector} was removed"))
 }
 
-fn selector(fields: &Fields) -> Result<String, Refusal> {
+fn selector(fields: &RequestFields) -> Result<String, ApiError> {
     let text: String = fields.text("selector")?.unwrap_or_default();
     check_rule(&text, None).map_err(|problem| fields.bad("selector", problem))
 }
 
-fn refusal(error: RetentionError) -> Refusal {
+fn refusal(error: RetentionError) -> ApiError {
     match error {
         RetentionError::Store(error) => error.into(),
-        error => Refusal::bad("selector", error),
+        error => ApiError::bad("selector", error),
     }
 }

@@ -10,10 +10,10 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::store::limits::STATE_BYTES_MAX;
 
-use super::call::{Call, Reply};
-use super::fields::Fields;
+use super::call::{ApiRequest, ApiResult};
+use super::fields::RequestFields;
 use super::filter::FILTER;
-use super::response::Response;
+use super::response::ApiResponse;
 use super::{
     actors, changes, controls, detail, enqueue, events, flows, outcome, overview, retention,
     schedules, search,
@@ -21,7 +21,7 @@ use super::{
 use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
-use crate::web::refusal::Refusal;
+use crate::web::refusal::ApiError;
 
 const OPENAPI: &str = include_str!("openapi.json");
 /// The maximum size of an ordinary body. It fits 1,000 job ids, however the JSON is indented.
@@ -37,7 +37,7 @@ struct Route {
     parameters: &'static [&'static [&'static str]],
     /// `None` if the route takes no body.
     body_bytes_max: Option<usize>,
-    handler: fn(Call) -> LocalBoxFuture<'static, Reply>,
+    handler: fn(ApiRequest) -> LocalBoxFuture<'static, ApiResult>,
 }
 
 macro_rules! routes {
@@ -110,12 +110,12 @@ pub(in crate::web) fn scope() -> impl HttpServiceFactory {
     scope
 }
 
-async fn unknown() -> Result<HttpResponse, Refusal> {
-    Err(Refusal::not_found("path not found; /api/v1/openapi.json lists the routes"))
+async fn unknown() -> Result<HttpResponse, ApiError> {
+    Err(ApiError::not_found("path not found; /api/v1/openapi.json lists the routes"))
 }
 
-async fn openapi(_: Call) -> Reply {
-    Ok(Response::json_file(OPENAPI))
+async fn openapi(_: ApiRequest) -> ApiResult {
+    Ok(ApiResponse::json_file(OPENAPI))
 }
 
 /// Answers a request for the path that `routes` share.
@@ -124,26 +124,28 @@ async fn dispatch(
     Anybody(page): Anybody,
     request: HttpRequest,
     payload: Payload,
-) -> Result<HttpResponse, Refusal> {
+) -> Result<HttpResponse, ApiError> {
     let Some(route) = routes.iter().find(|route| route.method == request.method().as_str()) else {
         return Ok(wrong_method(routes));
     };
     let caller = match route.method {
-        "GET" => page.access.may_look(&request).await?,
+        "GET" => page.access.may_view(&request).await?,
         _ => page.access.may_change(&request, OriginHeader::OptionalWithToken).await?,
     };
-    let query = Fields::of_query(request.query_string(), &route.parameters.concat())?;
+    let query = RequestFields::of_query(request.query_string(), &route.parameters.concat())?;
     let body = match route.body_bytes_max {
         Some(bytes_max) => read_body(&request, payload, bytes_max).await?,
         None => Bytes::new(),
     };
-    (route.handler)(Call { page, caller, request, query, body }).await.map(Response::into_http)
+    (route.handler)(ApiRequest { page, caller, request, query, body })
+        .await
+        .map(ApiResponse::into_http)
 }
 
 fn wrong_method(routes: &[Route]) -> HttpResponse {
     let allowed = routes.iter().map(|route| route.method).collect::<Vec<_>>().join(", ");
     let reason = format!("method not allowed; this path takes {allowed}");
-    let mut response = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, reason).error_response();
+    let mut response = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, reason).error_response();
     let allowed = HeaderValue::from_str(&allowed).expect("the names of methods are ASCII");
     response.headers_mut().insert(header::ALLOW, allowed);
     response
@@ -154,19 +156,19 @@ async fn read_body(
     request: &HttpRequest,
     payload: Payload,
     bytes_max: usize,
-) -> Result<Bytes, Refusal> {
+) -> Result<Bytes, ApiError> {
     connection::await_body(request);
     match timeout(BODY_LIMIT, payload.to_bytes_limited(bytes_max)).await {
         Ok(Ok(Ok(body))) if body.starts_with("\u{feff}".as_bytes()) => Ok(body.slice(3..)),
         Ok(Ok(Ok(body))) => Ok(body),
         Ok(Ok(Err(error))) => {
-            Err(Refusal::new(StatusCode::BAD_REQUEST, format!("failed to read the body: {error}")))
+            Err(ApiError::new(StatusCode::BAD_REQUEST, format!("failed to read the body: {error}")))
         }
-        Ok(Err(_)) => Err(Refusal::new(
+        Ok(Err(_)) => Err(ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             format!("the body is larger than this route's limit of {bytes_max} bytes"),
         )),
-        Err(_) => Err(Refusal::new(
+        Err(_) => Err(ApiError::new(
             StatusCode::REQUEST_TIMEOUT,
             format!("the body did not arrive within {BODY_LIMIT:?}; nothing was changed"),
         )),

@@ -11,12 +11,12 @@ pub(super) use self::enabled::{list, pause, resume, trigger};
 mod disabled {
     use actix_web::http::StatusCode;
 
-    use crate::web::api::call::{Call, Reply};
-    use crate::web::refusal::Refusal;
+    use crate::web::api::call::{ApiRequest, ApiResult};
+    use crate::web::refusal::ApiError;
 
-    pub(in crate::web::api) async fn refuse(_: Call) -> Reply {
+    pub(in crate::web::api) async fn refuse(_: ApiRequest) -> ApiResult {
         let reason = "this node was built without schedules; enable meshwork's `periodic` feature";
-        Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, reason))
+        Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason))
     }
 }
 
@@ -27,8 +27,8 @@ mod enabled {
     use serde_json::json;
 
     use crate::node::{ScheduleAdmin, ScheduleChangeError, ScheduleStatus, Triggered};
-    use crate::web::api::call::{Call, Reply, ok};
-    use crate::web::refusal::Refusal;
+    use crate::web::api::call::{ApiRequest, ApiResult, ok};
+    use crate::web::refusal::ApiError;
 
     classify! { ScheduleStatus:
         public(
@@ -39,21 +39,21 @@ mod enabled {
         error => error(),
     }
 
-    pub(in crate::web::api) async fn list(Call { page, .. }: Call) -> Reply {
+    pub(in crate::web::api) async fn list(ApiRequest { page, .. }: ApiRequest) -> ApiResult {
         let schedules =
             page.look_up(async |admin| Ok(ScheduleAdmin(admin.store()).list().await?)).await?;
         ok(page.redact(schedules).view(|all| json!({ "schedules": all })))
     }
 
-    pub(in crate::web::api) async fn pause(call: Call) -> Reply {
+    pub(in crate::web::api) async fn pause(call: ApiRequest) -> ApiResult {
         set_paused(call, true).await
     }
 
-    pub(in crate::web::api) async fn resume(call: Call) -> Reply {
+    pub(in crate::web::api) async fn resume(call: ApiRequest) -> ApiResult {
         set_paused(call, false).await
     }
 
-    async fn set_paused(call: Call, is_paused: bool) -> Reply {
+    async fn set_paused(call: ApiRequest, is_paused: bool) -> ApiResult {
         let name: String = call.name()?;
         let set = ScheduleAdmin(call.page.source.store()).set_paused(&name, is_paused).await;
         let has_changed = set.map_err(refusal)?;
@@ -62,7 +62,7 @@ mod enabled {
         call.changed(has_changed, format!("schedule {name} is {state}"))
     }
 
-    pub(in crate::web::api) async fn trigger(call: Call) -> Reply {
+    pub(in crate::web::api) async fn trigger(call: ApiRequest) -> ApiResult {
         let name: String = call.name()?;
         let admin = ScheduleAdmin(call.page.source.store());
         let triggered = admin.trigger(&name, wake_node(&call)).await.map_err(refusal)?;
@@ -83,17 +83,17 @@ mod enabled {
     }
 
     /// Lets this node act on a change without waiting for its next poll.
-    async fn wake_node(call: &Call) {
+    async fn wake_node(call: &ApiRequest) {
         if let Some(node) = call.page.source.node() {
             node.sweep_schedules(None).await;
         }
     }
 
-    fn refusal(error: ScheduleChangeError) -> Refusal {
+    fn refusal(error: ScheduleChangeError) -> ApiError {
         match error {
             ScheduleChangeError::Store(error) => error.into(),
-            ScheduleChangeError::Unknown(_) => Refusal::not_found(error.to_string()),
-            _ => Refusal::conflict(error.to_string()),
+            ScheduleChangeError::Unknown(_) => ApiError::not_found(error.to_string()),
+            _ => ApiError::conflict(error.to_string()),
         }
     }
 }

@@ -3,13 +3,13 @@
 use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::JobStatus;
 
-use super::call::{Call, Reply, ok};
+use super::call::{ApiRequest, ApiResult, ok};
 use super::filter;
 
 pub(super) const LISTED_DEFAULT: usize = 50;
 const LISTED_MAX: usize = 500;
 
-pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
+pub(super) async fn list(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let filter = filter::read(&query, page.access.redaction())?;
     let max = query.number("limit", 1..=LISTED_MAX)?.unwrap_or(LISTED_DEFAULT);
     let cursor = query.text("cursor")?;
@@ -18,7 +18,7 @@ pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
     ok(page.redact(found))
 }
 
-pub(super) async fn count(Call { page, query, .. }: Call) -> Reply {
+pub(super) async fn count(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let filter = filter::read(&query, page.access.redaction())?;
     let cursor = query.text("cursor")?;
     let _admitted = page.admit_searcher()?;
@@ -26,7 +26,7 @@ pub(super) async fn count(Call { page, query, .. }: Call) -> Reply {
     ok(Redacted::public(count))
 }
 
-pub(super) async fn groups(Call { page, query, .. }: Call) -> Reply {
+pub(super) async fn groups(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let filter = filter::read(&query, page.access.redaction())?;
     if filter.statuses.iter().any(|status| *status != JobStatus::Dead) {
         return Err(query.bad("status", "only dead jobs are grouped; use `dead`, or leave it out"));

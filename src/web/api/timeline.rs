@@ -8,7 +8,7 @@ use meshwork_protocol::store::{AttemptError, FoundJob, JobStatus, StepRecord};
 use serde::Serialize;
 
 #[derive(Default, Serialize)]
-pub(super) struct Event<'a> {
+pub(super) struct TimelineEvent<'a> {
     at_ms: u64,
     event: &'static str,
     node: Option<&'a NodeId>,
@@ -21,7 +21,7 @@ pub(super) fn of<'a>(
     errors: &'a [AttemptError],
     steps: &'a [StepRecord],
     bars: &'a [Bar],
-) -> Vec<Event<'a>> {
+) -> Vec<TimelineEvent<'a>> {
     let attempts: BTreeMap<&str, u32> =
         steps.iter().map(|step| (&*step.name, step.attempt)).collect();
     let steps = bars.iter().filter_map(|bar| {
@@ -33,9 +33,9 @@ pub(super) fn of<'a>(
             _ => return None,
         };
         let attempt = attempts.get(&*bar.name).copied();
-        Some(Event { at_ms, event, node: None, attempt, text: Some(&*bar.name) })
+        Some(TimelineEvent { at_ms, event, node: None, attempt, text: Some(&*bar.name) })
     });
-    let failures = errors.iter().map(|failure| Event {
+    let failures = errors.iter().map(|failure| TimelineEvent {
         at_ms: failure.at_ms,
         event: "failed",
         node: Some(&failure.node),
@@ -46,8 +46,8 @@ pub(super) fn of<'a>(
     history.sort_by_key(|event| event.at_ms);
 
     let due = job.due_ms.filter(|_| !job.status.is_final() && job.status != JobStatus::Running);
-    let due = due.map(|at_ms| Event { at_ms, event: "due", ..Event::default() });
-    let end = job.finished_ms.filter(|_| job.status.is_final()).map(|at_ms| Event {
+    let due = due.map(|at_ms| TimelineEvent { at_ms, event: "due", ..TimelineEvent::default() });
+    let end = job.finished_ms.filter(|_| job.status.is_final()).map(|at_ms| TimelineEvent {
         at_ms,
         event: job.status.name(),
         node: job.node.as_ref(),
@@ -56,6 +56,7 @@ pub(super) fn of<'a>(
         text: job.error.as_deref().filter(|it| errors.last().is_none_or(|last| last.error != *it)),
     });
     // The first and last events are not sorted, because the clocks that timed them may disagree.
-    let accepted = Event { at_ms: job.accepted_ms, event: "accepted", ..Event::default() };
+    let accepted =
+        TimelineEvent { at_ms: job.accepted_ms, event: "accepted", ..TimelineEvent::default() };
     [accepted].into_iter().chain(history).chain(due).chain(end).collect()
 }

@@ -13,9 +13,9 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::fair::{ExecutorOptions, FairExecutor, Refused, TenantKey};
 use meshwork_protocol::fair::Ledger;
 
-use super::pacing::{Body, Paced, pace_request};
+use super::pacing::{PacedBody, ResponseBody, pace_request};
 use super::relay;
-use super::task::{Kind, Task, TenantQueue, next_poll};
+use super::task::{MovableTask, TaskKind, TenantQueue, next_poll};
 
 /// Middleware that shares each worker thread's time fairly among the tenants of an app.
 ///
@@ -46,12 +46,12 @@ use super::task::{Kind, Task, TenantQueue, next_poll};
 /// ```
 #[must_use = "pass this to `App::wrap`"]
 pub struct Tenants<K> {
-    key: Key<K>,
+    key: KeyFn<K>,
     options: ExecutorOptions<K>,
     ledger: Arc<Mutex<Ledger<K>>>,
 }
 
-type Key<K> = Rc<dyn Fn(&ServiceRequest) -> K>;
+type KeyFn<K> = Rc<dyn Fn(&ServiceRequest) -> K>;
 
 impl<K: TenantKey> Tenants<K> {
     /// Creates middleware that calls `key` to find the tenant of each request.
@@ -116,7 +116,7 @@ where
 #[allow(unreachable_pub, reason = "it is the associated type of a public implementation")]
 pub struct TenantsService<K, S> {
     service: Rc<S>,
-    key: Key<K>,
+    key: KeyFn<K>,
     /// Runs requests, from the call of the wrapped service to the end of the response's body.
     serving: FairExecutor<K>,
     /// Runs connections between requests, under the tenant of the previous request. A proxy may
@@ -147,18 +147,18 @@ where
         };
         Box::pin(async move {
             // The connection owns this future, so a strong reference would be a cycle.
-            let connection = Task::current()
-                .filter(|task| task.kind == Kind::Connection)
+            let connection = MovableTask::current()
+                .filter(|task| task.kind == TaskKind::Connection)
                 .map(|task| Rc::downgrade(&task));
             let Some(connection) = connection else {
                 return relay::start(serving, respond).map_err(rejection)?.await;
             };
-            let exchange = Exchange { connection, reading };
-            exchange.move_connection(serving).map_err(rejection)?;
+            let guard = ServingGuard { connection, reading };
+            guard.move_connection(serving).map_err(rejection)?;
             next_poll().await;
-            Ok(respond.await?.map_body(|_, body| match Body::new(body) {
-                Body::Small(body) => body,
-                Body::Streamed(body) => Paced::new(body, exchange).boxed(),
+            Ok(respond.await?.map_body(|_, body| match ResponseBody::new(body) {
+                ResponseBody::Small(body) => body,
+                ResponseBody::Streamed(body) => PacedBody::new(body, guard).boxed(),
             }))
         })
     }
@@ -166,18 +166,18 @@ where
 
 /// A guard that lives as long as a request and its response. Dropping it moves the connection to
 /// the `reading` queue.
-struct Exchange {
-    connection: Weak<Task>,
+struct ServingGuard {
+    connection: Weak<MovableTask>,
     reading: TenantQueue,
 }
 
-impl Exchange {
-    fn move_connection(&self, lane: TenantQueue) -> Result<(), Refused> {
-        self.connection.upgrade().ok_or(Refused::Ended)?.move_to(lane)
+impl ServingGuard {
+    fn move_connection(&self, queue: TenantQueue) -> Result<(), Refused> {
+        self.connection.upgrade().ok_or(Refused::Ended)?.move_to(queue)
     }
 }
 
-impl Drop for Exchange {
+impl Drop for ServingGuard {
     fn drop(&mut self) {
         // This fails only if the connection is closed or the worker is stopping.
         let _ = self.move_connection(self.reading.clone());

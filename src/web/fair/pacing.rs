@@ -14,14 +14,14 @@ use actix_web::web::Bytes;
 use futures_util::{StreamExt, stream};
 use meshwork_protocol::limits::TENANT_QUANTUM;
 
-use super::task::{Task, poll_number};
+use super::task::{MovableTask, poll_number};
 
 /// The largest chunk that is passed on in one piece, which bounds the work between two chances to
 /// yield. It is half of actix-http's write buffer, so splitting adds no system calls.
 const PIECE_BYTES_MAX: usize = 16 << 10;
 
 /// The result of polling a body: a chunk, an error or the end.
-pub(super) type Next<E = Box<dyn Error>> = Option<Result<Bytes, E>>;
+pub(super) type NextPiece<E = Box<dyn Error>> = Option<Result<Bytes, E>>;
 
 /// Splits the chunks of a body into pieces, and yields between them.
 #[derive(Default)]
@@ -36,12 +36,12 @@ impl Pacer {
     fn poll_next<E>(
         &mut self,
         cx: &mut Context<'_>,
-        source: impl FnOnce(&mut Context<'_>) -> Poll<Next<E>>,
-    ) -> Poll<Next<E>> {
+        source: impl FnOnce(&mut Context<'_>) -> Poll<NextPiece<E>>,
+    ) -> Poll<NextPiece<E>> {
         // The first piece in each poll is always allowed, so that a slow task makes progress.
         let is_first = std::mem::replace(&mut self.last_poll, poll_number()) != poll_number();
-        let is_spent = |task: &Task| task.poll_started().elapsed() >= TENANT_QUANTUM;
-        if !is_first && Task::current().as_deref().is_some_and(is_spent) {
+        let is_spent = |task: &MovableTask| task.poll_started().elapsed() >= TENANT_QUANTUM;
+        if !is_first && MovableTask::current().as_deref().is_some_and(is_spent) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -67,14 +67,14 @@ pub(super) fn pace_request(request: &mut ServiceRequest) {
 }
 
 /// A response body, classified by whether it needs pacing.
-pub(super) enum Body {
+pub(super) enum ResponseBody {
     /// The body is in memory and fits in one piece.
     Small(BoxBody),
     /// The body is large or is produced while it is sent.
     Streamed(BoxBody),
 }
 
-impl Body {
+impl ResponseBody {
     pub(super) fn new(body: BoxBody) -> Self {
         match body.size() {
             BodySize::None | BodySize::Sized(0) => Self::Small(body),
@@ -87,27 +87,27 @@ impl Body {
 }
 
 /// A paced response body, which keeps a guard of type `G` until it is dropped.
-pub(super) struct Paced<G> {
+pub(super) struct PacedBody<G> {
     body: BoxBody,
     size: BodySize,
     pacer: Pacer,
     _guard: G,
 }
 
-impl<G> Paced<G> {
+impl<G> PacedBody<G> {
     pub(super) fn new(body: BoxBody, guard: G) -> Self {
         Self { size: body.size(), body, pacer: Pacer::default(), _guard: guard }
     }
 }
 
-impl<G: Unpin> MessageBody for Paced<G> {
+impl<G: Unpin> MessageBody for PacedBody<G> {
     type Error = Box<dyn Error>;
 
     fn size(&self) -> BodySize {
         self.size
     }
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextPiece> {
         let Self { body, pacer, .. } = self.get_mut();
         pacer.poll_next(cx, |cx| Pin::new(body).poll_next(cx))
     }

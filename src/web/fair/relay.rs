@@ -13,17 +13,17 @@ use meshwork_actors::runtime::fair::Refused;
 use tokio::sync::{mpsc, oneshot};
 use tracing::Instrument;
 
-use super::pacing::{Body, Next, Paced};
-use super::task::{Kind, Task, TenantQueue};
+use super::pacing::{NextPiece, PacedBody, ResponseBody};
+use super::task::{MovableTask, TaskKind, TenantQueue};
 
 /// How many pieces of a body may be produced ahead of the connection: at most 128 KiB.
 const PIECES_AHEAD_MAX: usize = 8;
 
-/// Starts `respond` in `lane`, and returns a future of its response.
+/// Starts `respond` in `queue`, and returns a future of its response.
 ///
 /// Dropping the returned future or the response's body cancels the work.
 pub(super) fn start(
-    lane: TenantQueue,
+    queue: TenantQueue,
     respond: impl Future<Output = actix_web::Result<ServiceResponse>> + 'static,
 ) -> Result<impl Future<Output = actix_web::Result<ServiceResponse>>, Refused> {
     let (mut reply, replied) = oneshot::channel();
@@ -35,13 +35,13 @@ pub(super) fn start(
         };
         let mut streamed = None;
         let response = response.map(|response| {
-            response.map_body(|_, body| match Body::new(body) {
-                Body::Small(body) => body,
-                Body::Streamed(body) => {
+            response.map_body(|_, body| match ResponseBody::new(body) {
+                ResponseBody::Small(body) => body,
+                ResponseBody::Streamed(body) => {
                     let (sender, pieces) = mpsc::channel(PIECES_AHEAD_MAX);
                     let size = body.size();
-                    streamed = Some((Paced::new(body, ()), sender));
-                    Relayed { size, pieces }.boxed()
+                    streamed = Some((PacedBody::new(body, ()), sender));
+                    RelayedBody { size, pieces }.boxed()
                 }
             })
         });
@@ -50,14 +50,14 @@ pub(super) fn start(
             produce(body, sender).await;
         }
     };
-    Task::start(lane, Kind::Other, work.in_current_span())?;
+    MovableTask::start(queue, TaskKind::Other, work.in_current_span())?;
     Ok(async {
         replied.await.unwrap_or_else(|_| Err(ErrorInternalServerError("the handler panicked")))
     })
 }
 
 /// Sends the pieces of `body` and then its end, unless the receiver is dropped first.
-async fn produce(mut body: Paced<()>, sender: mpsc::Sender<Next>) {
+async fn produce(mut body: PacedBody<()>, sender: mpsc::Sender<NextPiece>) {
     while let Ok(permit) = sender.reserve().await {
         let next = tokio::select! {
             biased;
@@ -73,19 +73,19 @@ async fn produce(mut body: Paced<()>, sender: mpsc::Sender<Next>) {
 }
 
 /// The connection's end of a body that [`produce`] sends.
-struct Relayed {
+struct RelayedBody {
     size: BodySize,
-    pieces: mpsc::Receiver<Next>,
+    pieces: mpsc::Receiver<NextPiece>,
 }
 
-impl MessageBody for Relayed {
+impl MessageBody for RelayedBody {
     type Error = Box<dyn Error>;
 
     fn size(&self) -> BodySize {
         self.size
     }
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextPiece> {
         // A body that panicked must not look complete to the client.
         let aborted = || Some(Err("the response body panicked".into()));
         self.pieces.poll_recv(cx).map(|next| next.unwrap_or_else(aborted))

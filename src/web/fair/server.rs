@@ -20,7 +20,7 @@ use meshwork_actors::runtime::fair::{ExecutorOptions, FairExecutor};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-use super::task::{Kind, Task, TenantQueue};
+use super::task::{MovableTask, TaskKind, TenantQueue};
 
 /// The number of connections that may wait in the kernel, as for `HttpServer`.
 const BACKLOG: i32 = 1_024;
@@ -46,14 +46,14 @@ pub struct FairServer {
     add_listener: AddListener,
     builder: ServerBuilder,
     addresses: Vec<SocketAddr>,
-    settings: Settings,
+    settings: ConnectionSettings,
     /// The settings as of [`run`](Self::run), so that they also apply to earlier listeners.
-    final_settings: Arc<OnceLock<Settings>>,
+    final_settings: Arc<OnceLock<ConnectionSettings>>,
 }
 
 /// The settings of each connection.
 #[derive(Clone)]
-struct Settings {
+struct ConnectionSettings {
     keep_alive: KeepAlive,
     request_timeout: Duration,
     disconnect_timeout: Duration,
@@ -74,7 +74,7 @@ impl FairServer {
         S::InitError: fmt::Debug,
         B: MessageBody + 'static,
     {
-        let final_settings = Arc::<OnceLock<Settings>>::default();
+        let final_settings = Arc::<OnceLock<ConnectionSettings>>::default();
         let settings = final_settings.clone();
         let add_listener = move |builder: ServerBuilder, listener: TcpListener| {
             let address = listener.local_addr()?;
@@ -104,7 +104,7 @@ impl FairServer {
             add_listener: Box::new(add_listener),
             builder: ServerBuilder::new(),
             addresses: Vec::new(),
-            settings: Settings {
+            settings: ConnectionSettings {
                 keep_alive: KeepAlive::default(),
                 request_timeout: Duration::from_secs(5),
                 disconnect_timeout: Duration::from_secs(1),
@@ -232,11 +232,11 @@ where
         ..ExecutorOptions::default()
     });
     apply_fn_factory(http, move |stream: TcpStream, http: &H::Service| {
-        let lane = TenantQueue::new(&peers, stream.peer_addr().ok().map(|peer| peer.ip()));
+        let queue = TenantQueue::new(&peers, stream.peer_addr().ok().map(|peer| peer.ip()));
         let connection = http.call(stream);
         let (open, closed) = oneshot::channel::<()>();
         // If the worker is stopping, the task is refused, which closes the connection.
-        let _ = Task::start(lane, Kind::Connection, async move {
+        let _ = MovableTask::start(queue, TaskKind::Connection, async move {
             // As in `HttpServer`, an error only ends its connection.
             let _ = connection.await;
             drop(open);

@@ -15,7 +15,7 @@ use meshwork_actors::runtime::fair::{FairExecutor, Refused, TenantKey};
 
 thread_local! {
     /// The task that this thread is polling.
-    static CURRENT: RefCell<Option<Rc<Task>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Rc<MovableTask>>> = const { RefCell::new(None) };
     /// The number of task polls that this thread has started.
     static POLLS: Cell<u64> = const { Cell::new(0) };
 }
@@ -51,17 +51,17 @@ thread_local! {
 /// }
 /// ```
 pub fn spawn(future: impl Future<Output = ()> + 'static) -> Result<(), Refused> {
-    let Some(parent) = Task::current() else {
+    let Some(parent) = MovableTask::current() else {
         actix_rt::spawn(future);
         return Ok(());
     };
-    let lane = parent.lane.borrow().clone();
-    Task::start(lane, Kind::Other, future)
+    let queue = parent.queue.borrow().clone();
+    MovableTask::start(queue, TaskKind::Other, future)
 }
 
 /// One tenant's queue in one executor, with the type of the tenant's key erased.
 #[derive(Clone)]
-pub(super) struct TenantQueue(Rc<dyn Fn(Carrier) -> Result<(), Refused>>);
+pub(super) struct TenantQueue(Rc<dyn Fn(TaskCarrier) -> Result<(), Refused>>);
 
 impl TenantQueue {
     pub(super) fn new<K: TenantKey>(executor: &FairExecutor<K>, tenant: K) -> Self {
@@ -74,7 +74,7 @@ impl TenantQueue {
 
 /// The kind of work that a task runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum TaskKind {
     /// An HTTP/1 connection. It serves one request at a time, so it can move to that request's
     /// tenant.
     Connection,
@@ -83,11 +83,11 @@ pub(super) enum Kind {
 }
 
 /// A future that runs in a [`TenantQueue`].
-pub(super) struct Task {
-    pub(super) kind: Kind,
+pub(super) struct MovableTask {
+    pub(super) kind: TaskKind,
     /// Empty during a poll, so that a future that panics is never polled again.
     future: Cell<Option<LocalBoxFuture<'static, ()>>>,
-    lane: RefCell<TenantQueue>,
+    queue: RefCell<TenantQueue>,
     /// The number of moves so far. Only the carrier with this number may poll the future.
     moves: Cell<u64>,
     poll_started: Cell<Instant>,
@@ -95,23 +95,23 @@ pub(super) struct Task {
     waker: Cell<Option<Waker>>,
 }
 
-impl Task {
-    /// Runs `future` in `lane`.
+impl MovableTask {
+    /// Runs `future` in `queue`.
     pub(super) fn start(
-        lane: TenantQueue,
-        kind: Kind,
+        queue: TenantQueue,
+        kind: TaskKind,
         future: impl Future<Output = ()> + 'static,
     ) -> Result<(), Refused> {
-        let spawn = lane.0.clone();
+        let spawn = queue.0.clone();
         let task = Rc::new(Self {
             kind,
             future: Cell::new(Some(Box::pin(future))),
-            lane: RefCell::new(lane),
+            queue: RefCell::new(queue),
             moves: Cell::new(0),
             poll_started: Cell::new(Instant::now()),
             waker: Cell::new(None),
         });
-        spawn(Carrier { task, number: 0 })
+        spawn(TaskCarrier { task, number: 0 })
     }
 
     /// Returns the task that is being polled.
@@ -119,12 +119,12 @@ impl Task {
         CURRENT.with_borrow(Clone::clone)
     }
 
-    /// Makes all later polls happen in `lane`. On an error, the task stays where it is.
-    pub(super) fn move_to(self: Rc<Self>, lane: TenantQueue) -> Result<(), Refused> {
+    /// Makes all later polls happen in `queue`. On an error, the task stays where it is.
+    pub(super) fn move_to(self: Rc<Self>, queue: TenantQueue) -> Result<(), Refused> {
         let number = self.moves.get() + 1;
-        (lane.0)(Carrier { task: self.clone(), number })?;
+        (queue.0)(TaskCarrier { task: self.clone(), number })?;
         self.moves.set(number);
-        self.lane.replace(lane);
+        self.queue.replace(queue);
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -159,12 +159,12 @@ pub(super) async fn next_poll() {
 }
 
 /// Polls a task until the task finishes or moves.
-struct Carrier {
-    task: Rc<Task>,
+struct TaskCarrier {
+    task: Rc<MovableTask>,
     number: u64,
 }
 
-impl Carrier {
+impl TaskCarrier {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let has_moved = || self.task.moves.get() != self.number;
         if has_moved() {
@@ -187,11 +187,11 @@ impl Carrier {
 
 /// Makes a task the current one, until the end of its poll or a panic.
 struct Entered {
-    previous: Option<Rc<Task>>,
+    previous: Option<Rc<MovableTask>>,
 }
 
 impl Entered {
-    fn new(task: &Rc<Task>) -> Self {
+    fn new(task: &Rc<MovableTask>) -> Self {
         POLLS.set(POLLS.get() + 1);
         task.poll_started.set(Instant::now());
         Self { previous: CURRENT.replace(Some(task.clone())) }

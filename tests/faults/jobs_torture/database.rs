@@ -152,7 +152,7 @@ impl Database {
         }
     }
 
-    pub(crate) fn suffer(&self, fault: Fault, rng: &mut Rng) {
+    pub(crate) fn inject(&self, fault: Fault, rng: &mut Rng) {
         match (self, fault) {
             (Self::Sqlite { disk, .. }, Fault::FullDisk) => disk.fill(rng),
             (Self::Sqlite { .. }, _) => {

@@ -13,7 +13,7 @@ use meshwork_actors::runtime::clock::Clock;
 
 /// An action of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum RunAction {
     Begin,
     Step,
     End,
@@ -69,7 +69,7 @@ impl Ledger {
         Self(file.expect("the ledger opens"))
     }
 
-    pub(crate) async fn write(&self, job: JobId, claim: &Claim, what: What) {
+    pub(crate) async fn write(&self, job: JobId, claim: &Claim, what: RunAction) {
         let line = format!("{} {job} {claim} {what:?}\n", Clock.now().as_micros());
         // The node checks its lease before each poll. Yielding here ensures that a written line's
         // timestamp is within the lease, wherever the process is frozen.

@@ -206,7 +206,7 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
         actix_rt::task::spawn_blocking(move || {
             let nodes = match part {
                 Part::Race => starve(nodes, until),
-                Part::Torture => hurt(nodes, &database, rng, until),
+                Part::Torture => inject_faults(nodes, &database, rng, until),
             };
             is_over.store(true, Ordering::Relaxed);
             nodes
@@ -289,34 +289,40 @@ fn starve(nodes: Vec<Node>, until: Instant) -> Vec<Node> {
 
 /// A fault of a node or of the database.
 #[derive(Clone, Copy)]
-enum Blow {
+enum InjectedFault {
     Kill,
     Freeze,
     Database(Fault),
 }
 
 /// Injects faults one after another until `until`, and returns the nodes.
-fn hurt(mut nodes: Vec<Node>, database: &Database, mut rng: Rng, until: Instant) -> Vec<Node> {
-    let mut blows = vec![Blow::Kill, Blow::Kill, Blow::Kill, Blow::Freeze];
-    blows.extend(database.faults().into_iter().map(Blow::Database));
+fn inject_faults(
+    mut nodes: Vec<Node>,
+    database: &Database,
+    mut rng: Rng,
+    until: Instant,
+) -> Vec<Node> {
+    let mut faults =
+        vec![InjectedFault::Kill, InjectedFault::Kill, InjectedFault::Kill, InjectedFault::Freeze];
+    faults.extend(database.faults().into_iter().map(InjectedFault::Database));
     // The first round always completes, so every fault occurs at least once.
     let mut is_first = true;
     while is_first || Instant::now() < until {
-        rng.shuffle(&mut blows);
-        for &blow in &blows {
+        rng.shuffle(&mut faults);
+        for &injected in &faults {
             if !is_first && Instant::now() >= until {
                 break;
             }
             nodes.iter_mut().for_each(Node::keep_alive);
             let node = rng.choice(&nodes).unwrap();
-            match blow {
-                Blow::Kill => node.signal(Signal::SIGKILL),
-                Blow::Freeze => {
+            match injected {
+                InjectedFault::Kill => node.signal(Signal::SIGKILL),
+                InjectedFault::Freeze => {
                     node.signal(Signal::SIGSTOP);
                     thread::sleep(LEASE.mul_f64(0.9 + rng.f64()));
                     node.signal(Signal::SIGCONT);
                 }
-                Blow::Database(fault) => database.suffer(fault, &mut rng),
+                InjectedFault::Database(fault) => database.inject(fault, &mut rng),
             }
             thread::sleep(FAULT_EVERY);
         }

@@ -9,7 +9,7 @@ use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
-use super::ledger::{Claim, Ledger, What};
+use super::ledger::{Claim, Ledger, RunAction};
 use super::{flows, steps};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
@@ -74,12 +74,12 @@ impl Setup {
 async fn work(work: Work, cx: JobContext, ledger: Data<Ledger>) -> Result<String, JobError> {
     let generation = NODE.wait().await.generation().0;
     let claim = Claim { node: cx.node().to_string(), generation, token: cx.fencing_token() };
-    ledger.write(cx.id(), &claim, What::Begin).await;
+    ledger.write(cx.id(), &claim, RunAction::Begin).await;
     for _ in 0..work.steps {
         actix_rt::time::sleep(STEP).await;
-        ledger.write(cx.id(), &claim, What::Step).await;
+        ledger.write(cx.id(), &claim, RunAction::Step).await;
     }
-    ledger.write(cx.id(), &claim, What::End).await;
+    ledger.write(cx.id(), &claim, RunAction::End).await;
     Ok(claim.to_string())
 }
 

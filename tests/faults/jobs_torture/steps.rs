@@ -44,7 +44,7 @@ pub(crate) fn points(database: &Database) -> Vec<String> {
     points
 }
 
-struct Stage {
+struct StepTargets {
     ledger: PathBuf,
     postgres: Option<String>,
 }
@@ -54,18 +54,18 @@ pub(crate) fn register(node: MeshBuilder, database: &str, ledger: &Path) -> Mesh
     let postgres = database.starts_with("postgres:").then(|| database.into());
     let options = JobOptions::new().max_attempts(1_000).backoff(PAUSE, 20 * PAUSE);
     // The timeout ends an attempt whose own connection has gone silent.
-    node.data(Stage { ledger: ledger.with_extension("steps"), postgres })
+    node.data(StepTargets { ledger: ledger.with_extension("steps"), postgres })
         .job_with(staged, options.timeout(Duration::from_secs(10)))
 }
 
-async fn staged(job: Staged, cx: JobContext, stage: Data<Stage>) -> Result<(), JobError> {
+async fn staged(job: Staged, cx: JobContext, targets: Data<StepTargets>) -> Result<(), JobError> {
     let (id, token) = (cx.id(), cx.fencing_token());
     let note = |what: &str, step: &str, token: u64| {
-        let mut ledger = OpenOptions::new().append(true).create(true).open(&stage.ledger)?;
+        let mut ledger = OpenOptions::new().append(true).create(true).open(&targets.ledger)?;
         ledger.write_all(format!("{id} {step} {token} {what}\n").as_bytes())
     };
     let reach = async |point: &str| {
-        let is_first = || File::create_new(stage.ledger.with_extension(id.to_string())).is_ok();
+        let is_first = || File::create_new(targets.ledger.with_extension(id.to_string())).is_ok();
         if job.kills_at.as_deref() == Some(point) && is_first() {
             raise(Signal::SIGKILL).expect("a process can signal itself");
         }
@@ -80,7 +80,7 @@ async fn staged(job: Staged, cx: JobContext, stage: Data<Stage>) -> Result<(), J
             cx.emit(&token).await?;
             Ok::<_, JobError>(token)
         };
-        let result = match (step, &stage.postgres) {
+        let result = match (step, &targets.postgres) {
             ("ours", Some(_)) => {
                 let work = async |tx: PgTransaction| {
                     tx.execute(EFFECT, &[&effect]).await?;

@@ -41,7 +41,7 @@ fn numbered(count: u64) -> Vec<Pass<'static>> {
 }
 
 #[actix::test]
-async fn a_batch_is_answered_in_its_order_and_refused_as_a_whole() {
+async fn batch_replies_are_ordered_and_invalid_batch_is_rejected_whole() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).registry(echo()).workers(2).start().await.unwrap();
     let submitter = passes.submitter();
@@ -68,7 +68,7 @@ async fn a_batch_is_answered_in_its_order_and_refused_as_a_whole() {
 }
 
 #[actix::test]
-async fn passes_are_taken_back_by_a_message_and_end_for_who_submitted_them() {
+async fn cancel_message_completes_passes_as_cancelled() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).start().await.unwrap();
     let submitter = passes.submitter();
@@ -92,7 +92,7 @@ async fn passes_are_taken_back_by_a_message_and_end_for_who_submitted_them() {
 }
 
 #[actix::test]
-async fn a_closure_and_workers_can_come_later() {
+async fn closures_and_workers_can_be_added_after_start() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).workers(1).start().await.unwrap();
     let worker = passes.workers().address();
@@ -141,7 +141,7 @@ impl Handler<PassDelivery> for Watcher {
 }
 
 #[actix::test]
-async fn watchers_are_told_who_comes_and_goes_and_what_becomes_of_passes() {
+async fn subscribers_receive_worker_and_pass_events() {
     let directory = tempfile::tempdir().unwrap();
     let passes = builder(directory.path()).registry(echo()).workers(1).start().await.unwrap();
     let (sender, mut told) = tokio::sync::mpsc::unbounded_channel();
@@ -201,7 +201,7 @@ async fn watchers_are_told_who_comes_and_goes_and_what_becomes_of_passes() {
 }
 
 #[actix::test]
-async fn leaving_waits_for_what_runs_and_leaves_what_waits() {
+async fn shutdown_waits_for_running_passes_and_keeps_queued_ones() {
     let directory = tempfile::tempdir().unwrap();
     let registry = echo();
     let (begun, go) = hold(&registry);
@@ -239,7 +239,7 @@ async fn leaving_waits_for_what_runs_and_leaves_what_waits() {
 }
 
 #[actix::test]
-async fn progress_reaches_the_submitter_whole_and_ends_with_its_pass() {
+async fn progress_arrives_intact_and_is_cleared_on_completion() {
     let directory = tempfile::tempdir().unwrap();
     let (registry, is_enough) = (PassRegistry::new(), Arc::new(AtomicBool::new(false)));
     let (begun, go) = hold(&registry);
@@ -287,7 +287,7 @@ async fn progress_reaches_the_submitter_whole_and_ends_with_its_pass() {
 }
 
 #[actix::test]
-async fn a_closure_has_the_trace_of_its_own_pass_with_the_state_that_fits() {
+async fn closure_gets_trace_context_with_tracestate_truncated_to_fit() {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let (directory, registry) = (tempfile::tempdir().unwrap(), PassRegistry::new());
     let registered = registry.register("trace", |call| {

@@ -24,7 +24,7 @@ fn one_process_submits_to_its_own_workers() {
 }
 
 #[test]
-fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
+fn coordinator_gets_all_replies_despite_killed_worker() {
     let folder = tempfile::tempdir().unwrap();
     // The first process that opens the directory creates it.
     let directory = folder.path().join("primes").display().to_string();
@@ -34,12 +34,12 @@ fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
     let (mut victim, mut other) = (start("worker-1"), start("worker-2"));
     let line = |name, process: &Program, what| format!("{name} ({}) {what}", process.pid());
     let both = [line("worker-1", &victim, "joined"), line("worker-2", &other, "joined")];
-    coordinator.says(&[&both[0], &both[1], "10 of 100 returned"]);
+    coordinator.expect_lines(&[&both[0], &both[1], "10 of 100 returned"]);
     victim.send(Signal::KILL);
     assert_eq!(victim.ended().0.signal(), Some(Signal::KILL.as_raw()));
-    coordinator.says(&[&line("worker-1", &victim, "is gone")]);
+    coordinator.expect_lines(&[&line("worker-1", &victim, "is gone")]);
     let mut third = start("worker-3");
-    coordinator.says(&[&line("worker-3", &third, "joined")]);
+    coordinator.expect_lines(&[&line("worker-3", &third, "joined")]);
     let (status, said) = coordinator.ended();
     assert!(status.success(), "{said}");
     let said: Vec<_> = said.lines().collect();
@@ -48,8 +48,8 @@ fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
     assert_eq!(primes, "there are 148933 primes below 2000000");
 
     // The workers clean up after the coordinator, and exit on SIGTERM.
-    let look = || PassHost::look(directory.as_ref()).unwrap();
-    while !look().clients.is_empty() {
+    let snapshot = || PassHost::look(directory.as_ref()).unwrap();
+    while !snapshot().clients.is_empty() {
         std::thread::yield_now();
     }
     for worker in [&mut other, &mut third] {
@@ -57,5 +57,5 @@ fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
         let (status, said) = worker.ended();
         assert!(status.success() && said.is_empty(), "{status}: {said}");
     }
-    assert_eq!(look().workers, []);
+    assert_eq!(snapshot().workers, []);
 }

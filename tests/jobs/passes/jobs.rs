@@ -119,7 +119,7 @@ async fn a_job_runs_in_another_process_and_its_result_is_typed() {
 }
 
 #[actix::test]
-async fn a_handler_that_aborts_its_process_is_tried_again_and_the_node_lives() {
+async fn job_that_aborts_its_worker_is_retried_and_node_survives() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
     let workers = Workers::of(directory.path());
@@ -141,7 +141,7 @@ async fn a_handler_that_aborts_its_process_is_tried_again_and_the_node_lives() {
 }
 
 #[actix::test]
-async fn an_attempt_past_its_time_takes_its_worker_with_it_and_runs_elsewhere() {
+async fn timeout_kills_worker_and_job_is_retried_on_another() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
     let workers = Workers::of(directory.path());
@@ -155,7 +155,7 @@ async fn an_attempt_past_its_time_takes_its_worker_with_it_and_runs_elsewhere() 
 }
 
 #[actix::test]
-async fn what_a_handler_says_decides_whether_it_is_tried_again() {
+async fn worker_handler_error_determines_whether_job_is_retried() {
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();
     let mut worker = Workers::of(directory.path()).start("w");
@@ -173,7 +173,7 @@ async fn what_a_handler_says_decides_whether_it_is_tried_again() {
         panic!()
     };
     assert!(error.contains("no such luck"), "{error}");
-    let ticket = mesh.enqueue(Enqueue::new(&Careless("twelve".into()))).await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&MistypedSquare("twelve".into()))).await.unwrap();
     let Outcome::Failed { error, attempts: 1 } = mesh.outcome(&ticket).await.unwrap() else {
         panic!()
     };
@@ -189,15 +189,15 @@ async fn what_a_handler_says_decides_whether_it_is_tried_again() {
 
 /// A [`Square`] with arguments of the wrong type, as a client in another language might enqueue.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-struct Careless(String);
+struct MistypedSquare(String);
 
-impl Job for Careless {
+impl Job for MistypedSquare {
     const NAME: &'static str = Square::NAME;
     type Output = Squared;
 }
 
 #[actix::test]
-async fn a_job_waits_for_a_worker_by_its_retries() {
+async fn job_is_retried_until_a_worker_joins() {
     let directory = tempfile::tempdir().unwrap();
     let impatient = passes(directory.path()).no_worker_after(Duration::from_millis(100));
     let mesh = node(directory.path()).passes(impatient).start().await.unwrap();
@@ -228,7 +228,7 @@ async fn handlers_in_workers_need_passes() {
 }
 
 #[actix::test]
-async fn a_node_that_does_not_start_leaves_no_one_in_the_directory() {
+async fn failed_start_leaves_nothing_registered_in_pass_directory() {
     let directory = tempfile::tempdir().unwrap();
     let twice = node(directory.path()).job_in_workers::<Square>(JobOptions::new());
     let error = twice.start().await.unwrap_err();
@@ -245,7 +245,7 @@ async fn a_node_that_does_not_start_leaves_no_one_in_the_directory() {
 }
 
 #[actix::test]
-async fn a_job_takes_its_trace_to_each_worker_and_its_progress_comes_back() {
+async fn worker_receives_trace_context_and_reports_progress() {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let directory = tempfile::tempdir().unwrap();
     let mesh = node(directory.path()).start().await.unwrap();

@@ -13,7 +13,7 @@ use meshwork::passes::{
 const PASSES: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug)]
-struct End {
+struct CompletedPass {
     /// The pass's position in submission order.
     submitted: u64,
     worker: u8,
@@ -39,7 +39,7 @@ fn worker(directory: &std::path::Path, number: u8) -> WorkerThread {
 
 /// Runs [`PASSES`] passes, and returns their completions in delivery order. The number of passes in
 /// flight varies between one and the client's capacity.
-fn ends(workers: u8) -> Vec<End> {
+fn ends(workers: u8) -> Vec<CompletedPass> {
     let directory = tempfile::tempdir().unwrap();
     let host = PassHost::open(directory.path(), None).unwrap();
     let _workers: Vec<_> = (0..workers).map(|number| worker(directory.path(), number)).collect();
@@ -56,7 +56,7 @@ fn ends(workers: u8) -> Vec<End> {
         let told = client.poll(|end| {
             let result = end.outcome.into_result().unwrap();
             let run = u32::from_le_bytes(result[1..].try_into().unwrap());
-            ends.push(End { submitted: end.tag, worker: result[0], run });
+            ends.push(CompletedPass { submitted: end.tag, worker: result[0], run });
         });
         if told == 0 {
             std::thread::yield_now();
@@ -65,7 +65,7 @@ fn ends(workers: u8) -> Vec<End> {
     ends
 }
 
-fn assert_each_worker_keeps_the_order_of_each_priority(ends: &[End]) {
+fn assert_each_worker_keeps_the_order_of_each_priority(ends: &[CompletedPass]) {
     let mut last = HashMap::new();
     for end in ends {
         if let Some(before) = last.insert((end.worker, is_low(end.submitted)), end) {
@@ -81,7 +81,7 @@ fn with_one_worker_each_priority_is_first_in_first_out() {
 }
 
 #[test]
-fn with_several_workers_the_share_of_each_is_in_order_and_every_pass_ends_once() {
+fn each_worker_keeps_order_and_every_pass_completes_once() {
     let mut ends = ends(4);
     assert_each_worker_keeps_the_order_of_each_priority(&ends);
     assert!(ends.iter().any(|end| end.worker != ends[0].worker));

@@ -9,7 +9,7 @@ use meshwork::{Addressee, Keyring, Member, Mesh};
 use meshwork_actors::transport::entropy::random;
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::{Cipher, Initiator, Local, Port};
-use meshwork_protocol::wire::datagram::{Body, MeshIdentity, Sender};
+use meshwork_protocol::wire::datagram::{DatagramBody, MeshIdentity, Sender};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -37,13 +37,13 @@ impl Attacker {
         Self { target, me, udp, sources: 1_000, connections: 0, mesh, keyring, datagrams }
     }
 
-    pub(crate) fn datagram(&mut self, body: Body, updates: &[Member]) -> Vec<u8> {
+    pub(crate) fn datagram(&mut self, body: DatagramBody, updates: &[Member]) -> Vec<u8> {
         let to = Addressee { node: self.target.id().clone(), generation: self.target.generation() };
         self.datagrams.outgoing(&self.keyring, &to, &message(&self.me, body, updates), || *random())
     }
 
     pub(crate) fn ping(&mut self) -> Vec<u8> {
-        self.datagram(Body::Ping { seq: 1, to: self.target.id().clone() }, &[])
+        self.datagram(DatagramBody::Ping { seq: 1, to: self.target.id().clone() }, &[])
     }
 
     /// Returns the number of datagrams that the target has rejected.
@@ -54,7 +54,7 @@ impl Attacker {
     }
 
     /// Sends datagrams, and asserts that the target rejects every one.
-    pub(crate) async fn is_refused(&self, datagrams: impl IntoIterator<Item = Vec<u8>>) {
+    pub(crate) async fn assert_rejected(&self, datagrams: impl IntoIterator<Item = Vec<u8>>) {
         let mut expected = self.refused();
         // Send small batches, because the node never sees datagrams that overflow the socket
         // buffer.

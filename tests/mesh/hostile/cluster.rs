@@ -25,7 +25,7 @@ use meshwork_test_support::specimens::key;
 
 /// Allows only one mesh at a time, so that the process's memory and file descriptors can be
 /// attributed to it.
-static TURN: Mutex<()> = Mutex::const_new(());
+static MESH_LOCK: Mutex<()> = Mutex::const_new(());
 
 #[derive(Serialize, Deserialize)]
 struct Echo(u32);
@@ -49,18 +49,18 @@ pub(crate) struct Cluster {
     control: Arbiter,
     /// The membership events of all nodes since the mesh converged.
     pub(crate) events: Rc<RefCell<Vec<MembershipEvent>>>,
-    _turn: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     /// Starts a mesh with these [keys](key), and waits until it has converged.
     pub(crate) async fn start(nodes: usize, keys: &[u8]) -> Self {
-        let _turn = TURN.lock().await;
+        let _guard = MESH_LOCK.lock().await;
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let id = store.call(Identify { mesh: "meshwork".into() }).await.unwrap();
         let (identity, control) = (MeshIdentity::new("meshwork", id, 150), Arbiter::new());
         let mut cluster =
-            Self { nodes: Vec::new(), identity, store, control, events: Rc::default(), _turn };
+            Self { nodes: Vec::new(), identity, store, control, events: Rc::default(), _guard };
         let mut placement = Placement::default().control(cluster.control.handle());
         for n in 0..nodes {
             let node =

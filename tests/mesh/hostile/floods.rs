@@ -33,7 +33,7 @@ fn descriptors() -> usize {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn a_million_random_datagrams_cost_no_member_and_no_memory() {
+fn datagram_flood_loses_no_member_and_uses_bounded_memory() {
     role::isolated(|| actix::System::new().block_on(flood_with_datagrams()));
 }
 
@@ -78,7 +78,7 @@ async fn flood_with_datagrams() {
 }
 
 #[actix::test]
-async fn a_peer_that_trickles_or_says_too_much_is_cut_off() {
+async fn slow_or_oversized_handshake_is_disconnected() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let mut streams = Vec::new();
@@ -111,7 +111,7 @@ async fn a_peer_that_trickles_or_says_too_much_is_cut_off() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn while_connections_flood_both_ports_a_node_joins_and_steals() {
+fn node_joins_and_steals_during_connection_flood() {
     role::isolated(|| actix::System::new().block_on(flood_with_connections()));
 }
 
@@ -119,7 +119,7 @@ async fn flood_with_connections() {
     /// The number of connections that the attacker keeps open, which exceeds the limit on
     /// concurrent handshakes.
     const HELD: usize = 3 * HANDSHAKES_MAX;
-    for (sources, places) in [(1, HANDSHAKES_OF_SOURCE_MAX), (1_000, HANDSHAKES_MAX)] {
+    for (sources, handshakes_max) in [(1, HANDSHAKES_OF_SOURCE_MAX), (1_000, HANDSHAKES_MAX)] {
         let mut cluster = Cluster::start(1, &[1]).await;
         // Start the newcomer without the key. With it, the node would find the target through the
         // store before the flood.
@@ -156,7 +156,7 @@ async fn flood_with_connections() {
         );
         // The margin covers the two nodes' own streams, and descriptors that are counted twice
         // during the listing.
-        assert!(most <= 2 * places + 64 && grown < GROWTH_KB_MAX && displaced > 0);
+        assert!(most <= 2 * handshakes_max + 64 && grown < GROWTH_KB_MAX && displaced > 0);
         drop(held);
         eventually("all are closed", async || descriptors() <= before + 8).await;
         cluster.events.borrow_mut().retain(|event| event.change != meshwork::Change::Joined);
@@ -166,7 +166,7 @@ async fn flood_with_connections() {
 }
 
 #[actix::test]
-async fn a_recorded_opening_is_answered_once_from_however_many_addresses() {
+async fn replayed_handshake_opening_gets_no_reply_from_any_address() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let (_, recorded) = attacker.opening(Port::Gossip);

@@ -6,7 +6,7 @@ use meshwork::{Generation, Keyring, Member, MemberState, StartError};
 use meshwork_protocol::store::Register;
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::codec::encoded_len;
-use meshwork_protocol::wire::datagram::{Body, Sender};
+use meshwork_protocol::wire::datagram::{DatagramBody, Sender};
 use meshwork_protocol::wire::stream::{GossipFrame, StealFrame, encode_frame};
 use meshwork_test_support::ports;
 use meshwork_test_support::sized;
@@ -26,7 +26,7 @@ use meshwork_test_support::specimens::{
 const REFUSAL: &[u8] = b"\0\0\0\x04mw\x06\0";
 
 #[actix::test]
-async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {
+async fn node_with_wrong_or_missing_key_is_rejected_with_reason() {
     let cluster = Cluster::start(2, &[1]).await;
     let wrong = format!("the peer does not have key {}", key(2).id());
     for (keys, why) in [(&[2][..], wrong.as_str()), (&[], "the peer requires encryption")] {
@@ -46,7 +46,7 @@ async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {
 }
 
 #[actix::test]
-async fn forged_member_updates_change_nothing_and_with_the_key_they_would() {
+async fn forged_member_updates_are_ignored_without_the_key() {
     let cluster = Cluster::start(3, &[1]).await;
     let table = cluster.target().members();
     let [target, second, third] = [0, 1, 2].map(|n| table.members[n].clone());
@@ -64,7 +64,7 @@ async fn forged_member_updates_change_nothing_and_with_the_key_they_would() {
         attacker.me = Sender { node: second.id.clone(), generation: second.generation };
         for body in bodies(cluster.target().id()) {
             let datagram = attacker.datagram(body, &forged);
-            attacker.is_refused([datagram]).await;
+            attacker.assert_rejected([datagram]).await;
         }
         for port in [Port::Gossip, Port::Steal] {
             let (stream, (_, opening)) = (attacker.connect(port).await, attacker.opening(port));
@@ -76,19 +76,19 @@ async fn forged_member_updates_change_nothing_and_with_the_key_they_would() {
     assert_eq!(cluster.events.take(), []);
 
     let mut member = cluster.attacker(keyring(&[1]));
-    let datagram = member.datagram(Body::Updates, &forged[3..]);
+    let datagram = member.datagram(DatagramBody::Updates, &forged[3..]);
     member.udp.send(&datagram).unwrap();
     eventually("it is believed", async || cluster.target().members().members.len() == 4).await;
     cluster.end().await;
 }
 
 #[actix::test]
-async fn no_datagram_is_taken_with_a_bit_flipped_or_cut_short() {
+async fn corrupt_or_truncated_datagrams_are_rejected() {
     let cluster = Cluster::start(3, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     for body in bodies(cluster.target().id()) {
         let datagram = attacker.datagram(body, &[member("stranger")]);
-        attacker.is_refused(damaged(&datagram)).await;
+        attacker.assert_rejected(damaged(&datagram)).await;
     }
     println!("{} damaged datagrams were refused", attacker.refused());
     assert_eq!(attacker.answers(), 0);
@@ -108,7 +108,7 @@ async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serializ
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "exceeds the handshake rate of one loopback address")]
-async fn no_frame_is_taken_with_a_bit_flipped_or_cut_short() {
+async fn corrupt_or_truncated_frames_are_rejected() {
     let cluster = Cluster::start(3, &[1]).await;
     let (mut attacker, mut sent) = (cluster.attacker(keyring(&[1])), 0);
     for port in [Port::Gossip, Port::Steal] {
@@ -141,7 +141,7 @@ async fn no_frame_is_taken_with_a_bit_flipped_or_cut_short() {
 }
 
 #[actix::test]
-async fn a_replay_is_not_answered_here_or_at_another_node() {
+async fn replayed_messages_get_no_reply_from_any_node() {
     let cluster = Cluster::start(2, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let recorded = bodies(cluster.target().id()).into_iter().map(|it| attacker.datagram(it, &[]));
@@ -150,7 +150,7 @@ async fn a_replay_is_not_answered_here_or_at_another_node() {
     eventually("the ping is answered", async || attacker.answers() == 1).await;
     let elsewhere = Attacker::new(cluster.nodes[1].clone(), cluster.identity, Keyring::default());
     for attacker in [&attacker, &elsewhere] {
-        attacker.is_refused(recorded.iter().cloned().cycle().take(1_000)).await;
+        attacker.assert_rejected(recorded.iter().cloned().cycle().take(1_000)).await;
         assert_eq!(attacker.answers(), 0);
     }
 
@@ -167,7 +167,7 @@ async fn a_replay_is_not_answered_here_or_at_another_node() {
 /// The precedence of member records would not reject the dead member, because the restarted node
 /// has no tombstone for it.
 #[actix::test]
-async fn a_replay_to_a_restarted_node_brings_nobody_back() {
+async fn replay_attack_on_restarted_node_revives_no_member() {
     let mut cluster = Cluster::start(1, &[1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let recorded = bodies(cluster.target().id()).into_iter();
@@ -177,7 +177,7 @@ async fn a_replay_to_a_restarted_node_brings_nobody_back() {
     let attacker = cluster.attacker(Keyring::default());
     attacker.udp.send(&recorded[0]).unwrap();
     eventually("the ping is answered", async || attacker.answers() == 1).await;
-    attacker.is_refused(recorded).await;
+    attacker.assert_rejected(recorded).await;
     assert_eq!(cluster.target().members().members.len(), 1);
     cluster.end().await;
 }
@@ -205,7 +205,7 @@ async fn a_thief_with_the_key_gets_nothing_unless_its_handshake_names_a_member()
 }
 
 #[actix::test]
-async fn a_stranger_at_the_address_of_a_seed_learns_nothing_and_stops_no_start() {
+async fn impostor_seed_learns_nothing_and_does_not_block_startup() {
     let cluster = Cluster::start(0, &[]).await;
     let in_the_clear = b"\0\0\0\x05mw\x05\0\0".to_vec();
     let forged = [&b"\0\0\0\x47mw\x05\x9b"[..], &[7; 0x43]].concat();
@@ -238,7 +238,7 @@ async fn a_stranger_at_the_address_of_a_seed_learns_nothing_and_stops_no_start()
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
-async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_a_rival() {
+async fn node_reached_through_its_old_address_reports_no_id_conflict() {
     let cluster = Cluster::start(0, &[]).await;
     let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let new = std::net::SocketAddr::from(([127, 0, 0, 2], ports::reserved().port()));

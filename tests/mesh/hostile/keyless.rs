@@ -19,7 +19,7 @@ fn of_another_mesh(cluster: &Cluster) -> Attacker {
 }
 
 #[actix::test]
-async fn datagrams_that_are_not_its_meshs_are_counted_and_dropped() {
+async fn foreign_datagrams_are_counted_and_dropped() {
     let cluster = Cluster::start(1, &[]).await;
     let mut attacker = cluster.attacker(Keyring::default());
     let (good, mut random) = (attacker.ping(), fastrand::Rng::with_seed(7));
@@ -37,7 +37,7 @@ async fn datagrams_that_are_not_its_meshs_are_counted_and_dropped() {
     // valid.
     rubbish.extend(damaged(&good).take(64).filter(|it| it[2].abs_diff(good[2]) != 1));
     rubbish.extend((0..100).map(|_| (0..random.usize(0..1_400)).map(|_| random.u8(..)).collect()));
-    attacker.is_refused(rubbish).await;
+    attacker.assert_rejected(rubbish).await;
     cluster.end_unharmed().await;
 }
 
@@ -70,18 +70,18 @@ async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
 }
 
 #[actix::test]
-async fn frames_that_are_not_its_meshs_end_their_stream_and_nothing_else() {
+async fn foreign_frames_close_only_their_stream() {
     let cluster = Cluster::start(1, &[]).await;
     let mut attacker = cluster.attacker(Keyring::default());
-    let greeting =
+    let handshake =
         |by: &Attacker| [by.opening(Port::Gossip).1, encode_frame(&()).unwrap()].concat();
-    let (good, too_long) = (greeting(&attacker), (FRAME_BYTES_MAX as u32 + 1).to_be_bytes());
+    let (good, too_long) = (handshake(&attacker), (FRAME_BYTES_MAX as u32 + 1).to_be_bytes());
     let after = |frame: &[u8]| [&good, frame].concat();
     let mut cases = vec![
         b"GET / HTTP/1.1\r\n\r\n".to_vec(),
         too_long.to_vec(),
         u32::MAX.to_be_bytes().to_vec(),
-        greeting(&of_another_mesh(&cluster)),
+        handshake(&of_another_mesh(&cluster)),
         // A frame length whose payload is never sent.
         after(&[0, 1, 0, 0]),
         after(&too_long),

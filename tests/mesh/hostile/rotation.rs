@@ -13,15 +13,15 @@ use meshwork_test_support::specimens::{key, keyring, steal_frames};
 use meshwork_test_support::wait::eventually;
 
 #[actix::test]
-async fn eight_nodes_under_load_get_a_key_and_change_it_without_a_suspicion_or_a_failed_steal() {
+async fn key_rollout_and_rotation_under_load_cause_no_suspicion_or_failed_steal() {
     let cluster = Cluster::start(sized(3, 8), &[]).await;
-    let roll_out = Encryption::ALL.map(|stage| keyring(&[1]).with_encryption(stage));
-    let stages = async {
-        for stage in roll_out.into_iter().chain([keyring(&[1, 2]), keyring(&[2, 1]), keyring(&[2])])
+    let roll_out = Encryption::ALL.map(|phase| keyring(&[1]).with_encryption(phase));
+    let phases = async {
+        for phase in roll_out.into_iter().chain([keyring(&[1, 2]), keyring(&[2, 1]), keyring(&[2])])
         {
             let before = cluster.sum(|it| it.steals_succeeded);
             for (n, node) in cluster.nodes.iter().enumerate() {
-                node.set_keyring(stage.clone()).await.unwrap();
+                node.set_keyring(phase.clone()).await.unwrap();
                 cluster.burst(n).await;
             }
             eventually("a node steals in this stage", async || {
@@ -34,7 +34,7 @@ async fn eight_nodes_under_load_get_a_key_and_change_it_without_a_suspicion_or_a
             .await;
         }
     };
-    cluster.working(stages).await;
+    cluster.working(phases).await;
     assert_eq!(cluster.events.take(), []);
     assert_eq!(cluster.sum(|it| it.steals_failed), 0);
     assert_eq!(
@@ -46,12 +46,12 @@ async fn eight_nodes_under_load_get_a_key_and_change_it_without_a_suspicion_or_a
 }
 
 #[actix::test]
-async fn a_node_that_was_down_meanwhile_names_the_key_and_joins_once_it_has_the_new_one() {
+async fn node_that_missed_rotation_reports_key_and_joins_after_update() {
     let mut cluster = Cluster::start(3, &[1]).await;
     cluster.nodes.pop().unwrap().shutdown(Duration::ZERO).await;
-    for stage in [&[1, 2][..], &[2, 1], &[2]] {
+    for phase in [&[1, 2][..], &[2, 1], &[2]] {
         for node in &cluster.nodes {
-            node.set_keyring(keyring(stage)).await.unwrap();
+            node.set_keyring(keyring(phase)).await.unwrap();
         }
     }
     let late = cluster.joiner("n2", &[1]).start().await.unwrap();
@@ -64,7 +64,7 @@ async fn a_node_that_was_down_meanwhile_names_the_key_and_joins_once_it_has_the_
 }
 
 #[actix::test]
-async fn a_key_that_was_dropped_is_of_no_use_even_on_an_open_stream() {
+async fn removed_key_is_rejected_even_on_open_stream() {
     let cluster = Cluster::start(1, &[2, 1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let Handshake { mut stream, mut cipher, confirmation, .. } =
@@ -76,17 +76,17 @@ async fn a_key_that_was_dropped_is_of_no_use_even_on_an_open_stream() {
     cluster.target().set_keyring(keyring(&[2])).await.unwrap();
     assert_eq!(answer_to(stream, &[&request()]).await, b"");
     let ping = attacker.ping();
-    attacker.is_refused([ping]).await;
+    attacker.assert_rejected([ping]).await;
     cluster.end_unharmed().await;
 }
 
 #[actix::test]
-async fn an_address_beyond_loopback_needs_a_key_that_is_required() {
+async fn non_loopback_address_requires_mandatory_encryption() {
     let cluster = Cluster::start(0, &[]).await;
-    for stage in [Encryption::Accept, Encryption::Send] {
+    for phase in [Encryption::Accept, Encryption::Send] {
         // The configuration is rejected before any socket is bound.
         let started =
-            cluster.builder("a", &[1]).encryption(stage).bind("192.0.2.1:7946").start().await;
+            cluster.builder("a", &[1]).encryption(phase).bind("192.0.2.1:7946").start().await;
         assert!(matches!(
             started,
             Err(meshwork::StartError::Config(ConfigError::NotLoopback { .. }))

@@ -52,18 +52,18 @@ fn of(id: &str, folder: &Path) -> meshwork::MeshBuilder {
 }
 
 /// Enqueues `jobs` on the node "one", which runs two and keeps the rest in its deque, and then
-/// calls `strike`. Asserts that the node stops and that the node "two" runs all jobs. Returns the
+/// calls `inject_fault`. Asserts that the node stops and that the node "two" runs all jobs. Returns the
 /// stop reason.
-async fn ends_and_its_jobs_go_on(
+async fn assert_stops_and_jobs_move(
     jobs: &[Act],
     placement: Placement,
-    strike: impl FnOnce(),
+    inject_fault: impl FnOnce(),
 ) -> StopReason {
     let folder = folder_in_memory();
     let one = of("one", folder.path()).placement(placement).start().await.unwrap();
     let two = join(of("two", folder.path()), &one).await;
     let tickets = enqueue_in_order(&one, jobs).await;
-    strike();
+    inject_fault();
     let reason = within(one.stopped()).await;
     assert_eq!(values(&two, &tickets).await, vec!["two"; tickets.len()]);
     shut_down(&two).await;
@@ -87,15 +87,15 @@ fn died(reason: StopReason) -> String {
 }
 
 #[actix::test]
-async fn a_handler_that_stops_its_arbiter_ends_its_node_and_the_jobs_go_on_elsewhere() {
+async fn handler_that_stops_arbiter_stops_node_and_jobs_run_elsewhere() {
     let jobs = [Act::Wait, Act::StopArbiter];
-    let reason = ends_and_its_jobs_go_on(&jobs, Placement::default(), || {}).await;
+    let reason = assert_stops_and_jobs_move(&jobs, Placement::default(), || {}).await;
     assert_eq!(died(reason), "TenantShard");
 }
 
 #[actix::test]
-async fn each_arbiter_that_stops_ends_its_node_by_name() {
-    type Place = fn(Placement, actix_rt::ArbiterHandle) -> Placement;
+async fn stopped_arbiter_stops_node_and_reason_names_actor() {
+    type AssignArbiter = fn(Placement, actix_rt::ArbiterHandle) -> Placement;
     let work = [
         "ActorHost",
         "Courier",
@@ -106,24 +106,24 @@ async fn each_arbiter_that_stops_ends_its_node_by_name() {
         "SingletonRouter",
         "Stealer",
     ];
-    let places: [(Place, &[&str]); 4] = [
+    let cases: [(AssignArbiter, &[&str]); 4] = [
         (Placement::control, &["Overseer"]),
         (Placement::work, &work),
         (Placement::tenant, &["TenantShard"]),
         (Placement::store, &["SqliteStore"]),
     ];
-    for (place, actors) in places {
+    for (place, actors) in cases {
         let arbiter = Arbiter::new();
         let placement = place(Placement::default(), arbiter.handle());
-        let strike = || assert!(arbiter.stop());
-        let reason = ends_and_its_jobs_go_on(&[Act::Wait; 4], placement, strike).await;
+        let inject_fault = || assert!(arbiter.stop());
+        let reason = assert_stops_and_jobs_move(&[Act::Wait; 4], placement, inject_fault).await;
         let actor = died(reason);
         assert!(actors.contains(&actor.as_str()), "{actor} ended, of {actors:?}");
     }
 }
 
 #[actix::test]
-async fn a_handler_that_blocks_its_arbiter_for_too_long_ends_its_node() {
+async fn handler_blocking_past_stall_limit_stops_node() {
     let folder = folder_in_memory();
     let one = of("one", folder.path()).stall_limit(Duration::from_secs(2));
     let one = one.start().await.unwrap();
@@ -139,7 +139,7 @@ async fn a_handler_that_blocks_its_arbiter_for_too_long_ends_its_node() {
 }
 
 #[actix::test]
-async fn a_job_that_ends_its_node_wherever_it_runs_is_dead_after_three_of_them() {
+async fn poison_job_is_dead_after_three_node_crashes() {
     #[derive(Serialize, Deserialize)]
     struct Poison;
 
@@ -170,7 +170,7 @@ async fn a_job_that_ends_its_node_wherever_it_runs_is_dead_after_three_of_them()
 }
 
 #[actix::test]
-async fn those_beside_a_job_that_ends_its_nodes_are_begun_again_once_and_not_charged() {
+async fn jobs_concurrent_with_poison_job_rerun_once_without_crash_charge() {
     #[derive(Serialize, Deserialize)]
     struct Neighbour {
         is_poison: bool,

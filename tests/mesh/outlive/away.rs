@@ -35,7 +35,7 @@ async fn counted(
 }
 
 #[actix::test]
-async fn nothing_begins_while_the_store_is_away_and_no_attempt_is_counted_for_it() {
+async fn store_outage_prevents_starts_and_consumes_no_attempts() {
     const SLOTS: usize = 4;
     const JOBS: u32 = 60;
     let folder = folder_in_memory();
@@ -90,7 +90,7 @@ impl Job for Large {
 }
 
 #[actix::test]
-async fn while_the_store_stands_still_a_bounded_number_waits_for_it_and_the_others_are_refused() {
+async fn stalled_store_queues_bounded_enqueues_and_rejects_the_rest() {
     const CALLERS: usize = 100;
     // The number of enqueues that can wait for the store, with 64 MiB of arguments in total.
     const WAITING: usize = 64;

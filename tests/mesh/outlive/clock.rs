@@ -56,7 +56,7 @@ async fn start(folder: &Path, shift: &Shift) -> Mesh {
 }
 
 #[actix::test]
-async fn a_delay_lasts_as_long_as_it_says_whatever_the_clock_is_set_to() {
+async fn delay_is_unaffected_by_wall_clock_changes() {
     for step_ms in [-HOUR_MS, HOUR_MS] {
         let folder = tempfile::tempdir().unwrap();
         let shift = Shift::default();
@@ -78,7 +78,7 @@ async fn a_delay_lasts_as_long_as_it_says_whatever_the_clock_is_set_to() {
 }
 
 #[actix::test]
-async fn a_job_at_a_time_of_day_follows_the_clock() {
+async fn run_at_follows_wall_clock_changes() {
     let folder = tempfile::tempdir().unwrap();
     let shift = Shift::default();
     let mesh = start(folder.path(), &shift).await;

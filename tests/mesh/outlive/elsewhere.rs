@@ -43,7 +43,7 @@ async fn unserved(mesh: &Mesh) -> Vec<(String, u64)> {
 }
 
 #[actix::test]
-async fn jobs_that_nobody_here_can_run_stand_in_nobodys_way_and_run_when_somebody_comes() {
+async fn unserved_jobs_block_no_others_and_run_when_handler_joins() {
     // Use more jobs than fit in the deque.
     let count = meshwork_test_support::sized(200, 1_000);
     let folder = tempfile::tempdir().unwrap();
@@ -80,7 +80,7 @@ async fn jobs_that_nobody_here_can_run_stand_in_nobodys_way_and_run_when_somebod
 }
 
 #[actix::test]
-async fn a_busy_node_steals_what_it_can_run_from_one_that_has_other_jobs_too() {
+async fn node_takes_only_jobs_it_has_handlers_for() {
     let folder = tempfile::tempdir().unwrap();
     let front = node("front", folder.path()).slots(0).job(work).job_elsewhere::<Short>();
     let front = front.start().await.unwrap();

@@ -26,16 +26,20 @@ async fn work(_: Work) -> Result<(), JobError> {
 }
 
 /// Like [`stops_in`], but uses a new folder.
-async fn stops_after(strike: impl FnOnce(&Path)) -> String {
+async fn stops_after(inject_fault: impl FnOnce(&Path)) -> String {
     let outer = tempfile::tempdir().unwrap();
     let folder = outer.path().join("of-the-mesh");
     fs::create_dir(&folder).unwrap();
-    stops_in(&folder, &[], strike).await
+    stops_in(&folder, &[], inject_fault).await
 }
 
-/// Asserts that after `strike` a node rejects jobs and stops, and returns its reason. The functions
+/// Asserts that after `inject_fault` a node rejects jobs and stops, and returns its reason. The functions
 /// in `before` run first, each followed by a few jobs and a short delay.
-async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(&Path)) -> String {
+async fn stops_in(
+    folder: &Path,
+    before: &[&dyn Fn(&Path)],
+    inject_fault: impl FnOnce(&Path),
+) -> String {
     // This clock runs 1,000 times as fast as real time, so the store's periodic checks run between
     // any two jobs.
     let began = Instant::now();
@@ -57,7 +61,7 @@ async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(
         step(folder);
         run().await;
     }
-    strike(folder);
+    inject_fault(folder);
     // No job may be acknowledged after the database file is gone.
     let refused = mesh.enqueue(Enqueue::new(&Work)).await.unwrap_err();
     // A lease renewal may have detected the loss first, and stopped the node.
@@ -74,7 +78,7 @@ async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(
 }
 
 #[actix::test]
-async fn a_node_whose_database_is_taken_away_refuses_jobs_and_stops() {
+async fn node_rejects_jobs_and_stops_if_database_is_removed() {
     let deleted = stops_after(|folder| fs::remove_file(folder.join("jobs.db")).unwrap()).await;
     assert!(deleted.contains("jobs.db was removed or moved"), "{deleted}");
     let moved =
@@ -112,7 +116,7 @@ fn write_over(path: &Path, bytes: &[u8]) {
 }
 
 #[actix::test]
-async fn a_node_whose_database_is_written_over_refuses_jobs_and_stops() {
+async fn node_rejects_jobs_and_stops_if_database_is_overwritten() {
     let over = "was overwritten while it was in use";
     let emptied = stops_after(|folder| write_over(&folder.join("jobs.db"), b"")).await;
     assert!(emptied.contains(over) && emptied.contains("jobs.db"), "{emptied}");
@@ -133,7 +137,7 @@ async fn a_node_whose_database_is_written_over_refuses_jobs_and_stops() {
 }
 
 #[actix::test]
-async fn a_node_under_which_a_backup_is_restored_refuses_jobs_and_stops() {
+async fn node_rejects_jobs_and_stops_if_backup_is_restored() {
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
     let copy = |folder: &Path| {
@@ -156,7 +160,7 @@ async fn a_node_under_which_a_backup_is_restored_refuses_jobs_and_stops() {
 
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn a_node_whose_file_system_is_unmounted_refuses_jobs_and_stops() {
+async fn node_rejects_jobs_and_stops_if_file_system_is_unmounted() {
     use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
     let folder = tempfile::tempdir().unwrap();
@@ -172,7 +176,7 @@ async fn a_node_whose_file_system_is_unmounted_refuses_jobs_and_stops() {
 }
 
 #[actix::test]
-async fn a_new_database_on_the_old_path_never_joins_the_mesh_of_the_old_one() {
+async fn node_on_recreated_database_cannot_join_old_mesh() {
     let folder = tempfile::tempdir().unwrap();
     let one = node("one", folder.path()).job(work).start().await.unwrap();
     for file in ["jobs.db", "jobs.db-wal", "jobs.db-shm"] {
@@ -193,7 +197,7 @@ async fn a_new_database_on_the_old_path_never_joins_the_mesh_of_the_old_one() {
 }
 
 #[actix::test]
-async fn what_is_no_database_is_said_to_be_none() {
+async fn invalid_database_file_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let fresh = node("one", folder.path()).start().await.unwrap();
     shut_down(&fresh).await;

@@ -23,7 +23,7 @@ async fn refused(builder: MeshBuilder) -> String {
 }
 
 #[actix::test]
-async fn a_node_of_another_store_name_or_ring_is_refused_and_told_why() {
+async fn node_with_different_store_mesh_name_or_ring_is_rejected_with_reason() {
     let [a, b] = folders();
     let one = of("one", a.path()).start().await.unwrap();
     let seed = one.gossip_addr().to_string();
@@ -46,7 +46,7 @@ async fn a_node_of_another_store_name_or_ring_is_refused_and_told_why() {
 }
 
 #[actix::test]
-async fn nodes_of_one_name_in_two_meshes_do_not_hear_of_each_other() {
+async fn same_node_id_in_two_meshes_does_not_conflict() {
     let [a, b] = folders();
     // Both meshes have the default name and a node called "x".
     let one = of("x", a.path()).start().await.unwrap();
@@ -71,7 +71,7 @@ async fn nodes_of_one_name_in_two_meshes_do_not_hear_of_each_other() {
 /// Another service has taken a killed node's address. It accepts connections, but never responds.
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn an_old_address_that_is_silent_delays_no_start() {
+async fn unresponsive_old_address_does_not_delay_startup() {
     use std::net::TcpListener;
 
     use super::child::{ChildNode, play_child};
@@ -94,7 +94,7 @@ async fn an_old_address_that_is_silent_delays_no_start() {
 /// Simulates containers, where a node cannot check whether a lease's process has exited.
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() {
+async fn nodes_restarting_with_swapped_addresses_do_not_wait_for_each_other() {
     use meshwork_test_support::ports;
     use meshwork_test_support::wait::{eventually, within_ticks};
 
@@ -126,7 +126,7 @@ async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() 
 }
 
 #[actix::test]
-async fn a_start_that_is_given_up_leaves_no_node_behind() {
+async fn cancelled_start_leaves_no_node_running() {
     use std::time::Duration;
 
     let folder = folder_in_memory();
@@ -145,7 +145,7 @@ async fn a_start_that_is_given_up_leaves_no_node_behind() {
 }
 
 #[actix::test]
-async fn nodes_of_different_lease_terms_do_not_take_each_other_for_dead() {
+async fn node_with_different_lease_term_cannot_join() {
     use std::time::Duration;
 
     let folder = folder_in_memory();

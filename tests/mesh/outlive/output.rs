@@ -23,7 +23,7 @@ fn signal(child: &Child, signal: Signal) {
 }
 
 /// Waits up to 30 s for the child to exit, and returns its status.
-fn ends(child: &mut Child) -> ExitStatus {
+fn await_exit(child: &mut Child) -> ExitStatus {
     let since = Instant::now();
     loop {
         if let Some(status) = child.try_wait().unwrap() {
@@ -43,7 +43,7 @@ fn gossip_of(line: &str) -> String {
 }
 
 #[test]
-fn a_log_that_cannot_be_written_ends_no_node_and_neither_does_the_death_of_another() {
+fn node_survives_unwritable_log_and_peer_death() {
     let folder = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").unwrap();
     let full = || OpenOptions::new().write(true).open("/dev/full").unwrap();
     let mut first =
@@ -70,7 +70,7 @@ fn a_log_that_cannot_be_written_ends_no_node_and_neither_does_the_death_of_anoth
     for child in [&mut first].into_iter().chain(&mut others) {
         assert!(child.try_wait().unwrap().is_none(), "a log has ended it");
         signal(child, Signal::TERM);
-        assert_eq!(ends(child).code(), Some(0));
+        assert_eq!(await_exit(child).code(), Some(0));
     }
 }
 
@@ -94,11 +94,11 @@ fn a_full_pipe_that_nobody_reads_delays_no_node() {
     let socket = folder.path().join("meshwork/a.sock");
     until("the node answers", || status(folder.path(), &socket).contains("a: generation"));
     signal(&child, Signal::TERM);
-    assert_eq!(ends(&mut child).code(), Some(0));
+    assert_eq!(await_exit(&mut child).code(), Some(0));
 }
 
 #[test]
-fn a_log_tells_the_story_of_a_mesh_each_part_once() {
+fn log_records_each_mesh_event_once() {
     let folder = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").unwrap();
     let log = folder.path().join("log");
     let mut command = node(folder.path(), "teller");
@@ -134,10 +134,10 @@ fn a_log_tells_the_story_of_a_mesh_each_part_once() {
     let mut other = start();
     until("the return is logged", || told("member rejoined", "other") == 1);
     signal(&other, Signal::TERM);
-    assert_eq!(ends(&mut other).code(), Some(0));
+    assert_eq!(await_exit(&mut other).code(), Some(0));
     until("the leave is logged", || told("member left", "other") == 1);
     signal(&teller, Signal::TERM);
-    assert_eq!(ends(&mut teller).code(), Some(0));
+    assert_eq!(await_exit(&mut teller).code(), Some(0));
     assert_eq!((told("draining", ""), told("drained", "")), (1, 1));
     assert_eq!(
         (told("member joined", "other"), told("member declared dead", "other")),

@@ -24,7 +24,7 @@ impl Drop for Bomb {
 
 /// The point at which an attempt panics.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-enum Place {
+enum PanicSite {
     Nowhere,
     Call,
     Poll,
@@ -37,38 +37,38 @@ enum Place {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Mine(Place);
+struct PanicAt(PanicSite);
 
 /// A job result that can panic when it is serialized or dropped.
-struct Trap(Place);
+struct PanickingResult(PanicSite);
 
-impl Serialize for Trap {
+impl Serialize for PanickingResult {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        assert_ne!(self.0, Place::Serialize, "in Serialize");
+        assert_ne!(self.0, PanicSite::Serialize, "in Serialize");
         s.serialize_str("fine")
     }
 }
 
-impl<'de> Deserialize<'de> for Trap {
+impl<'de> Deserialize<'de> for PanickingResult {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         match String::deserialize(d)?.as_str() {
-            "fine" => Ok(Self(Place::Nowhere)),
+            "fine" => Ok(Self(PanicSite::Nowhere)),
             other => Err(D::Error::custom(other)),
         }
     }
 }
 
-impl Drop for Trap {
+impl Drop for PanickingResult {
     fn drop(&mut self) {
-        if self.0 == Place::DropOfResult {
+        if self.0 == PanicSite::DropOfResult {
             panic_any(Bomb);
         }
     }
 }
 
-impl Job for Mine {
+impl Job for PanicAt {
     const NAME: &'static str = "mine";
-    type Output = Trap;
+    type Output = PanickingResult;
 }
 
 #[derive(Debug)]
@@ -84,23 +84,23 @@ impl std::error::Error for Unprintable {}
 
 /// Panics at the requested point. This is not an `async fn`, so that it can also panic before it
 /// returns its future.
-fn mine(Mine(place): Mine) -> impl Future<Output = Result<Trap, JobError>> {
-    assert_ne!(place, Place::Call, "before the first poll");
+fn panic_at(PanicAt(site): PanicAt) -> impl Future<Output = Result<PanickingResult, JobError>> {
+    assert_ne!(site, PanicSite::Call, "before the first poll");
     async move {
-        match place {
-            Place::Poll => panic!("in poll"),
-            Place::Payload => panic_any(Bomb),
-            Place::DropAtReturn => {
+        match site {
+            PanicSite::Poll => panic!("in poll"),
+            PanicSite::Payload => panic_any(Bomb),
+            PanicSite::DropAtReturn => {
                 let _bomb = Bomb;
             }
-            Place::DropAtTimeout => {
+            PanicSite::DropAtTimeout => {
                 let _bomb = Bomb;
                 std::future::pending::<()>().await;
             }
-            Place::Error => Err(Unprintable)?,
+            PanicSite::Error => Err(Unprintable)?,
             _ => {}
         }
-        Ok(Trap(place))
+        Ok(PanickingResult(site))
     }
 }
 
@@ -125,38 +125,39 @@ async fn extracting(_: Extracting, _: Extractor) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn an_attempt_that_panics_anywhere_ends_and_its_slot_comes_back() {
+async fn panic_anywhere_in_attempt_fails_it_and_frees_slot() {
     let folder = tempfile::tempdir().unwrap();
     let short = JobOptions::new().max_attempts(1).timeout(Duration::from_millis(200));
     let builder = node("one", folder.path()).slots(1);
-    let builder = builder.job_with(mine, short.clone()).job_with(extracting, short);
+    let builder = builder.job_with(panic_at, short.clone()).job_with(extracting, short);
     let mesh = builder.start().await.unwrap();
     let none = "a panic without a message";
     let cases = [
-        (Place::Call, "before the first poll"),
-        (Place::Poll, "in poll"),
-        (Place::Payload, none),
-        (Place::DropAtReturn, none),
-        (Place::DropAtTimeout, "timed out after 200ms"),
-        (Place::Error, "in Display"),
-        (Place::Serialize, "in Serialize"),
-        (Place::DropOfResult, none),
+        (PanicSite::Call, "before the first poll"),
+        (PanicSite::Poll, "in poll"),
+        (PanicSite::Payload, none),
+        (PanicSite::DropAtReturn, none),
+        (PanicSite::DropAtTimeout, "timed out after 200ms"),
+        (PanicSite::Error, "in Display"),
+        (PanicSite::Serialize, "in Serialize"),
+        (PanicSite::DropOfResult, none),
     ];
-    for (place, said) in cases {
-        let ticket = mesh.enqueue(Enqueue::new(&Mine(place))).await.unwrap();
+    for (site, said) in cases {
+        let ticket = mesh.enqueue(Enqueue::new(&PanicAt(site))).await.unwrap();
         let outcome = within(mesh.outcome(&ticket)).await.unwrap();
         let error = outcome.into_result().map(|_| ()).unwrap_err().to_string();
-        assert!(error.contains(said), "{place:?}: {error}");
+        assert!(error.contains(said), "{site:?}: {error}");
     }
     let ticket = mesh.enqueue(Enqueue::new(&Extracting)).await.unwrap();
     let outcome = within(mesh.outcome(&ticket)).await.unwrap();
     assert!(outcome.into_result().unwrap_err().to_string().contains(none));
     // The node's only slot is free again.
-    let ticket = mesh.enqueue(Enqueue::new(&Mine(Place::Nowhere))).await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&PanicAt(PanicSite::Nowhere))).await.unwrap();
     within(mesh.outcome(&ticket)).await.unwrap().into_result().unwrap();
 
     // A drain drops a handler that does not return in time.
-    let endless = Enqueue::new(&Mine(Place::DropAtTimeout)).timeout(Duration::from_secs(600));
+    let endless =
+        Enqueue::new(&PanicAt(PanicSite::DropAtTimeout)).timeout(Duration::from_secs(600));
     let ticket = mesh.enqueue(endless).await.unwrap();
     within(async {
         while mesh.lookup(vec![ticket.id()]).await.unwrap()[0].state != JobState::Running {}
@@ -168,7 +169,7 @@ async fn an_attempt_that_panics_anywhere_ends_and_its_slot_comes_back() {
 
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn a_closure_that_panics_anywhere_gives_an_end_and_its_worker_goes_on() {
+async fn panic_anywhere_in_closure_completes_pass_and_worker_survives() {
     use meshwork::passes::{Pass, PassRegistry, Passes};
 
     struct Bytes(bool);
@@ -206,12 +207,12 @@ async fn a_closure_that_panics_anywhere_gives_an_end_and_its_worker_goes_on() {
 }
 
 #[actix::test]
-async fn nothing_is_left_behind_by_a_node_of_panicking_handlers() {
+async fn node_finishes_all_jobs_and_drains_after_many_panics() {
     let folder = tempfile::tempdir().unwrap();
-    let mesh = node("one", folder.path()).slots(4).job(mine).start().await.unwrap();
+    let mesh = node("one", folder.path()).slots(4).job(panic_at).start().await.unwrap();
     let jobs = (0..200).map(|n| {
-        let place = if n % 2 == 0 { Place::Payload } else { Place::Nowhere };
-        Enqueue::new(&Mine(place)).max_attempts(1)
+        let site = if n % 2 == 0 { PanicSite::Payload } else { PanicSite::Nowhere };
+        Enqueue::new(&PanicAt(site)).max_attempts(1)
     });
     let tickets = mesh.enqueue_all(jobs).await.unwrap();
     let outcomes = tickets.iter().map(|ticket| mesh.outcome(ticket));

@@ -135,7 +135,7 @@ async fn chain(Chain(left): Chain, cx: JobContext) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn a_node_is_idle_once_only_later_and_paused_jobs_are_left() {
+async fn node_is_idle_when_only_scheduled_and_paused_jobs_remain() {
     let mesh = Mesh::on(Store::memory()).job(chain).start().await.unwrap();
     let one = || Enqueue::new(&Chain(0));
     mesh.pause_queue("paused").await.unwrap();

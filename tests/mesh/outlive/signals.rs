@@ -94,7 +94,7 @@ fn rest((mut process, mut stdout, mut said): (Child, BufReader<ChildStdout>, Str
 }
 
 #[test]
-fn a_signal_ends_the_server_and_then_the_node_with_its_handlers() {
+fn signal_stops_server_and_drains_node() {
     role::play("server", program_with_a_server);
     for sent in [Signal::INT, Signal::TERM] {
         let folder = tempfile::tempdir().unwrap();
@@ -106,7 +106,7 @@ fn a_signal_ends_the_server_and_then_the_node_with_its_handlers() {
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn second_signal_stops_node_immediately() {
     role::play("server", program_with_a_server);
     let folder = tempfile::tempdir().unwrap();
     let mut started = start(folder.path(), "serve", 600_000);
@@ -122,7 +122,7 @@ fn a_second_signal_ends_it_at_once() {
 /// Covers a common mistake: the server handles the signal and stops the `System`, which also stops
 /// the node.
 #[test]
-fn a_server_that_ends_the_system_first_is_told_of() {
+fn stopping_system_before_node_is_reported() {
     role::play("server", program_with_a_server);
     let folder = tempfile::tempdir().unwrap();
     let started = start(folder.path(), "run", 600_000);

@@ -82,7 +82,7 @@ async fn attempts(mesh: &Mesh, tickets: &[Ticket<Gated>]) -> (Vec<u32>, Vec<u32>
 }
 
 #[actix::test]
-async fn one_slot_runs_one_job_and_a_drain_starts_none_and_takes_no_attempt() {
+async fn drain_starts_no_queued_job_and_consumes_no_attempt() {
     let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
@@ -107,7 +107,7 @@ async fn one_slot_runs_one_job_and_a_drain_starts_none_and_takes_no_attempt() {
 }
 
 #[actix::test]
-async fn a_drain_takes_back_what_was_started_ahead() {
+async fn drain_releases_jobs_started_in_advance() {
     let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
@@ -141,7 +141,7 @@ async fn a_peer_takes_over_the_jobs_of_a_stopped_node_without_a_poll() {
 }
 
 #[actix::test]
-async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
+async fn kill_consumes_attempt_only_of_running_jobs() {
     play_child();
     let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Stuck>();
@@ -158,7 +158,7 @@ async fn a_kill_costs_an_attempt_of_what_had_begun_and_of_nothing_else() {
 }
 
 #[actix::test]
-async fn a_killed_attempt_that_was_the_only_one_is_told_from_a_failure() {
+async fn killed_last_attempt_is_distinguished_from_failure() {
     play_child();
     let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Stuck>();
@@ -200,7 +200,7 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
 }
 
 #[actix::test]
-async fn a_stopped_process_is_no_crash_and_a_killed_one_is() {
+async fn killed_process_counts_as_crash_but_paused_one_does_not() {
     play_child();
     let folder = folder_in_memory();
     // This node reaps leases, but runs no jobs.
@@ -271,7 +271,7 @@ async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
 }
 
 #[actix::test]
-async fn a_short_delay_is_waited_for_and_not_polled_for() {
+async fn short_delay_uses_timer_instead_of_poll() {
     let folder = folder_in_memory();
     let gate = gate();
     gate.open.add_permits(9);

@@ -24,7 +24,7 @@ async fn another(folder: &Path) -> Mesh {
 }
 
 #[actix::test]
-async fn a_kill_lets_no_job_of_a_serial_key_pass_the_one_that_ran() {
+async fn serial_key_order_survives_node_kill() {
     play_child();
     let folder = folder_in_memory();
     let front = front(folder.path()).await;
@@ -39,7 +39,7 @@ async fn a_kill_lets_no_job_of_a_serial_key_pass_the_one_that_ran() {
 }
 
 #[actix::test]
-async fn a_job_that_was_cancelled_on_a_node_that_hears_nothing_is_not_begun_again() {
+async fn job_cancelled_while_node_is_unresponsive_is_not_restarted() {
     play_child();
     let folder = folder_in_memory();
     let front = front(folder.path()).await;
@@ -56,7 +56,7 @@ async fn a_job_that_was_cancelled_on_a_node_that_hears_nothing_is_not_begun_agai
 }
 
 #[actix::test]
-async fn a_callback_comes_after_the_jobs_that_go_on_when_their_node_was_killed() {
+async fn callback_waits_for_jobs_requeued_after_node_kill() {
     play_child();
     let folder = folder_in_memory();
     let front = front(folder.path()).await;
@@ -74,7 +74,7 @@ async fn a_callback_comes_after_the_jobs_that_go_on_when_their_node_was_killed()
 }
 
 #[actix::test]
-async fn a_unique_key_is_held_through_the_death_of_its_node() {
+async fn unique_key_stays_taken_after_node_kill() {
     play_child();
     let folder = folder_in_memory();
     let front = front(folder.path()).await;

@@ -9,14 +9,14 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-async fn says(page: &Serving, path: &str, status: u16, words: &str) {
+async fn await_response(page: &Serving, path: &str, status: u16, words: &str) {
     let is_said = |said: (u16, String)| said.0 == status && said.1.contains(words);
     eventually(words, async || is_said(ask(page.address(), &format!("GET {path}"), &[]).await))
         .await;
 }
 
 #[actix::test]
-async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
+async fn health_names_blocked_thread_and_stalled_store_fails_only_readiness() {
     let [work, tenant, other, store] = [(); 4].map(|()| Arbiter::new().handle());
     let placement = Placement::default()
         .work(work.clone())
@@ -25,7 +25,7 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
         .store(store.clone());
     let mesh = Mesh::builder("a").placement(placement).start().await.unwrap();
     let page = serve(&mesh);
-    says(&page, "/readyz", 200, "was given no seed").await;
+    await_response(&page, "/readyz", 200, "was given no seed").await;
     for (arbiter, live, words, ready) in [
         (tenant, 200, ": tenant-0", 200),
         (work, 503, ": work", 503),
@@ -33,8 +33,8 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
     ] {
         let (_release, held) = std::sync::mpsc::channel::<()>();
         arbiter.spawn_fn(move || assert!(held.recv().is_err()));
-        says(&page, "/healthz", live, words).await;
-        says(&page, "/readyz", ready, "store").await;
+        await_response(&page, "/healthz", live, words).await;
+        await_response(&page, "/readyz", ready, "store").await;
     }
 }
 
@@ -46,7 +46,7 @@ async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
     let seed = service.local_addr().unwrap().to_string();
     let mesh = Mesh::builder("a").seed(seed).start().await.unwrap();
     let page = serve(&mesh);
-    says(&page, "/readyz", 200, "no seed has answered").await;
+    await_response(&page, "/readyz", 200, "no seed has answered").await;
     let relay = async {
         loop {
             let (mut from, _) = service.accept().await.unwrap();
@@ -57,7 +57,7 @@ async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
     };
     tokio::select! {
         () = relay => {}
-        () = says(&page, "/readyz", 200, "no seed other than itself") => {}
+        () = await_response(&page, "/readyz", 200, "no seed other than itself") => {}
     }
     assert_eq!(mesh.joining(), meshwork::Joining::default());
 }
@@ -73,15 +73,15 @@ async fn a_node_is_ready_from_its_start_until_it_drains() {
     let node = |name| Mesh::builder(name).store(Store::sqlite(folder.path().join("jobs.db")));
     let mesh = node("a").seed("127.0.0.1:1").job(hold).start().await.unwrap();
     let page = serve(&mesh);
-    says(&page, "/readyz", 200, "no seed has answered").await;
+    await_response(&page, "/readyz", 200, "no seed has answered").await;
     let _other = node("b").seed(mesh.gossip_addr().to_string()).start().await.unwrap();
-    says(&page, "/readyz", 200, "joined").await;
+    await_response(&page, "/readyz", 200, "joined").await;
     mesh.enqueue(Enqueue::new(&Script(None, 0))).await.unwrap();
-    says(&page, "/metrics", 200, "meshwork_jobs_started_total{node=\"a\"} 1").await;
+    await_response(&page, "/metrics", 200, "meshwork_jobs_started_total{node=\"a\"} 1").await;
     tokio::join!(mesh.shutdown(LIMIT), async {
-        says(&page, "/readyz", 503, "draining").await;
-        says(&page, "/healthz", 200, "threads respond").await;
+        await_response(&page, "/readyz", 503, "draining").await;
+        await_response(&page, "/healthz", 200, "threads respond").await;
         RELEASE.notify_one();
     });
-    says(&page, "/healthz", 503, "stopped").await;
+    await_response(&page, "/healthz", 503, "stopped").await;
 }

@@ -66,7 +66,7 @@ async fn each_request_gets_a_clear_status() {
 }
 
 #[actix::test]
-async fn with_a_token_nothing_is_shown_without_it_and_guesses_are_limited() {
+async fn configured_token_is_required_and_guesses_are_rate_limited() {
     let folder = tempfile::tempdir().unwrap();
     for (flags, words) in [
         ("--http 192.0.2.1:80", "--http-token-file"),
@@ -112,7 +112,7 @@ async fn with_a_token_nothing_is_shown_without_it_and_guesses_are_limited() {
 }
 
 #[actix::test]
-async fn a_stall_of_the_server_is_not_charged_to_its_clients() {
+async fn server_stall_does_not_time_out_clients() {
     let folder = tempfile::tempdir().unwrap();
     let node = Running::start(folder.path(), NODE).await;
     let mut stream = TcpStream::connect(node.address).await.unwrap();
@@ -128,7 +128,7 @@ async fn a_stall_of_the_server_is_not_charged_to_its_clients() {
 
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 #[actix::test]
-async fn a_thousand_connections_and_readers_that_do_not_read_hold_nothing() {
+async fn idle_connections_and_stalled_readers_leak_no_resources() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let folder = tempfile::tempdir().unwrap();

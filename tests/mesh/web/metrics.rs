@@ -22,7 +22,7 @@ async fn scrape_counts() -> String {
 }
 
 #[actix::test]
-async fn metrics_are_bounded_and_include_all_that_rules_and_panels_name() {
+async fn metrics_are_bounded_and_cover_all_alerts_and_dashboards() {
     let (_mesh, page, text) = metrics::scrape().await;
     assert_eq!(text.matches("\nmeshwork_tenant_enqueued_total{").count(), 65);
     for line in [
@@ -124,7 +124,7 @@ async fn passes_are_counted() {
 }
 
 #[actix::test]
-async fn the_threshold_of_every_quantile_is_the_bound_of_a_bucket() {
+async fn every_quantile_alert_threshold_is_a_bucket_bound() {
     let (_mesh, _page, text) = metrics::scrape().await;
     let rules = include_str!("../../../deploy/prometheus/alerts.yml").lines();
     for rule in rules.filter(|it| it.contains("histogram_quantile")) {

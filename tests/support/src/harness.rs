@@ -163,7 +163,7 @@ impl Process {
     }
 
     /// Writes a line to the process's stdin. Does nothing if the process has exited.
-    pub fn tell(&mut self, line: &str) {
+    pub fn send_line(&mut self, line: &str) {
         let _ = writeln!(self.stdin, "{line}");
     }
 
@@ -204,14 +204,14 @@ impl Drop for Process {
 }
 
 /// Sends a line from a child process to the test.
-pub fn tell(line: &str) {
+pub fn send_line(line: &str) {
     // Bypass the stdout lock, which another thread may have held during a fork. Ignore errors: if
     // the test is gone, this process is about to be killed.
     let _ = nix::unistd::write(std::io::stdout(), format!("{line}\n").as_bytes());
 }
 
 /// Waits in a child process for a line from the test. Returns `None` at the end of input.
-pub fn told() -> Option<String> {
+pub fn receive_line() -> Option<String> {
     let mut line = String::new();
     let bytes = std::io::stdin().read_line(&mut line).ok()?;
     (bytes > 0).then(|| line.trim_end().to_owned())

@@ -7,7 +7,7 @@ use meshwork::{
     AttentionKind, CatchUp, JobFilter, JobId, JobState, Schedule, ScheduleChangeError,
     ScheduleStatus,
 };
-use meshwork_protocol::schedule::Record;
+use meshwork_protocol::schedule::ScheduleRecord;
 use meshwork_protocol::schedule::record::edit;
 use meshwork_protocol::schedule::ticks::job_id;
 use meshwork_protocol::store::{Prune, ReadSchedules, SwapSchedule, Swapped};
@@ -107,7 +107,7 @@ pub async fn catch_up_after_a_restart(t: Subject) {
     let pruned = status(&a, "all").await;
     assert_eq!((pruned.last_run_ms, pruned.last_job), (Some(hour(5)), None));
     for step_ms in [-2 * HOUR_MS as i64, 2 * HOUR_MS as i64] {
-        t.clock.set_time_of_day(step_ms);
+        t.clock.shift_wall_clock(step_ms);
         wake(&[&a, &b], "skip").await;
     }
     assert_eq!(jobs().await, 0, "a tick was enqueued again");
@@ -234,7 +234,8 @@ pub async fn only_stored_jobs_are_reported(t: Subject) {
 /// Rewrites the JSON of a stored schedule, as another release or a person might.
 async fn rewrite(t: &Subject, name: &str, from: &str, to: &str) {
     let rows = ask(&t.store, ReadSchedules::default()).await.unwrap().rows;
-    let is_named = |row: &_| Record::decode(row).is_some_and(|it| it.definition.name == name);
+    let is_named =
+        |row: &_| ScheduleRecord::decode(row).is_some_and(|it| it.definition.name == name);
     let row = rows.into_iter().find(is_named).unwrap();
     let swap = edit(row.key, Some(row.version), -row.version, None, Vec::new());
     let swap = SwapSchedule { record: Some(row.record.replace(from, to)), ..swap };

@@ -5,7 +5,7 @@ use meshwork_protocol::id::{Generation, Incarnation, JobId, NodeId};
 use meshwork_protocol::load::Load;
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::transport::keyring::{Key, Keyring};
-use meshwork_protocol::wire::datagram::{Body, Sender, Writer};
+use meshwork_protocol::wire::datagram::{DatagramBody, DatagramWriter, Sender};
 use meshwork_protocol::wire::stream::{GossipFrame, Offer, StealFrame};
 
 pub fn key(byte: u8) -> Key {
@@ -46,24 +46,24 @@ pub fn member(name: &str) -> Member {
 }
 
 /// Returns one datagram body of every kind, starting with the ping.
-pub fn bodies(to: &NodeId) -> Vec<Body> {
+pub fn bodies(to: &NodeId) -> Vec<DatagramBody> {
     vec![
-        Body::Ping { seq: 7, to: to.clone() },
-        Body::Ack { seq: 7 },
-        Body::Nack { seq: 7 },
-        Body::PingReq { seq: 7, target: sender("c").node, addr: member("c").gossip },
-        Body::AckRelay { seq: 7, target: sender("c") },
-        Body::Leave,
-        Body::Nudge { priority: 1, due_in_ms: 0 },
-        Body::SurplusHint { stealable: 9 },
-        Body::Finished { jobs: vec![JobId::from_bytes([1; 16])] },
-        Body::Cancelled,
-        Body::Updates,
+        DatagramBody::Ping { seq: 7, to: to.clone() },
+        DatagramBody::Ack { seq: 7 },
+        DatagramBody::Nack { seq: 7 },
+        DatagramBody::PingReq { seq: 7, target: sender("c").node, addr: member("c").gossip },
+        DatagramBody::AckRelay { seq: 7, target: sender("c") },
+        DatagramBody::Leave,
+        DatagramBody::Nudge { priority: 1, due_in_ms: 0 },
+        DatagramBody::SurplusHint { stealable: 9 },
+        DatagramBody::Finished { jobs: vec![JobId::from_bytes([1; 16])] },
+        DatagramBody::Cancelled,
+        DatagramBody::Updates,
     ]
 }
 
-pub fn message(from: &Sender, body: Body, updates: &[Member]) -> Vec<u8> {
-    let mut writer = Writer::new(from.clone(), body);
+pub fn message(from: &Sender, body: DatagramBody, updates: &[Member]) -> Vec<u8> {
+    let mut writer = DatagramWriter::new(from.clone(), body);
     assert!(updates.iter().all(|update| writer.update(update)));
     writer.finish()
 }

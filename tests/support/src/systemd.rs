@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::place::Place;
+use crate::cli::place::ShellDir;
 use crate::process::Process;
 use crate::program::meshwork_path;
 use crate::wait::{LIMIT, until};
@@ -23,7 +23,7 @@ pub struct Service {
     // Dropped first, so that the node is gone before its directory.
     process: Process,
     /// The node's working directory.
-    pub place: Place,
+    pub dir: ShellDir,
     address: SocketAddr,
     notifications: Receiver<String>,
 }
@@ -36,8 +36,8 @@ impl Service {
 
     /// Like [`start`](Self::start). With the `prefix` `@`, the socket is in the abstract namespace.
     pub fn start_on(prefix: &str, flags: &[&str]) -> Self {
-        let place = Place::new();
-        let path = place.0.path().join("notify").display().to_string();
+        let dir = ShellDir::new();
+        let path = dir.0.path().join("notify").display().to_string();
         let address = match prefix {
             "@" => SocketAddr::from_abstract_name(&path).unwrap(),
             _ => SocketAddr::from_pathname(&path).unwrap(),
@@ -55,11 +55,11 @@ impl Service {
         let mut node = Command::new("/bin/sh");
         node.args(["-c", r#"export WATCHDOG_PID=$$; exec "$0" "$@""#]).arg(meshwork_path());
         node.args(["node", "--id", "a", "--bind", "127.0.0.1:0", "--poll-interval", "20ms"]);
-        node.args(flags).current_dir(&place.0).env_clear().env("PATH", "/usr/bin:/bin");
-        node.env("XDG_RUNTIME_DIR", place.0.path());
+        node.args(flags).current_dir(&dir.0).env_clear().env("PATH", "/usr/bin:/bin");
+        node.env("XDG_RUNTIME_DIR", dir.0.path());
         node.env("NOTIFY_SOCKET", format!("{prefix}{path}")).env("WATCHDOG_USEC", "100000");
-        node.stdout(Stdio::null()).stderr(File::create(place.0.path().join("log")).unwrap());
-        Self { process: Process::spawn(&mut node), place, address, notifications }
+        node.stdout(Stdio::null()).stderr(File::create(dir.0.path().join("log")).unwrap());
+        Self { process: Process::spawn(&mut node), dir, address, notifications }
     }
 
     pub fn pid(&self) -> u32 {
@@ -67,7 +67,7 @@ impl Service {
     }
 
     pub fn log(&self) -> String {
-        fs::read_to_string(self.place.0.path().join("log")).unwrap()
+        fs::read_to_string(self.dir.0.path().join("log")).unwrap()
     }
 
     /// Waits for the next notification.

@@ -51,7 +51,7 @@ impl Program {
     }
 
     /// Reads until the process has printed all of `lines`, in any order.
-    pub fn says(&mut self, lines: &[&str]) {
+    pub fn expect_lines(&mut self, lines: &[&str]) {
         let mut missing = lines.to_vec();
         while !missing.is_empty() {
             let line = self.line();

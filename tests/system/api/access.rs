@@ -37,7 +37,7 @@ async fn login(request: HttpRequest) -> actix_web::Result<Option<User>> {
 }
 
 #[actix::test]
-async fn each_route_admits_exactly_the_roles_that_it_should() {
+async fn each_route_admits_only_its_permitted_roles() {
     let shop = Shop::start(None, |it| it.read_token(READ_TOKEN).unwrap().or_login(login)).await;
     let browser = shop.anonymous.with(SAME_ORIGIN);
     // Each case has the expected error status for a read and for a change.
@@ -80,7 +80,7 @@ async fn each_route_admits_exactly_the_roles_that_it_should() {
 }
 
 #[actix::test]
-async fn only_a_token_may_change_without_stating_its_origin() {
+async fn change_without_origin_header_requires_a_token() {
     let shop = Shop::start(None, |access| access.or_login(login)).await;
     let ada = shop.anonymous.with("Cookie: account=ada");
     for (header, with_token, with_cookie) in [
@@ -100,7 +100,7 @@ async fn only_a_token_may_change_without_stating_its_origin() {
 }
 
 #[actix::test]
-async fn a_login_alone_admits_no_local_client_and_tokens_must_differ() {
+async fn login_only_access_rejects_anonymous_clients_and_read_token_is_validated() {
     let shop = Shop::start(None, |_| Access::login(login)).await;
     shop.anonymous.expect(401, "GET /overview", "").await;
     shop.anonymous.with("Cookie: account=bob").ok("GET /overview").await;

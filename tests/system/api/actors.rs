@@ -6,8 +6,8 @@ use meshwork::durable_actors::{ActorError, ActorQuery, ActorVersion};
 use meshwork::prelude::*;
 use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::store::turns::{CommitTurn, State};
-use meshwork_test_support::cli::place::Place;
+use meshwork_protocol::store::turns::{CommitSerialChunk, State};
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ impl Job for Add {
 
 /// Pauses the first turn of the actor `slow`. The turn waits here twice, so that the test can act
 /// in between.
-static MEETING: std::sync::LazyLock<Barrier> = std::sync::LazyLock::new(|| Barrier::new(2));
+static TURN_BARRIER: std::sync::LazyLock<Barrier> = std::sync::LazyLock::new(|| Barrier::new(2));
 
 impl Handles<Add> for Wallet {
     async fn handle(
@@ -45,8 +45,8 @@ impl Handles<Add> for Wallet {
         cx: &mut DurableContext<Self>,
     ) -> Result<f64, JobError> {
         if cx.key() == "slow" && self.pin == 0 {
-            MEETING.wait().await;
-            MEETING.wait().await;
+            TURN_BARRIER.wait().await;
+            TURN_BARRIER.wait().await;
         }
         cx.set_interval("fee", Duration::from_secs(3_600), &Add(-1.0))?;
         self.total += amount;
@@ -57,31 +57,31 @@ impl Handles<Add> for Wallet {
 struct Bank {
     shop: Shop,
     client: Client,
-    place: Place,
+    dir: ShellDir,
     db: String,
 }
 
 impl Bank {
     /// Uses the named PostgreSQL database, or SQLite if `database` is `None`.
     async fn open(database: Option<&str>) -> Self {
-        let place = Place::new();
+        let dir = ShellDir::new();
         let db = match database {
             Some(name) => {
                 SERVER.create(name, None);
                 SERVER.url(name)
             }
-            None => place.0.path().join("jobs.db").display().to_string(),
+            None => dir.0.path().join("jobs.db").display().to_string(),
         };
         let store = || db.parse::<Store>().unwrap();
         let node = Mesh::builder("a").status_socket(None).store(store()).actor::<Wallet, Add>();
         let shop = Shop::serve(node.start().await.unwrap(), |it| it.redact_fields(["pin"]));
         let client = Client::connect(store()).await.unwrap();
-        Self { shop, client, place, db }
+        Self { shop, client, dir, db }
     }
 
     #[track_caller]
     fn cli(&self, status: i32, line: &str, says: &str) -> String {
-        let said = self.place.run(status, &format!("{line} --db '{}'", self.db));
+        let said = self.dir.run(status, &format!("{line} --db '{}'", self.db));
         assert!(said.contains(says), "{line}: no {says:?} in {said}");
         said
     }
@@ -136,7 +136,7 @@ async fn an_unreadable_state_is_reported_without_its_data_and_repaired() {
 }
 
 #[actix::test]
-async fn http_pages_actors_and_refuses_bad_changes() {
+async fn http_api_paginates_actors_and_rejects_invalid_changes() {
     let bank = Bank::open(Some("listed_actors")).await;
     let api = &bank.shop.api;
     for key in ["a", "b/1", "b/2", "b/3"] {
@@ -215,10 +215,10 @@ async fn a_running_turn_repeats_on_the_replaced_state() {
     let (bank, tenant) = (Bank::open(None).await, &Tenant::default_tenant());
     let (mesh, client) = (&bank.shop.mesh, &bank.client);
     let replace = async {
-        MEETING.wait().await;
+        TURN_BARRIER.wait().await;
         let wallet = Wallet { pin: 1, total: 10.0 };
         client.replace_actor(tenant, "slow", ActorVersion::NONE, &wallet).await.unwrap();
-        MEETING.wait().await;
+        TURN_BARRIER.wait().await;
     };
     assert_eq!(tokio::join!(bank.add("slow"), replace).0, 11.0);
 
@@ -243,13 +243,17 @@ async fn a_running_turn_repeats_on_the_replaced_state() {
 }
 
 #[actix::test]
-async fn a_halted_singleton_is_resumed_by_every_way() {
+async fn every_front_end_resumes_a_halted_singleton() {
     let bank = Bank::open(None).await;
     let api = &bank.shop.api;
     let halted = Holder { halted_until_ms: Some(1 << 50), ..Holder::default() };
     for name in ["cli", "client", "http", "mesh"] {
         let change = Some((Holder::key(name), 0, halted.encode(&State::default(), 1)));
-        bank.client.store().call(CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+        bank.client
+            .store()
+            .call(CommitSerialChunk { change, ..CommitSerialChunk::default() })
+            .await
+            .unwrap();
     }
     api.until("GET /overview", "/attention/3/actor", "mesh").await;
     assert_eq!(api.ok("GET /singletons").await["singletons"][2]["name"], "http");

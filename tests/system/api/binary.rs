@@ -85,7 +85,7 @@ async fn the_flags_set_roles_and_redaction_and_each_change_is_logged_once() {
 }
 
 #[actix::test]
-async fn a_local_client_views_and_its_text_cannot_forge_a_log_line() {
+async fn local_client_is_a_viewer_and_cannot_forge_log_lines() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), &format!("{NODE} --http-redact-all")).await;
     let (local, mut roles) = (Api::new(node.address, ""), Vec::new());
@@ -139,7 +139,7 @@ async fn waiting_requests_and_slow_bodies_leave_room_for_probes_and_pages() {
 }
 
 #[actix::test]
-async fn the_demo_serves_the_api_and_refuses_what_would_upset_its_verification() {
+async fn demo_api_rejects_changes_that_would_break_verification() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("file"), "text\n").unwrap();
     let args = "demo file --nodes=2 --work-ms=0 --page --http=127.0.0.1:0";
@@ -159,7 +159,7 @@ async fn the_demo_serves_the_api_and_refuses_what_would_upset_its_verification()
 }
 
 #[actix::test]
-async fn the_log_keeps_a_bulk_action_and_omits_a_job_that_was_encoded_twice() {
+async fn audit_log_records_bulk_action_and_omits_double_encoded_job() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
     let job = json!({ "handler": "pay", "arguments": "s3cret" }).to_string();
@@ -173,7 +173,7 @@ async fn the_log_keeps_a_bulk_action_and_omits_a_job_that_was_encoded_twice() {
 }
 
 #[actix::test]
-async fn the_log_has_each_change_of_an_actor_but_not_its_state() {
+async fn audit_log_records_actor_changes_without_the_state() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
     let body = json!({ "version": "0", "format": 3, "state": "s3cret" }).to_string();
@@ -187,7 +187,7 @@ async fn the_log_has_each_change_of_an_actor_but_not_its_state() {
 }
 
 #[actix::test]
-async fn stalled_requests_cannot_take_the_connections_of_probes() {
+async fn stalled_requests_do_not_block_health_probes() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
     // Each request stalls, because its body is never sent.
@@ -225,7 +225,7 @@ async fn an_interrupted_demo_waits_for_its_paused_queue() {
 }
 
 #[actix::test]
-async fn clients_that_disconnect_free_their_places() {
+async fn disconnected_clients_stop_counting_against_the_waiter_limit() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
     let job = api.enqueue(json!({ "handler": "later" })).await;

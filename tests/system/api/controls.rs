@@ -8,7 +8,7 @@ use super::client::{Api, column, text};
 use super::shop::Shop;
 
 #[actix::test]
-async fn the_mesh_is_controlled_and_finally_drained() {
+async fn api_controls_queues_limits_and_schedules_and_drains_a_node() {
     let shop = Shop::open().await;
     queues_limits_and_schedules(&shop.api).await;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshwork::prelude::*;
 use meshwork::sql::SignalStatement;
 use meshwork::{DurableActor, DurableContext, Handles, MeshBuilder, SendSignal, Signal};
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ pub(crate) fn node() -> MeshBuilder {
 }
 
 /// `execute` sends a signal in a transaction that ends with the given command.
-async fn check(place: Place, db: &str, store: Store, execute: impl Fn(SendSignal, &str)) {
+async fn check(dir: ShellDir, db: &str, store: Store, execute: impl Fn(SendSignal, &str)) {
     let shop =
         Shop::serve(node().store(store).start().await.unwrap(), |it| it.redact_fields(["pin"]));
     let api = &shop.api;
@@ -76,7 +76,7 @@ async fn check(place: Place, db: &str, store: Store, execute: impl Fn(SendSignal
     api.until(&detail, "/steps/0/awaits/0", "signal line").await;
     api.until(&detail, "/progress/note", "relaying").await;
     let cli = |status, words: &str, says| {
-        place.says(status, &format!("meshwork {words} --db '{db}'"), says);
+        dir.assert_prints(status, &format!("meshwork {words} --db '{db}'"), says);
     };
     cli(0, &format!("jobs {id}"), "began to wait for the signal `line`");
     cli(1, &format!("signal {id} line text"), "double quotes");
@@ -113,10 +113,10 @@ async fn check(place: Place, db: &str, store: Store, execute: impl Fn(SendSignal
 }
 
 #[actix::test]
-async fn signals_arrive_by_every_way_on_sqlite() {
-    let place = Place::new();
-    let path = place.0.path().join("jobs.db");
-    check(place, "jobs.db", Store::sqlite(&path), |signal, end| {
+async fn every_front_end_delivers_signals_on_sqlite() {
+    let dir = ShellDir::new();
+    let path = dir.0.path().join("jobs.db");
+    check(dir, "jobs.db", Store::sqlite(&path), |signal, end| {
         let (file, it) =
             (rusqlite::Connection::open(&path).unwrap(), SignalStatement::sqlite(signal).unwrap());
         file.execute_batch("BEGIN IMMEDIATE").unwrap();
@@ -127,10 +127,10 @@ async fn signals_arrive_by_every_way_on_sqlite() {
 }
 
 #[actix::test]
-async fn signals_arrive_by_every_way_on_postgres() {
+async fn every_front_end_delivers_signals_on_postgres() {
     SERVER.create("flows", None);
     let url = SERVER.url("flows");
-    check(Place::new(), &url, Store::postgres(&url).unwrap(), |signal, end| {
+    check(ShellDir::new(), &url, Store::postgres(&url).unwrap(), |signal, end| {
         let it = SignalStatement::postgres(signal, "meshwork").unwrap();
         SERVER.ask(
             "flows",

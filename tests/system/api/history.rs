@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::{self, SERVER};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ fn noisy<const IS_BLOCKING: bool>(job: Noisy<IS_BLOCKING>, cx: JobContext) -> Re
     }
 }
 
-async fn check(place: Place, db: &str, store: impl Fn() -> Store) {
+async fn check(dir: ShellDir, db: &str, store: impl Fn() -> Store) {
     meshwork_actors::jobs::attempt_log::AttemptLog::enable();
     let start = async |name| {
         let node =
@@ -50,7 +50,8 @@ async fn check(place: Place, db: &str, store: impl Fn() -> Store) {
         let node = node.job(async |job: Noisy<false>, cx: JobContext| noisy(job, cx));
         Shop::serve(node.start().await.unwrap(), |it| it.redact_fields(["pin"]))
     };
-    let cli = |words: &str, says| place.says(0, &format!("meshwork {words} --db '{db}'"), says);
+    let cli =
+        |words: &str, says| dir.assert_prints(0, &format!("meshwork {words} --db '{db}'"), says);
     let a = start("a").await;
     for (handler, field, max_attempts) in [("async", "plain", 2), ("blocking", "pin", 1)] {
         let job = json!({ "handler": handler, "arguments": { field: "s3cret" }, "queue": "q", "max_attempts": max_attempts });
@@ -117,21 +118,21 @@ async fn check(place: Place, db: &str, store: impl Fn() -> Store) {
 }
 
 #[actix::test]
-async fn attempts_are_recorded_and_their_figures_outlast_jobs_and_nodes_on_sqlite() {
-    let place = Place::new();
-    let path = place.0.path().join("jobs.db");
-    check(place, "jobs.db", || Store::sqlite(&path)).await;
+async fn attempt_history_outlives_jobs_and_nodes_on_sqlite() {
+    let dir = ShellDir::new();
+    let path = dir.0.path().join("jobs.db");
+    check(dir, "jobs.db", || Store::sqlite(&path)).await;
 }
 
 #[actix::test]
-async fn attempts_are_recorded_and_their_figures_outlast_jobs_and_nodes_on_postgres() {
+async fn attempt_history_outlives_jobs_and_nodes_on_postgres() {
     SERVER.create("history", None);
     let url = SERVER.url("history");
-    check(Place::new(), &url, || Store::postgres(&url).unwrap()).await;
+    check(ShellDir::new(), &url, || Store::postgres(&url).unwrap()).await;
 }
 
 #[actix::test]
-async fn attempts_that_end_with_their_node_are_charted_as_failures() {
+async fn attempts_interrupted_by_node_loss_are_charted_as_failures() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let (store, _arbiter) = stores::start_sqlite(&path, &meshwork::SqliteOptions::default());

@@ -6,7 +6,7 @@ use super::client::NO_JOB;
 use super::shop::Shop;
 
 #[actix::test]
-async fn a_bad_parameter_is_named() {
+async fn error_names_the_invalid_query_parameter() {
     let shop = Shop::open().await;
     for (request, field) in [
         ("GET /jobs?tennant=a", "tennant"),
@@ -36,7 +36,7 @@ async fn a_bad_parameter_is_named() {
 }
 
 #[actix::test]
-async fn a_bad_field_of_a_body_is_named() {
+async fn error_names_the_invalid_body_field() {
     let shop = Shop::open().await;
     let many = json!(vec![NO_JOB; 1_001]);
     let job = |members: &str| ("POST /jobs", format!("{{\n \"handler\": \"echo\",\n {members}}}"));
@@ -101,7 +101,7 @@ async fn bodies_are_bounded() {
 }
 
 #[actix::test]
-async fn statuses_may_be_joined_or_repeated() {
+async fn status_filter_accepts_comma_separated_and_repeated_values() {
     let shop = Shop::open().await;
     shop.api.enqueue(json!({ "handler": "later" })).await;
     shop.api.enqueue(json!({ "handler": "later", "delay": "1h" })).await;

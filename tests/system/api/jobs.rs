@@ -17,7 +17,7 @@ async fn jobs_are_enqueued_found_and_changed_on_sqlite() {
 }
 
 #[actix::test]
-async fn the_same_holds_on_postgres() {
+async fn jobs_are_enqueued_found_and_changed_on_postgres() {
     let server = Server::start(false);
     let shop = Shop::start(Some(Store::postgres(&server.url("postgres")).unwrap()), |it| it).await;
     queues_limits_and_schedules(&shop.api).await;
@@ -136,7 +136,7 @@ async fn change_single_jobs(api: &Api) {
 }
 
 #[actix::test]
-async fn closing_the_dashboard_answers_those_who_wait() {
+async fn closing_the_dashboard_completes_waiting_requests() {
     let shop = Shop::open().await;
     let close = async {
         shop.api.until("GET /jobs/count", "/count", 1).await;

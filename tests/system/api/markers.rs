@@ -21,7 +21,7 @@ const MARK: &str = "zqxmark";
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The locations of the markers that are not in [`FAULTS`].
-const PLACES: [&str; 17] = [
+const LOCATIONS: [&str; 17] = [
     "output",
     "arguments",
     "metadata",
@@ -57,12 +57,12 @@ const FAULTS: [&str; 12] = [
     "syntax",
 ];
 
-fn marker(place: &str) -> String {
-    format!("{MARK}_{place}")
+fn marker(location: &str) -> String {
+    format!("{MARK}_{location}")
 }
 
-fn secret(place: &str) -> Value {
-    json!({ "card": marker(place) })
+fn secret(location: &str) -> Value {
+    json!({ "card": marker(location) })
 }
 
 macro_rules! job {
@@ -120,8 +120,8 @@ impl<'de> Deserialize<'de> for Unreadable {
     }
 }
 
-fn stderr(place: &str) -> String {
-    format!("exit status: 65: {}", marker(place))
+fn stderr(location: &str) -> String {
+    format!("exit status: 65: {}", marker(location))
 }
 
 fn log() {
@@ -227,13 +227,13 @@ async fn start(store: Store) -> Mesh {
 }
 
 async fn plant(Shop { api, mesh, .. }: &Shop) {
-    let shows = async |request: &str, place: &str| {
-        let what = format!("{request} shows the marker `{place}`");
-        eventually(&what, async || api.ok(request).await.to_string().contains(&marker(place)))
+    let shows = async |request: &str, location: &str| {
+        let what = format!("{request} shows the marker `{location}`");
+        eventually(&what, async || api.ok(request).await.to_string().contains(&marker(location)))
             .await;
     };
-    let pay = async |job: &str, place: &str| {
-        let signal = json!({ "job": job, "signal": "paid", "payload": secret(place) });
+    let pay = async |job: &str, location: &str| {
+        let signal = json!({ "job": job, "signal": "paid", "payload": secret(location) });
         api.expect(200, "POST /signals", &signal.to_string()).await;
     };
     api.run(json!({ "handler": "echo", "arguments": secret("arguments"), "metadata": secret("metadata") })).await;
@@ -326,8 +326,8 @@ async fn check(store: Store) {
     let finished =
         [open.api.find("status=succeeded").await, open.api.find("status=dead").await].concat();
     let shown = read_all(&open.api, &jobs, &finished).await.concat();
-    for place in PLACES.into_iter().chain(FAULTS) {
-        assert!(shown.contains(&marker(place)), "the marker `{place}` was not planted");
+    for location in LOCATIONS.into_iter().chain(FAULTS) {
+        assert!(shown.contains(&marker(location)), "the marker `{location}` was not planted");
     }
     assert!(matches(&open.api).await.contains(&format!("error={MARK}")));
 

@@ -8,8 +8,8 @@ use meshwork::prelude::*;
 use meshwork::sql::{PostgresStatement, SqliteStatement};
 use meshwork::{Client, JobId, JobQuery, parse_duration};
 use meshwork_actors::request::json::{JobJson, read_jobs};
-use meshwork_protocol::options::{JobOption, Kind, OPTIONS};
-use meshwork_test_support::cli::place::Place;
+use meshwork_protocol::options::{JobOption, OPTIONS, OptionKind};
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde_json::{Map, Value, json};
 
@@ -104,9 +104,9 @@ fn flags(options: &Options) -> String {
     let flag = |(option, value): (&JobOption, &Value)| {
         let name = option.name.replace('_', "-");
         match option.kind {
-            Kind::Switch => format!(" --{name}"),
-            Kind::Map => format!(" --{name} '{value}'"),
-            Kind::Jobs => format!(" --{name} {}", value[0]),
+            OptionKind::Switch => format!(" --{name}"),
+            OptionKind::Map => format!(" --{name} '{value}'"),
+            OptionKind::Jobs => format!(" --{name} {}", value[0]),
             _ => format!(" --{name} {value}"),
         }
     };
@@ -116,17 +116,21 @@ fn flags(options: &Options) -> String {
 /// Returns a value as a PostgreSQL literal, of the type that its parameter and its column have.
 fn literal(option: &JobOption, value: &Value) -> String {
     match option.kind {
-        Kind::Duration if option.sql.ends_with("_ms") => duration(value).as_millis().to_string(),
-        Kind::Duration => format!("'{} ms'", duration(value).as_millis()),
-        Kind::Integer { .. } | Kind::Switch => value.to_string(),
-        Kind::Jobs => format!("'{{{}}}'", text(&value[0])),
-        Kind::Map => format!("'{value}'"),
-        Kind::Id | Kind::Name | Kind::Text | Kind::Time => format!("'{}'", text(value)),
+        OptionKind::Duration if option.sql.ends_with("_ms") => {
+            duration(value).as_millis().to_string()
+        }
+        OptionKind::Duration => format!("'{} ms'", duration(value).as_millis()),
+        OptionKind::Integer { .. } | OptionKind::Switch => value.to_string(),
+        OptionKind::Jobs => format!("'{{{}}}'", text(&value[0])),
+        OptionKind::Map => format!("'{value}'"),
+        OptionKind::Id | OptionKind::Name | OptionKind::Text | OptionKind::Time => {
+            format!("'{}'", text(value))
+        }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum FrontEnd {
     Mesh,
     Client,
     Json,
@@ -141,17 +145,17 @@ enum Way {
     SqlParameters,
 }
 
-const COMMON_WAYS: [Way; 10] = [
-    Way::Mesh,
-    Way::Client,
-    Way::Json,
-    Way::Flags,
-    Way::JsonFile,
-    Way::CsvFile,
-    Way::Schedule,
-    Way::Http,
-    Way::Statement,
-    Way::SqlJson,
+const COMMON_FRONT_ENDS: [FrontEnd; 10] = [
+    FrontEnd::Mesh,
+    FrontEnd::Client,
+    FrontEnd::Json,
+    FrontEnd::Flags,
+    FrontEnd::JsonFile,
+    FrontEnd::CsvFile,
+    FrontEnd::Schedule,
+    FrontEnd::Http,
+    FrontEnd::Statement,
+    FrontEnd::SqlJson,
 ];
 
 enum Database {
@@ -162,26 +166,31 @@ enum Database {
 struct Site {
     shop: Shop,
     client: Client,
-    place: Place,
+    dir: ShellDir,
     /// The value of `--db`.
     db: String,
     database: Database,
 }
 
 impl Site {
-    async fn check(place: Place, db: String, database: impl FnOnce() -> Database, ways: &[Way]) {
+    async fn check(
+        dir: ShellDir,
+        db: String,
+        database: impl FnOnce() -> Database,
+        ways: &[FrontEnd],
+    ) {
         let store: Store = db.parse().unwrap();
         let shop = Shop::start(Some(store.clone()), |access| access).await;
         let client = Client::connect(store).await.unwrap();
-        let site = Self { shop, client, place, db, database: database() };
+        let site = Self { shop, client, dir, db, database: database() };
         let first = Enqueue::new(&Echo(json!(0))).run_after(Duration::from_secs(3_600));
         let first = site.client.enqueue(first).await.unwrap().id();
         for &way in ways {
             for mut options in examples(&format!("{way:?}"), first) {
                 for option in OPTIONS {
                     let is_offered = match way {
-                        Way::CsvFile => !option.identifies_job,
-                        Way::Schedule => option.suits_schedule,
+                        FrontEnd::CsvFile => !option.identifies_job,
+                        FrontEnd::Schedule => option.suits_schedule,
                         _ => true,
                     };
                     options.retain(|name, _| is_offered || name != option.name);
@@ -193,49 +202,49 @@ impl Site {
     }
 
     fn run(&self, words: &str) -> String {
-        self.place.run(0, &format!("meshwork {words} --db '{}'", self.db))
+        self.dir.run(0, &format!("meshwork {words} --db '{}'", self.db))
     }
 
-    async fn send(&self, way: Way, options: &Options) {
+    async fn send(&self, way: FrontEnd, options: &Options) {
         let (mesh, job) = (&self.shop.mesh, object(options));
-        let write = |name, text| std::fs::write(self.place.0.path().join(name), text).unwrap();
+        let write = |name, text| std::fs::write(self.dir.0.path().join(name), text).unwrap();
         match (way, &self.database) {
-            (Way::Mesh, _) => drop(mesh.enqueue(built(options)).await.unwrap()),
-            (Way::Client, _) => drop(self.client.enqueue(built(options)).await.unwrap()),
-            (Way::Json, _) => {
+            (FrontEnd::Mesh, _) => drop(mesh.enqueue(built(options)).await.unwrap()),
+            (FrontEnd::Client, _) => drop(self.client.enqueue(built(options)).await.unwrap()),
+            (FrontEnd::Json, _) => {
                 let job = read_jobs(job.as_bytes()).unwrap().remove(0);
                 self.client.enqueue_untyped(job).await.unwrap();
             }
-            (Way::Flags, _) => drop(self.run(&format!("enqueue echo 7{}", flags(options)))),
-            (Way::JsonFile, _) => {
+            (FrontEnd::Flags, _) => drop(self.run(&format!("enqueue echo 7{}", flags(options)))),
+            (FrontEnd::JsonFile, _) => {
                 write("jobs.json", job.as_str());
                 self.run("enqueue --from jobs.json");
             }
-            (Way::CsvFile, _) => {
+            (FrontEnd::CsvFile, _) => {
                 write("jobs.csv", "name,city\nAda,London\n");
                 self.run(&format!("enqueue echo --from jobs.csv{}", flags(options)));
             }
-            (Way::Schedule, _) => {
+            (FrontEnd::Schedule, _) => {
                 self.run(&format!("schedules add rare '0 0 29 2 *' echo 7{}", flags(options)));
                 mesh.trigger_schedule("rare").await.unwrap();
             }
-            (Way::Http, _) => drop(self.shop.api.expect(201, "POST /jobs", &job).await),
-            (Way::Statement, Database::Sqlite(file)) => {
+            (FrontEnd::Http, _) => drop(self.shop.api.expect(201, "POST /jobs", &job).await),
+            (FrontEnd::Statement, Database::Sqlite(file)) => {
                 let statement = SqliteStatement::new(built(options)).unwrap();
                 file.execute(statement.sql(), [statement.parameter()]).unwrap();
             }
-            (Way::Statement, Database::Postgres(name)) => {
+            (FrontEnd::Statement, Database::Postgres(name)) => {
                 let statement = PostgresStatement::new(built(options)).unwrap();
                 let parameter = format!("'{}'", statement.parameter());
                 SERVER.ask(name, &statement.sql().replace("$1", &parameter));
             }
-            (Way::SqlJson | Way::SqlParameters, Database::Sqlite(file)) => {
+            (FrontEnd::SqlJson | FrontEnd::SqlParameters, Database::Sqlite(file)) => {
                 file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job]).unwrap();
             }
-            (Way::SqlJson, Database::Postgres(name)) => {
+            (FrontEnd::SqlJson, Database::Postgres(name)) => {
                 SERVER.ask(name, &format!("SELECT meshwork.enqueue_json('{job}'::text)"));
             }
-            (Way::SqlParameters, Database::Postgres(name)) => {
+            (FrontEnd::SqlParameters, Database::Postgres(name)) => {
                 let named: String = rows(options)
                     .map(|(option, value)| {
                         format!(", {} => {}", option.sql, literal(option, value))
@@ -248,7 +257,7 @@ impl Site {
 
     /// Finds the job by the tenant in `expected`, and asserts that every read interface returns
     /// these options.
-    async fn compare(&self, way: Way, mut expected: Options) {
+    async fn compare(&self, way: FrontEnd, mut expected: Options) {
         let (mesh, api, tenant) = (&self.shop.mesh, &self.shop.api, text(&expected["tenant"]));
         let mut query = JobQuery::default();
         query.tenant = Some(tenant.parse().unwrap());
@@ -261,7 +270,7 @@ impl Site {
         let found = found.unwrap();
         let id = found.id;
         expected.entry("id").or_insert(json!(id));
-        if let (Way::Schedule, Some(tick)) = (way, json!(found.options).get("at")) {
+        if let (FrontEnd::Schedule, Some(tick)) = (way, json!(found.options).get("at")) {
             expected.insert("at".into(), tick.clone());
         }
         let after = expected.get("after").cloned().unwrap_or(json!([]));
@@ -285,7 +294,7 @@ impl Site {
         for job in [&line, &shown, &old_list["jobs"][0], &listed["jobs"][0]] {
             assert_eq!(job["queue"], "mail", "{job}");
             // A schedule's job has no delay, so its status changes.
-            assert!(matches!(way, Way::Schedule) || job["status"] == "scheduled", "{job}");
+            assert!(matches!(way, FrontEnd::Schedule) || job["status"] == "scheduled", "{job}");
         }
         for (way_out, options) in [
             ("Mesh::search", json!(found.options)),
@@ -343,32 +352,33 @@ impl Site {
 }
 
 #[actix::test]
-async fn every_option_goes_in_and_comes_out_on_sqlite() {
-    let place = Place::new();
-    let path = place.0.path().join("jobs.db");
+async fn every_option_round_trips_on_sqlite() {
+    let dir = ShellDir::new();
+    let path = dir.0.path().join("jobs.db");
     let database = || Database::Sqlite(rusqlite::Connection::open(&path).unwrap());
-    Site::check(place, path.display().to_string(), database, &COMMON_WAYS).await;
+    Site::check(dir, path.display().to_string(), database, &COMMON_FRONT_ENDS).await;
 }
 
 #[actix::test]
-async fn every_option_goes_in_and_comes_out_on_postgres() {
+async fn every_option_round_trips_on_postgres() {
     SERVER.create("options", None);
-    let ways = [&COMMON_WAYS[..], &[Way::SqlParameters]].concat();
-    Site::check(Place::new(), SERVER.url("options"), || Database::Postgres("options"), &ways).await;
+    let ways = [&COMMON_FRONT_ENDS[..], &[FrontEnd::SqlParameters]].concat();
+    Site::check(ShellDir::new(), SERVER.url("options"), || Database::Postgres("options"), &ways)
+        .await;
 }
 
 #[actix::test]
 async fn a_job_with_unreadable_options_stays_in_the_listing() {
-    let place = Place::new();
+    let dir = ShellDir::new();
     let database = "unreadable_options";
     SERVER.create(database, None);
     for db in [SERVER.url(database), "jobs.db".into()] {
-        let run = |words: &str| place.run(0, &format!("meshwork {words} --db '{db}'"));
+        let run = |words: &str| dir.run(0, &format!("meshwork {words} --db '{db}'"));
         run("migrate");
         let ids = [run("enqueue a 1"), run("enqueue a 2")];
         let damage = "jobs SET origin = '' WHERE arguments = '1'";
         if db == "jobs.db" {
-            let file = rusqlite::Connection::open(place.0.path().join(&db)).unwrap();
+            let file = rusqlite::Connection::open(dir.0.path().join(&db)).unwrap();
             assert_eq!(file.execute(&format!("UPDATE {damage}"), []), Ok(1));
         } else {
             SERVER.ask(database, &format!("UPDATE meshwork.{damage}"));

@@ -64,12 +64,12 @@ async fn fields_are_hidden_at_any_depth() {
 }
 
 #[actix::test]
-async fn everything_is_hidden() {
+async fn redact_all_hides_arguments_results_and_steps() {
     assert_eq!(parts(&nothing_leaks(Access::redact_all).await), ["[redacted]"; 3]);
 }
 
 #[actix::test]
-async fn a_closure_is_given_the_handler_and_the_part() {
+async fn redaction_closure_receives_handler_and_job_part() {
     let rule = |handler: &str, part: JobPart, value: &mut Value| {
         if handler == "echo" {
             *value = format!("{part:?}").into();
@@ -80,7 +80,7 @@ async fn a_closure_is_given_the_handler_and_the_part() {
 }
 
 #[actix::test]
-async fn a_decoding_error_neither_shows_nor_matches_the_value_that_it_quotes() {
+async fn value_quoted_in_decoding_error_is_hidden_and_not_searchable() {
     const HIDDEN: &str = "failed to decode the arguments: [redacted]";
     let server = Server::start(false);
     for store in [None, Some(Store::postgres(&server.url("postgres")).unwrap())] {

@@ -6,9 +6,9 @@ use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork_protocol::job::Disposition;
 use meshwork_protocol::store::limits::HALT_DELAY;
-use meshwork_protocol::store::mailbox::Tie;
-use meshwork_protocol::store::{Ended, SaveStep, StepValue};
-use meshwork_test_support::cli::place::Place;
+use meshwork_protocol::store::mailbox::ChildKind;
+use meshwork_protocol::store::{FinishedAttempt, SaveStep, StepValue};
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::{
     SERVER, ask, claim, claimed, finish, id, insert, register, spec, start, unclaimed,
 };
@@ -29,7 +29,7 @@ async fn store_flows(client: &Client) {
         for name in ["order", "quote", "charge"] {
             let mut step = SaveStep::new(claim, name, StepValue::Result("1".into()));
             if (n, name) == (12, "order") {
-                (step.tie, step.jobs) = (Tie::Undo, vec![unclaimed(spec(99), "gone")]);
+                (step.child_kind, step.jobs) = (ChildKind::Undo, vec![unclaimed(spec(99), "gone")]);
             }
             ask(store, SaveStep { version: Some(n as u32), ..step }).await.unwrap();
         }
@@ -39,21 +39,21 @@ async fn store_flows(client: &Client) {
             14 => Disposition::Succeeded("1".into()),
             _ => Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() },
         };
-        finish(store, vec![Ended { claim, disposition }]).await;
+        finish(store, vec![FinishedAttempt { claim, disposition }]).await;
     }
 }
 
-async fn check(place: &Place, db: &str) {
+async fn check(dir: &ShellDir, db: &str) {
     let client = Client::connect(db.parse().unwrap()).await.unwrap();
     store_flows(&client).await;
-    let mut node = place.node(&format!("--queues other --db '{db}'"));
-    place.says(0, "meshwork status a", "halted flows: digest (12)\nFix the cause");
+    let mut node = dir.node(&format!("--queues other --db '{db}'"));
+    dir.assert_prints(0, "meshwork status a", "halted flows: digest (12)\nFix the cause");
     node.terminate();
     node.wait();
     let mesh = super::flows::node().store(db.parse().unwrap()).start().await.unwrap();
     let Shop { api, mesh, .. } = &Shop::serve(mesh, |access| access);
     let cli = |status, words: &str, says| {
-        place.says(status, &format!("meshwork {words} --db '{db}'"), says);
+        dir.assert_prints(status, &format!("meshwork {words} --db '{db}'"), says);
     };
 
     api.until("GET /overview", "/totals/halted", 12).await;
@@ -138,34 +138,34 @@ async fn check(place: &Place, db: &str) {
 
 #[actix::test]
 async fn flows_are_resumed_and_rewound_on_sqlite() {
-    let place = Place::new();
-    check(&place, place.0.path().join("jobs.db").to_str().unwrap()).await;
+    let dir = ShellDir::new();
+    check(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
 #[actix::test]
 async fn flows_are_resumed_and_rewound_on_postgres() {
     SERVER.create("repairs", None);
-    check(&Place::new(), &SERVER.url("repairs")).await;
+    check(&ShellDir::new(), &SERVER.url("repairs")).await;
 }
 
 #[actix::test]
-async fn every_action_on_a_duplicate_from_the_inbox_reaches_the_holder() {
-    let place = Place::new();
-    let mesh = super::flows::node().store(Store::sqlite(place.0.path().join("meshwork.db")));
+async fn actions_on_inbox_duplicate_apply_to_the_unique_key_holder() {
+    let dir = ShellDir::new();
+    let mesh = super::flows::node().store(Store::sqlite(dir.0.path().join("meshwork.db")));
     let Shop { api, .. } = &Shop::serve(mesh.start().await.unwrap(), |access| access);
     let job = |n| json!({ "id": id(n), "handler": "relay", "arguments": 1, "unique": "k" });
     let detail = format!("GET /jobs/{}", api.enqueue(job(1)).await);
     api.until(&detail, "/status", "scheduled").await;
     api.ok("POST /queues/default/pause").await;
-    let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
+    let file = rusqlite::Connection::open(dir.0.path().join("meshwork.db")).unwrap();
     file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job(2).to_string()]).unwrap();
     api.ok(&format!("GET /jobs/{}", id(2))).await;
 
-    place.says(1, &format!("meshwork retry --now {}", id(2)), "waits for the signal");
-    let said = place.run(1, &format!("meshwork cancel {} {}", id(2), id(3)));
+    dir.assert_prints(1, &format!("meshwork retry --now {}", id(2)), "waits for the signal");
+    let said = dir.run(1, &format!("meshwork cancel {} {}", id(2), id(3)));
     assert_eq!(said, format!("cancelled: 1\n{} was not found\n", id(3)));
-    place.run(0, &format!("meshwork retry {}", id(2)));
-    place.run(0, &format!("meshwork retry {} {} --from 'get 0'", id(1), id(2)));
+    dir.run(0, &format!("meshwork retry {}", id(2)));
+    dir.run(0, &format!("meshwork retry {} {} --from 'get 0'", id(1), id(2)));
     assert_eq!(api.ok(&detail).await["run"], 2);
 }
 

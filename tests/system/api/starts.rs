@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{Client, JobId, SendSignal, SignalError};
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde_json::json;
 
@@ -20,14 +20,14 @@ fn relay(signals: usize) -> Enqueue<Relay> {
     Enqueue::new(&Relay(signals)).tenant("acme").unique("k")
 }
 
-async fn check(place: &Place, db: &str) {
+async fn check(dir: &ShellDir, db: &str) {
     let options = JobOptions::default().max_attempts(17);
     let node = node().job_with(echo, options);
     let mesh = node.store(db.parse().unwrap()).start().await.unwrap();
     let Shop { api, mesh, .. } = &Shop::serve(mesh, |access| access);
     let client = Client::connect(db.parse().unwrap()).await.unwrap();
     let cli = |status, words: &str, says: &str| {
-        place.says(status, &format!("meshwork {words} --db '{db}'"), says);
+        dir.assert_prints(status, &format!("meshwork {words} --db '{db}'"), says);
     };
 
     for (signal, job) in [
@@ -87,12 +87,12 @@ async fn check(place: &Place, db: &str) {
 
 #[actix::test]
 async fn a_signal_starts_one_flow_on_sqlite() {
-    let place = Place::new();
-    check(&place, place.0.path().join("jobs.db").to_str().unwrap()).await;
+    let dir = ShellDir::new();
+    check(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
 #[actix::test]
 async fn a_signal_starts_one_flow_on_postgres() {
     SERVER.create("starts", None);
-    check(&Place::new(), &SERVER.url("starts")).await;
+    check(&ShellDir::new(), &SERVER.url("starts")).await;
 }

@@ -36,7 +36,7 @@ async fn readers_and_producers_have_separate_limits() {
 }
 
 #[actix::test]
-async fn a_client_that_reconnects_after_the_outcome_is_stopped() {
+async fn reconnecting_after_the_outcome_ends_the_event_stream() {
     let shop = Shop::open().await;
     for arguments in [json!(1), json!({ "error": "no" })] {
         let job = shop.api.run(json!({ "handler": "echo", "arguments": arguments })).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -53,14 +53,14 @@ async fn order(Order(parts): Order, cx: JobContext) -> Result<(), JobError> {
 
 /// A flow that fails in the way that its argument names.
 #[derive(Serialize, Deserialize)]
-struct Parcel(String);
+struct Shipment(String);
 
-impl Job for Parcel {
+impl Job for Shipment {
     const NAME: &'static str = "parcel";
     type Output = ();
 }
 
-async fn parcel(Parcel(way): Parcel, cx: JobContext) -> Result<(), JobError> {
+async fn shipment(Shipment(way): Shipment, cx: JobContext) -> Result<(), JobError> {
     let way = way.as_str();
     if way == "parent" {
         cx.start_children("orders", [Enqueue::new(&Order(0))]).await?;
@@ -111,7 +111,8 @@ async fn check_stops(api: &Api) {
 }
 
 async fn serve(store: Store) -> Shop {
-    let node = Mesh::builder("a").status_socket(None).store(store).job(order).job(part).job(parcel);
+    let node =
+        Mesh::builder("a").status_socket(None).store(store).job(order).job(part).job(shipment);
     Shop::serve(node.start().await.unwrap(), |access| access.redact_fields(["pin"]))
 }
 
@@ -221,12 +222,12 @@ async fn check_search(api: &Api) {
     }
 }
 
-async fn check_database(place: &Place, db: &str) {
+async fn check_database(dir: &ShellDir, db: &str) {
     let shop = serve(db.parse().unwrap()).await;
     let id = check_trace(&shop.api).await;
     check_search(&shop.api).await;
     check_stops(&shop.api).await;
-    let tree = place.run(0, &format!("meshwork jobs {id} --db '{db}'"));
+    let tree = dir.run(0, &format!("meshwork jobs {id} --db '{db}'"));
     for line in [
         "├─ children parts: 1 dead, 21 succeeded",
         "│  ├─ child #7: dead, out of stock",
@@ -236,7 +237,7 @@ async fn check_database(place: &Place, db: &str) {
         assert!(tree.contains(line), "{tree}");
     }
     let flags = "--unique 2 --metadata shop=c --waits-for 'signal line'";
-    place.says(0, &format!("meshwork jobs {flags} --db '{db}'"), "the signal `line`");
+    dir.assert_prints(0, &format!("meshwork jobs {flags} --db '{db}'"), "the signal `line`");
 }
 
 #[actix::test]
@@ -249,12 +250,12 @@ async fn flows_are_traced_and_found_in_memory() {
 
 #[actix::test]
 async fn flows_are_traced_and_found_on_sqlite() {
-    let place = Place::new();
-    check_database(&place, place.0.path().join("jobs.db").to_str().unwrap()).await;
+    let dir = ShellDir::new();
+    check_database(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
 #[actix::test]
 async fn flows_are_traced_and_found_on_postgres() {
     SERVER.create("traces", None);
-    check_database(&Place::new(), &SERVER.url("traces")).await;
+    check_database(&ShellDir::new(), &SERVER.url("traces")).await;
 }

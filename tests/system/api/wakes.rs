@@ -7,7 +7,7 @@ use std::time::Duration;
 use meshwork::prelude::*;
 use meshwork::{Client, JobState};
 use meshwork_protocol::limits::FAST_POLL_WINDOW;
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::{SERVER, Subject};
 use meshwork_test_support::wait::eventually;
 use serde_json::json;
@@ -56,7 +56,7 @@ impl FrontEnd<'_> {
             }
             (Self::Http(shop), _) => drop(shop.api.ok(&request).await),
             (Self::Cli(db), _) => {
-                drop(Place::new().run(0, &format!("meshwork {command} --db '{db}'")));
+                drop(ShellDir::new().run(0, &format!("meshwork {command} --db '{db}'")));
             }
         }
     }

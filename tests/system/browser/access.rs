@@ -63,7 +63,7 @@ async fn read_token_opens_a_linked_job_with_redacted_arguments() {
     tab.view("jobs").await;
     tab.lists(1).await;
     assert_eq!(tab.value("all('#filter [name=arguments]').length").await, 0);
-    assert!(tab.complaints().iter().all(|it| it.contains("401")));
+    assert!(tab.errors().iter().all(|it| it.contains("401")));
     tab.close().await;
 }
 
@@ -90,6 +90,6 @@ async fn application_login_replaces_the_token_form() {
     // The login expires.
     tab.value("document.cookie = 'user=nobody'").await;
     tab.until("$('#locked') && !$('#queues')").await;
-    assert!(tab.complaints().iter().all(|it| it.contains("401")));
+    assert!(tab.errors().iter().all(|it| it.contains("401")));
     tab.close().await;
 }

@@ -4,7 +4,7 @@ use meshwork::durable_actors::ActorVersion;
 use meshwork::prelude::*;
 use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::store::turns::{CommitTurn, State};
+use meshwork_protocol::store::turns::{CommitSerialChunk, State};
 use serde::{Deserialize, Serialize};
 
 use super::shop::{LATER, node, open};
@@ -92,7 +92,7 @@ async fn an_unreadable_actor_is_found_and_repaired() {
     tab.shows("dialog [role=alert]", "nothing was written").await;
     tab.key("Escape").await;
     tab.until("!$('dialog')").await;
-    assert!(tab.complaints().iter().all(|it| it.contains("409")));
+    assert!(tab.errors().iter().all(|it| it.contains("409")));
 
     edit("true").await;
     tab.confirm("Replace the state").await;
@@ -134,7 +134,11 @@ async fn a_halted_singleton_is_resumed_and_shows_its_restart() {
         Holder { token: 1, restarts: 2, halted_until_ms: Some(1 << 42), ..Holder::default() };
     let change = Some((Holder::key("feed"), 0, halted.encode(&State::default(), 1)));
     let client = Client::connect(store()).await.unwrap();
-    client.store().call(CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+    client
+        .store()
+        .call(CommitSerialChunk { change, ..CommitSerialChunk::default() })
+        .await
+        .unwrap();
     let mesh = node("b")
         .status_socket(None)
         .store(store())

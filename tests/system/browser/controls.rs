@@ -27,10 +27,10 @@ async fn limits_are_added_edited_and_removed() {
     tab.until("$('dialog [name=concurrency]')?.value == 3").await;
     tab.value("$('dialog [name=unit]').value = 3600000, $('dialog [name=per_ms]').value = 25")
         .await;
-    assert_eq!(tab.complaints(), [""; 0]);
+    assert_eq!(tab.errors(), [""; 0]);
     tab.write("dialog [name=rate]", "600").await;
     tab.until("$('dialog [role=alert]')").await;
-    assert!(tab.complaints().iter().all(|it| it.contains("400")));
+    assert!(tab.errors().iter().all(|it| it.contains("400")));
     tab.value("$('dialog [name=per_ms]').value = 1").await;
     tab.confirm("Limit of queue mail/*").await;
     tab.shows("#limit-list", "600 per hour").await;

@@ -7,7 +7,7 @@ use meshwork_test_support::web::crowd;
 use super::tab::Tab;
 
 #[actix::test]
-async fn a_crowd_is_animated_unless_the_reader_wants_no_motion() {
+async fn large_mesh_is_animated_unless_reduced_motion_is_preferred() {
     const TIMES: &str = "(await import('./map.js')).frameTimes";
     let (tab, page) = (Tab::new().await, crowd::serve().await);
     tab.prefers("reduced-motion", "reduce").await;

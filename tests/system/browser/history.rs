@@ -3,8 +3,8 @@
 use meshwork::prelude::*;
 use meshwork::{Client, JobState};
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_actors::store::rollups::Writer;
-use meshwork_protocol::history::{Figures, Rollup, Table};
+use meshwork_actors::store::rollups::RollupWriter;
+use meshwork_protocol::history::{Figures, HandlerTable, Rollup};
 use serde::{Deserialize, Serialize};
 
 use super::shop::{charge, failing, node, open, until_stored};
@@ -20,7 +20,7 @@ impl Job for Mail {
 /// Adds three failures at `at_ms` to the history. This fixes the position of the peak, because a
 /// node may record a failure near a minute boundary in either minute.
 async fn record_a_spike(store: Store, at_ms: u64) {
-    let (mut figures, mut writer) = (Table::<Figures>::default(), Writer::default());
+    let (mut figures, mut writer) = (HandlerTable::<Figures>::default(), RollupWriter::default());
     figures.update("charge", "default", |it| it.interrupted = 3);
     let mut addition = Rollup::of_node(&"a".parse().unwrap(), figures);
     addition.at_ms = at_ms;

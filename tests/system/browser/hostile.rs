@@ -24,7 +24,7 @@ async fn hostile(Hostile(text): Hostile, cx: JobContext) -> Result<(), JobError>
 }
 
 #[actix::test]
-async fn hostile_text_stays_text_and_on_the_screen() {
+async fn hostile_text_is_escaped_and_fits_the_screen() {
     let mesh = Mesh::builder(NAME).job(hostile).start().await.unwrap();
     let job = || {
         let job = Enqueue::new(&Hostile(NAME.repeat(8)));

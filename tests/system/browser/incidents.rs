@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshwork::JobState;
 use meshwork::prelude::*;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_actors::store::rollups::Writer;
-use meshwork_protocol::history::{Figures, Mark, MarkKind, Rollup, Table};
+use meshwork_actors::store::rollups::RollupWriter;
+use meshwork_protocol::history::{Figures, HandlerTable, Mark, MarkKind, Rollup};
 use meshwork_test_support::stores::start_sqlite;
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::{is_unlinked, unless_unlinked};
@@ -96,7 +96,7 @@ async fn dead_jobs_of_one_customer_are_found_and_retried() {
 }
 
 #[actix::test]
-async fn queue_that_fails_on_every_node_leads_to_its_errors() {
+async fn failing_queue_alert_links_to_its_errors() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
     let (tab, _page) = open(&web).await;
@@ -166,11 +166,11 @@ async fn figures_are_dimmed_while_the_store_is_down() {
 async fn record_a_slowdown(folder: &tempfile::TempDir, onset_ms: u64) {
     let (store, _arbiter) =
         start_sqlite(&folder.path().join("jobs.db"), &meshwork::SqliteOptions::default());
-    let (mut writer, mut rng) = (Writer::default(), fastrand::Rng::with_seed(1));
+    let (mut writer, mut rng) = (RollupWriter::default(), fastrand::Rng::with_seed(1));
     for at_ms in (onset_ms - 18_000_000..unix_ms()).step_by(600_000) {
         for node in ["web", "worker"] {
             let (mut queues, is_slow) =
-                (Table::<Figures>::default(), at_ms >= onset_ms && node == "worker");
+                (HandlerTable::<Figures>::default(), at_ms >= onset_ms && node == "worker");
             let due = at_ms.saturating_sub(onset_ms) / 2_000;
             for (handler, run_ms) in [("mail", 30), ("charge", if is_slow { 2_000 } else { 200 })] {
                 queues.update(handler, "default", |it| {
@@ -197,7 +197,7 @@ async fn record_a_slowdown(folder: &tempfile::TempDir, onset_ms: u64) {
 }
 
 #[actix::test]
-async fn slow_handler_is_traced_to_its_node_and_its_beginning() {
+async fn slowdown_is_traced_to_its_node_and_start_time() {
     let folder = tempfile::tempdir().unwrap();
     record_a_slowdown(&folder, (unix_ms() / 600_000 - 6) * 600_000).await;
     let (web, _worker) = pair(&folder, "worker").await;

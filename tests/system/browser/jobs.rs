@@ -60,7 +60,7 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     tab.lists(1).await;
 
     // A misspelled filter must not offer to change more jobs than were meant.
-    assert_eq!(tab.complaints(), [""; 0]);
+    assert_eq!(tab.errors(), [""; 0]);
     tab.go("jobs?status=dead&tennant=acme").await;
     tab.shows("#listed [role=alert]", "tennant").await;
     assert_eq!(tab.value("all('#listed button').length").await, 0);
@@ -73,12 +73,12 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     tab.shows("#job [role=alert]", "…2324").await;
     tab.go("jobs/01890000-0000-7000-8000-000000000000").await;
     tab.shows("#job [role=alert]", "01890000").await;
-    assert!(tab.complaints().iter().all(|it| it.contains("400") || it.contains("404")));
+    assert!(tab.errors().iter().all(|it| it.contains("400") || it.contains("404")));
     tab.close().await;
 }
 
 #[actix::test]
-async fn job_shows_its_relatives_and_runs_now_with_its_dependant() {
+async fn job_page_shows_dependencies_and_run_now_unblocks_the_dependant() {
     let mesh = node("a").start().await.unwrap();
     let first = mesh.enqueue(charge("ada").run_after(LATER)).await.unwrap();
     let second = mesh.enqueue(charge("bob").after(first.id())).await.unwrap();
@@ -159,7 +159,7 @@ const AS_IF_LARGE: &str = "((real) => window.fetch = async (url, options) => {
 })(fetch)";
 
 #[actix::test]
-async fn short_search_and_stopped_bulk_action_can_be_continued() {
+async fn partial_search_and_stopped_bulk_action_can_be_continued() {
     let mesh = node("a").start().await.unwrap();
     mesh.enqueue_all((0..7).map(|_| charge("ada").run_after(LATER))).await.unwrap();
     let (tab, _page) = open(&mesh).await;

@@ -3,7 +3,7 @@
 use super::shop::{LATER, charge, node, open};
 
 #[actix::test]
-async fn focus_survives_refreshes_and_dialogs_trap_and_return_it() {
+async fn focus_survives_refreshes_and_is_restored_after_dialogs() {
     const PAUSE: &str = "[aria-label='Pause queue mail']";
     let mesh = node("a").start().await.unwrap();
     let later = |queue| charge("ada").queue(queue).run_after(LATER);

@@ -9,7 +9,7 @@ use super::shop::node;
 use super::tab::Tab;
 
 #[actix::test]
-async fn page_reloads_once_for_a_missing_file_and_then_says_so() {
+async fn page_reloads_once_for_a_missing_file_and_then_shows_an_error() {
     let mesh = node("a").start().await.unwrap();
     let dashboard = Dashboard::new(&mesh, Access::local()).unwrap();
     // Each entry fails one request for that path.
@@ -49,7 +49,7 @@ async fn page_reloads_once_for_a_missing_file_and_then_says_so() {
         tab.until(&format!("!window.isOld && {expected}")).await;
         assert_eq!(*faults.lock().unwrap(), [""; 0], "{path}");
     }
-    let complaints = tab.complaints();
+    let complaints = tab.errors();
     assert!(!complaints.iter().any(|it| it.contains("recover.js")), "{complaints:?}");
     tab.close().await;
 }

@@ -12,7 +12,7 @@ use meshwork_test_support::web::{Running, Script, TOKEN, ask, script};
 use super::tab::Tab;
 
 #[actix::test]
-async fn the_demo_is_watched_and_played_with_and_still_verifies() {
+async fn demo_still_verifies_after_dashboard_actions() {
     let (tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
     std::fs::write(folder.path().join("file"), "text").unwrap();
     let flags =
@@ -87,13 +87,13 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.open(&report).await;
     tab.until("all('svg').length == 3 && all('.area').length == 5 && $('.bound')").await;
     tab.screenshot("report").await;
-    assert_eq!(tab.complaints(), [report], "it loads nothing but itself");
+    assert_eq!(tab.errors(), [report], "it loads nothing but itself");
     assert_eq!(std::fs::read_dir(folder.path().join("plots")).unwrap().count(), 3);
     tab.close().await;
 }
 
 #[actix::test]
-async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
+async fn embedded_dashboard_requests_token_escapes_names_and_reconnects() {
     const ERROR: &str = "<img src=//example.invalid onerror=alert(1)>";
     let tab = Tab::new().await;
     let folder = tempfile::tempdir().unwrap();
@@ -122,7 +122,7 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     tab.view("mesh").await;
     tab.until("all('#members .alive').length == 2").await;
     tab.shows("#scope", "Node __proto__ only").await;
-    let refusals = tab.complaints();
+    let refusals = tab.errors();
     assert!(refusals.iter().any(|it| it.contains("401")), "the console is heard: {refusals:?}");
     tab.write("#key", "ada").await;
     tab.shows("#owner", mesh.hash_ring().owner_of("ada").unwrap().as_str()).await;
@@ -168,20 +168,20 @@ async fn in_an_app_it_asks_for_the_token_shows_names_as_text_and_reconnects() {
     })
     .await;
     tab.fits_a_phone("node").await;
-    assert_eq!(tab.complaints(), [""; 0]);
+    assert_eq!(tab.errors(), [""; 0]);
 
     dashboard.close();
     server.stop(true).await;
     tab.shows("#connection", "Disconnected since").await;
     let _again = app();
     tab.shows("#connection", "Live").await;
-    tab.complaints();
+    tab.errors();
     tab.close().await;
 }
 
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn a_pass_is_seen_while_it_runs() {
+async fn dashboard_shows_a_running_pass() {
     use meshwork::passes::{Pass, PassRegistry, Passes};
 
     let (tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());

@@ -55,12 +55,12 @@ pub(crate) struct Tab {
     browser: Browser,
     page: Page,
     /// Exceptions, lines of the console, and requests to other hosts.
-    complaints: RefCell<LocalBoxStream<'static, String>>,
+    errors: RefCell<LocalBoxStream<'static, String>>,
     _profile: tempfile::TempDir,
-    _turn: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
-async fn complaints_of(page: &Page) -> LocalBoxStream<'static, String> {
+async fn errors_of(page: &Page) -> LocalBoxStream<'static, String> {
     let thrown = page.event_listener::<EventExceptionThrown>().await.unwrap();
     let printed = page.event_listener::<EventConsoleApiCalled>().await.unwrap();
     let logged = page.event_listener::<EventEntryAdded>().await.unwrap();
@@ -69,18 +69,18 @@ async fn complaints_of(page: &Page) -> LocalBoxStream<'static, String> {
     let is_foreign = |url: &String| {
         std::future::ready(!url.starts_with("http://127.0.0.1:") && !url.starts_with("data:"))
     };
-    let complaints = select_all([
+    let errors = select_all([
         thrown.map(|it| format!("{:?}", it.exception_details)).boxed_local(),
         printed.map(|it| format!("{:?}", it.args)).boxed_local(),
         logged.map(|it| it.entry.text.clone()).boxed_local(),
         requests.map(|it| it.request.url.clone()).filter(is_foreign).boxed_local(),
     ]);
-    complaints.boxed_local()
+    errors.boxed_local()
 }
 
 impl Tab {
     pub(crate) async fn new() -> Self {
-        let (turn, profile) = (ONE_AT_A_TIME.lock().await, tempfile::tempdir().unwrap());
+        let (guard, profile) = (ONE_AT_A_TIME.lock().await, tempfile::tempdir().unwrap());
         let mut config = BrowserConfig::builder()
             .user_data_dir(profile.path())
             .launch_timeout(LIMIT)
@@ -94,14 +94,9 @@ impl Tab {
         tokio::spawn(handler.count());
         let page = browser.new_page("about:blank").await.unwrap();
         page.evaluate_on_new_document(WHOLE_SEARCHES).await.unwrap();
-        let complaints = complaints_of(&page).await;
-        let tab = Self {
-            browser,
-            page,
-            complaints: RefCell::new(complaints),
-            _profile: profile,
-            _turn: turn,
-        };
+        let errors = errors_of(&page).await;
+        let tab =
+            Self { browser, page, errors: RefCell::new(errors), _profile: profile, _guard: guard };
         tab.resize(1_440, 900).await;
         tab
     }
@@ -109,9 +104,9 @@ impl Tab {
     /// Opens a second, empty page for [`swap`](Self::swap), and collects its errors too.
     pub(crate) async fn another_page(&self) -> Page {
         let page = self.browser.new_page("about:blank").await.unwrap();
-        let added = complaints_of(&page).await;
-        let earlier = self.complaints.replace(futures_util::stream::empty().boxed_local());
-        *self.complaints.borrow_mut() = select_all([earlier, added]).boxed_local();
+        let added = errors_of(&page).await;
+        let earlier = self.errors.replace(futures_util::stream::empty().boxed_local());
+        *self.errors.borrow_mut() = select_all([earlier, added]).boxed_local();
         page
     }
 
@@ -164,7 +159,7 @@ impl Tab {
         });
         if let Err(panic) = AssertUnwindSafe(wait).catch_unwind().await {
             println!("The page shows: {}", self.value("document.body.innerText").await);
-            println!("The browser complains: {:#?}", self.complaints());
+            println!("The browser complains: {:#?}", self.errors());
             resume_unwind(panic);
         }
     }
@@ -307,13 +302,12 @@ impl Tab {
     }
 
     /// Returns the exceptions, console lines and foreign requests since the last call.
-    pub(crate) fn complaints(&self) -> Vec<String> {
-        std::iter::from_fn(|| self.complaints.borrow_mut().next().now_or_never().flatten())
-            .collect()
+    pub(crate) fn errors(&self) -> Vec<String> {
+        std::iter::from_fn(|| self.errors.borrow_mut().next().now_or_never().flatten()).collect()
     }
 
     pub(crate) async fn close(mut self) {
-        assert_eq!(self.complaints(), [""; 0]);
+        assert_eq!(self.errors(), [""; 0]);
         // The browser may exit before it replies.
         let _ = self.browser.close().await;
         self.browser.wait().await.unwrap();

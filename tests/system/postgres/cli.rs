@@ -7,7 +7,7 @@ use meshwork_test_support::cli::import::{self, import_dependencies};
 use meshwork_test_support::cli::jobs::{enqueue_wakes_a_node, manage_jobs};
 use meshwork_test_support::cli::limits::manage_limits;
 use meshwork_test_support::cli::nodes::list_and_drain;
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::cli::retry::retry_without_prerequisites;
 use meshwork_test_support::cli::search::search_and_run_now;
 use meshwork_test_support::cli::secrets::{Running, SECRET, mode, run};
@@ -24,7 +24,7 @@ fn jobs_are_stored_listed_cancelled_retried_and_removed() {
 }
 
 #[test]
-fn retention_rules_are_managed_and_bind_prune() {
+fn retention_rules_are_managed_and_respected_by_prune() {
     let server = Server::start(false);
     meshwork_test_support::cli::retention::manage_retention(&["--db", &server.url("postgres")]);
 }
@@ -49,9 +49,9 @@ fn jobs_are_found_by_their_text_and_run_now_in_a_custom_schema() {
 
 #[test]
 fn jobs_from_sql_are_found_by_status_before_any_node_has_run() {
-    let (server, place) = (Server::start(false), Place::new());
+    let (server, dir) = (Server::start(false), ShellDir::new());
     let run =
-        |words: &str| place.run(0, &format!("meshwork {words} --db '{}'", server.url("postgres")));
+        |words: &str| dir.run(0, &format!("meshwork {words} --db '{}'", server.url("postgres")));
     run("migrate");
     run("enqueue other");
     server.ask(
@@ -81,18 +81,18 @@ fn an_import_does_not_depend_on_the_order_of_its_lines() {
 
 #[test]
 fn an_import_skips_only_the_jobs_that_the_server_rejects() {
-    let (place, server) = (Place::new(), Server::start(false));
+    let (dir, server) = (ShellDir::new(), Server::start(false));
     server.ask("postgres", "CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0");
-    place.run(0, "meshwork migrate --print >install.sql");
-    server.load("latin", &place.0.path().join("install.sql"));
+    dir.run(0, "meshwork migrate --print >install.sql");
+    server.load("latin", &dir.0.path().join("install.sql"));
     let mut jobs: Vec<_> = (1..=9).map(|n| import::job(n, &[])).collect();
     jobs[0] = import::job(1, &[4]);
     jobs[3]["arguments"] = "🦀".into();
     jobs[4] = import::job(5, &[3, 4]);
     jobs[7] = import::job(8, &[2]);
-    fs::write(place.0.path().join("jobs"), import::to_lines(&jobs)).unwrap();
+    fs::write(dir.0.path().join("jobs"), import::to_lines(&jobs)).unwrap();
     let db = server.url("latin");
-    let said = place.run(1, &format!("meshwork enqueue a --from jobs --db '{db}'"));
+    let said = dir.run(1, &format!("meshwork enqueue a --from jobs --db '{db}'"));
     assert!(said.starts_with("stored: 6, skipped: 3\n"), "{said}");
     for line in ["line 4: PostgreSQL rejected a value", "line 1: after: ", "line 5: after: "] {
         assert!(said.contains(line), "{said}");
@@ -110,7 +110,7 @@ fn enqueued_job_does_not_wait_for_a_poll() {
 }
 
 #[test]
-fn the_password_is_in_no_log_status_or_command_line_of_a_child() {
+fn password_is_absent_from_logs_status_and_child_command_lines() {
     let server = Server::start(false);
     let temp = tempfile::tempdir().unwrap();
     let folder = temp.path();
@@ -148,25 +148,25 @@ fn the_password_is_in_no_log_status_or_command_line_of_a_child() {
 
 #[test]
 fn doctor_checks_the_server() {
-    let (place, server) = (Place::new(), Server::start(false));
+    let (dir, server) = (ShellDir::new(), Server::start(false));
     let db = format!("--db '{}'", server.url("postgres"));
     for words in ["within a second", "turn fsync", "no tables yet"] {
-        place.says(0, &format!("{DOCTOR} {db}"), words);
+        dir.assert_prints(0, &format!("{DOCTOR} {db}"), words);
     }
-    place.says(0, &format!("{DOCTOR} {db} --connections 1000"), "raise max_connections");
-    let _node = place.node(&db);
-    place.says(0, &format!("{DOCTOR} {db}"), "`a` answers");
+    dir.assert_prints(0, &format!("{DOCTOR} {db} --connections 1000"), "raise max_connections");
+    let _node = dir.node(&db);
+    dir.assert_prints(0, &format!("{DOCTOR} {db}"), "`a` answers");
     server.stop(false);
-    place.says(1, &format!("{DOCTOR} {db}"), "ERROR    store");
+    dir.assert_prints(1, &format!("{DOCTOR} {db}"), "ERROR    store");
 }
 
 #[test]
 fn demo_nodes_share_the_server() {
-    let (place, server) = (Place::new(), Server::start(false));
-    place.run(0, "mkdir -p files/sub && : >files/empty && seq 9 >files/a && seq 999 >files/sub/b");
+    let (dir, server) = (ShellDir::new(), Server::start(false));
+    dir.run(0, "mkdir -p files/sub && : >files/empty && seq 9 >files/a && seq 999 >files/sub/b");
     let flags = format!("--nodes 2 --no-latency --jobs 200 --db {}", server.tcp_url("postgres"));
-    place.run(0, &format!("meshwork demo --headless --json {flags} files >report"));
-    let report: Value = serde_json::from_str(&place.run(0, "cat report")).unwrap();
+    dir.run(0, &format!("meshwork demo --headless --json {flags} files >report"));
+    let report: Value = serde_json::from_str(&dir.run(0, "cat report")).unwrap();
     let outcome = ["verified", "lost", "duplicates", "succeeded"].map(|key| &report[key]);
     assert_eq!(json!(outcome), json!([true, 0, 0, 200]), "{report}");
     let kept = "SELECT count(*) FROM meshwork.job WHERE state = 'succeeded'";

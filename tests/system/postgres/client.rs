@@ -28,7 +28,7 @@ async fn a_client_does_not_upgrade_the_schema() {
 }
 
 #[actix::test]
-async fn a_follower_sees_sql_change_one_of_many_idle_jobs() {
+async fn follower_detects_sql_change_to_one_of_many_idle_jobs() {
     let name = database(&SERVER);
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
     migrate(&options).await.unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use meshwork_actors::store::postgres::{PostgresOptions, ServerFacts, Transactions, migrate};
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::Claim;
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::postgres::{PoolMode, Pooler, Server};
 use meshwork_test_support::stores::id;
 
@@ -50,13 +50,13 @@ const ACCESS: &str = "
 
 /// A server with the roles of [`ACCESS`], and a folder that is the home of its clients.
 struct Site {
-    place: Place,
+    dir: ShellDir,
     server: Server,
 }
 
 impl Site {
     fn new() -> Self {
-        let (place, server) = (Place::new(), Server::start(false));
+        let (dir, server) = (ShellDir::new(), Server::start(false));
         server.set(&[("password_encryption", "scram-sha-256")]);
         for role in ["encrypted", "plain", "certified", "scram"] {
             let create = format!("CREATE ROLE {role} LOGIN SUPERUSER PASSWORD 's3cret'");
@@ -64,12 +64,12 @@ impl Site {
         }
         fs::write(server.folder().join("data/pg_hba.conf"), ACCESS).unwrap();
         server.reload();
-        Self { place, server }
+        Self { dir, server }
     }
 
     fn with_tls() -> Self {
         let site = Self::new();
-        site.place.run(0, CERTIFICATES);
+        site.dir.run(0, CERTIFICATES);
         site.present("server");
         site
     }
@@ -82,7 +82,7 @@ impl Site {
              chown --reference=$d $d/server.key",
             data.display()
         );
-        self.place.run(0, &copy);
+        self.dir.run(0, &copy);
         self.server.set(&[("ssl", "on"), ("ssl_ca_file", "ca.crt")]);
     }
 
@@ -104,7 +104,7 @@ impl Site {
     #[track_caller]
     fn meshwork(&self, case: &str, error: Option<&str>) {
         let line = self.line("meshwork migrate --db", case);
-        let said = self.place.run(0, &format!("{line}; echo status $?"));
+        let said = self.dir.run(0, &format!("{line}; echo status $?"));
         assert_eq!(said.contains("status 0"), error.is_none(), "{line}: {said}");
         assert!(said.contains(error.unwrap_or("schema version")), "{line}: {said}");
         assert!(!said.contains("s3cret"), "{line}: {said}");
@@ -114,7 +114,7 @@ impl Site {
     #[track_caller]
     fn both(&self, case: &str, error: Option<&str>) {
         let psql = format!("{} -Xwc 'SELECT 1' -d", Server::program("psql").display());
-        self.place.run(if error.is_some() { 2 } else { 0 }, &self.line(&psql, case));
+        self.dir.run(if error.is_some() { 2 } else { 0 }, &self.line(&psql, case));
         self.meshwork(case, error);
     }
 
@@ -176,16 +176,16 @@ fn each_sslmode_encrypts_and_verifies_as_in_libpq() {
 
     let copy = "mkdir .postgresql && cp other.crt .postgresql/root.crt && \
                 cp client.crt .postgresql/postgresql.crt && cp client.key .postgresql/postgresql.key";
-    site.place.run(0, copy);
+    site.dir.run(0, copy);
     site.at_home("encrypted@localhost?sslmode=require", Some("certificate"));
-    site.place.run(0, "cp ca.crt .postgresql/root.crt");
+    site.dir.run(0, "cp ca.crt .postgresql/root.crt");
     site.at_home("certified@localhost?sslmode=verify-full", None);
-    site.place.run(0, "rm .postgresql/postgresql.key");
+    site.dir.run(0, "rm .postgresql/postgresql.key");
     site.meshwork("encrypted@localhost?sslmode=verify-full", None);
 }
 
 #[test]
-fn certificates_from_the_recipes_of_the_manual_are_accepted() {
+fn certificates_created_as_in_the_postgres_manual_are_accepted() {
     let site = Site::with_tls();
     site.present("old");
     for version in ["TLSv1.2", "TLSv1.3"] {
@@ -203,7 +203,7 @@ fn certificates_from_the_recipes_of_the_manual_are_accepted() {
 }
 
 #[test]
-fn pairs_variables_and_pgpass_work_as_in_libpq() {
+fn key_value_strings_env_variables_and_pgpass_work_as_in_libpq() {
     let site = Site::new();
     let socket = site.server.folder().display();
     for (case, error) in [
@@ -219,25 +219,25 @@ fn pairs_variables_and_pgpass_work_as_in_libpq() {
     ] {
         site.both(case, error);
     }
-    site.place.run(0, "echo '127.0.0.1:*:postgres:scram:s3cret' >.pgpass && chmod 644 .pgpass");
+    site.dir.run(0, "echo '127.0.0.1:*:postgres:scram:s3cret' >.pgpass && chmod 644 .pgpass");
     site.at_home("scram@127.0.0.1", Some("chmod"));
-    site.place.run(0, "chmod 600 .pgpass");
+    site.dir.run(0, "chmod 600 .pgpass");
     site.at_home("scram@127.0.0.1", None);
-    site.place.run(0, "mv .pgpass moved && echo s3cret >password");
+    site.dir.run(0, "mv .pgpass moved && echo s3cret >password");
     site.both("scram@127.0.0.1?passfile=moved", None);
     site.meshwork("scram@127.0.0.1?password_file=password", None);
     site.meshwork("MESHWORK_PASSWORD_FILE=password ; scram@127.0.0.1", None);
 
     let pairs = format!("host=127.0.0.1 port={} user=scram dbname=postgres", site.server.port());
-    let _node = site.place.node(&format!("--db '{pairs}' --password-file password"));
+    let _node = site.dir.node(&format!("--db '{pairs}' --password-file password"));
     assert_eq!(site.server.ask("postgres", "SELECT count(*) > 0 FROM meshwork.nodes"), "t");
 }
 
 #[actix::test]
 async fn the_password_file_and_the_callback_are_read_for_each_connection() {
-    let Site { place, server } = Site::new();
+    let Site { dir, server } = Site::new();
     let url = format!("postgres://scram:unused@127.0.0.1:{}/postgres", server.port());
-    let (file, token) = (place.0.path().join("password"), Arc::new(Mutex::new(None::<String>)));
+    let (file, token) = (dir.0.path().join("password"), Arc::new(Mutex::new(None::<String>)));
     let by_file = PostgresOptions::new(&url).unwrap().with_password_file(&file);
     let by_callback = by_file.clone().password_with({
         let token = token.clone();
@@ -356,7 +356,7 @@ async fn pooled_connections_follow_switchovers_in_both_directions() {
 }
 
 #[actix::test]
-async fn a_pooler_is_recognized_and_an_unusable_one_is_refused_by_its_setting() {
+async fn pooler_is_detected_and_errors_name_its_unsupported_setting() {
     let (server, other) = (Server::start(false), Server::start(true));
     let ask = async |url: String| ServerFacts::ask(&PostgresOptions::new(&url).unwrap()).await;
     assert!(!ask(server.tcp_url("postgres")).await.unwrap().is_pooled);

@@ -110,7 +110,7 @@ async fn every_kind_of_copy_keeps_every_table_and_entry_point() {
 }
 
 #[actix::test]
-async fn an_incomplete_copy_of_any_version_is_named_and_repaired() {
+async fn incomplete_copy_of_any_version_is_reported_and_repaired() {
     let truncate =
         "DO $$ BEGIN EXECUTE (SELECT 'TRUNCATE ' || string_agg('meshwork.' || tablename, ', ')
         || ' RESTART IDENTITY' FROM pg_tables WHERE schemaname = 'meshwork'); END $$";
@@ -173,7 +173,7 @@ async fn a_failed_repair_changes_nothing() {
 }
 
 #[actix::test]
-async fn no_function_of_a_node_needs_a_grant_that_a_restore_drops() {
+async fn node_works_after_a_restore_without_privileges() {
     let copy = restore(&dump(&used().await, &["--no-acl"]));
     // Reading a sequence takes SELECT, and the manual grants only USAGE.
     let readers = r"

@@ -10,28 +10,28 @@ use meshwork_protocol::job::{
 };
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::actors::{CloseTurn, Closed};
+use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn};
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::postgres::proxy::Proxy;
 use meshwork_test_support::stores::*;
 
 use super::fixtures::*;
-use super::flows::{begin, poll, snooze, tie};
+use super::flows::{add_child, begin, poll, snooze};
 use super::turns::{close_all, counting, firing, leading};
 
 /// Closes the store and runs the statistics query `sql`. Each connection flushes its statistics
 /// when it closes.
-pub(super) async fn counted(t: &Subject, sql: &str) -> i64 {
+pub(super) async fn read_statistic(t: &Subject, sql: &str) -> i64 {
     t.store.close().await;
     let client = client(t).await;
     let others = "
         SELECT count(*) FROM pg_stat_activity
         WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
-    let mut looks = 0;
+    let mut polls = 0;
     while client.query_one(others, &[]).await.unwrap().get::<_, i64>(0) > 0 {
-        looks += 1;
-        assert!(looks < 100_000, "somebody stays connected");
+        polls += 1;
+        assert!(polls < 100_000, "somebody stays connected");
     }
     client.query_one(sql, &[]).await.unwrap().get(0)
 }
@@ -59,7 +59,7 @@ const OTHERS: &str = "
         SELECT md5(n::text)::uuid, 1, 1, 1, 0, 'no' FROM generate_series(1, 20000) n";
 
 #[actix::test]
-async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
+async fn requests_read_only_their_own_rows_even_with_stale_plans() {
     // A plan is cached on first use, and replanned after `ANALYZE`.
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
@@ -72,7 +72,7 @@ async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
                 SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
             )))::bigint FROM pg_stat_user_tables t
             WHERE relname IN ('jobs', 'job_states', 'prerequisites', 'attempt_errors', 'unsettled', 'steps')";
-        let read = counted(&t, read).await;
+        let read = read_statistic(&t, read).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
         assert!(
@@ -86,7 +86,7 @@ async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
 /// After a burst, the two indexes of queued jobs have many pages and few entries. Their estimated costs are then
 /// arbitrary, and stay so while the next backlog arrives.
 #[actix::test]
-async fn claims_read_no_backlog_whichever_index_seems_cheaper() {
+async fn claims_do_not_scan_the_backlog_under_misleading_index_statistics() {
     for cheaper in ["due", "due_of"] {
         let t = Subject::postgres().await;
         let statistics = format!(
@@ -102,7 +102,7 @@ async fn claims_read_no_backlog_whichever_index_seems_cheaper() {
             assert_eq!(claim_due(&t.store, &a, 1).await.len(), 1);
         }
         let read = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE relname = 'job_states'";
-        let read = counted(&t, read).await;
+        let read = read_statistic(&t, read).await;
         assert!(read < 1_000, "{cheaper}: read {read} entries, beside 10,000 queued jobs");
     }
 }
@@ -119,7 +119,7 @@ const LONG_AND_WIDE: &str = "
         SELECT job, 0, CASE n % 2 WHEN 0 THEN 'children 20' ELSE 'children c' || n END, n, md5(n::text)::uuid FROM earlier";
 
 #[actix::test]
-async fn signals_polls_and_children_read_no_more_in_a_long_and_wide_flow() {
+async fn reads_for_signals_polls_and_children_do_not_grow_with_flow_size() {
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
         let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
@@ -128,7 +128,7 @@ async fn signals_polls_and_children_read_no_more_in_a_long_and_wide_flow() {
         for token in [1, 2] {
             // Mail reaches the flow while it is snoozed, and then while it runs.
             let (n, flow) = (10 * token, claim(1, token));
-            tie(store, flow, mailbox::Tie::Attached, n).await;
+            add_child(store, flow, mailbox::ChildKind::Attached, n).await;
             poll(store, flow, &format!("s{n}"), "signal s").await;
             snooze(store, flow).await;
             if token == 2 {
@@ -142,7 +142,7 @@ async fn signals_polls_and_children_read_no_more_in_a_long_and_wide_flow() {
             poll(store, flow, &format!("wide{n}"), &format!("children {n}")).await;
 
             let n = n + 1;
-            tie(store, flow, mailbox::Tie::Attached, n).await;
+            add_child(store, flow, mailbox::ChildKind::Attached, n).await;
             let both = async || {
                 let child = poll(store, flow, &format!("c{n}"), &format!("children {n}")).await;
                 [child, poll(store, flow, &format!("s{n}"), "signal s").await]
@@ -157,7 +157,7 @@ async fn signals_polls_and_children_read_no_more_in_a_long_and_wide_flow() {
             SELECT (sum(seq_tup_read) + sum((
                 SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
             )))::bigint FROM pg_stat_user_tables t WHERE relname IN ('mail', 'steps')";
-        let read = counted(&t, read).await;
+        let read = read_statistic(&t, read).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
         assert!(read < 200, "{before}, {after}: read {read}: {}", SERVER.ask(&t.database(), most));
@@ -173,14 +173,14 @@ const ALL_READS: &str = "
     SELECT (sum(seq_tup_read) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint FROM pg_stat_user_tables";
 
 #[actix::test]
-async fn turns_read_only_their_own_rows_whenever_their_plans_were_cached() {
+async fn turns_read_only_their_own_rows_even_with_stale_plans() {
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
         SERVER.ask(&t.database(), before);
         take_every_turn(&t, 0).await;
         SERVER.ask(&t.database(), &format!("{OTHERS}; {OTHER_ACTORS}; {after}"));
         take_every_turn(&t, 100).await;
-        let read = counted(&t, ALL_READS).await;
+        let read = read_statistic(&t, ALL_READS).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
         assert!(
@@ -198,7 +198,7 @@ async fn take_every_turn(t: &Subject, n: u64) {
     let (store, [a], key) = (&t.store, register(&t.store, ["a"]).await, &format!("k{n}"));
     let commit = async |turns: Vec<CloseTurn>| {
         let closed = close_all(store, &a, turns).await;
-        assert!(closed.iter().all(|it| matches!(it, Closed::Done { .. })), "{closed:?}");
+        assert!(closed.iter().all(|it| matches!(it, CloseOutcome::Done { .. })), "{closed:?}");
     };
     for (known, first, count) in [(0, n + 10, 5), (1, n + 20, 5), (2, n + 30, 1)] {
         commit((0..count).map(|at| counting(first + at, &format!("{key}/{at}"), known)).collect())
@@ -218,7 +218,7 @@ async fn take_every_turn(t: &Subject, n: u64) {
     commit(vec![CloseTurn {
         followers,
         signals,
-        voids: vec![id(n + 1)],
+        deleted_timers: vec![id(n + 1)],
         ..leading(n + 6, 1, key)
     }])
     .await;
@@ -233,11 +233,11 @@ async fn call_writes_three_rows() {
         close_all(&t.store, &a, (0..100).map(turn)).await;
     }
     let written = "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del)::bigint FROM pg_stat_user_tables";
-    assert_eq!(counted(&t, written).await / 100, 30);
+    assert_eq!(read_statistic(&t, written).await / 100, 30);
 }
 
 #[actix::test]
-async fn round_of_pruning_passes_the_kept_messages_at_most_twice() {
+async fn pruning_round_scans_retained_messages_at_most_twice() {
     let t = Subject::postgres().await;
     let finished = "
         INSERT INTO meshwork.job_states (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_message, finished_ms)
@@ -246,7 +246,7 @@ async fn round_of_pruning_passes_the_kept_messages_at_most_twice() {
     SERVER.ask(&t.database(), finished);
     let step = || Prune { state: JobState::Succeeded, age: Duration::ZERO, max: limits::PRUNE_MAX };
     while ask(&t.store, step()).await.unwrap() == limits::PRUNE_MAX {}
-    let read = counted(&t, ALL_READS).await;
+    let read = read_statistic(&t, ALL_READS).await;
     assert!(read < 60_000, "read {read} entries");
     assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.job_states"), "20000");
 }
@@ -265,7 +265,7 @@ async fn no_request_reads_the_departed_nodes() {
     SERVER.ask(&t.database(), "SET enable_seqscan = off; SELECT meshwork.has_older_nodes()");
     let read =
         "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'nodes'";
-    let read = counted(&t, read).await;
+    let read = read_statistic(&t, read).await;
     assert!(read < 5_000, "read {read} rows, beside 20,000 departed nodes");
 }
 
@@ -296,13 +296,13 @@ async fn do_everything(t: &Subject, first: u64) {
     assert_eq!(ask(store, save).await, Ok(Saved::Stored));
     assert_eq!(ask(store, ReadSteps::all(id(n1))).await.unwrap().len(), 1);
     let again = Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
-    let again = Ended { claim: claim(n2, 1), disposition: again };
+    let again = FinishedAttempt { claim: claim(n2, 1), disposition: again };
     assert_eq!(finish(store, vec![succeeded(n1, 1), again]).await, [true, true]);
     ask(store, NextDue::of(node("a"))).await.unwrap();
     let next = claim_due(store, &a, 9).await;
     assert_eq!(next.len(), 5, "all but the finished, the expired and the second of the key");
     assert_eq!(start(store, &a, next.iter().map(ClaimedJob::claim).collect()).await, [true; 5]);
-    let dead = Ended { claim: claim(n3, 1), disposition: Disposition::Dead("no".into()) };
+    let dead = FinishedAttempt { claim: claim(n3, 1), disposition: Disposition::Dead("no".into()) };
     assert_eq!(finish(store, vec![dead]).await, [true]);
     assert!(ask(store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().is_some());
     assert_eq!(renew(store, &b).await, Ok(vec![]));
@@ -312,9 +312,9 @@ async fn do_everything(t: &Subject, first: u64) {
     }
     let chain = vec![id(n3), id(n5)];
     ask(store, Cancel { jobs: vec![id(n5)] }).await.unwrap();
-    assert_eq!(ask(store, CheckReplay { jobs: chain.clone() }).await, Ok(vec![]));
+    assert_eq!(ask(store, CheckRetry { jobs: chain.clone() }).await, Ok(vec![]));
     assert_eq!(ask(store, CancelledDependants { jobs: vec![id(n1)], max: 9 }).await, Ok(vec![]));
-    assert_eq!(ask(store, Replay { jobs: chain.clone() }).await, Ok(chain.clone()));
+    assert_eq!(ask(store, RetryJobs { jobs: chain.clone() }).await, Ok(chain.clone()));
     ask(store, ReadWaits { jobs: chain }).await.unwrap();
     ask(store, Unserved { by: vec![], known: vec![handler("other")] }).await.unwrap();
     let enqueue = format!(
@@ -333,9 +333,11 @@ async fn do_everything(t: &Subject, first: u64) {
     }
     let mut query = JobQuery::default();
     query.node = Some(node("b"));
-    for source in search::Source::ALL {
+    for source in search::SearchIndex::ALL {
         let scan = search::Walk::new(query.clone(), None).scan(9).unwrap();
-        ask(store, Scan { from: search::Place::start(source), rows: 9, ..scan }).await.unwrap();
+        ask(store, Scan { from: search::IndexPosition::start(source), rows: 9, ..scan })
+            .await
+            .unwrap();
     }
     ask(store, ReadHorizon).await.unwrap();
     ask(store, Describe::Prerequisites { of: id(n5), max: 9 }).await.unwrap();
@@ -350,7 +352,7 @@ async fn do_everything(t: &Subject, first: u64) {
 }
 
 #[actix::test]
-async fn a_job_that_asks_for_nothing_is_in_no_index_of_those_that_do() {
+async fn job_without_options_stays_out_of_the_partial_indexes() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a")]).await;
@@ -371,13 +373,13 @@ async fn a_start_writes_nothing_into_the_indexes() {
     let claims = (0..1_000).step_by(8).map(|n| claim(n, 1)).collect();
     assert_eq!(start(&t.store, &a, claims).await, [true; 125]);
     let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'job_states'";
-    assert_eq!(counted(&t, hot).await, 125);
+    assert_eq!(read_statistic(&t, hot).await, 125);
 }
 
 /// While an old snapshot is open, the dead index entries of claimed jobs remain in front of the due
 /// jobs. If every claim scanned from the start of the index, it would read 230 entries per job.
 #[actix::test]
-async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time() {
+async fn claims_skip_dead_index_entries_kept_by_an_old_snapshot() {
     const JOBS: u64 = 40_000;
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -399,14 +401,14 @@ async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time()
     drop(user);
     let met = "
         SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes WHERE indexrelname IN ('due', 'due_of')";
-    let met = counted(&t, met).await.unsigned_abs() / JOBS;
+    let met = read_statistic(&t, met).await.unsigned_abs() / JOBS;
     assert!(met < 100, "{met} entries a job");
 }
 
 /// An old snapshot also keeps dead entries in the indexes of scheduled, expiring and unsettled
 /// jobs. Polls of a mostly empty queue must skip those entries.
 #[actix::test]
-async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
+async fn polls_skip_dead_index_entries_kept_by_an_old_snapshot() {
     const JOBS: u64 = 20_000;
     const POLLS: u64 = 200;
     let t = Subject::postgres().await;
@@ -422,7 +424,8 @@ async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
         t.clock.advance(Duration::from_millis(1));
         let claims: Vec<_> =
             claim_due(&t.store, &a, 1_000).await.iter().map(ClaimedJob::claim).collect();
-        let ended = claims.iter().map(|it| Ended { claim: *it, ..succeeded(0, 0) }).collect();
+        let ended =
+            claims.iter().map(|it| FinishedAttempt { claim: *it, ..succeeded(0, 0) }).collect();
         assert_eq!(start(&t.store, &a, claims).await, [true; 1_000]);
         finish(&t.store, ended).await;
         t.clock.advance(Duration::from_secs(1));
@@ -435,7 +438,7 @@ async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
     let read = "
         SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes
         WHERE indexrelname IN ('due', 'due_of', 'later', 'expiring')";
-    let scans = counted(&t, read).await.unsigned_abs() / JOBS;
+    let scans = read_statistic(&t, read).await.unsigned_abs() / JOBS;
     assert!(scans < POLLS, "all entries were read {scans} times; without floors, 7 times per poll");
 }
 
@@ -464,8 +467,10 @@ async fn floors_do_not_hide_the_next_job_of_a_serial_key() {
             let both = FinishAndClaim(Finish::new(vec![succeeded(n, 1)]), ClaimAndReport(next));
             ask(&t.store, both).await.unwrap().1.unwrap().jobs
         } else {
-            let turn =
-                turns::CommitTurn { leader: Some((claim(n, 1), "1".into())), ..Default::default() };
+            let turn = turns::CommitSerialChunk {
+                leader: Some((claim(n, 1), "1".into())),
+                ..Default::default()
+            };
             ask(&t.store, turn).await.unwrap();
             ask(&t.store, next).await.unwrap()
         };
@@ -474,7 +479,7 @@ async fn floors_do_not_hide_the_next_job_of_a_serial_key() {
 }
 
 #[actix::test]
-async fn claim_does_not_look_into_each_of_many_queues() {
+async fn claim_does_not_probe_each_queue_separately() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let terms = |n| Terms { queue: Some(format!("q{n}").parse().unwrap()), ..Terms::default() };
@@ -484,7 +489,7 @@ async fn claim_does_not_look_into_each_of_many_queues() {
     assert!(claimed.iter().map(|job| job.spec.id).eq((0..32).map(id)), "oldest first");
     let probes = "
         SELECT sum(idx_scan)::bigint FROM pg_stat_user_indexes WHERE indexrelname IN ('due', 'due_of', 'later')";
-    let probes = counted(&t, probes).await;
+    let probes = read_statistic(&t, probes).await;
     assert!(probes < 100, "{probes} index probes");
 }
 
@@ -596,7 +601,7 @@ async fn rows_read_grow_linearly_with_the_width_of_a_suspended_flow() {
         insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
         let (mut held, children) = (claim(1, 1), 2..2 + width);
         for n in children.clone() {
-            tie(store, held, mailbox::Tie::Attached, n).await;
+            add_child(store, held, mailbox::ChildKind::Attached, n).await;
             poll(store, held, &format!("w{n}"), &format!("children {n}")).await;
         }
         begin(store, &a, 100).await;
@@ -617,7 +622,7 @@ async fn rows_read_grow_linearly_with_the_width_of_a_suspended_flow() {
         let touched = "
             SELECT sum(seq_tup_read + idx_tup_fetch + n_tup_upd)::bigint FROM pg_stat_user_tables
             WHERE relname IN ('steps', 'mail')";
-        rows.push(counted(&t, touched).await);
+        rows.push(read_statistic(&t, touched).await);
     }
     assert!(rows[1] <= rows[0] * 9 / 2, "{rows:?}");
 }

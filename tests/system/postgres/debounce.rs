@@ -52,7 +52,7 @@ async fn an_open_transaction_blocks_no_debounced_job_and_the_last_commit_wins() 
 }
 
 #[actix::test]
-async fn a_large_debounced_burst_is_settled_in_steps_and_runs_once() {
+async fn large_debounced_burst_is_settled_in_batches_and_runs_once() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let last = 9 * SETTLE_MAX as u64;

@@ -22,7 +22,7 @@ async fn mail(_: Mail, cx: JobContext) -> Result<(String, u32), JobError> {
 }
 
 #[actix::test]
-async fn jobs_from_sql_inherit_whenever_their_transaction_commits() {
+async fn sql_jobs_inherit_handler_defaults_regardless_of_commit_time() {
     let url = SERVER.url(&database(&SERVER));
     let node = |name| Mesh::builder(name).store(Store::postgres(&url).unwrap());
     let idle = node("idle").start().await.unwrap();

@@ -1,6 +1,6 @@
 //! Tests the operator's commands, `meshwork doctor` and `meshwork migrate`, on real servers.
 
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::postgres::{PoolMode, Pooler, Server};
 use meshwork_test_support::wait::until;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ fn server_with_role() -> (Server, String) {
 /// Returns the severity of the finding that contains `words`, or `none`.
 #[track_caller]
 fn severity(url: &str, words: &str) -> String {
-    let said = Place::new().run(0, &format!("{DOCTOR} --json --db '{url}' 2>/dev/null || true"));
+    let said = ShellDir::new().run(0, &format!("{DOCTOR} --json --db '{url}' 2>/dev/null || true"));
     let mut findings = said.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     println!("{said}");
     let found = findings.find(|finding| finding["text"].as_str().unwrap().contains(words));
@@ -34,24 +34,28 @@ fn doctor_demands_only_the_privileges_that_a_node_needs() {
     assert_eq!(severity(&format!("{url}?schema=closed"), "CREATE ON SCHEMA closed"), "error");
 
     server.ask("postgres", "REVOKE SELECT ON pg_stat_replication FROM PUBLIC");
-    let place = Place::new();
-    let _node = place.node(&format!("--db {url}"));
-    place.says(0, &format!("{DOCTOR} --db {url}"), "were not checked");
+    let dir = ShellDir::new();
+    let _node = dir.node(&format!("--db {url}"));
+    dir.assert_prints(0, &format!("{DOCTOR} --db {url}"), "were not checked");
 }
 
 #[test]
 fn a_role_with_the_documented_grants_runs_jobs_on_tables_of_another_role() {
-    let (place, server) = (Place::new(), Server::start(false));
-    place.run(0, &format!("meshwork migrate --db {}", server.tcp_url("postgres")));
+    let (dir, server) = (ShellDir::new(), Server::start(false));
+    dir.run(0, &format!("meshwork migrate --db {}", server.tcp_url("postgres")));
     let page = include_str!("../../../docs/operating/postgres.md");
     let is_grant = |line: &&str| line.starts_with("GRANT ") && line.ends_with(" TO worker;");
     let grants: String = page.lines().filter(is_grant).collect();
     server.ask("postgres", &format!("CREATE ROLE worker LOGIN; {grants}"));
 
     let db = format!("--db postgres://worker@127.0.0.1:{}/postgres", server.port());
-    place.says(0, &format!("{DOCTOR} {db} --auto-migrate=false"), "the schema is up to date");
-    let _node = place.node(&format!("{db} --auto-migrate=false --run greet=true"));
-    place.run(0, &format!("meshwork enqueue greet '{{}}' {db}"));
+    dir.assert_prints(
+        0,
+        &format!("{DOCTOR} {db} --auto-migrate=false"),
+        "the schema is up to date",
+    );
+    let _node = dir.node(&format!("{db} --auto-migrate=false --run greet=true"));
+    dir.run(0, &format!("meshwork enqueue greet '{{}}' {db}"));
     let state = || server.ask("postgres", "SELECT state FROM meshwork.job");
     until("the job succeeds", || state() == "succeeded");
 }
@@ -66,9 +70,9 @@ fn doctor_finds_an_unfit_database() {
         assert_eq!(severity(&server.url(name), &format!("encoding {name}")), expected);
     }
 
-    let (place, latin) = (Place::new(), server.url("LATIN1"));
-    place.run(0, "meshwork migrate --print >install.sql");
-    server.load("LATIN1", &place.0.path().join("install.sql"));
+    let (dir, latin) = (ShellDir::new(), server.url("LATIN1"));
+    dir.run(0, "meshwork migrate --print >install.sql");
+    server.load("LATIN1", &dir.0.path().join("install.sql"));
     server.ask("LATIN1", "UPDATE meshwork.store SET version = 1");
     assert_eq!(severity(&latin, "encoding LATIN1"), "warning");
     assert_eq!(severity(&latin, "stop them and back up"), "warning");
@@ -88,13 +92,13 @@ fn doctor_finds_an_unfit_database() {
 
 #[test]
 fn doctor_recognizes_a_running_node_on_an_older_schema() {
-    let (place, server) = (Place::new(), Server::start(false));
+    let (dir, server) = (ShellDir::new(), Server::start(false));
     let db = format!("--db {}", server.tcp_url("postgres"));
-    let _node = place.node(&db);
-    let status: Value = serde_json::from_str(&place.run(0, "meshwork status --json")).unwrap();
+    let _node = dir.node(&db);
+    let status: Value = serde_json::from_str(&dir.run(0, "meshwork status --json")).unwrap();
     server.ask("postgres", "UPDATE meshwork.store SET version = 1");
     let doctor = format!("meshwork doctor --id a --bind {} {db}", status["gossip"]);
-    let said = place.run(0, &doctor);
+    let said = dir.run(0, &doctor);
     assert!(said.contains("in use by this node") && said.contains("back up"), "{said}");
 }
 
@@ -139,7 +143,7 @@ fn doctor_describes_replication_without_monitoring_privileges() {
 }
 
 #[test]
-fn doctor_finds_what_keeps_vacuum_from_working() {
+fn doctor_reports_obstacles_to_vacuum() {
     let (server, url) = server_with_role();
     assert_eq!(severity(&url, "vacuum"), "none");
     server.set(&[("autovacuum", "off")]);
@@ -168,47 +172,47 @@ fn doctor_finds_what_keeps_vacuum_from_working() {
 fn without_auto_migrate_a_node_starts_only_after_migrate() {
     let server = Server::start(false);
     for db in [server.tcp_url("postgres"), "jobs.db".into()] {
-        let (place, flags) = (Place::new(), format!("--db {db} --auto-migrate=false"));
+        let (dir, flags) = (ShellDir::new(), format!("--db {db} --auto-migrate=false"));
         let node = format!("meshwork node --id a --bind localhost:0 {flags}");
-        place.says(1, &node, "meshwork migrate");
-        place.says(1, &format!("{DOCTOR} {flags}"), "meshwork migrate");
+        dir.assert_prints(1, &node, "meshwork migrate");
+        dir.assert_prints(1, &format!("{DOCTOR} {flags}"), "meshwork migrate");
 
         let migrate = || {
-            let said = place.run(0, &format!("meshwork migrate --json --db {db} 2>/dev/null"));
+            let said = dir.run(0, &format!("meshwork migrate --json --db {db} 2>/dev/null"));
             let report: Value = serde_json::from_str(&said).unwrap();
             [&report["from"], &report["to"]].map(|version| version.as_u64().unwrap())
         };
         let [from, to] = migrate();
         assert!(from == 0 && to > 0, "{db}: {from} to {to}");
         assert_eq!(migrate(), [to, to]);
-        place.says(0, &format!("meshwork migrate --db {db}"), "is up to date");
-        let _node = place.node(&flags);
+        dir.assert_prints(0, &format!("meshwork migrate --db {db}"), "is up to date");
+        let _node = dir.node(&flags);
     }
 }
 
 #[test]
 fn the_printed_migrations_create_the_tables() {
-    let (place, server) = (Place::new(), Server::start(false));
+    let (dir, server) = (ShellDir::new(), Server::start(false));
     let db = server.tcp_url("postgres");
-    place.run(0, "meshwork migrate --print >usual.sql");
-    place.run(0, &format!("meshwork migrate --print --db '{db}?schema=second' >second.sql"));
+    dir.run(0, "meshwork migrate --print >usual.sql");
+    dir.run(0, &format!("meshwork migrate --print --db '{db}?schema=second' >second.sql"));
     let tables = "SELECT string_agg(schemaname, ' ' ORDER BY schemaname) FROM pg_tables \
                   WHERE tablename = 'store'";
     assert_eq!(server.ask("postgres", tables), "");
     for file in ["usual.sql", "second.sql"] {
-        server.load("postgres", &place.0.path().join(file));
+        server.load("postgres", &dir.0.path().join(file));
     }
     assert_eq!(server.ask("postgres", tables), "meshwork second");
-    place.says(0, &format!("meshwork migrate --db {db}"), "is up to date");
+    dir.assert_prints(0, &format!("meshwork migrate --db {db}"), "is up to date");
 
-    let later = place.run(0, "meshwork migrate --print --from 1");
-    assert!(later.len() < place.run(0, "cat usual.sql").len());
-    let said = place.run(0, "meshwork migrate --print --from 1 --json");
+    let later = dir.run(0, "meshwork migrate --print --from 1");
+    assert!(later.len() < dir.run(0, "cat usual.sql").len());
+    let said = dir.run(0, "meshwork migrate --print --from 1 --json");
     let expected = json!({ "schema": "meshwork", "from": 1, "sql": later });
     assert_eq!(serde_json::from_str::<Value>(&said).unwrap(), expected);
-    assert!(!place.run(0, "meshwork migrate --print --from 999").contains("CREATE"));
+    assert!(!dir.run(0, "meshwork migrate --print --from 999").contains("CREATE"));
 
-    place.says(2, "meshwork migrate --print --db jobs.db", "jobs.db is a SQLite file");
-    place.says(2, "meshwork migrate --from 1", "--print");
-    assert_eq!(place.run(0, "ls"), "second.sql\nusual.sql\n");
+    dir.assert_prints(2, "meshwork migrate --print --db jobs.db", "jobs.db is a SQLite file");
+    dir.assert_prints(2, "meshwork migrate --from 1", "--print");
+    assert_eq!(dir.run(0, "ls"), "second.sql\nusual.sql\n");
 }

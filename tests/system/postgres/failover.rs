@@ -64,7 +64,7 @@ async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
     ask(&operator, CancelUnstarted { jobs: vec![id(1)] }).await.unwrap();
     assert_eq!(ask(&operator, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
     // This opens another connection, which checks the store's history.
-    assert_eq!(ask(&t.store, Replay { jobs: vec![id(1)] }).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await, Ok(vec![]));
     assert_eq!(renew(&t.store, &a).await, Ok(vec![]));
 }
 
@@ -86,7 +86,7 @@ async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
         );
         SERVER.ask(&t.database(), &lose);
         // This opens another connection, which checks the store's history.
-        assert_eq!(ask(&t.store, Replay { jobs: vec![id(1)] }).await, Ok(vec![]));
+        assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await, Ok(vec![]));
         assert_eq!(renew(&t.store, &a).await, Err(StoreError::LeaseLost(a.clone())));
     }
 }
@@ -118,7 +118,9 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
             }
             "claim" => highest = claim_due(&store, &a, 1).await[0].token,
             "start" => assert_eq!(start(&store, &a, vec![held]).await, [true]),
-            "finish" => drop(finish(&store, vec![Ended { claim: held, ..succeeded(0, 0) }]).await),
+            "finish" => {
+                drop(finish(&store, vec![FinishedAttempt { claim: held, ..succeeded(0, 0) }]).await)
+            }
             "renew" => drop(renew(&store, &a).await),
             _ => a = register_again(&store, &a).await,
         }
@@ -146,7 +148,7 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
 }
 
 #[actix::test]
-async fn commit_that_no_synchronous_standby_has_is_never_acknowledged() {
+async fn commit_is_not_acknowledged_until_a_synchronous_standby_has_it() {
     let primary = Server::start(true);
     // This setting hides the server's warning about a cancelled wait.
     primary.set(&[("client_min_messages", "error")]);

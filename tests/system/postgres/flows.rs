@@ -11,7 +11,9 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Source, Tie};
+use meshwork_protocol::store::mailbox::{
+    ChildKind, MailSource, PostSignal, Posted, ReadMailbox, Receiver,
+};
 use meshwork_protocol::store::runs::{Continue, Continued, Rewind, Rewound};
 use meshwork_protocol::store::*;
 use meshwork_test_support::sized;
@@ -25,9 +27,16 @@ fn step(claim: Claim, name: &str) -> SaveStep {
 }
 
 /// Stores a step named `n` that adds job `n` as a child or compensation.
-pub(super) async fn tie(store: &StoreHandle, claim: Claim, tie: Tie, n: u64) -> Saved {
+pub(super) async fn add_child(
+    store: &StoreHandle,
+    claim: Claim,
+    add_child: ChildKind,
+    n: u64,
+) -> Saved {
     let jobs = vec![unclaimed(spec(n), "a")];
-    ask(store, SaveStep { jobs, tie, ..step(claim, &n.to_string()) }).await.unwrap()
+    ask(store, SaveStep { jobs, child_kind: add_child, ..step(claim, &n.to_string()) })
+        .await
+        .unwrap()
 }
 
 pub(super) async fn poll(store: &StoreHandle, claim: Claim, name: &str, source: &str) -> Saved {
@@ -40,7 +49,7 @@ pub(super) async fn snooze(store: &StoreHandle, claim: Claim) {
 }
 
 async fn end(store: &StoreHandle, claim: Claim, disposition: Disposition) {
-    assert_eq!(finish(store, vec![Ended { claim, disposition }]).await, [true]);
+    assert_eq!(finish(store, vec![FinishedAttempt { claim, disposition }]).await, [true]);
 }
 
 async fn die(store: &StoreHandle, claim: Claim) {
@@ -84,8 +93,8 @@ async fn a_locked_descendant_delays_the_compensations_the_serial_key_and_the_del
     let t = Subject::postgres().await;
     let (store, retry) = (&t.store, client(&t).await);
     let a = running(store, [serial(1, "k"), serial(2, "k")]).await;
-    tie(store, claim(1, 1), Tie::Undo, 9).await;
-    tie(store, claim(1, 1), Tie::Attached, 3).await;
+    add_child(store, claim(1, 1), ChildKind::Undo, 9).await;
+    add_child(store, claim(1, 1), ChildKind::Attached, 3).await;
     ask(store, Cancel { jobs: vec![id(3)] }).await.unwrap();
 
     retry.batch_execute(&lock(3)).await.unwrap();
@@ -107,12 +116,12 @@ async fn a_locked_descendant_delays_the_compensations_the_serial_key_and_the_del
 }
 
 #[actix::test]
-async fn mail_for_a_locked_flow_wakes_it_afterwards() {
+async fn mail_wakes_a_locked_flow_once_it_is_unlocked() {
     for source in ["signal s", "children 2"] {
         let t = Subject::postgres().await;
         let (store, other) = (&t.store, client(&t).await);
         let a = running(store, [spec(1)]).await;
-        tie(store, claim(1, 1), Tie::Attached, 2).await;
+        add_child(store, claim(1, 1), ChildKind::Attached, 2).await;
         run(store, &a).await;
         poll(store, claim(1, 1), "w", source).await;
         snooze(store, claim(1, 1)).await;
@@ -143,23 +152,24 @@ async fn the_node_of_a_running_flow_is_notified_of_each_ready_source() {
     while mail.len() < 3 {
         mail.extend(notices.next().await.filter(|it| matches!(it, Notice::Mail { .. })));
     }
-    let notice = |text: &str| Notice::Mail { job: id(1), source: Source(text.into()).digest() };
+    let notice = |text: &str| Notice::Mail { job: id(1), source: MailSource(text.into()).digest() };
     assert_eq!(mail, ["signal s", "children b ö", "signal t"].map(notice));
 }
 
 #[actix::test]
-async fn the_result_of_a_child_brings_the_hint_for_a_parent_on_its_node() {
+async fn finishing_a_child_notifies_a_parent_on_the_same_node() {
     let (store, mut notices) = open_for_node(&SERVER.url(&database(&SERVER)), "a").await;
     let a = running(&store, [spec(1)]).await;
     for n in 2..5 {
-        tie(&store, claim(1, 1), Tie::Attached, n).await;
+        add_child(&store, claim(1, 1), ChildKind::Attached, n).await;
     }
     run(&store, &a).await;
     finish(&store, vec![succeeded(2, 1)]).await;
     finish(&store, vec![succeeded(3, 1), succeeded(4, 1)]).await;
     let ready = std::iter::from_fn(|| futures_util::FutureExt::now_or_never(notices.next())?);
     let mail: Vec<_> = ready.filter(|it| matches!(it, Notice::Mail { .. })).collect();
-    let notice = |n| Notice::Mail { job: id(1), source: Source(format!("children {n}")).digest() };
+    let notice =
+        |n| Notice::Mail { job: id(1), source: MailSource(format!("children {n}")).digest() };
     assert_eq!(mail, [2, 3, 4].map(notice));
 }
 
@@ -193,7 +203,7 @@ async fn concurrent_signals_start_one_job_and_wait_for_an_open_transaction_with_
 }
 
 #[actix::test]
-async fn a_repeat_from_sql_is_delivered_once_if_the_first_job_is_retried_before_its_commit() {
+async fn duplicate_sql_signal_is_delivered_once_if_its_job_is_retried_before_commit() {
     for is_received in [false, true] {
         let t = Subject::postgres().await;
         let (store, user) = (&t.store, client(&t).await);
@@ -205,7 +215,7 @@ async fn a_repeat_from_sql_is_delivered_once_if_the_first_job_is_retried_before_
         user.batch_execute(&format!("BEGIN; {send}")).await.unwrap();
         if is_received {
             ask(store, Cancel { jobs: vec![id(2)] }).await.unwrap();
-            ask(store, Replay { jobs: vec![id(1)] }).await.unwrap();
+            ask(store, RetryJobs { jobs: vec![id(1)] }).await.unwrap();
             poll(store, begin(store, &a, 1).await[0], "w", "signal s").await;
         }
         user.batch_execute("COMMIT").await.unwrap();
@@ -218,7 +228,7 @@ async fn a_repeat_from_sql_is_delivered_once_if_the_first_job_is_retried_before_
 }
 
 #[actix::test]
-async fn a_signal_that_commits_after_its_repeat_leaves_the_repeat_with_the_next_holder() {
+async fn late_committed_signal_leaves_its_duplicate_with_the_next_key_holder() {
     let t = Subject::postgres().await;
     let (a, user) = (running(&t.store, [holder(1)]).await, client(&t).await);
     let send =
@@ -265,7 +275,7 @@ async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread()
 }
 
 #[actix::test]
-async fn older_nodes_get_the_replies_that_they_know_for_a_cancelled_job() {
+async fn older_nodes_get_compatible_replies_for_a_cancelled_job() {
     let t = Subject::postgres().await;
     running(&t.store, [spec(1)]).await;
     ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
@@ -304,26 +314,26 @@ impl Released {
         post(&self.0, "post", &step);
     }
 
-    fn tie(&self, parent: u64, tie: &str, n: u64) {
+    fn add_child(&self, parent: u64, add_child: &str, n: u64) {
         let job = json!({
             "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 1,
             "origin": "a", "affinity": "a", "enqueued_ms": 0, "claim": false,
-            "awaited": (tie != "undo").then_some(true),
+            "awaited": (add_child != "undo").then_some(true),
         });
         let step = json!({
-            "name": n.to_string(), "result": "0", "tie": tie, "jobs": [job], "arguments": ["1"], "related": [],
+            "name": n.to_string(), "result": "0", "tie": add_child, "jobs": [job], "arguments": ["1"], "related": [],
         });
         self.save(parent, step);
     }
 }
 
 #[actix::test]
-async fn the_migration_stops_stragglers_and_gives_flows_their_holds() {
+async fn migration_cancels_leftover_descendants_and_adds_holds() {
     let old = Released::with_jobs(&["a", "b", "b"]);
-    for (parent, tie, n) in
+    for (parent, add_child, n) in
         [(1, "undo", 11), (1, "undo", 12), (1, "attached", 4), (4, "attached", 5), (2, "undo", 21)]
     {
-        old.tie(parent, tie, n);
+        old.add_child(parent, add_child, n);
     }
     old.set(4, "state = 4, result = '1', finished_ms = 1");
     old.set(1, "state = 6, finished_ms = 1");
@@ -333,7 +343,7 @@ async fn the_migration_stops_stragglers_and_gives_flows_their_holds() {
     insert(store, &a, vec![unclaimed(serial(6, "a"), "a")]).await;
     ask(store, Delete { jobs: vec![id(1), id(4)] }).await.unwrap();
     assert_eq!(state(store, 5).await, JobState::Cancelled);
-    assert_eq!(ask(store, Replay { jobs: vec![id(5)] }).await, Ok(vec![]));
+    assert_eq!(ask(store, RetryJobs { jobs: vec![id(5)] }).await, Ok(vec![]));
     for n in [12, 11, 6, 21, 3] {
         if n == 21 {
             end(store, claim(2, 1), Disposition::Cancelled).await;
@@ -345,11 +355,11 @@ async fn the_migration_stops_stragglers_and_gives_flows_their_holds() {
 }
 
 #[actix::test]
-async fn a_child_of_a_compensation_in_flight_passes_the_hold_that_the_migration_adds() {
+async fn hold_added_by_migration_does_not_block_child_of_running_compensation() {
     let old = Released::with_jobs(&["a", "a"]);
-    old.tie(1, "undo", 11);
+    old.add_child(1, "undo", 11);
     old.set(1, "state = 6, finished_ms = 1");
-    old.tie(11, "attached", 12);
+    old.add_child(11, "attached", 12);
     old.set(12, "serial_key = 'a', state = 0, due_by = 3");
     let store = &open(&SERVER.url(&old.0)).await;
     let [a] = register(store, ["a"]).await;
@@ -360,11 +370,11 @@ async fn a_child_of_a_compensation_in_flight_passes_the_hold_that_the_migration_
 #[actix::test]
 async fn deleting_a_flow_that_was_cancelled_before_the_migration_spares_its_retried_child() {
     let old = Released::with_jobs(&["a"]);
-    old.tie(1, "attached", 2);
+    old.add_child(1, "attached", 2);
     old.set(1, "state = 7, finished_ms = 1");
     let store = &open(&SERVER.url(&old.0)).await;
     let [a] = register(store, ["a"]).await;
-    assert_eq!(ask(store, Replay { jobs: vec![id(2)] }).await, Ok(vec![id(2)]));
+    assert_eq!(ask(store, RetryJobs { jobs: vec![id(2)] }).await, Ok(vec![id(2)]));
     assert_eq!(ask(store, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
     assert_eq!(run(store, &a).await, [id(2)]);
 }
@@ -436,17 +446,17 @@ async fn attempt(
     families.borrow_mut().start(n);
     let mut waits = false;
     if n.is_multiple_of(10) {
-        tie(store, claim, Tie::Undo, n + 9).await;
+        add_child(store, claim, ChildKind::Undo, n + 9).await;
         families.borrow_mut().begun.insert(n / 10);
-        tie(store, claim, Tie::Attached, n + 1).await;
-        tie(store, claim, Tie::Attached, n + 2).await;
+        add_child(store, claim, ChildKind::Attached, n + 1).await;
+        add_child(store, claim, ChildKind::Attached, n + 2).await;
         waits =
             poll(store, claim, "w", &format!("children {}", n + 2)).await == Saved::Waiting(None);
     } else if n % 10 <= 2 {
-        tie(store, claim, Tie::Attached, n + 2).await;
+        add_child(store, claim, ChildKind::Attached, n + 2).await;
     }
     if n % 10 == 1 {
-        tie(store, claim, Tie::Undo, n + 7).await;
+        add_child(store, claim, ChildKind::Undo, n + 7).await;
         families.borrow_mut().owed.insert(n + 7);
         waits = !dies;
     }
@@ -456,12 +466,12 @@ async fn attempt(
     } else if dies || n.is_multiple_of(10) {
         die(store, claim).await;
     } else {
-        finish(store, vec![Ended { claim, ..succeeded(n, 0) }]).await;
+        finish(store, vec![FinishedAttempt { claim, ..succeeded(n, 0) }]).await;
     }
 }
 
 #[actix::test]
-async fn families_are_undone_in_order_beside_retries_cancellations_and_deletions() {
+async fn families_unwind_in_order_despite_retries_cancellations_and_deletions() {
     let (t, count, seed) = (Subject::postgres().await, sized(40, 200), fastrand::u64(..));
     println!("seed {seed}");
     let (families, rng) = (RefCell::new(Families::default()), RefCell::new(Rng::with_seed(seed)));
@@ -495,7 +505,7 @@ async fn families_are_undone_in_order_beside_retries_cancellations_and_deletions
                     jobs.truncate(1);
                     ask(&store, Cancel { jobs }).await.unwrap();
                 }
-                _ => drop(ask(&store, Replay { jobs }).await.unwrap()),
+                _ => drop(ask(&store, RetryJobs { jobs }).await.unwrap()),
             }
         }
     };
@@ -533,19 +543,21 @@ async fn an_action_on_a_single_job_waits_for_its_lock() {
 }
 
 #[actix::test]
-async fn a_child_finds_its_parent_and_their_serial_keys() {
+async fn ancestry_reports_parent_and_serial_keys() {
     let t = Subject::postgres().await;
     running(&t.store, [serial(1, "k")]).await;
     let jobs = vec![unclaimed(serial(9, "undo"), "a")];
-    ask(&t.store, SaveStep { jobs, tie: Tie::Undo, ..step(claim(1, 1), "9") }).await.unwrap();
-    tie(&t.store, claim(1, 1), Tie::Detached, 2).await;
-    let read = async |n| ask(&t.store, kin::ReadKin { job: id(n) }).await.unwrap();
-    assert_eq!(read(2).await, kin::Kin { parent: Some(id(1)), ..Default::default() });
+    ask(&t.store, SaveStep { jobs, child_kind: ChildKind::Undo, ..step(claim(1, 1), "9") })
+        .await
+        .unwrap();
+    add_child(&t.store, claim(1, 1), ChildKind::Detached, 2).await;
+    let read = async |n| ask(&t.store, kin::ReadAncestry { job: id(n) }).await.unwrap();
+    assert_eq!(read(2).await, kin::Ancestry { parent: Some(id(1)), ..Default::default() });
     let key = Some((spec(1).tenant.to_string(), "k".into()));
     assert_eq!(
         read(1).await,
-        kin::Kin { key, undo_keys: vec!["undo".into()], ..Default::default() }
+        kin::Ancestry { key, undo_keys: vec!["undo".into()], ..Default::default() }
     );
-    tie(&t.store, claim(1, 1), Tie::Attached, 3).await;
+    add_child(&t.store, claim(1, 1), ChildKind::Attached, 3).await;
     assert!(read(3).await.is_attached);
 }

@@ -239,7 +239,7 @@ async fn signals_are_deduplicated_refused_and_bounded_at_every_isolation_level()
 }
 
 #[actix::test]
-async fn a_committed_signal_answers_a_wait_once_before_any_node_has_delivered_it() {
+async fn committed_signal_resolves_a_wait_once_even_before_delivery() {
     let name = migrated().await;
     let ask = |sql: &str| SERVER.ask(&name, sql);
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
@@ -284,7 +284,7 @@ async fn a_commit_is_announced_although_the_server_allows_prepared_transactions(
 }
 
 #[actix::test]
-async fn a_fixed_snapshot_gets_the_holder_that_a_node_has_changed_since() {
+async fn snapshot_transaction_finds_unique_key_holder_despite_concurrent_update() {
     let name = migrated().await;
     let (app, other) = (client(&name).await, client(&name).await);
     for level in ["REPEATABLE READ", "SERIALIZABLE"] {
@@ -323,7 +323,7 @@ async fn batches_with_the_same_keys_in_any_order_do_not_deadlock() {
 }
 
 #[actix::test]
-async fn a_takeover_ends_an_earlier_attempt_but_no_session_that_merely_has_its_key() {
+async fn takeover_terminates_earlier_attempt_but_not_unrelated_lock_holders() {
     let name = migrated().await;
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
     let (app, transactions) = (client(&name).await, Transactions::new(&options).unwrap());
@@ -353,7 +353,7 @@ async fn a_takeover_ends_an_earlier_attempt_but_no_session_that_merely_has_its_k
 }
 
 #[actix::test]
-async fn callers_that_wait_for_one_key_take_turns_and_delay_no_other() {
+async fn inserts_blocked_on_one_key_queue_up_without_delaying_others() {
     let name = migrated().await;
     let (app, store) = (client(&name).await, open(&SERVER.url(&name)).await);
     let [a] = register(&store, ["a"]).await;
@@ -423,7 +423,7 @@ async fn a_full_disk_fails_the_readiness_check_and_shows_in_the_overview() {
 }
 
 #[actix::test]
-async fn infinite_times_are_refused_by_name_and_extreme_ones_are_stored() {
+async fn infinite_times_are_rejected_and_extreme_times_are_stored() {
     let app = client(&migrated().await).await;
     let enqueue = async |option: &str, value: &str| {
         let call = format!("SELECT meshwork.enqueue('work', '1'::text, {option} => '{value}')");

@@ -80,7 +80,7 @@ impl Handles<Ring> for Alarm {
 }
 
 #[actix::test]
-async fn a_node_waits_for_flows_retries_actors_and_limits() {
+async fn idle_waits_for_flows_retries_actors_and_limits() {
     let folder = folder_in_memory();
     let postgres = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
     for store in [postgres, Store::sqlite(folder.path().join("jobs.db"))] {
@@ -95,7 +95,7 @@ async fn a_node_waits_for_flows_retries_actors_and_limits() {
 }
 
 #[actix::test]
-async fn a_node_waits_for_its_job_behind_others_that_sql_has_enqueued() {
+async fn idle_waits_for_a_job_behind_a_backlog_of_unserved_sql_jobs() {
     let database = database(&SERVER);
     let store = Store::postgres(&SERVER.url(&database)).unwrap();
     meshwork::Client::connect(store.clone()).await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::{Client, Mesh, Store};
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::wait::LIMIT;
 
@@ -21,7 +21,7 @@ async fn start_both(url: &str, wait: Duration) -> [Result<(), String>; 2] {
 }
 
 #[actix::test]
-async fn a_late_server_is_awaited_and_a_rejected_login_is_not() {
+async fn startup_waits_for_a_late_server_but_fails_on_a_rejected_login() {
     let server = Server::start(false);
     server.stop(false);
     let access = "local all all trust\nhost all guest 127.0.0.1/32 scram-sha-256\n";
@@ -32,7 +32,7 @@ async fn a_late_server_is_awaited_and_a_rejected_login_is_not() {
         "meshwork node --db '{tcp}' --store-wait 100s >log 2>&1 & \
          while kill -0 $! && ! grep -qs late-database log; do sleep 0.05; done; kill $!; wait $!"
     );
-    Place::new().run(0, &stopped_while_waiting);
+    ShellDir::new().run(0, &stopped_while_waiting);
 
     let start_server = async {
         for url in [&socket, &tcp] {

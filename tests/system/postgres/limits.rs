@@ -16,7 +16,7 @@ use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
-use super::costs::counted;
+use super::costs::read_statistic;
 use super::fixtures::*;
 use super::lost_replies::EXCHANGE;
 
@@ -53,7 +53,7 @@ async fn start_rest(store: &StoreHandle, owner: &Owner, jobs: &[ClaimedJob]) {
 }
 
 async fn succeed(store: &StoreHandle, jobs: &[ClaimedJob]) {
-    let ended = jobs.iter().map(|job| Ended { claim: job.claim(), ..succeeded(0, 0) });
+    let ended = jobs.iter().map(|job| FinishedAttempt { claim: job.claim(), ..succeeded(0, 0) });
     assert!(!finish(store, ended.collect()).await.contains(&false));
 }
 
@@ -75,7 +75,7 @@ async fn assert_no_deadlocks(t: &Subject, nodes: Vec<(StoreHandle, Owner)>) {
         store.close().await;
     }
     let deadlocks = "SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()";
-    assert_eq!(counted(t, deadlocks).await, 0);
+    assert_eq!(read_statistic(t, deadlocks).await, 0);
 }
 
 #[actix::test]
@@ -142,14 +142,14 @@ async fn concurrent_claims_never_exceed_a_concurrency_limit() {
 }
 
 #[actix::test]
-async fn concurrent_inserts_and_claims_share_serial_keys_and_places_correctly() {
+async fn concurrent_inserts_and_claims_respect_serial_keys_and_permits() {
     const ROUNDS: u64 = 60;
-    const PLACES: usize = 8;
+    const PERMITS: usize = 8;
     for is_limited in [false, true] {
         let t = Subject::postgres().await;
         let nodes = nodes(&t).await;
         if is_limited {
-            set_limit(&t.store, "k", Limit::new().concurrency(PLACES as u32)).await;
+            set_limit(&t.store, "k", Limit::new().concurrency(PERMITS as u32)).await;
         }
         // The serial key of each job that is known to run.
         let (running, done) = (RefCell::new(HashMap::<JobId, Arc<str>>::new()), Cell::new(0));
@@ -157,7 +157,7 @@ async fn concurrent_inserts_and_claims_share_serial_keys_and_places_correctly() 
             let (key, mut running) = (job.terms.serial.clone().unwrap(), running.borrow_mut());
             assert!(!running.values().any(|other| *other == key), "two jobs of {key} run");
             running.insert(job.id, key);
-            assert!(!is_limited || running.len() <= PLACES, "{} jobs run", running.len());
+            assert!(!is_limited || running.len() <= PERMITS, "{} jobs run", running.len());
         };
         let work = async |(seed, (store, owner)): (u64, &(StoreHandle, Owner))| {
             let mut rng = fastrand::Rng::with_seed(seed);
@@ -188,7 +188,8 @@ async fn concurrent_inserts_and_claims_share_serial_keys_and_places_correctly() 
                     claims.push(job.claim());
                 }
                 running.borrow_mut().retain(|job, _| claims.iter().all(|it| it.job != *job));
-                let ended = claims.iter().map(|claim| Ended { claim: *claim, ..succeeded(0, 0) });
+                let ended =
+                    claims.iter().map(|claim| FinishedAttempt { claim: *claim, ..succeeded(0, 0) });
                 assert!(!finish(store, ended.collect()).await.contains(&false));
                 done.set(done.get() + claims.len() as u64);
             }
@@ -199,7 +200,7 @@ async fn concurrent_inserts_and_claims_share_serial_keys_and_places_correctly() 
 }
 
 #[actix::test]
-async fn an_insert_corrects_its_guess_if_a_serial_key_changes_before_it_gets_the_slot() {
+async fn insert_rechecks_a_serial_key_that_changed_before_it_was_locked() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let other = client(&t).await;
@@ -318,7 +319,7 @@ async fn stalled_holder_of_a_gate_delays_no_other_job() {
 }
 
 #[actix::test]
-async fn claim_that_has_jobs_parks_none_for_a_gate_that_is_only_locked() {
+async fn nonempty_claim_does_not_park_jobs_of_a_merely_locked_gate() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
@@ -464,7 +465,7 @@ async fn claims_read_neither_parked_backlogs_nor_other_keys() {
         for first in 1..=8 {
             round(10 * first).await;
         }
-        let read = counted(&t, READ).await;
+        let read = read_statistic(&t, READ).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
         // Each round looks at the first 257 jobs of the hot key, for their tenants and queues.
@@ -495,7 +496,7 @@ async fn many_keys_leave_no_rows_behind() {
 }
 
 #[actix::test]
-async fn flood_by_sql_is_parked_and_its_transaction_holds_up_no_claim() {
+async fn sql_flood_is_parked_and_its_transaction_blocks_no_claim() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(1)).await;
@@ -551,7 +552,7 @@ async fn upgrade_keeps_the_privileges_on_enqueue() {
 }
 
 #[actix::test]
-async fn small_claims_use_the_room_of_more_keys_than_one_claim_checks() {
+async fn successive_small_claims_use_the_permits_of_all_keys() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "*", Limit::new().concurrency(6)).await;
@@ -593,7 +594,7 @@ async fn permit_freed_while_a_claim_parks_is_noticed_without_a_poll() {
 }
 
 #[actix::test]
-async fn token_that_arrives_during_a_claim_leaves_a_timer() {
+async fn rate_token_refilled_during_a_claim_still_schedules_a_wakeup() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let ticking = "

@@ -172,7 +172,7 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
 }
 
 #[actix::test]
-async fn an_upgrade_beside_clients_vacuums_and_timeouts_harms_nobody() {
+async fn upgrade_under_vacuums_and_role_timeouts_fails_no_client() {
     for version in 2..MIGRATIONS.len() {
         for is_printed in [false, true] {
             upgrade_in_use(version, is_printed).await;
@@ -240,7 +240,7 @@ const LOCK_WAITS: &str = "
     SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 
 #[actix::test]
-async fn a_blocked_migration_names_its_blocker_lets_it_work_and_can_be_repeated() {
+async fn blocked_migration_reports_and_yields_to_its_blocker_and_can_be_retried() {
     let name = released_database(&SERVER, 2);
     let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
     app.batch_execute(&enqueue_receiver()).await.unwrap();
@@ -261,7 +261,7 @@ async fn a_blocked_migration_names_its_blocker_lets_it_work_and_can_be_repeated(
 }
 
 #[actix::test]
-async fn a_first_request_that_waits_for_a_migration_gets_an_error_that_nodes_retry() {
+async fn first_request_blocked_by_a_migration_gets_a_retryable_error() {
     let name = released_database(&SERVER, 2);
     let (node, observer) = (client("postgres", &name).await, client("postgres", &name).await);
     let (migrator, script) = (client("postgres", &name).await, migration_sql("meshwork", 2));

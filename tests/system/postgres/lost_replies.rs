@@ -18,7 +18,7 @@ use super::fixtures::*;
 pub(super) const EXCHANGE: &str = "\0\0\x15\0\x01\0\x01\0\x01";
 
 /// Sends every kind of change, calls `before` ahead of each, and returns the answers as text.
-async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
+async fn send_every_change(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
     let [a, b] = register(store, ["a", "b"]).await;
     let mut answers = Vec::new();
     macro_rules! note {
@@ -44,7 +44,7 @@ async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
     note!(ask(store, Retake { owner: b.clone(), claims: vec![claim(3, 2)] }));
     note!(start(store, &a, vec![claim(2, 1), claim(3, 1), claim(8, 1)]));
     let retry = Disposition::RetryAfter { delay: Duration::from_secs(3_600), error: "no".into() };
-    let retry = Ended { claim: claim(2, 1), disposition: retry };
+    let retry = FinishedAttempt { claim: claim(2, 1), disposition: retry };
     note!(finish(store, vec![succeeded(1, 1), retry, succeeded(8, 5)]));
     let due = ClaimDue { owner: b, max: 2, start: 1, except: Default::default() };
     note!(async {
@@ -58,11 +58,15 @@ async fn converse(store: &StoreHandle, before: impl Fn()) -> Vec<String> {
 
 #[actix::test]
 async fn repeated_exchange_is_answered_like_the_first() {
-    let expected = converse(&open(&SERVER.url(&database(&SERVER))).await, || {}).await;
+    let expected = send_every_change(&open(&SERVER.url(&database(&SERVER))).await, || {}).await;
     for loss in [Loss::Request, Loss::Reply] {
         let proxy = Proxy::start(SERVER.port()).await;
         let store = open(&proxy.url(&database(&SERVER))).await;
-        assert_eq!(converse(&store, || proxy.lose(EXCHANGE, loss)).await, expected, "{loss:?}");
+        assert_eq!(
+            send_every_change(&store, || proxy.lose(EXCHANGE, loss)).await,
+            expected,
+            "{loss:?}"
+        );
     }
 }
 
@@ -98,7 +102,10 @@ async fn solo_calls_are_repeated_and_unreported_children_are_released() {
         }
         proxy.lose("marker", loss);
         let disposition = Disposition::Succeeded(r#""marker""#.into());
-        assert_eq!(finish(&store, vec![Ended { claim: claim(1, 1), disposition }]).await, [true]);
+        assert_eq!(
+            finish(&store, vec![FinishedAttempt { claim: claim(1, 1), disposition }]).await,
+            [true]
+        );
     }
 }
 
@@ -125,7 +132,7 @@ async fn repeated_registration_is_not_taken_for_another_process() {
 }
 
 #[actix::test]
-async fn cancellation_with_a_lost_reply_reports_its_doubt() {
+async fn cancellation_with_a_lost_reply_reports_an_unknown_outcome() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
     let [a] = register(&store, ["a"]).await;

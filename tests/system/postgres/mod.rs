@@ -41,17 +41,17 @@ mod conformance {
     meshwork_test_support::conformance_tests!(Subject::postgres().await);
 
     #[test]
-    fn answers_as_the_model() {
+    fn responses_match_the_model() {
         model::check(Subject::postgres_with);
     }
 
     #[test]
-    fn hosts_actors_as_the_model() {
+    fn actor_turns_match_the_model() {
         model::check_actors(Subject::postgres_with);
     }
 
     #[test]
-    fn answers_as_the_model_under_limits() {
+    fn responses_match_the_model_under_limits() {
         model::check_with_limits(Subject::postgres_with, model::Parking::Own);
     }
 }

@@ -24,7 +24,7 @@ struct User {
 }
 
 /// A store with the jobs generated from one random seed.
-struct Scene<'a> {
+struct Scenario<'a> {
     t: &'a Subject,
     node: &'a Owner,
     seed: u64,
@@ -34,7 +34,7 @@ struct Scene<'a> {
     running: Vec<Claim>,
 }
 
-impl Scene<'_> {
+impl Scenario<'_> {
     /// Generates a job. It may depend on a recent job, or on the last job of its own transaction.
     fn job(&mut self, own: &[JobId]) -> NewJob {
         let n = self.seed * 1_000 + self.terms.len() as u64;
@@ -94,7 +94,10 @@ impl Scene<'_> {
     async fn finish_one(&mut self, disposition: Disposition) {
         if !self.running.is_empty() {
             let claim = self.running.swap_remove(self.rng.usize(..self.running.len()));
-            assert_eq!(finish(&self.t.store, vec![Ended { claim, disposition }]).await, [true]);
+            assert_eq!(
+                finish(&self.t.store, vec![FinishedAttempt { claim, disposition }]).await,
+                [true]
+            );
         }
     }
 
@@ -117,14 +120,14 @@ impl Scene<'_> {
             }
             _ => {
                 let jobs = self.committed.iter().copied().filter(|_| self.rng.bool()).collect();
-                ask(store, Replay { jobs }).await.unwrap();
+                ask(store, RetryJobs { jobs }).await.unwrap();
             }
         }
     }
 }
 
 #[actix::test]
-async fn every_job_finishes_and_no_key_runs_twice_however_transactions_overlap() {
+async fn overlapping_transactions_strand_no_job_and_keep_keys_exclusive() {
     let t = Subject::postgres().await;
     let [node] = register(&t.store, ["a"]).await;
     let mut users = Vec::new();
@@ -134,7 +137,7 @@ async fn every_job_finishes_and_no_key_runs_twice_however_transactions_overlap()
     for seed in 0..sized(16, 200) {
         let (rng, terms, committed, running) =
             (Rng::with_seed(seed), BTreeMap::new(), Vec::new(), Vec::new());
-        let mut scene = Scene { t: &t, node: &node, seed, rng, terms, committed, running };
+        let mut scene = Scenario { t: &t, node: &node, seed, rng, terms, committed, running };
         for _ in 0..50 {
             scene.step(&mut users).await;
         }
@@ -243,7 +246,7 @@ async fn the_migration_frees_jobs_that_the_previous_release_left_waiting_for_eac
         assert_eq!(claims.iter().map(|claim| claim.job).collect::<Vec<_>>(), [job]);
         start(&store, &a, claims.clone()).await;
         assert_eq!(
-            finish(&store, vec![Ended { claim: claims[0], ..succeeded(0, 0) }]).await,
+            finish(&store, vec![FinishedAttempt { claim: claims[0], ..succeeded(0, 0) }]).await,
             [true]
         );
     }

@@ -1,15 +1,15 @@
 //! Tests the server-side cost of a census, and the privileges that it needs.
 
 use meshwork_actors::store::census::take_census;
-use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::store::{ListLimits, ListNodes, WasQueueUsed};
-use meshwork_test_support::cli::place::Place;
+use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 use serde_json::Value;
 
-use super::costs::counted;
+use super::costs::read_statistic;
 use super::fixtures::client;
 
 /// Inserts 5,000 jobs in each of four states: queued, retrying, dead and succeeded.
@@ -23,11 +23,11 @@ const JOBS: &str = "
         FROM generate_series(0, 19999) n, meshwork.handlers h WHERE h.name = 'other'";
 
 #[actix::test]
-async fn a_census_reads_only_its_budget_whatever_the_statistics() {
+async fn census_stays_within_its_read_budget_with_or_without_statistics() {
     for statistics in ["SELECT", "ANALYZE"] {
         let t = Subject::postgres().await;
         SERVER.ask(&t.database(), &format!("{JOBS}; {statistics}"));
-        let budget = Budget { range: 500, total: 5_000, samples: 400, arrivals: 100 };
+        let budget = CensusBudget { range: 500, total: 5_000, samples: 400, arrivals: 100 };
         let totals = take_census(&t.store, budget, &[], &[]).await.unwrap().totals;
         for jobs in [totals.due, totals.retrying, totals.dead] {
             assert!(jobs.abs_diff(5_000) < 250, "{totals:?}");
@@ -36,7 +36,7 @@ async fn a_census_reads_only_its_budget_whatever_the_statistics() {
             SELECT (sum(seq_tup_read) + sum((
                 SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
             )))::bigint FROM pg_stat_user_tables t WHERE relname IN ('jobs', 'job_states')";
-        let read = counted(&t, read).await;
+        let read = read_statistic(&t, read).await;
         assert!(read < 3_000, "after {statistics}, {read} rows and entries were read");
     }
 }
@@ -61,7 +61,7 @@ async fn listing_the_nodes_does_not_wait_for_a_slow_read() {
 }
 
 #[actix::test]
-async fn jobs_from_sql_are_known_before_they_have_a_lane() {
+async fn sql_jobs_are_counted_before_they_have_a_lane() {
     let t = Subject::postgres().await;
     register(&t.store, ["a"]).await;
     SERVER.ask(
@@ -73,8 +73,8 @@ async fn jobs_from_sql_are_known_before_they_have_a_lane() {
         let asked = WasQueueUsed { queue: queue.parse().unwrap() };
         assert_eq!(ask(&t.store, asked).await, Ok(was_used), "{queue}");
     }
-    let sampling = Budget { range: 20, ..Budget::default() };
-    for (budget, jobs) in [(Budget::default(), "60"), (sampling, "about 60")] {
+    let sampling = CensusBudget { range: 20, ..CensusBudget::default() };
+    for (budget, jobs) in [(CensusBudget::default(), "60"), (sampling, "about 60")] {
         let found = take_census(&t.store, budget, &[], &[]).await.unwrap();
         assert_eq!(
             found.attention[0].message,
@@ -85,8 +85,8 @@ async fn jobs_from_sql_are_known_before_they_have_a_lane() {
 
 #[test]
 fn a_read_only_role_counts_the_queues_before_any_node_has_run() {
-    let (server, place) = (Server::start(false), Place::new());
-    place.run(0, &format!("meshwork migrate --db '{}'", server.url("postgres")));
+    let (server, dir) = (Server::start(false), ShellDir::new());
+    dir.run(0, &format!("meshwork migrate --db '{}'", server.url("postgres")));
     server.ask(
         "postgres",
         "SELECT meshwork.enqueue('resize', '{}', queue => 'images') FROM generate_series(1, 3);
@@ -95,7 +95,7 @@ fn a_read_only_role_counts_the_queues_before_any_node_has_run() {
          REVOKE SELECT ON pg_stat_activity FROM PUBLIC",
     );
     let url = format!("postgres://reader@127.0.0.1:{}/postgres", server.port());
-    let said = place.run(0, &format!("meshwork queues --json --db '{url}'"));
+    let said = dir.run(0, &format!("meshwork queues --json --db '{url}'"));
     let line: Value = serde_json::from_str(&said).unwrap();
     assert_eq!(line["queue"], "images");
     assert_eq!([&line["waiting"], &line["due"]], [3, 3]);

@@ -8,7 +8,7 @@ use meshwork_test_support::wait::eventually;
 use super::fixtures::client;
 
 #[actix::test]
-async fn a_late_commit_keeps_a_node_from_starting_only_if_it_is_of_another_node() {
+async fn late_registration_blocks_startup_only_if_it_belongs_to_another_node() {
     for is_predecessor in [true, false] {
         let t = Subject::postgres().await;
         register(&t.store, ["a"]).await;

@@ -169,7 +169,7 @@ async fn singletons_and_actors_answer_unlinked_nodes_with_and_without_notificati
 }
 
 #[actix::test]
-async fn cancellations_and_awaited_outcomes_are_notified_but_nothing_else() {
+async fn only_cancellations_and_awaited_outcomes_send_hints() {
     let url = SERVER.url(&database(&SERVER));
     let (store, log) = (Store::postgres(&url).unwrap(), Log::open(&url).await);
     let ((worker, caller), client) =
@@ -220,7 +220,7 @@ async fn linked_nodes_send_no_hint_through_the_store() {
 }
 
 #[actix::test]
-async fn client_receives_hints_on_its_own_channel_also_after_a_lost_connection() {
+async fn client_receives_hints_on_its_own_channel_even_after_reconnecting() {
     let (database, name) = (database(&SERVER), client_name(1));
     let store =
         PostgresStore::open(PostgresOptions::new(&SERVER.url(&database)).unwrap()).await.unwrap();

@@ -16,7 +16,7 @@ use meshwork_test_support::stores::*;
 use super::fixtures::*;
 
 #[actix::test]
-async fn nodes_that_come_to_an_empty_database_at_once_make_its_tables_once() {
+async fn concurrently_starting_nodes_create_the_schema_once() {
     let url = SERVER.url(&database(&SERVER));
     let stores = join_all((0..8).map(|_| open(&url))).await;
     let ids = join_all(stores.iter().map(|store| ask(store, Identify { mesh: "m".into() }))).await;
@@ -24,7 +24,7 @@ async fn nodes_that_come_to_an_empty_database_at_once_make_its_tables_once() {
 }
 
 #[actix::test]
-async fn tables_of_another_version_are_refused_or_left_alone() {
+async fn schema_of_another_version_is_rejected_or_left_unchanged() {
     let database = database(&SERVER);
     let url = SERVER.url(&database);
     let mut looking = PostgresOptions::new(&url).unwrap();
@@ -42,7 +42,7 @@ async fn tables_of_another_version_are_refused_or_left_alone() {
 }
 
 #[actix::test]
-async fn a_node_stops_where_a_newer_version_has_taken_its_tables_over() {
+async fn renewal_fails_after_an_incompatible_schema_upgrade() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     SERVER.ask(&t.database(), "UPDATE meshwork.store SET version = 99, oldest = 99");
@@ -219,7 +219,7 @@ async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
 
 /// The index build has to wait for a transaction that stays open for longer than any request may take.
 #[actix::test]
-async fn later_migration_is_applied_beside_running_stores_without_a_time_limit() {
+async fn migration_runs_without_timeout_while_stores_stay_open() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
@@ -256,7 +256,7 @@ async fn later_migration_is_applied_beside_running_stores_without_a_time_limit()
 }
 
 #[actix::test]
-async fn enqueue_takes_json_types_and_one_due_time() {
+async fn sql_enqueue_accepts_json_types_and_rejects_two_due_times() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let enqueue = "

@@ -209,7 +209,7 @@ async fn a_handler_with_a_transaction_cannot_begin_another_for_a_step() {
 }
 
 #[actix::test]
-async fn a_refused_commit_can_be_handled_and_no_transaction_follows_a_cancellation() {
+async fn rejected_step_commit_is_recoverable_and_cancellation_stops_later_steps() {
     let pay = async |Pay(url), cx: JobContext| {
         let twice =
             "CREATE TABLE once (n int UNIQUE INITIALLY DEFERRED); INSERT INTO once VALUES (1), (1)";

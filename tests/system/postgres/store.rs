@@ -25,7 +25,7 @@ async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
     let enqueue =
         format!("SELECT meshwork.enqueue('typo', '1', serial_key => 'k', id => '{}')", id(1));
     SERVER.ask(&t.database(), &enqueue);
-    let waits = vec![(id(1), vec![waits::Wait::Handler { handler: handler("typo") }])];
+    let waits = vec![(id(1), vec![waits::WaitReason::Handler { handler: handler("typo") }])];
     assert_eq!(ask(&t.store, ReadWaits { jobs: vec![id(1)] }).await, Ok(waits));
     // A renewal gives the job its lane, even if no node claims anything.
     renew(&t.store, &a).await.unwrap();
@@ -34,7 +34,7 @@ async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
 }
 
 #[actix::test]
-async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
+async fn requests_sent_during_an_outage_complete_after_restart() {
     let server = Server::start(true);
     let store = open(&server.url("postgres")).await;
     let [a] = register(&store, ["a"]).await;
@@ -54,7 +54,7 @@ async fn what_is_asked_while_the_server_is_away_is_done_when_it_is_back() {
 }
 
 #[actix::test]
-async fn a_server_that_stays_away_is_told_without_its_password() {
+async fn outage_error_names_the_server_without_the_password() {
     let server = Server::start(false);
     let url = format!("postgres://postgres:s3cret@127.0.0.1:{}/postgres", server.port());
     let mut options = PostgresOptions::new(&url).unwrap();
@@ -88,7 +88,7 @@ async fn another_database_under_the_same_name_is_not_written_to() {
 }
 
 #[actix::test]
-async fn a_renewal_does_not_wait_for_those_who_use_the_lease() {
+async fn renewal_does_not_wait_for_exchanges_holding_the_lease_lock() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let client = client(&t).await;
@@ -99,17 +99,17 @@ async fn a_renewal_does_not_wait_for_those_who_use_the_lease() {
     let reap = t.store.call(Reap { owner: a.clone(), renewals: 1, ended: true });
     let waits = "
         SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
-    let mut looks = 0;
+    let mut polls = 0;
     while client.query_one(waits, &[]).await.unwrap().get::<_, i64>(0) == 0 {
-        looks += 1;
-        assert!(looks < 100_000, "the reaper does not wait");
+        polls += 1;
+        assert!(polls < 100_000, "the reaper does not wait");
     }
     client.batch_execute("COMMIT").await.unwrap();
     assert_eq!(reap.await, Ok(Some(Reaped::default())));
 }
 
 #[actix::test]
-async fn a_value_that_the_server_cannot_hold_fails_its_own_request_alone() {
+async fn unstorable_value_fails_only_its_own_request() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let of = |n, key: &str| {
@@ -127,7 +127,7 @@ async fn a_value_that_the_server_cannot_hold_fails_its_own_request_alone() {
 }
 
 #[actix::test]
-async fn whatever_the_server_refuses_of_one_request_it_is_that_request_alone_that_fails() {
+async fn constraint_violation_fails_only_its_own_request() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     SERVER.ask(&t.database(), "ALTER TABLE meshwork.jobs ADD CHECK (key <> 'no')");
@@ -141,7 +141,7 @@ async fn whatever_the_server_refuses_of_one_request_it_is_that_request_alone_tha
 }
 
 #[actix::test]
-async fn a_user_who_keeps_a_transaction_open_holds_up_no_node() {
+async fn open_user_transaction_blocks_no_node() {
     let t = Subject::postgres().await;
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let mut late = serial(3, "k");
@@ -188,7 +188,7 @@ async fn a_user_who_keeps_a_transaction_open_holds_up_no_node() {
 }
 
 #[actix::test]
-async fn only_who_wants_a_unique_key_waits_for_the_transaction_that_has_it() {
+async fn open_transaction_blocks_only_inserts_with_the_same_unique_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let user = client(&t).await;
@@ -214,7 +214,7 @@ async fn only_who_wants_a_unique_key_waits_for_the_transaction_that_has_it() {
 }
 
 #[actix::test]
-async fn jobs_that_name_each_other_in_a_circle_run_all_the_same() {
+async fn jobs_with_circular_dependencies_still_run() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let enqueue = |job, other| {
@@ -234,7 +234,7 @@ async fn jobs_that_name_each_other_in_a_circle_run_all_the_same() {
 }
 
 #[actix::test]
-async fn what_was_removed_before_a_commit_had_succeeded_by_then() {
+async fn succeeded_prerequisite_pruned_before_commit_still_releases_its_dependant() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
@@ -254,7 +254,7 @@ async fn what_was_removed_before_a_commit_had_succeeded_by_then() {
 }
 
 #[actix::test]
-async fn the_next_of_a_serial_key_comes_also_when_the_one_before_it_is_removed_at_once() {
+async fn next_serial_job_runs_if_its_predecessor_is_pruned_before_settling() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let first = NewJob { claim: true, ..unclaimed(serial(1, "k"), "a") };
@@ -271,7 +271,7 @@ async fn the_next_of_a_serial_key_comes_also_when_the_one_before_it_is_removed_a
 
 /// Simulates a process that freezes in the middle of a commit.
 #[actix::test]
-async fn nobody_waits_for_long_for_who_settles_and_goes_silent() {
+async fn session_that_freezes_while_settling_is_terminated() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let first = NewJob { claim: true, ..unclaimed(serial(1, "k"), "a") };
@@ -286,7 +286,7 @@ async fn nobody_waits_for_long_for_who_settles_and_goes_silent() {
 }
 
 #[actix::test]
-async fn what_an_old_snapshot_does_not_show_has_ended_all_the_same() {
+async fn job_enqueued_from_an_old_snapshot_does_not_wait_for_finished_jobs() {
     for level in ["REPEATABLE READ", "SERIALIZABLE"] {
         let t = Subject::postgres().await;
         let [a] = register(&t.store, ["a"]).await;
@@ -312,7 +312,7 @@ async fn what_an_old_snapshot_does_not_show_has_ended_all_the_same() {
 }
 
 #[actix::test]
-async fn the_end_of_a_job_in_its_transaction_sees_what_came_meanwhile_whatever_the_default() {
+async fn transactional_finish_sees_concurrent_changes_despite_default_isolation() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let database = t.database();
@@ -334,7 +334,7 @@ async fn the_end_of_a_job_in_its_transaction_sees_what_came_meanwhile_whatever_t
 }
 
 #[actix::test]
-async fn nodes_that_insert_jobs_of_the_same_serial_keys_do_so_in_turn_whatever_their_order() {
+async fn inserting_serial_keys_in_opposite_orders_does_not_deadlock() {
     const KEYS: u64 = 50;
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
@@ -352,7 +352,7 @@ async fn nodes_that_insert_jobs_of_the_same_serial_keys_do_so_in_turn_whatever_t
 }
 
 #[actix::test]
-async fn of_many_that_wait_for_a_job_a_bounded_number_hears_in_one_transaction() {
+async fn one_transaction_settles_a_bounded_number_of_dependants() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let after = |n| {
@@ -376,7 +376,7 @@ async fn of_many_that_wait_for_a_job_a_bounded_number_hears_in_one_transaction()
 }
 
 #[actix::test]
-async fn a_node_whose_tables_were_removed_is_told_that_they_are_gone() {
+async fn requests_fail_with_gone_after_the_schema_is_dropped() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     SERVER.ask(&t.database(), "DROP SCHEMA meshwork CASCADE");
@@ -391,7 +391,7 @@ async fn a_node_whose_tables_were_removed_is_told_that_they_are_gone() {
 }
 
 #[actix::test]
-async fn connections_are_encrypted_and_certificates_checked_where_that_is_asked_for() {
+async fn connections_use_tls_and_verify_certificates_when_configured() {
     let server = Server::start(false);
     let folder = server.folder();
     for name in ["server", "other"] {

@@ -75,7 +75,7 @@ fn node(database: &str) -> meshwork::MeshBuilder {
 }
 
 #[actix::test]
-async fn a_handlers_writes_are_there_once_however_often_it_failed() {
+async fn handler_writes_commit_once_despite_failed_attempts() {
     let database = database();
     let mesh = node(&database).job(add).start().await.unwrap();
     for (name, failures) in [("at once", 0), ("after two failures", 2)] {
@@ -100,17 +100,21 @@ impl Job for Slow {
     type Output = u32;
 }
 
-struct Steps {
+struct SlowControl {
     written: mpsc::UnboundedSender<u32>,
     go_on: Semaphore,
     runs: AtomicU32,
 }
 
-async fn slow(_: Slow, tx: PgTransaction, steps: Data<Arc<Steps>>) -> Result<u32, JobError> {
-    let run = steps.runs.fetch_add(1, Ordering::Relaxed) + 1;
+async fn slow(
+    _: Slow,
+    tx: PgTransaction,
+    control: Data<Arc<SlowControl>>,
+) -> Result<u32, JobError> {
+    let run = control.runs.fetch_add(1, Ordering::Relaxed) + 1;
     tx.execute(ADD, &[&"slow"]).await?;
-    let _ = steps.written.send(run);
-    steps.go_on.acquire().await.unwrap().forget();
+    let _ = control.written.send(run);
+    control.go_on.acquire().await.unwrap().forget();
     Ok(run)
 }
 
@@ -128,11 +132,12 @@ async fn plain(_: Plain) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn a_run_that_has_lost_its_job_commits_nothing_and_holds_nobody_up() {
+async fn superseded_attempt_commits_nothing_and_does_not_block_its_successor() {
     let database = database();
     let (written, mut runs) = mpsc::unbounded_channel();
-    let steps = Arc::new(Steps { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
-    let mesh = node(&database).job(slow).data(steps.clone()).slots(2).start().await.unwrap();
+    let control =
+        Arc::new(SlowControl { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
+    let mesh = node(&database).job(slow).data(control.clone()).slots(2).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
     assert_eq!(runs.recv().await, Some(1));
     // Requeue the job as a reaper does after a lease expires. The first attempt still locks its
@@ -142,18 +147,20 @@ async fn a_run_that_has_lost_its_job_commits_nothing_and_holds_nobody_up() {
         SELECT pg_notify('meshwork', 'sql 0 0')";
     SERVER.ask(&database, requeue);
     assert_eq!(runs.recv().await, Some(2), "it writes, though the first has not ended");
-    steps.go_on.add_permits(2);
+    control.go_on.add_permits(2);
     assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(2)));
     assert_eq!(count(&database, "slow"), "1");
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
 #[actix::test]
-async fn handlers_that_hold_every_connection_hold_up_no_lease_and_no_other_job() {
+async fn exhausted_handler_pool_blocks_neither_renewals_nor_other_jobs() {
     let database = database();
     let (written, mut runs) = mpsc::unbounded_channel();
-    let steps = Arc::new(Steps { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
-    let builder = node(&database).connections(1).job(slow).job(plain).data(steps.clone()).slots(3);
+    let control =
+        Arc::new(SlowControl { written, go_on: Semaphore::new(0), runs: AtomicU32::new(0) });
+    let builder =
+        node(&database).connections(1).job(slow).job(plain).data(control.clone()).slots(3);
     let mesh = builder.lease_term(Duration::from_secs(3)).start().await.unwrap();
     let first = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
     assert_eq!(runs.recv().await, Some(1));
@@ -168,7 +175,7 @@ async fn handlers_that_hold_every_connection_hold_up_no_lease_and_no_other_job()
         let ticket = mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
         assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(())));
     }
-    steps.go_on.add_permits(2);
+    control.go_on.add_permits(2);
     for (ticket, run) in [first, second].iter().zip(1..) {
         assert_eq!(mesh.outcome(ticket).await, Ok(Outcome::Succeeded(run)), "it was begun once");
     }
@@ -176,7 +183,7 @@ async fn handlers_that_hold_every_connection_hold_up_no_lease_and_no_other_job()
 }
 
 #[actix::test]
-async fn a_handler_that_is_dropped_leaves_the_server_nothing_to_wait_for() {
+async fn dropping_a_handler_cancels_its_blocked_statement() {
     let database = database();
     let mesh = node(&database).job(add).cancel_grace(Duration::ZERO).start().await.unwrap();
     let (holder, watcher) = (client(&database).await, client(&database).await);
@@ -202,7 +209,7 @@ async fn a_handler_that_is_dropped_leaves_the_server_nothing_to_wait_for() {
 }
 
 #[actix::test]
-async fn a_database_that_takes_no_further_connection_costs_no_attempt() {
+async fn refused_connection_does_not_consume_an_attempt() {
     let database = database();
     let mesh = node(&database).job(add).job(plain).start().await.unwrap();
     // From here on the store has its connections, and the handlers have none yet.
@@ -233,7 +240,7 @@ async fn a_database_that_takes_no_further_connection_costs_no_attempt() {
 }
 
 #[actix::test]
-async fn a_server_that_only_reads_is_connected_to_with_pauses() {
+async fn reconnects_to_a_read_only_server_use_backoff() {
     let database = database();
     let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
     options.busy_wait = Duration::from_secs(1);
@@ -312,7 +319,7 @@ async fn share(
 }
 
 #[actix::test]
-async fn a_context_that_outlives_its_handler_changes_nothing_of_its_end() {
+async fn context_outliving_its_handler_does_not_affect_the_outcome() {
     let database = database();
     let kept = Mutex::new(Vec::<JobContext>::new());
     let mesh = node(&database).job(share).data(kept).start().await.unwrap();
@@ -324,7 +331,7 @@ async fn a_context_that_outlives_its_handler_changes_nothing_of_its_end() {
 }
 
 #[actix::test]
-async fn a_job_is_there_when_the_transaction_that_enqueued_it_is_committed() {
+async fn job_exists_only_if_its_enqueueing_transaction_commits() {
     let database = database();
     let mesh = node(&database).job(add).start().await.unwrap();
     let mut client = client(&database).await;
@@ -368,7 +375,7 @@ async fn chain(_: Chain, tx: PgTransaction, cx: JobContext) -> Result<JobId, Job
 }
 
 #[actix::test]
-async fn what_a_handler_enqueues_is_part_of_its_transaction() {
+async fn jobs_enqueued_by_a_handler_commit_with_its_transaction() {
     let database = database();
     let mesh = node(&database).job(add).job(chain).start().await.unwrap();
     let soon = Duration::from_millis(1);
@@ -383,7 +390,7 @@ async fn what_a_handler_enqueues_is_part_of_its_transaction() {
 }
 
 #[actix::test]
-async fn any_program_can_enqueue_by_a_statement() {
+async fn jobs_can_be_enqueued_with_plain_sql() {
     let database = database();
     let mesh = node(&database).job(add).start().await.unwrap();
     let enqueue = "SELECT meshwork.enqueue('add', '{\"name\": \"sql\", \"failures\": 0}')";
@@ -423,7 +430,7 @@ async fn any_program_can_enqueue_by_a_statement() {
 }
 
 #[actix::test]
-async fn a_node_without_postgres_has_no_transactions_to_give() {
+async fn transactional_handler_fails_startup_without_postgres() {
     let started = Mesh::builder("a").bind("127.0.0.1:0").job(add).start().await;
     let error = started.err().map(|error| error.to_string()).unwrap();
     assert_eq!(

@@ -20,8 +20,8 @@ use tokio_postgres::Client;
 
 use super::fixtures::{self, client, database, open_for_node, released_database};
 
-const DONE: Closed = Closed::Done { has_more: false, undelivered: Vec::new() };
-const MORE: Closed = Closed::Done { has_more: true, undelivered: Vec::new() };
+const DONE: CloseOutcome = CloseOutcome::Done { has_more: false, undelivered: Vec::new() };
+const MORE: CloseOutcome = CloseOutcome::Done { has_more: true, undelivered: Vec::new() };
 
 /// Parts of the `Bind` messages of the two functions, which are recognized by their numbers of parameters.
 const OPEN_TURNS: &str = "\0\0\x08\0\x01\0\x01\0\x01";
@@ -45,7 +45,7 @@ pub(super) async fn close_all(
     store: &StoreHandle,
     owner: &Owner,
     turns: impl IntoIterator<Item = CloseTurn>,
-) -> Vec<Closed> {
+) -> Vec<CloseOutcome> {
     let turns = turns.into_iter().map(Arc::new).collect();
     ask(store, CloseTurns { owner: owner.clone(), turns }).await.unwrap()
 }
@@ -56,19 +56,19 @@ async fn enqueue(user: &Client, job: JobSpec) {
 
 async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {
     let next = open(store, owner, claiming(key)).await.next;
-    assert!(matches!(&next, Next::Message(job) if job.claim() == claim(n, 1)), "{next:?}");
+    assert!(matches!(&next, NextWork::Message(job) if job.claim() == claim(n, 1)), "{next:?}");
 }
 
 #[actix::test]
-async fn committed_message_is_ahead_of_a_call_before_it_is_settled() {
+async fn unsettled_committed_message_precedes_a_later_call() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
     user.batch_execute("BEGIN").await.unwrap();
     enqueue(&user, message(1, "k")).await;
     assert_eq!(close(store, &a, counting(2, "k", 0)).await, DONE);
     user.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(close(store, &a, counting(3, "k", 1)).await, Closed::Conflict);
-    assert_eq!(open(store, &a, reading("k")).await.next, Next::Blocked);
+    assert_eq!(close(store, &a, counting(3, "k", 1)).await, CloseOutcome::Conflict);
+    assert_eq!(open(store, &a, reading("k")).await.next, NextWork::Blocked);
     assert_claims(store, &a, "k", 1).await;
 }
 
@@ -94,14 +94,15 @@ async fn blocked_and_rejected_turns_leave_the_rest_of_their_batch_alone() {
     ];
     let free = (100..140).map(|n| counting(n, &n.to_string(), 0));
     let turns = [counting(9, "\0", 0)].into_iter().chain(blocked.clone()).chain(free);
-    let expected = [vec![Closed::Declined; 4], vec![Closed::Conflict; 2], vec![DONE; 40]];
+    let expected =
+        [vec![CloseOutcome::Declined; 4], vec![CloseOutcome::Conflict; 2], vec![DONE; 40]];
     assert_eq!(close_all(store, &a, turns).await, expected.concat());
     user.batch_execute("ROLLBACK").await.unwrap();
     assert_eq!(close_all(store, &a, blocked).await, [DONE, DONE, DONE, DONE, MORE]);
 }
 
 #[actix::test]
-async fn turns_wait_for_no_slot_and_no_other_request_of_their_node() {
+async fn turns_are_not_blocked_by_serial_key_locks_or_other_requests() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
     let jobs = [message(1, "k"), message(2, "k"), timer(3, "t", 0)];
@@ -113,8 +114,8 @@ async fn turns_wait_for_no_slot_and_no_other_request_of_their_node() {
     let turns = async {
         assert_claims(store, &a, "k", 1).await;
         let turns = [leading(1, 1, "k"), firing(3, 4, "t"), counting(5, "c", 0)];
-        assert_eq!(close_all(store, &a, turns).await, [MORE, Closed::Conflict, DONE]);
-        assert_eq!(open(store, &a, claiming("k")).await.next, Next::Blocked);
+        assert_eq!(close_all(store, &a, turns).await, [MORE, CloseOutcome::Conflict, DONE]);
+        assert_eq!(open(store, &a, claiming("k")).await.next, NextWork::Blocked);
         user.batch_execute("ROLLBACK").await.unwrap();
     };
     join(waiting, turns).await;
@@ -122,7 +123,7 @@ async fn turns_wait_for_no_slot_and_no_other_request_of_their_node() {
 }
 
 #[actix::test]
-async fn id_that_races_as_a_call_and_as_an_insert_is_applied_once() {
+async fn racing_call_and_insert_with_the_same_id_apply_once() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
     for n in 0..100 {
@@ -133,10 +134,10 @@ async fn id_that_races_as_a_call_and_as_an_insert_is_applied_once() {
             close(store, &a, counting(n, &key, 0)).await
         };
         let raced = join(call, insert(store, &a, vec![unclaimed(message(n, &key), "a")])).await;
-        let Opened { state, next, .. } = open(store, &a, reading(&key)).await;
+        let OpenedTurn { state, next, .. } = open(store, &a, reading(&key)).await;
         let outcomes = [
-            ((DONE, vec![Inserted::Duplicate]), version(1), Next::Nothing),
-            ((Closed::Declined, vec![Inserted::Unclaimed]), version(0), Next::Blocked),
+            ((DONE, vec![Inserted::Duplicate]), version(1), NextWork::Nothing),
+            ((CloseOutcome::Declined, vec![Inserted::Unclaimed]), version(0), NextWork::Blocked),
         ];
         let outcome = (raced, state, next);
         assert!(outcomes.contains(&outcome), "{n}: {outcome:?}");
@@ -178,7 +179,7 @@ async fn message_that_arrives_while_its_key_is_freed_is_never_stranded() {
             close(store, &a, leading(n, 1, "k")).await
         };
         let next = insert(store, &a, vec![unclaimed(message(n + 1, "k"), "a")]);
-        if join(turn, next).await.0 == Closed::Conflict {
+        if join(turn, next).await.0 == CloseOutcome::Conflict {
             assert_eq!(close(store, &a, leading(n, 1, "k")).await, MORE);
         }
     }
@@ -186,7 +187,7 @@ async fn message_that_arrives_while_its_key_is_freed_is_never_stranded() {
 
 #[actix::test]
 async fn repeated_turns_take_effect_once() {
-    for (loss, of_call) in [(Loss::Request, DONE), (Loss::Reply, Closed::Declined)] {
+    for (loss, of_call) in [(Loss::Request, DONE), (Loss::Reply, CloseOutcome::Declined)] {
         let proxy = Proxy::start(SERVER.port()).await;
         let store = &fixtures::open(&proxy.url(&database(&SERVER))).await;
         let [a] = register(store, ["a"]).await;
@@ -215,7 +216,7 @@ async fn deleted_timer_is_not_taken_for_a_lost_commit() {
 }
 
 #[actix::test]
-async fn guest_notifies_the_host_of_a_few_due_messages_and_announces_the_rest() {
+async fn guest_insert_notifies_the_host_of_a_few_messages_and_announces_the_rest() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     let [a, _] = register(&store, ["a", "b"]).await;
@@ -282,7 +283,7 @@ async fn timers_of_older_nodes_are_listed_until_their_messages_finish() {
 }
 
 #[actix::test]
-async fn migration_finds_the_timers_from_before_and_during_it() {
+async fn migration_finds_timers_set_before_and_during_the_upgrade() {
     let database = released_database(&SERVER, 3);
     let (url, later) = (SERVER.url(&database), 3_600_000);
     let before = [
@@ -310,7 +311,7 @@ async fn migration_finds_the_timers_from_before_and_during_it() {
     let [a] = register(store, ["a"]).await;
     let opened = open(store, &a, reading("k")).await;
     assert_eq!(opened.timers, [4, 2, 1].map(id));
-    assert!(matches!(opened.next, Next::Timer { spec, .. } if spec.id == id(1)));
-    ask(store, Replay { jobs: vec![id(3)] }).await.unwrap();
+    assert!(matches!(opened.next, NextWork::Timer { spec, .. } if spec.id == id(1)));
+    ask(store, RetryJobs { jobs: vec![id(3)] }).await.unwrap();
     assert_eq!(open(store, &a, reading("k")).await.timers, [4, 3, 2, 1].map(id));
 }

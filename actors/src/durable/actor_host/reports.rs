@@ -7,22 +7,22 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::StoreError;
 
 use crate::jobs::messages::{JobEvent, MessageEvents};
-use crate::jobs::records::{self, Failures};
+use crate::jobs::records::{self, FailureLog};
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 
 #[derive(Default)]
-pub(super) struct Reports {
+pub(super) struct EventReporter {
     events: Vec<(JobEvent, bool)>,
-    failures: Failures,
+    failures: FailureLog,
     unreadable: Throttle,
     undelivered: Throttle,
     store_errors: Throttle,
 }
 
-impl Reports {
+impl EventReporter {
     pub(super) fn add(&mut self, metrics: &Metrics, node: &NodeId, event: Event) {
         match event {
             Event::Accepted(job) => metrics.jobs().tenants.row(job.tenant.as_str()).enqueued += 1,
@@ -44,7 +44,7 @@ impl Reports {
                     ran,
                 );
                 if failed {
-                    self.failures.tell(&job, error.as_deref(), again_in);
+                    self.failures.log(&job, error.as_deref(), again_in);
                 }
                 let (job, attempt, origin) = (job.spec.id, job.attempt, job.spec.origin.clone());
                 let ended =

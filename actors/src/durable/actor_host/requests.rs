@@ -3,7 +3,7 @@
 use actix::Recipient;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use meshwork_protocol::durable::host::{Request, Response};
+use meshwork_protocol::durable::host::{HostRequest, Response};
 use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::{ClaimAndReport, Finish, Insert, NextDue, Release, Route, Start};
 
@@ -21,7 +21,7 @@ pub struct StoreRecipients {
     pub release: Recipient<Call<Release>>,
     pub insert: Recipient<Call<Insert>>,
     pub claim: Recipient<Call<ClaimAndReport>>,
-    pub look: Recipient<Call<NextDue>>,
+    pub next_due: Recipient<Call<NextDue>>,
     pub route: Recipient<Call<Route>>,
     /// Announces committed actor states to their watchers.
     pub live: Live,
@@ -29,10 +29,10 @@ pub struct StoreRecipients {
 
 impl StoreRecipients {
     /// Sends a request immediately, and returns a future of the response.
-    pub fn ask(&self, request: Request) -> BoxFuture<'static, Response> {
+    pub fn send(&self, request: HostRequest) -> BoxFuture<'static, Response> {
         match request {
-            Request::Open(it) => self.open.call(it).map(Response::Open).boxed(),
-            Request::Close(it) => {
+            HostRequest::Open(it) => self.open.call(it).map(Response::Open).boxed(),
+            HostRequest::Close(it) => {
                 let (live, turns) = (self.live.clone(), it.turns.clone());
                 let closed = self.close.call(it).map(move |closed| {
                     live.announce_turns(&turns, closed.as_deref().unwrap_or_default());
@@ -40,15 +40,17 @@ impl StoreRecipients {
                 });
                 closed.boxed()
             }
-            Request::Start(it) => self.start.call(it).map(Response::Start).boxed(),
-            Request::Finish(it) => self.finish.call(it).map(Response::Finish).boxed(),
-            Request::Release(it) => self.release.call(it).map(Response::Release).boxed(),
-            Request::Insert(number, it) => {
+            HostRequest::Start(it) => self.start.call(it).map(Response::Start).boxed(),
+            HostRequest::Finish(it) => self.finish.call(it).map(Response::Finish).boxed(),
+            HostRequest::Release(it) => self.release.call(it).map(Response::Release).boxed(),
+            HostRequest::Insert(number, it) => {
                 self.insert.call(it).map(move |it| Response::Insert(number, it)).boxed()
             }
-            Request::Claim(it) => self.claim.call(ClaimAndReport(it)).map(Response::Claim).boxed(),
-            Request::Look(it) => self.look.call(it).map(Response::Look).boxed(),
-            Request::Route(it) => self.route.call(it).map(Response::Route).boxed(),
+            HostRequest::Claim(it) => {
+                self.claim.call(ClaimAndReport(it)).map(Response::Claim).boxed()
+            }
+            HostRequest::NextDue(it) => self.next_due.call(it).map(Response::NextDue).boxed(),
+            HostRequest::Route(it) => self.route.call(it).map(Response::Route).boxed(),
         }
     }
 }

@@ -8,7 +8,7 @@ use actix::prelude::*;
 use futures_util::FutureExt;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::jobs::deque::Input;
-use meshwork_protocol::jobs::executor::Completions;
+use meshwork_protocol::jobs::executor::CompletionBatch;
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
 use meshwork_protocol::store::{
     ClaimDue, HandlersOf, Insert, NextDue, Release, Retake, SaveStep, StoreError, StoreResult,
@@ -50,13 +50,13 @@ impl StoreRecipients {
     pub(super) fn claim(
         &self,
         request: ClaimDue,
-        after: Option<Completions>,
+        after: Option<CompletionBatch>,
         finished: &Recipient<Finished>,
         failed: &Recipient<RequestFailed>,
         metrics: &Arc<Metrics>,
     ) -> impl Future<Output = Input> + use<> {
         let (asked, request) = (Clock.now(), ClaimAndReport(request));
-        let claim = match after.map(Completions::into_request) {
+        let claim = match after.map(CompletionBatch::into_request) {
             None => self.claim.call(request).left_future(),
             Some((receipt, finish)) => {
                 let finished = finished.clone();
@@ -90,8 +90,8 @@ impl StoreRecipients {
         })
     }
 
-    pub(super) fn look(&self, request: NextDue) -> impl Future<Output = Input> + use<> {
-        self.next_due.call(request).map(|answer| Input::Looked(answer.ok()))
+    pub(super) fn check_due(&self, request: NextDue) -> impl Future<Output = Input> + use<> {
+        self.next_due.call(request).map(|answer| Input::DueChecked(answer.ok()))
     }
 
     pub(super) fn route(&self, request: Route) -> impl Future<Output = Input> + use<> {

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::{Arc, Weak};
 
-use meshwork_protocol::limits::PASS_LOOK_EVERY;
+use meshwork_protocol::limits::PASS_POLL_EVERY;
 use meshwork_protocol::passes::ClientIndex;
-use meshwork_protocol::passes::polling::{AdaptiveSpin, Next, Spin};
+use meshwork_protocol::passes::polling::{AdaptiveSpin, IdleAction, Spin};
 
 use super::shared::Shared;
 use crate::passes::memory::parking::{pause, wait};
@@ -16,7 +16,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
 
 /// The number of loop iterations between checks for whether a sweep of the slots is due.
-const BATCHES: u32 = 1_024;
+const ITERATIONS_PER_SWEEP_CHECK: u32 = 1_024;
 
 impl Shared {
     /// Starts the collector thread, unless it is already running.
@@ -46,15 +46,15 @@ fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, sp
             return;
         }
         rounds = rounds.wrapping_add(1);
-        if rounds.is_multiple_of(BATCHES) {
+        if rounds.is_multiple_of(ITERATIONS_PER_SWEEP_CHECK) {
             shared.sweep_if_due();
         }
-        if shared.range.has_news() {
+        if shared.range.has_completions() {
             collect(&shared);
             spinning.found(|| Clock.now());
             continue;
         }
-        if let Next::Look { pauses } = spinning.nothing(|| Clock.now()) {
+        if let IdleAction::Poll { pauses } = spinning.found_nothing(|| Clock.now()) {
             pause(pauses);
             continue;
         }
@@ -63,10 +63,10 @@ fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, sp
         // Part of the `completions` total order (`SeqCst`): a later announcement wakes this thread,
         // and the check below sees any earlier one.
         ring.board().client_falls_asleep(row.sleeping());
-        let has_news = shared.range.has_news();
+        let has_completions = shared.range.has_completions();
         drop(shared);
-        if !has_news {
-            wait(row.wake_word(), seen, PASS_LOOK_EVERY);
+        if !has_completions {
+            wait(row.wake_word(), seen, PASS_POLL_EVERY);
         }
         // If the client was dropped, its row may already belong to another client.
         let Some(_client) = weak.upgrade() else { return };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_WATCH_EVERY};
+use meshwork_protocol::limits::{PASS_POLL_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::frame::INLINE_BYTES;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, losses};
 use tokio::sync::oneshot;
@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use super::options::{ClientOptions, Sink};
 use super::pass::{Completion, Pass, PassOutcome, SubmitError};
 use super::poller::InlinePoller;
-use super::shared::{Counted, Delivery, Shared, TakeBack};
-use crate::passes::directory::host::{JoinError, PassHost, print_notice};
+use super::shared::{CancelOnDrop, CompletionRoute, Shared, WaiterGuard};
+use crate::passes::directory::host::{JoinError, PassHost, print_warning};
 use crate::passes::memory::bytes::WrittenSlot;
 use crate::passes::memory::progress::PassProgress;
 
@@ -127,7 +127,7 @@ impl PassClient {
     /// Returns any [`SubmitError`] except `Busy`.
     pub async fn submit_when_room(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
         let written = self.0.write(self.0.reserve_when_room(pass).await?, pass)?;
-        Ok(self.0.publish(written, Delivery::Poll))
+        Ok(self.0.publish(written, CompletionRoute::Poll))
     }
 
     /// Submits a pass and waits for its completion. If all slots are in use, first waits for a free
@@ -143,7 +143,7 @@ impl PassClient {
     pub async fn call(&self, pass: &Pass<'_>) -> Result<Completion<'static>, CallError> {
         let (_awaits, guard, end) = self.begin_call(pass, false).await?;
         let completion = end.await.map_err(|_| CallError::Stopped)?;
-        guard.ended();
+        guard.disarm();
         Ok(completion)
     }
 
@@ -202,7 +202,7 @@ impl PassClient {
         loop {
             if let Ok(end) = actix_rt::time::timeout(PASS_WATCH_EVERY, &mut end).await {
                 let completion = end.map_err(|_| CallError::Stopped)?;
-                guard.ended();
+                guard.disarm();
                 return Ok(completion);
             }
             let newest = guard.pass().and_then(|pass| self.progress(pass));
@@ -216,16 +216,18 @@ impl PassClient {
         &self,
         pass: &Pass<'_>,
         is_alone: bool,
-    ) -> Result<(Counted<'_>, TakeBack<'_>, oneshot::Receiver<Completion<'static>>), CallError>
-    {
+    ) -> Result<
+        (WaiterGuard<'_>, CancelOnDrop<'_>, oneshot::Receiver<Completion<'static>>),
+        CallError,
+    > {
         self.0.start_collector().map_err(CallError::Collector)?;
         let slot = self.0.reserve_when_room(pass).await?;
         let written =
             if is_alone { self.0.write_alone(slot, pass) } else { self.0.write(slot, pass) }?;
         let (sender, receiver) = oneshot::channel();
         let awaits = self.0.expect_call(written.pass(), sender);
-        let id = self.0.publish(written, Delivery::Caller);
-        Ok((awaits, TakeBack::new(&self.0, id), receiver))
+        let id = self.0.publish(written, CompletionRoute::Caller);
+        Ok((awaits, CancelOnDrop::new(&self.0, id), receiver))
     }
 
     /// Returns the latest progress report of a pass, or `None` if it is not running or has not
@@ -312,12 +314,12 @@ impl PassClient {
         }
         self.0.start_collector().map_err(CallError::Collector)?;
         loop {
-            let news = self.0.news.notified();
-            tokio::pin!(news);
-            news.as_mut().enable();
+            let notified = self.0.completion_ready.notified();
+            tokio::pin!(notified);
+            notified.as_mut().enable();
             if let Some(one) = self.0.take_one() {
                 // More completions may remain, so wake another waiter.
-                self.0.news.notify_one();
+                self.0.completion_ready.notify_one();
                 return Ok(one);
             }
             if self.0.is_removed() && self.0.in_flight() == 0 {
@@ -325,7 +327,7 @@ impl PassClient {
             }
             // Use a timeout, because another thread may be collecting right now and leave
             // completions behind.
-            let _ = actix_rt::time::timeout(PASS_LOOK_EVERY, news).await;
+            let _ = actix_rt::time::timeout(PASS_POLL_EVERY, notified).await;
         }
     }
 
@@ -334,7 +336,7 @@ impl PassClient {
     /// The pass completes with [`PassOutcome::Cancelled`], which is delivered like any other
     /// completion.
     pub fn cancel(&self, pass: PassId) -> bool {
-        self.0.take_back(pass, PassOutcome::Cancelled)
+        self.0.withdraw(pass, PassOutcome::Cancelled)
     }
 
     /// Cancels all unclaimed passes with the given tag, and returns how many were cancelled.
@@ -357,7 +359,7 @@ fn report_dropped(client: &str, replies: u64) {
         "results of passes were dropped before this client returned to collect them",
     );
     if !tracing::enabled!(tracing::Level::WARN) {
-        print_notice(&format!(
+        print_warning(&format!(
             "{replies} results of passes were dropped before the client {client:?} returned; raise \
              orphans_after"
         ));
@@ -429,7 +431,7 @@ mod tests {
     /// The collector only checks announced completions. A reply that arrived just before the sweep
     /// must still be delivered.
     #[test]
-    fn a_sweep_for_adopted_replies_leaves_the_others_to_who_collects() {
+    fn sweep_for_adopted_replies_leaves_other_replies_announced() {
         let directory = tempfile::tempdir().unwrap();
         let host = PassHost::open(directory.path(), None).unwrap();
         let registry = PassRegistry::new();
@@ -441,11 +443,11 @@ mod tests {
         let written = shared.write(shared.reserve(&pass).unwrap(), &pass).unwrap();
         let (caller, _end) = oneshot::channel();
         let _awaits = shared.expect_call(written.pass(), caller);
-        shared.publish(written, Delivery::Caller);
-        while !shared.range.has_news() {
+        shared.publish(written, CompletionRoute::Caller);
+        while !shared.range.has_completions() {
             std::thread::yield_now();
         }
         shared.sweep_if_due();
-        assert!(shared.range.has_news());
+        assert!(shared.range.has_completions());
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use meshwork_protocol::limits::{PASS_ATTEMPTS, PASS_ATTEMPTS_MAX};
-use meshwork_protocol::passes::frame::{FrameError, Status};
+use meshwork_protocol::passes::frame::{FrameError, ReplyStatus};
 use meshwork_protocol::passes::{ClosureId, PassId, Priority};
 use meshwork_protocol::trace::TraceContext;
 
@@ -292,7 +292,7 @@ impl<'a> From<Arrived<'a>> for Completion<'a> {
     fn from(arrived: Arrived<'a>) -> Self {
         let Arrived { pass, tag, attempt, reply, bytes } = arrived;
         let outcome = match reply {
-            Ok(reply) if reply.status == Status::Returned => {
+            Ok(reply) if reply.status == ReplyStatus::Returned => {
                 PassOutcome::Returned(Cow::Borrowed(bytes))
             }
             other => not_returned(other.map(|reply| reply.status), bytes),
@@ -302,19 +302,19 @@ impl<'a> From<Arrived<'a>> for Completion<'a> {
 }
 
 #[cold]
-fn not_returned(status: Result<Status, FrameError>, bytes: &[u8]) -> PassOutcome<'_> {
+fn not_returned(status: Result<ReplyStatus, FrameError>, bytes: &[u8]) -> PassOutcome<'_> {
     match status {
-        Ok(Status::Returned) => PassOutcome::Returned(Cow::Borrowed(bytes)),
-        Ok(Status::Failed) => PassOutcome::Failed(String::from_utf8_lossy(bytes)),
-        Ok(Status::Panicked) => PassOutcome::Panicked(String::from_utf8_lossy(bytes)),
-        Ok(Status::Poisoned) => PassOutcome::Poisoned,
-        Ok(Status::TimedOut) => PassOutcome::TimedOut,
-        Ok(Status::Interrupted) => PassOutcome::Interrupted,
-        Ok(Status::NoSpace) => PassOutcome::NoSpace,
-        Ok(Status::TooLong) => bytes.first_chunk().map_or(PassOutcome::Unreadable, |bytes| {
+        Ok(ReplyStatus::Returned) => PassOutcome::Returned(Cow::Borrowed(bytes)),
+        Ok(ReplyStatus::Failed) => PassOutcome::Failed(String::from_utf8_lossy(bytes)),
+        Ok(ReplyStatus::Panicked) => PassOutcome::Panicked(String::from_utf8_lossy(bytes)),
+        Ok(ReplyStatus::Poisoned) => PassOutcome::Poisoned,
+        Ok(ReplyStatus::TimedOut) => PassOutcome::TimedOut,
+        Ok(ReplyStatus::Interrupted) => PassOutcome::Interrupted,
+        Ok(ReplyStatus::NoSpace) => PassOutcome::NoSpace,
+        Ok(ReplyStatus::TooLong) => bytes.first_chunk().map_or(PassOutcome::Unreadable, |bytes| {
             PassOutcome::TooLong(u64::from_le_bytes(*bytes))
         }),
-        Ok(Status::Unreadable) | Err(_) => PassOutcome::Unreadable,
+        Ok(ReplyStatus::Unreadable) | Err(_) => PassOutcome::Unreadable,
     }
 }
 

@@ -10,7 +10,7 @@ use meshwork_protocol::passes::polling::InlinePollBudget;
 use super::shared::{Shared, lock};
 
 /// The number of checks for completions between two clock reads.
-const LOOKS: u32 = 8;
+const CHECKS_PER_CLOCK_READ: u32 = 8;
 
 /// A poller that collects a client's replies on the calling thread. The client's collector thread
 /// takes over again when the poller is dropped.
@@ -43,8 +43,8 @@ impl InlinePoller {
     ///
     /// Returns `false` once no pass is in flight, or no reply has arrived for a few microseconds.
     pub fn look(&mut self) -> bool {
-        for _ in 0..LOOKS {
-            if self.shared.range.has_news() {
+        for _ in 0..CHECKS_PER_CLOCK_READ {
+            if self.shared.range.has_completions() {
                 self.shared.collect_routed();
                 self.found = true;
                 self.last = Instant::now();
@@ -52,7 +52,7 @@ impl InlinePoller {
             }
             std::hint::spin_loop();
         }
-        InlinePollBudget::goes_on(self.last.elapsed())
+        InlinePollBudget::should_continue(self.last.elapsed())
     }
 }
 
@@ -65,7 +65,7 @@ impl Drop for InlinePoller {
         if self.slept {
             let ring = shared.host.ring();
             ring.board().client_falls_asleep(ring.client(shared.range.client()).sleeping());
-            if shared.range.has_news() {
+            if shared.range.has_completions() {
                 shared.collect_routed();
             }
         }

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dashmap::DashMap;
 use meshwork_protocol::limits::{
-    PASS_ATTEMPTS_MAX, PASS_LOOK_EVERY, PASS_SINK_BATCH, PASS_TRACE_BYTES_MAX,
+    PASS_ATTEMPTS_MAX, PASS_POLL_EVERY, PASS_SINK_BATCH, PASS_TRACE_BYTES_MAX,
 };
-use meshwork_protocol::passes::frame::{Call, INLINE_BYTES};
+use meshwork_protocol::passes::frame::{CallDescriptor, INLINE_BYTES};
 use meshwork_protocol::passes::polling::{InlinePollBudget, LastPoll, Poll};
-use meshwork_protocol::passes::unserved::Unserved;
-use meshwork_protocol::passes::waits::Waits;
+use meshwork_protocol::passes::unserved::UnservedPasses;
+use meshwork_protocol::passes::waits::PassTimers;
 use meshwork_protocol::passes::{ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -26,13 +26,13 @@ use crate::passes::directory::host::PassHost;
 use crate::passes::memory::bytes::{FreeSlot, WrittenSlot};
 use crate::passes::memory::contents::NewCall;
 use crate::passes::memory::parking::{pause, wake};
-use crate::passes::memory::range::{Look, SlotRange};
+use crate::passes::memory::range::{CollectScope, SlotRange};
 use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 
 /// The number of successful polls between two clock reads. An empty poll has time to spare, and
 /// always reads the clock.
-const POLLS: u32 = 64;
+const POLLS_PER_CLOCK_READ: u32 = 64;
 
 pub(super) struct Shared {
     pub(super) host: Arc<PassHost>,
@@ -46,7 +46,7 @@ pub(super) struct Shared {
     /// A cache of each closure's index in the closure table. All submitting threads read it
     /// concurrently.
     rows: DashMap<ClosureId, u16>,
-    /// The [`Delivery`] of each slot. The submitter writes it before the slot is READY, and the
+    /// The [`CompletionRoute`] of each slot. The submitter writes it before the slot is READY, and the
     /// collector reads it after the slot is DONE.
     deliveries: Box<[AtomicU8]>,
     callers: Box<[Mutex<Option<oneshot::Sender<Completion<'static>>>>]>,
@@ -62,10 +62,10 @@ pub(super) struct Shared {
     /// An encoded [`LastPoll`]. If two threads poll concurrently, one update is lost.
     last_poll: AtomicU64,
     /// The uncollected replies to a predecessor, and when each was first seen.
-    adopted: Mutex<Waits>,
+    adopted: Mutex<PassTimers>,
     /// The time of the next sweep of the slots, in microseconds.
     next_sweep: AtomicU64,
-    unserved: Mutex<Unserved>,
+    unserved: Mutex<UnservedPasses>,
     /// Whether an inline poller has taken over from the collector thread.
     pub(super) polled_inline: AtomicBool,
     /// The number of futures that await a pass. Only the collector thread serves them promptly.
@@ -73,13 +73,13 @@ pub(super) struct Shared {
     pub(super) inline_budget: Mutex<InlinePollBudget>,
     room_wanted: AtomicUsize,
     room: Notify,
-    pub(super) news: Notify,
+    pub(super) completion_ready: Notify,
 }
 
 /// The destination of a pass's completion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Delivery {
+pub(super) enum CompletionRoute {
     /// The next poll.
     Poll = 0,
     /// The client's completion callback.
@@ -91,7 +91,7 @@ pub(super) enum Delivery {
     Adopted = 3,
 }
 
-impl Delivery {
+impl CompletionRoute {
     #[inline(always)]
     fn from_byte(byte: u8) -> Self {
         match byte {
@@ -123,7 +123,7 @@ impl Shared {
             too_long: AtomicUsize::new(argument_bytes_max(host) + 1),
             dropped: AtomicU64::new(0),
             rows: DashMap::new(),
-            deliveries: (0..slots).map(|_| AtomicU8::new(Delivery::Adopted as u8)).collect(),
+            deliveries: (0..slots).map(|_| AtomicU8::new(CompletionRoute::Adopted as u8)).collect(),
             callers: (0..slots).map(|_| Mutex::new(None)).collect(),
             sink: OnceLock::new(),
             has_collector: AtomicBool::new(false),
@@ -133,13 +133,13 @@ impl Shared {
             last_poll: AtomicU64::new(0),
             adopted: Mutex::default(),
             next_sweep: AtomicU64::new(0),
-            unserved: Mutex::new(Unserved::new(options.no_worker_after)),
+            unserved: Mutex::new(UnservedPasses::new(options.no_worker_after)),
             polled_inline: AtomicBool::new(false),
             calls: AtomicUsize::new(0),
             inline_budget: Mutex::default(),
             room_wanted: AtomicUsize::new(0),
             room: Notify::new(),
-            news: Notify::new(),
+            completion_ready: Notify::new(),
             options,
         }
     }
@@ -150,14 +150,14 @@ impl Shared {
     }
 
     #[inline(always)]
-    fn place(&self, slot: u32) -> usize {
+    fn position(&self, slot: u32) -> usize {
         // The number of slots is a power of two.
         (slot & (self.slots() - 1)) as usize
     }
 
     #[inline(always)]
-    fn delivery(&self, slot: u32) -> Delivery {
-        Delivery::from_byte(self.deliveries[self.place(slot)].load(Relaxed))
+    fn delivery(&self, slot: u32) -> CompletionRoute {
+        CompletionRoute::from_byte(self.deliveries[self.position(slot)].load(Relaxed))
     }
 
     /// Returns the number of submitted passes whose completion has not been delivered.
@@ -203,7 +203,7 @@ impl Shared {
         loop {
             match self.reserve(pass) {
                 Err(SubmitError::Busy(_)) => {
-                    let _ = actix_rt::time::timeout(PASS_LOOK_EVERY, self.room_made()).await;
+                    let _ = actix_rt::time::timeout(PASS_POLL_EVERY, self.room_made()).await;
                 }
                 other => return other,
             }
@@ -211,7 +211,7 @@ impl Shared {
     }
 
     async fn room_made(&self) {
-        let _wanted = Counted::new(&self.room_wanted);
+        let _wanted = WaiterGuard::new(&self.room_wanted);
         let made = self.room.notified();
         tokio::pin!(made);
         made.as_mut().enable();
@@ -246,7 +246,7 @@ impl Shared {
         // reload it.
         let new = NewCall { is_polled: true, ..new_call(pass) };
         let written = self.range.write(self.reserve(pass)?, &new).map_err(SubmitError::NoSpace)?;
-        Ok(self.publish(written, Delivery::Poll))
+        Ok(self.publish(written, CompletionRoute::Poll))
     }
 
     /// Writes each pass into a slot. Either all passes are written, or none is.
@@ -266,8 +266,8 @@ impl Shared {
     }
 
     /// Returns the destination for the completion of a prepared pass.
-    pub(super) fn routed(&self) -> Delivery {
-        if self.sink.get().is_some() { Delivery::Sink } else { Delivery::Poll }
+    pub(super) fn routed(&self) -> CompletionRoute {
+        if self.sink.get().is_some() { CompletionRoute::Sink } else { CompletionRoute::Poll }
     }
 
     /// Registers a future that awaits `pass`. It counts as waiting until the returned guard is
@@ -276,9 +276,9 @@ impl Shared {
         &self,
         pass: PassId,
         caller: oneshot::Sender<Completion<'static>>,
-    ) -> Counted<'_> {
-        let counted = Counted::new(&self.calls);
-        *lock(&self.callers[self.place(pass.slot)]) = Some(caller);
+    ) -> WaiterGuard<'_> {
+        let counted = WaiterGuard::new(&self.calls);
+        *lock(&self.callers[self.position(pass.slot)]) = Some(caller);
         if self.polled_inline.load(SeqCst) {
             // The inline poller may be busy with something else when the reply comes.
             let sleeping = self.host.ring().client(self.range.client()).sleeping();
@@ -288,9 +288,9 @@ impl Shared {
     }
 
     #[inline(always)]
-    pub(super) fn publish(&self, slot: WrittenSlot<'_>, delivery: Delivery) -> PassId {
+    pub(super) fn publish(&self, slot: WrittenSlot<'_>, delivery: CompletionRoute) -> PassId {
         let closure = slot.closure();
-        self.deliveries[self.place(slot.pass().slot)].store(delivery as u8, Relaxed);
+        self.deliveries[self.position(slot.pass().slot)].store(delivery as u8, Relaxed);
         let pass = self.range.publish(slot);
         self.range.ring().wake_worker(move |worker| self.can_run(worker, closure));
         pass
@@ -319,17 +319,17 @@ impl Shared {
         if let Poll::After(pauses) = poll {
             pause(pauses);
         }
-        let polled = if poll == Poll::Skip { 0 } else { self.look(in_flight, each) };
+        let polled = if poll == Poll::Skip { 0 } else { self.poll_now(in_flight, each) };
         last.collected(polled as u32);
         self.last_poll.store(last.to_bits(), Relaxed);
         polled
     }
 
     #[inline(always)]
-    fn look(&self, in_flight: u32, mut each: impl FnMut(Completion<'_>)) -> usize {
+    fn poll_now(&self, in_flight: u32, mut each: impl FnMut(Completion<'_>)) -> usize {
         let (look, is_any) = match self.range.leading().filter(|_| in_flight == 1) {
-            Some(slot) => (Look::At(slot), self.range.watch(slot)),
-            None => (Look::All, self.range.has_news() || self.range.has_left()),
+            Some(slot) => (CollectScope::At(slot), self.range.watch(slot)),
+            None => (CollectScope::All, self.range.has_completions() || self.range.has_left()),
         };
         if !is_any && !self.has_returned.load(Acquire) {
             self.sweep_if_due();
@@ -337,7 +337,7 @@ impl Shared {
         }
         let polls = self.polls.load(Relaxed).wrapping_add(1);
         self.polls.store(polls, Relaxed);
-        if polls.is_multiple_of(POLLS) {
+        if polls.is_multiple_of(POLLS_PER_CLOCK_READ) {
             self.sweep_if_due();
         }
         self.collect(look, |completion| {
@@ -352,7 +352,7 @@ impl Shared {
             return Some(returned);
         }
         let mut one = None;
-        self.collect(Look::All, |completion| {
+        self.collect(CollectScope::All, |completion| {
             let is_first = one.is_none();
             if is_first {
                 one = Some(completion.into_owned());
@@ -365,29 +365,29 @@ impl Shared {
     /// Delivers completions to the sink and to waiting futures, and offers the others to `each`,
     /// which returns `true` to accept one. Returns the number accepted.
     #[inline]
-    fn collect(&self, look: Look, mut each: impl FnMut(Completion<'_>) -> bool) -> usize {
+    fn collect(&self, look: CollectScope, mut each: impl FnMut(Completion<'_>) -> bool) -> usize {
         let Some(mut drain) = self.range.drain() else {
             // Another thread is collecting. It may take a while, and delivers whatever it finds.
             std::thread::yield_now();
             return 0;
         };
-        let mut for_sink = ForSink { sink: self.sink.get(), ends: Vec::new() };
+        let mut for_sink = SinkBatch { sink: self.sink.get(), completions: Vec::new() };
         let mut taken = 0;
         let collected = drain.collect(look, |arrived| {
             let slot = arrived.pass.slot;
             match self.delivery(slot) {
-                Delivery::Poll | Delivery::Adopted => {
+                CompletionRoute::Poll | CompletionRoute::Adopted => {
                     let takes = each(arrived.into());
                     taken += usize::from(takes);
                     return takes;
                 }
-                Delivery::Sink => {
-                    if for_sink.ends.capacity() == 0 {
-                        for_sink.ends.reserve(PASS_SINK_BATCH);
+                CompletionRoute::Sink => {
+                    if for_sink.completions.capacity() == 0 {
+                        for_sink.completions.reserve(PASS_SINK_BATCH);
                     }
-                    for_sink.ends.push(Completion::from(arrived).into_owned());
+                    for_sink.completions.push(Completion::from(arrived).into_owned());
                 }
-                Delivery::Caller => {
+                CompletionRoute::Caller => {
                     if let Some(caller) = self.take_caller(slot) {
                         // The caller may have given up.
                         let _ = caller.send(Completion::from(arrived).into_owned());
@@ -399,37 +399,37 @@ impl Shared {
         drop(drain);
         drop(for_sink);
         if collected > 0 {
-            self.tell_of_room();
+            self.notify_slot_freed();
         }
         taken
     }
 
     fn take_caller(&self, slot: u32) -> Option<oneshot::Sender<Completion<'static>>> {
-        lock(&self.callers[self.place(slot)]).take()
+        lock(&self.callers[self.position(slot)]).take()
     }
 
     #[inline]
-    fn tell_of_room(&self) {
+    fn notify_slot_freed(&self) {
         if self.room_wanted.load(SeqCst) > 0 {
             self.room.notify_waiters();
         }
     }
 
-    pub(super) fn take_back(&self, pass: PassId, outcome: PassOutcome<'static>) -> bool {
+    pub(super) fn withdraw(&self, pass: PassId, outcome: PassOutcome<'static>) -> bool {
         if !self.host.ring().is_here() {
             return false;
         }
-        let Some((tag, slot)) = self.range.take_back(pass) else { return false };
+        let Some((tag, slot)) = self.range.withdraw(pass) else { return false };
         // Read these before the slot can be reused by another pass.
         let (delivery, caller) = (self.delivery(pass.slot), self.take_caller(pass.slot));
         let end = Completion { pass, tag, attempt: 0, outcome };
-        if let Delivery::Poll | Delivery::Adopted = delivery {
+        if let CompletionRoute::Poll | CompletionRoute::Adopted = delivery {
             self.range.hold(slot);
         } else {
             drop(slot);
         }
         self.deliver(end, delivery, caller);
-        self.tell_of_room();
+        self.notify_slot_freed();
         true
     }
 
@@ -437,17 +437,17 @@ impl Shared {
     fn deliver(
         &self,
         end: Completion<'static>,
-        delivery: Delivery,
+        delivery: CompletionRoute,
         caller: Option<oneshot::Sender<Completion<'static>>>,
     ) {
         match (delivery, caller, self.sink.get()) {
             // The caller may have given up.
-            (Delivery::Caller, caller, _) => drop(caller.map(|caller| caller.send(end))),
-            (Delivery::Sink, _, Some(sink)) => sink(vec![end]),
+            (CompletionRoute::Caller, caller, _) => drop(caller.map(|caller| caller.send(end))),
+            (CompletionRoute::Sink, _, Some(sink)) => sink(vec![end]),
             _ => {
                 lock(&self.returned).push_back(end);
                 self.has_returned.store(true, SeqCst);
-                self.news.notify_one();
+                self.completion_ready.notify_one();
             }
         }
     }
@@ -456,12 +456,12 @@ impl Shared {
     /// their slots.
     pub(super) fn collect_routed(&self) {
         let mut left = 0;
-        self.collect(Look::Announced, |_| {
+        self.collect(CollectScope::Announced, |_| {
             left += 1;
             false
         });
         if left > 0 {
-            self.news.notify_one();
+            self.completion_ready.notify_one();
         }
     }
 
@@ -476,7 +476,7 @@ impl Shared {
         drop(returned);
         if let Some(end) = &end {
             self.range.release(end.pass.slot);
-            self.tell_of_room();
+            self.notify_slot_freed();
         }
         end
     }
@@ -497,7 +497,7 @@ impl Shared {
     fn sweep(&self) {
         let Ok(mut unserved) = self.unserved.try_lock() else { return };
         let now = Clock.coarse();
-        self.next_sweep.store((now + PASS_LOOK_EVERY).as_micros(), Relaxed);
+        self.next_sweep.store((now + PASS_POLL_EVERY).as_micros(), Relaxed);
         self.host.reclaim_killed();
         self.drop_adopted(now);
         // This must follow `drop_adopted`, which also consumes the announcements of other replies.
@@ -506,17 +506,17 @@ impl Shared {
         let waiting = self.range.waiting().map(|(pass, closure, _)| (pass, closure));
         let is_served = |closure| self.is_served(closure);
         let runs_alone = |pass: PassId| self.range.word(pass.slot).runs_alone();
-        let overdue = unserved.look(now, waiting, is_served, runs_alone);
+        let overdue = unserved.check(now, waiting, is_served, runs_alone);
         self.range.release_idle(now);
         drop(unserved);
         if self.host.check_removal().is_some() {
             self.too_long.store(0, Relaxed);
             for (pass, ..) in self.range.waiting() {
-                self.take_back(pass, PassOutcome::DirectoryRemoved);
+                self.withdraw(pass, PassOutcome::DirectoryRemoved);
             }
         }
         for pass in overdue {
-            self.take_back(pass, PassOutcome::NoWorker);
+            self.withdraw(pass, PassOutcome::NoWorker);
         }
         if self.range.overdue().next().is_some() {
             self.abandon_overdue();
@@ -527,15 +527,15 @@ impl Shared {
     fn abandon_overdue(&self) {
         // While the drain is held, no other thread can collect the replies of the overdue passes.
         let Some(drain) = self.range.drain() else { return };
-        let mut ends = Vec::new();
+        let mut completions = Vec::new();
         for (slot, word) in self.range.overdue() {
             let (pass, tag) = (PassId { slot, generation: word.generation() }, drain.abandon(slot));
             let end =
                 Completion { pass, tag, attempt: word.attempt(), outcome: PassOutcome::TimedOut };
-            ends.push((end, self.delivery(slot), self.take_caller(slot)));
+            completions.push((end, self.delivery(slot), self.take_caller(slot)));
         }
         drop(drain);
-        for (end, delivery, caller) in ends {
+        for (end, delivery, caller) in completions {
             self.deliver(end, delivery, caller);
         }
     }
@@ -544,21 +544,23 @@ impl Shared {
     fn drop_adopted(&self, now: Instant) {
         let retention = self.host.ring().client(self.range.client()).retention();
         let limit = self.options.adopted_for.max(retention.unwrap_or_default());
-        let replies = self.range.done().filter(|slot| self.delivery(*slot) == Delivery::Adopted);
+        let replies =
+            self.range.done().filter(|slot| self.delivery(*slot) == CompletionRoute::Adopted);
         let pass = |slot| PassId { slot, generation: self.range.word(slot).generation() };
         let expired = lock(&self.adopted).expired(now, replies.map(|slot| (pass(slot), limit)));
         if expired.is_empty() {
             return;
         }
         let Some(mut drain) = self.range.drain() else { return };
-        let dropped = drain.collect(Look::All, |arrived| {
-            self.delivery(arrived.pass.slot) == Delivery::Adopted && expired.contains(&arrived.pass)
+        let dropped = drain.collect(CollectScope::All, |arrived| {
+            self.delivery(arrived.pass.slot) == CompletionRoute::Adopted
+                && expired.contains(&arrived.pass)
         });
         drop(drain);
         if dropped > 0 {
             self.host.ring().header().orphaned.fetch_add(dropped as u64, AcqRel);
             self.dropped.fetch_add(dropped as u64, AcqRel);
-            self.tell_of_room();
+            self.notify_slot_freed();
         }
     }
 
@@ -589,7 +591,7 @@ fn argument_bytes_max(host: &PassHost) -> usize {
 
 #[inline(always)]
 fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
-    let call = Call {
+    let call = CallDescriptor {
         closure: pass.closure,
         bytes: pass.args.len() as u32,
         attempts: pass.attempts.clamp(1, PASS_ATTEMPTS_MAX),
@@ -612,18 +614,18 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
 
 /// A batch of completions taken out of their slots. It is passed to the sink on drop, even if the
 /// polling callback panics.
-struct ForSink<'s> {
+struct SinkBatch<'s> {
     sink: Option<&'s Sink>,
-    ends: Vec<Completion<'static>>,
+    completions: Vec<Completion<'static>>,
 }
 
-impl Drop for ForSink<'_> {
+impl Drop for SinkBatch<'_> {
     #[inline]
     fn drop(&mut self) {
-        if !self.ends.is_empty()
+        if !self.completions.is_empty()
             && let Some(sink) = self.sink
         {
-            sink(std::mem::take(&mut self.ends));
+            sink(std::mem::take(&mut self.completions));
         }
     }
 }
@@ -653,12 +655,12 @@ impl Drop for Shared {
 }
 
 /// A guard that cancels a pass when its caller stops waiting.
-pub(super) struct TakeBack<'c> {
+pub(super) struct CancelOnDrop<'c> {
     shared: &'c Shared,
     pass: Option<PassId>,
 }
 
-impl<'c> TakeBack<'c> {
+impl<'c> CancelOnDrop<'c> {
     pub(super) fn new(shared: &'c Shared, pass: PassId) -> Self {
         Self { shared, pass: Some(pass) }
     }
@@ -667,30 +669,30 @@ impl<'c> TakeBack<'c> {
         self.pass
     }
 
-    pub(super) fn ended(mut self) {
+    pub(super) fn disarm(mut self) {
         self.pass = None;
     }
 }
 
-impl Drop for TakeBack<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(pass) = self.pass {
-            self.shared.take_back(pass, PassOutcome::Cancelled);
+            self.shared.withdraw(pass, PassOutcome::Cancelled);
         }
     }
 }
 
 /// A guard that counts one waiter until it is dropped.
-pub(super) struct Counted<'a>(&'a AtomicUsize);
+pub(super) struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Counted<'a> {
+impl<'a> WaiterGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, SeqCst);
         Self(count)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, SeqCst);
     }

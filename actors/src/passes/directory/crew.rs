@@ -1,6 +1,6 @@
 //! The state that the worker threads of one process share.
 //!
-//! A busy worker reads only [`Crew::changes`] between two passes. Everything that needs its
+//! A busy worker reads only [`LocalWorkers::changes`] between two passes. Everything that needs its
 //! attention increments that counter: a request to stop, a queued pass that must run alone, or a
 //! change in another worker's status.
 
@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::{Acquire, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_protocol::passes::WorkerIndex;
-use meshwork_protocol::passes::solitude::{Hold, Standing, next_standing};
+use meshwork_protocol::passes::solitude::{ClaimPause, ExclusiveRunStatus, next_status};
 
 use crate::passes::memory::Alarm;
 use crate::passes::memory::parking::wake;
@@ -20,25 +20,25 @@ use crate::runtime::clock::Clock;
 
 /// The worker threads that one process has in a pass directory.
 #[derive(Debug, Default)]
-pub(in crate::passes) struct Crew {
+pub(in crate::passes) struct LocalWorkers {
     /// Raised when all workers must stop after their current pass.
     pub(in crate::passes) stop: Arc<Alarm>,
     /// Whether the process may be killed to enforce a deadline.
     pub(in crate::passes) is_disposable: AtomicBool,
     /// Whether the process is killing itself.
     pub(in crate::passes) is_dying: AtomicBool,
-    members: Mutex<Members>,
+    members: Mutex<WorkerStatuses>,
 }
 
 #[derive(Debug, Default)]
-struct Members {
-    standings: BTreeMap<WorkerIndex, Standing>,
-    hold: Option<Hold>,
+struct WorkerStatuses {
+    statuses: BTreeMap<WorkerIndex, ExclusiveRunStatus>,
+    pause: Option<ClaimPause>,
     has_timekeeper: bool,
 }
 
-impl Crew {
-    fn members(&self) -> MutexGuard<'_, Members> {
+impl LocalWorkers {
+    fn members(&self) -> MutexGuard<'_, WorkerStatuses> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -66,16 +66,17 @@ impl Crew {
             start_timekeeper()?;
             members.has_timekeeper = true;
         }
-        members.standings.insert(worker, Standing::Free);
+        members.statuses.insert(worker, ExclusiveRunStatus::Free);
         Ok(())
     }
 
     /// Removes a worker. Call this before the worker gives up its row.
     pub(in crate::passes) fn leave(&self, ring: &PassRing, worker: WorkerIndex) {
         let mut members = self.members();
-        members.standings.remove(&worker);
-        let held = members.standings.iter().filter(|(_, standing)| **standing != Standing::Free);
-        held.for_each(|(other, _)| wake(ring.worker(*other).wake_word()));
+        members.statuses.remove(&worker);
+        let paused =
+            members.statuses.iter().filter(|(_, status)| **status != ExclusiveRunStatus::Free);
+        paused.for_each(|(other, _)| wake(ring.worker(*other).wake_word()));
     }
 
     /// Decides and records the status of a worker that is between two passes.
@@ -84,50 +85,50 @@ impl Crew {
         ring: &PassRing,
         worker: WorkerIndex,
         has_suspect: bool,
-    ) -> Standing {
+    ) -> ExclusiveRunStatus {
         let mut members = self.members();
         // A pass that was abandoned at its deadline may never finish, so nobody waits for it.
         let counts = |other| other != worker && !ring.worker(other).deadline().is_abandoned();
-        let others = members.standings.iter().filter(|(other, _)| counts(**other));
-        let others: Vec<Standing> = others.map(|(_, standing)| *standing).collect();
-        let standing = next_standing(has_suspect, &others);
-        let previous = members.standings.insert(worker, standing);
-        if standing == Standing::Free {
-            members.hold = None;
-        } else if members.hold.is_none() || previous == Some(Standing::Alone) {
-            members.hold = Some(Hold { since: Clock.now(), attempt: 0 });
+        let others = members.statuses.iter().filter(|(other, _)| counts(**other));
+        let others: Vec<ExclusiveRunStatus> = others.map(|(_, status)| *status).collect();
+        let status = next_status(has_suspect, &others);
+        let previous = members.statuses.insert(worker, status);
+        if status == ExclusiveRunStatus::Free {
+            members.pause = None;
+        } else if members.pause.is_none() || previous == Some(ExclusiveRunStatus::Alone) {
+            members.pause = Some(ClaimPause { since: Clock.now(), attempt: 0 });
         }
-        if previous != Some(standing) {
+        if previous != Some(status) {
             self.alert();
-            members.standings.keys().for_each(|other| wake(ring.worker(*other).wake_word()));
+            members.statuses.keys().for_each(|other| wake(ring.worker(*other).wake_word()));
         }
-        standing
+        status
     }
 
-    /// Records that a worker which was not [`Standing::Free`] has claimed an exempt pass, and so is
+    /// Records that a worker which was not [`ExclusiveRunStatus::Free`] has claimed an exempt pass, and so is
     /// not waiting for an exclusive run. If the pause was lifted, the next exclusive run waits for
     /// that pass.
-    pub(in crate::passes) fn stand_aside(&self, worker: WorkerIndex, is_lifted: bool) {
-        let standing = if is_lifted { Standing::Free } else { Standing::Held };
-        self.members().standings.insert(worker, standing);
+    pub(in crate::passes) fn record_exempt_claim(&self, worker: WorkerIndex, is_lifted: bool) {
+        let status = if is_lifted { ExclusiveRunStatus::Free } else { ExclusiveRunStatus::Paused };
+        self.members().statuses.insert(worker, status);
     }
 
     /// Restarts the other workers' pause when an exclusive run starts.
-    pub(in crate::passes) fn hold_for(&self, attempt: u8) {
-        self.members().hold = Some(Hold { since: Clock.now(), attempt });
+    pub(in crate::passes) fn restart_pause(&self, attempt: u8) {
+        self.members().pause = Some(ClaimPause { since: Clock.now(), attempt });
     }
 
     /// Returns `true` if the paused workers may claim other passes at the moment.
-    pub(in crate::passes) fn is_hold_lifted(&self) -> bool {
-        self.members().hold.is_some_and(|hold| hold.is_lifted(Clock.now()))
+    pub(in crate::passes) fn is_pause_lifted(&self) -> bool {
+        self.members().pause.is_some_and(|pause| pause.is_lifted(Clock.now()))
     }
 
     /// Calls `check` for each worker, none of which can leave meanwhile. Returns `false` if there
     /// is no worker, in which case the calling timekeeper must exit.
-    pub(in crate::passes) fn keep_time(&self, check: impl FnMut(WorkerIndex)) -> bool {
+    pub(in crate::passes) fn check_deadlines(&self, check: impl FnMut(WorkerIndex)) -> bool {
         let mut members = self.members();
-        members.standings.keys().copied().for_each(check);
-        members.has_timekeeper = !members.standings.is_empty();
+        members.statuses.keys().copied().for_each(check);
+        members.has_timekeeper = !members.statuses.is_empty();
         members.has_timekeeper
     }
 }

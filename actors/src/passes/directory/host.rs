@@ -12,14 +12,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::limits::{PASS_NAME_BYTES_MAX, PASS_RECOVERY_WAIT, PASS_SCAN_EVERY};
-use meshwork_protocol::passes::blame::Death;
+use meshwork_protocol::passes::blame::WorkerDeath;
 use meshwork_protocol::passes::board::Recovered;
 use meshwork_protocol::passes::files::LOCK_NAME;
 use meshwork_protocol::passes::layout::{Geometry, Layout};
-use meshwork_protocol::passes::succession::{Choice, Occupant};
+use meshwork_protocol::passes::succession::{Occupant, RangeChoice};
 use meshwork_protocol::passes::{ClientIndex, WorkerIndex, losses};
 
-use super::crew::Crew;
+use super::crew::LocalWorkers;
 use super::process::ProcessIdentity;
 use super::snapshot::PassSnapshot;
 use crate::passes::memory::error::OpenError;
@@ -106,7 +106,7 @@ pub struct PassHost {
     ring: Arc<PassRing>,
     locks: Arc<LockFile>,
     process: ProcessIdentity,
-    crew: Crew,
+    local_workers: LocalWorkers,
     /// The error message, set once the pass file is found to be removed.
     removal: OnceLock<String>,
 }
@@ -140,7 +140,7 @@ impl PassHost {
             ring: Arc::new(ring),
             locks,
             process: ProcessIdentity::this(),
-            crew: Crew::default(),
+            local_workers: LocalWorkers::default(),
             removal: OnceLock::new(),
         })
     }
@@ -156,8 +156,8 @@ impl PassHost {
     pub fn look(directory: &Path) -> Result<PassSnapshot, OpenError> {
         let path = directory.join(LOCK_NAME);
         let open = || {
-            let file = MappedFile::look(directory)?;
-            let locks = LockFile::look(&path)?;
+            let file = MappedFile::inspect(directory)?;
+            let locks = LockFile::inspect(&path)?;
             match locks.is_of(file.header().instance_id) {
                 Ok(true) => Ok((file, locks)),
                 Ok(false) => Err(OpenError::LocksReplaced { path: path.clone() }),
@@ -202,7 +202,7 @@ impl PassHost {
     /// Without this call, the process is never killed. An overdue pass finishes as `TimedOut`, and
     /// its closure keeps its worker thread until it returns.
     pub fn make_disposable(&self) {
-        self.crew.is_disposable.store(true, Release);
+        self.local_workers.is_disposable.store(true, Release);
     }
 
     /// Makes this host's worker threads stop claiming passes as soon as SIGINT or SIGTERM is
@@ -213,12 +213,12 @@ impl PassHost {
     /// Returns [`JoinError::Signal`] if the signal handler cannot be installed.
     #[doc(hidden)]
     pub fn stop_workers_on_signals(&self) -> Result<(), JoinError> {
-        self.crew.stop.raise_on_signals().map_err(JoinError::Signal)
+        self.local_workers.stop.raise_on_signals().map_err(JoinError::Signal)
     }
 
     #[inline(always)]
-    pub(in crate::passes) fn crew(&self) -> &Crew {
-        &self.crew
+    pub(in crate::passes) fn local_workers(&self) -> &LocalWorkers {
+        &self.local_workers
     }
 
     /// Checks whether the pass file was removed or moved, and returns the explanation if so.
@@ -234,7 +234,7 @@ impl PassHost {
                 "the pass file {path} was removed or moved while in use; restart this process"
             );
             self.removal.get_or_init(|| {
-                self.crew.stop.raise();
+                self.local_workers.stop.raise();
                 tracing::error!(
                     file = %path,
                     runbook = "docs/RUNBOOK.md#pass-files",
@@ -242,7 +242,7 @@ impl PassHost {
                      restart every process that uses the directory",
                 );
                 if !tracing::enabled!(tracing::Level::ERROR) {
-                    print_notice(&reason);
+                    print_warning(&reason);
                 }
                 reason
             });
@@ -315,7 +315,7 @@ impl PassHost {
     #[doc(hidden)]
     pub fn reclaim_worker(&self, worker: WorkerIndex, lock: &ByteLock) -> Recovered {
         let row = self.ring.worker(worker);
-        let death = Death::of(row.deadline(), self.had_company(worker));
+        let death = WorkerDeath::of(row.deadline(), self.ran_several_passes(worker));
         let recovered = self.ring.recover_worker(worker, death, lock);
         let header = self.ring.header();
         header.requeued.fetch_add(recovered.requeued.len() as u64, AcqRel);
@@ -367,7 +367,7 @@ impl PassHost {
     ///
     /// The rows of a process are recovered one at a time, possibly by different processes, so the
     /// last row would appear to have been alone. The first recovery therefore marks all of them.
-    fn had_company(&self, dead: WorkerIndex) -> bool {
+    fn ran_several_passes(&self, dead: WorkerIndex) -> bool {
         let row = self.ring.worker(dead);
         let (epoch, process) = (row.holder.epoch.load(Acquire), ProcessIdentity::of(&row.holder));
         if epoch.is_multiple_of(2) {
@@ -437,7 +437,7 @@ impl PassHost {
             return Err(JoinError::LongName(name.len()));
         }
         let rows = self.ring.layout().geometry.clients;
-        for choice in Choice::ALL {
+        for choice in RangeChoice::ALL {
             let mut candidates: Vec<ClientIndex> = (0..rows as u16).map(ClientIndex).collect();
             let now = Clock.now();
             if choice.disowns() {
@@ -468,7 +468,7 @@ impl PassHost {
                     self.record_loss(&row.name.read(), self.ring.owed(index));
                     self.ring.disown(index);
                 }
-                if choice != Choice::Namesake {
+                if choice != RangeChoice::SameName {
                     row.set_retention(None);
                 }
                 row.name.write(name);
@@ -556,7 +556,7 @@ impl PassHost {
 }
 
 /// Prints a message that the operator must see even if the program has no log subscriber.
-pub(in crate::passes) fn print_notice(text: &str) {
+pub(in crate::passes) fn print_warning(text: &str) {
     // There is nowhere left to report a failure.
     let _ = writeln!(io::stderr(), "meshwork: {text}");
 }

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_knows_itself_and_does_not_kill_itself() {
+    fn process_identifies_itself_and_does_not_kill_itself() {
         let this = ProcessIdentity::this();
         assert!(this.start > 0 && this.namespace > 0);
         assert!(this.open(&this).is_some());
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_process_of_the_same_number_is_another() {
+    fn reused_pid_is_a_different_process() {
         let this = ProcessIdentity::this();
         let earlier = ProcessIdentity { start: this.start - 1, ..this };
         assert!(earlier.open(&this).is_none());
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_another_namespace_means_nothing_here() {
+    fn pid_of_another_namespace_is_neither_opened_nor_reported_gone() {
         let this = ProcessIdentity::this();
         let elsewhere = ProcessIdentity { namespace: this.namespace + 1, ..this };
         assert!(elsewhere.open(&this).is_none());

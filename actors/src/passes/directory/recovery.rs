@@ -12,13 +12,13 @@ use std::time::Duration;
 use meshwork_protocol::limits::{PASS_GRACE, PASS_ORPHANS_AFTER};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::passes::deadline::Deadline;
-use meshwork_protocol::passes::recovery::{Effect, Input, Recovery, Rows};
+use meshwork_protocol::passes::recovery::{DirectoryRows, Effect, Input, Recovery};
 use meshwork_protocol::passes::{ClientIndex, PassId, WorkerIndex};
 use meshwork_protocol::time::Instant;
 
 use super::host::PassHost;
 use super::process::ProcessIdentity;
-use crate::passes::memory::range::{Look, SlotRange};
+use crate::passes::memory::range::{CollectScope, SlotRange};
 use crate::runtime::driver::Driver;
 
 /// Options for the watchdog that reclaims the passes of dead workers and clients.
@@ -83,7 +83,7 @@ pub struct ReclaimReport {
 #[derive(Debug)]
 pub struct HostRows(Arc<PassHost>);
 
-impl Rows for HostRows {
+impl DirectoryRows for HostRows {
     type Word = AtomicU64;
     type Process = ProcessIdentity;
     type Worker = WorkerSeen;
@@ -100,7 +100,7 @@ impl Rows for HostRows {
         self.0.ring().layout().geometry.clients as u16
     }
 
-    fn roster(&self) -> u64 {
+    fn rows_version(&self) -> u64 {
         self.0.ring().header().roster.load(Acquire)
     }
 
@@ -173,7 +173,7 @@ impl Reclaimer {
         self.driver.machine_mut().handle(now, input);
         let mut all = Ok(());
         while let Some(effect) = self.driver.machine_mut().poll_effect() {
-            all = all.and(self.carry(effect, report));
+            all = all.and(self.execute(effect, report));
         }
         all
     }
@@ -183,7 +183,11 @@ impl Reclaimer {
     /// # Errors
     ///
     /// Returns an error if the lock file cannot be used.
-    pub fn carry(&self, effect: Effect<WorkerSeen>, report: &mut ReclaimReport) -> io::Result<()> {
+    pub fn execute(
+        &self,
+        effect: Effect<WorkerSeen>,
+        report: &mut ReclaimReport,
+    ) -> io::Result<()> {
         match effect {
             Effect::CheckFile => {}
             Effect::ProbeWorker(worker) => self.probe_worker(worker, report)?,
@@ -237,7 +241,7 @@ impl Reclaimer {
             && let Some(mut drain) = range.drain()
         {
             let name = ring.client(client).name.read();
-            let orphaned = drain.collect(Look::All, |_| {
+            let orphaned = drain.collect(CollectScope::All, |_| {
                 self.host.record_loss(&name, 1);
                 true
             });

@@ -191,15 +191,16 @@ impl PassRates {
         };
         let seconds = later.taken_us.saturating_sub(earlier.taken_us).max(1) as f64 / 1e6;
         Self {
-            finished_per_s: grown(&finished(earlier), &finished(later)) as f64 / seconds,
-            collected_per_s: grown(&collected(earlier), &collected(later)) as f64 / seconds,
+            finished_per_s: total_increase(&finished(earlier), &finished(later)) as f64 / seconds,
+            collected_per_s: total_increase(&collected(earlier), &collected(later)) as f64
+                / seconds,
         }
     }
 }
 
 /// Returns the total increase in the rows' counts. Each row is `(index, epoch, count)`, and a new
 /// holder's count starts at zero.
-fn grown(earlier: &[(u16, u64, u64)], later: &[(u16, u64, u64)]) -> u64 {
+fn total_increase(earlier: &[(u16, u64, u64)], later: &[(u16, u64, u64)]) -> u64 {
     let before = |index, epoch| {
         let found = earlier.iter().find(|row| row.0 == index && row.1 == epoch);
         found.map_or(0, |row| row.2)
@@ -264,7 +265,7 @@ fn worker_rows(
 ) -> io::Result<Vec<WorkerSnapshot>> {
     let mut rows = Vec::new();
     for (index, row) in ring.workers().iter().enumerate() {
-        let Some(epoch) = holder_of(&row.holder) else { continue };
+        let Some(epoch) = epoch_if_held(&row.holder) else { continue };
         let worker = WorkerIndex(index as u16);
         let is_held = locks.is_held(worker.lock_byte())?;
         let mut runs = Vec::new();
@@ -300,7 +301,7 @@ fn client_rows(
 ) -> io::Result<Vec<ClientSnapshot>> {
     let mut rows = Vec::new();
     for (index, row) in ring.clients().iter().enumerate() {
-        let Some(epoch) = holder_of(&row.holder) else { continue };
+        let Some(epoch) = epoch_if_held(&row.holder) else { continue };
         let client = ClientIndex(index as u16);
         // Check `left_us` first, because a watchdog may briefly hold the lock of a departed client.
         let state = match row.left_us().load(Relaxed) {
@@ -326,7 +327,7 @@ fn client_rows(
 }
 
 /// Returns the row's epoch if it has a holder, alive or dead.
-fn holder_of(holder: &Holder) -> Option<u64> {
+fn epoch_if_held(holder: &Holder) -> Option<u64> {
     let epoch = holder.epoch.load(Acquire);
     (epoch % 2 == 1).then_some(epoch)
 }

@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | [`FreeSlot`], [`WrittenSlot`] | FREE | writing the call | The client holds its lock, and has cleared the slot's bit in its private bitmap. |
 //! | [`ClaimedCall`] | CLAIMED | reading the call, writing the reply | The worker holds its lock, and has claimed the slot by compare-and-swap. |
-//! | [`Arrived`] | DONE | reading the reply | The client holds its lock, and the thread holds the client's only `Drain`. |
+//! | [`Arrived`] | DONE | reading the reply | The client holds its lock, and the thread holds the client's only `DrainToken`. |
 //!
 //! Only `OwnedSlots` (for a client) and `OwnedWorker` (for a worker) create tokens, and both hold a
 //! lock. The whole safety argument is therefore contained in this file.
@@ -19,9 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use meshwork_protocol::passes::board::Walker;
 use meshwork_protocol::passes::completions::{lowest, ones};
-use meshwork_protocol::passes::frame::{Call, INLINE_BYTES, POLLED, Reply};
+use meshwork_protocol::passes::frame::{CallDescriptor, INLINE_BYTES, POLLED, ReplyDescriptor};
 use meshwork_protocol::passes::layout::{Layout, WORD_SLOTS};
-use meshwork_protocol::passes::ring::{Claim, Slots as _, Waiting};
+use meshwork_protocol::passes::ring::{PassSlots as _, SlotClaim, WaitingPass};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
 
@@ -48,7 +48,7 @@ pub(super) struct OwnedSlots {
     held: Box<[AtomicU64]>,
     /// The ring position of the last hint, for each priority.
     near: [AtomicU64; 2],
-    drain: Mutex<Found>,
+    drain: Mutex<FoundSlots>,
     _lock: ByteLock,
 }
 
@@ -70,14 +70,14 @@ pub struct WrittenSlot<'r> {
 
 /// The exclusive right to collect replies from a client's slots.
 #[derive(Debug)]
-pub(super) struct Drain<'r> {
+pub(super) struct DrainToken<'r> {
     slots: &'r OwnedSlots,
-    found: MutexGuard<'r, Found>,
+    found: MutexGuard<'r, FoundSlots>,
 }
 
 /// Scratch space for the slots found by one round of collection.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct FoundSlots {
     /// A bit for each slot.
     pub(super) bits: Vec<u64>,
     /// The sort keys of the found slots.
@@ -100,12 +100,12 @@ impl OwnedSlots {
             current: AtomicUsize::new(0),
             held: bits(),
             near: [AtomicU64::new(0), AtomicU64::new(0)],
-            drain: Mutex::new(Found { bits: vec![0; words], order: Vec::new() }),
+            drain: Mutex::new(FoundSlots { bits: vec![0; words], order: Vec::new() }),
             _lock: lock,
         };
         for slot in slots {
             if owned.ring.word(slot).state() == Some(SlotState::Free) {
-                owned.give_back(slot);
+                owned.mark_free(slot);
             }
         }
         owned
@@ -137,15 +137,15 @@ impl OwnedSlots {
 
     /// Returns the word index and the mask of a slot's bit.
     #[inline(always)]
-    pub(super) fn place(&self, slot: u32) -> (usize, u64) {
+    pub(super) fn bit_of(&self, slot: u32) -> (usize, u64) {
         let index = slot - self.first;
         ((index / WORD_SLOTS) as usize, 1 << (index % WORD_SLOTS))
     }
 
     /// Marks a slot as available. The caller must own the slot's token, and gives it up.
     #[cold]
-    fn give_back(&self, slot: u32) {
-        let (index, bit) = self.place(slot);
+    fn mark_free(&self, slot: u32) {
+        let (index, bit) = self.bit_of(slot);
         self.free[index].fetch_or(bit, AcqRel);
     }
 
@@ -159,13 +159,15 @@ impl OwnedSlots {
     #[inline(always)]
     pub(super) fn reserve(&self) -> Option<FreeSlot<'_>> {
         self.ring.assert_here();
-        let slot = self.take_of(self.current.load(Relaxed)).or_else(|| self.take_of_any())?;
+        let slot = self
+            .take_from_word(self.current.load(Relaxed))
+            .or_else(|| self.take_from_any_word())?;
         Some(self.token(slot))
     }
 
     /// Clears the lowest set bit in one word of `free`, and returns its slot.
     #[inline(always)]
-    fn take_of(&self, index: usize) -> Option<u32> {
+    fn take_from_word(&self, index: usize) -> Option<u32> {
         let without_first = |bits: u64| Some(bits & bits.checked_sub(1)?);
         let bits = self.free[index].fetch_update(AcqRel, Relaxed, without_first).ok()?;
         Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
@@ -174,14 +176,15 @@ impl OwnedSlots {
     /// Takes a slot from the first word that has a free one, so that later slots get memory only
     /// when all earlier ones are in use.
     #[cold]
-    fn take_of_any(&self) -> Option<u32> {
-        let take = |index| self.take_of(index).inspect(|_| self.current.store(index, Relaxed));
+    fn take_from_any_word(&self) -> Option<u32> {
+        let take =
+            |index| self.take_from_word(index).inspect(|_| self.current.store(index, Relaxed));
         (0..self.words()).find_map(take)
     }
 
     /// Takes the token of `slot`, if the slot is free.
     pub(super) fn take(&self, slot: u32) -> Option<FreeSlot<'_>> {
-        let (index, bit) = self.place(slot);
+        let (index, bit) = self.bit_of(slot);
         (self.free[index].fetch_and(!bit, AcqRel) & bit != 0).then(|| self.token(slot))
     }
 
@@ -230,7 +233,7 @@ impl OwnedSlots {
 
     /// Withdraws an unclaimed call, and returns its tag and its slot. Returns `None` if it is too
     /// late.
-    pub(super) fn take_back(&self, pass: PassId) -> Option<(u64, FreeSlot<'_>)> {
+    pub(super) fn withdraw(&self, pass: PassId) -> Option<(u64, FreeSlot<'_>)> {
         if !self.ring.range(self.client).contains(&pass.slot) {
             return None;
         }
@@ -239,34 +242,34 @@ impl OwnedSlots {
         if word.generation() != pass.generation {
             return None;
         }
-        self.ring.board().take_back(pass.slot, word)?;
+        self.ring.board().withdraw(pass.slot, word)?;
         Some((tag, self.token(pass.slot)))
     }
 
     /// Keeps a free slot from being used, until [`release`](Self::release).
     pub(super) fn hold(&self, slot: FreeSlot<'_>) {
         assert!(std::ptr::eq(slot.slots, self), "a slot of another range");
-        let (index, bit) = self.place(slot.slot);
+        let (index, bit) = self.bit_of(slot.slot);
         self.held[index].fetch_or(bit, AcqRel);
         std::mem::forget(slot);
     }
 
     /// Makes a held slot available again.
     pub(super) fn release(&self, slot: u32) {
-        let (index, bit) = self.place(slot);
+        let (index, bit) = self.bit_of(slot);
         if self.held[index].fetch_and(!bit, AcqRel) & bit != 0 {
-            self.give_back(slot);
+            self.mark_free(slot);
         }
     }
 
     /// Acquires the right to collect. Returns `None` if another thread holds it.
     #[inline]
-    pub(super) fn drain(&self) -> Option<Drain<'_>> {
+    pub(super) fn drain(&self) -> Option<DrainToken<'_>> {
         self.ring.assert_here();
         match self.drain.try_lock() {
-            Ok(guard) => Some(Drain { slots: self, found: guard }),
+            Ok(guard) => Some(DrainToken { slots: self, found: guard }),
             Err(TryLockError::Poisoned(poisoned)) => {
-                Some(Drain { slots: self, found: PoisonError::into_inner(poisoned) })
+                Some(DrainToken { slots: self, found: PoisonError::into_inner(poisoned) })
             }
             Err(TryLockError::WouldBlock) => None,
         }
@@ -342,7 +345,7 @@ impl WrittenSlot<'_> {
 impl Drop for FreeSlot<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        self.slots.give_back(self.slot);
+        self.slots.mark_free(self.slot);
     }
 }
 
@@ -357,15 +360,15 @@ pub(super) enum Collected {
     Left,
 }
 
-impl Drain<'_> {
+impl DrainToken<'_> {
     /// Returns a collector and the scratch space.
     #[inline(always)]
-    pub(super) fn split(&mut self) -> (Collector<'_>, &mut Found) {
+    pub(super) fn split(&mut self) -> (Collector<'_>, &mut FoundSlots) {
         (Collector { slots: self.slots, word: 0, freed: 0 }, &mut self.found)
     }
 }
 
-/// Collects replies while it borrows the client's only `Drain`.
+/// Collects replies while it borrows the client's only `DrainToken`.
 ///
 /// Freed slots become available one bitmap word at a time, and at the latest on drop, even if the
 /// callback panics.
@@ -386,17 +389,17 @@ impl Collector<'_> {
         each: &mut impl FnMut(Arrived<'_>) -> bool,
     ) -> Collected {
         let owned = self.slots;
-        let (word, bit) = owned.place(index);
+        let (word, bit) = owned.bit_of(index);
         if word != self.word {
             assert!(word < owned.words(), "a slot of another client");
-            self.give_back();
+            self.mark_free();
             self.word = word;
         }
         let ring = &*owned.ring;
         let Some(done) = ring.board().done(index) else { return Collected::Nothing };
         let slot = ring.table().slot(index);
         let payload_bytes = ring.layout().geometry.payload_bytes;
-        let reply = Reply::from_bits(slot.reply.load(Relaxed), payload_bytes);
+        let reply = ReplyDescriptor::from_bits(slot.reply.load(Relaxed), payload_bytes);
         let bytes = reply.map_or(0, |reply| reply.bytes as usize);
         let buffer = ring.buffer(index, &slot.result, bytes, Layout::result_buffer);
         let arrived = Arrived {
@@ -405,7 +408,7 @@ impl Collector<'_> {
             attempt: done.attempt(),
             reply,
             // SAFETY: the slot is DONE, so only this client accesses its bytes, and only from the
-            // thread that holds the `Drain`. `from_bits` has checked the length.
+            // thread that holds the `DrainToken`. `from_bits` has checked the length.
             bytes: unsafe { std::slice::from_raw_parts(buffer, bytes) },
         };
         if !each(arrived) {
@@ -417,7 +420,7 @@ impl Collector<'_> {
     }
 
     #[inline(always)]
-    fn give_back(&mut self) {
+    fn mark_free(&mut self) {
         if self.freed != 0 {
             self.slots.free[self.word].fetch_or(std::mem::take(&mut self.freed), AcqRel);
         }
@@ -427,7 +430,7 @@ impl Collector<'_> {
 impl Drop for Collector<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        self.give_back();
+        self.mark_free();
     }
 }
 
@@ -443,7 +446,7 @@ pub(super) struct OwnedWorker {
 #[derive(Debug)]
 pub struct ClaimedCall<'s> {
     ring: &'s PassRing,
-    claim: Claim,
+    claim: SlotClaim,
     /// The encoded call descriptor, which is read from shared memory only once.
     call: u64,
 }
@@ -482,7 +485,7 @@ impl OwnedWorker {
     pub(super) fn claim(
         &self,
         walker: &mut Walker,
-        accepts: impl Fn(Waiting) -> bool + Copy,
+        accepts: impl Fn(WaitingPass) -> bool + Copy,
     ) -> Option<ClaimedCall<'_>> {
         let claim = self.ring.board().claim_if(walker, self.index, accepts)?;
         Some(ClaimedCall::new(&self.ring, claim))
@@ -493,7 +496,7 @@ impl OwnedWorker {
         &self,
         client: ClientIndex,
         walker: &mut Walker,
-        accepts: impl Fn(Waiting) -> bool + Copy,
+        accepts: impl Fn(WaitingPass) -> bool + Copy,
     ) -> Option<ClaimedCall<'_>> {
         let slots = self.ring.range(client);
         let claim = self.ring.board().scan_if(slots, walker, self.index, accepts)?;
@@ -503,14 +506,14 @@ impl OwnedWorker {
 
 impl<'s> ClaimedCall<'s> {
     #[inline(always)]
-    fn new(ring: &'s PassRing, claim: Claim) -> Self {
+    fn new(ring: &'s PassRing, claim: SlotClaim) -> Self {
         Self { ring, claim, call: ring.table().call(claim.slot).load(Relaxed) }
     }
 
     /// Returns the call's descriptor, or `None` if its length exceeds the payload size.
     #[inline(always)]
-    pub fn call(&self) -> Option<Call> {
-        let call = Call::from_bits(self.call);
+    pub fn call(&self) -> Option<CallDescriptor> {
+        let call = CallDescriptor::from_bits(self.call);
         call.fits(self.ring.layout().geometry.payload_bytes).then_some(call)
     }
 
@@ -528,7 +531,7 @@ impl<'s> ClaimedCall<'s> {
 
     /// Returns the slot and the state word that proves the claim.
     #[inline(always)]
-    pub(in crate::passes) fn claim(&self) -> Claim {
+    pub(in crate::passes) fn claim(&self) -> SlotClaim {
         self.claim
     }
 
@@ -560,10 +563,10 @@ impl<'s> ClaimedCall<'s> {
 
     /// Marks the slot DONE and notifies its client. Call this after writing the reply.
     #[inline(always)]
-    pub fn complete(self, reply: Reply) {
+    pub fn complete(self, reply: ReplyDescriptor) {
         self.ring.table().slot(self.claim.slot).reply.store(reply.to_bits(), Relaxed);
         if self.ring.board().complete(self.claim) {
-            self.ring.tell_client(self.claim.slot);
+            self.ring.notify_client(self.claim.slot);
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The call that a client writes into a slot, and the reply that it reads back.
 
 use meshwork_protocol::passes::PassId;
-use meshwork_protocol::passes::frame::{Call, FrameError, Reply};
+use meshwork_protocol::passes::frame::{CallDescriptor, FrameError, ReplyDescriptor};
 
 /// A call to be written into a slot.
 #[derive(Clone, Copy, Debug)]
 pub struct NewCall<'a> {
     /// The call's descriptor.
-    pub call: Call,
+    pub call: CallDescriptor,
     /// The arguments, no longer than the layout's payload size.
     pub arguments: &'a [u8],
     /// The client-defined tag.
@@ -32,7 +32,7 @@ pub struct Arrived<'a> {
     /// The attempt number, counted from 0.
     pub attempt: u8,
     /// The reply's descriptor, or `Err` if the slot holds invalid data.
-    pub reply: Result<Reply, FrameError>,
+    pub reply: Result<ReplyDescriptor, FrameError>,
     /// The reply's bytes.
     pub bytes: &'a [u8],
 }

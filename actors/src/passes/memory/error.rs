@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use meshwork_protocol::limits::{PASS_LOCK_FILES_MAX, PASS_MAKING_WAIT};
+use meshwork_protocol::limits::{PASS_CREATION_WAIT, PASS_LOCK_FILES_MAX};
 use meshwork_protocol::passes::files::FILE_NAME;
 use meshwork_protocol::passes::layout::{Geometry, GeometryError, HeaderError};
 
@@ -97,7 +97,7 @@ pub enum OpenError {
     },
     /// Another process started to create the pass file and did not finish within 30 seconds.
     #[error(
-        "timed out after {PASS_MAKING_WAIT:?} waiting for another process to create {}; check \
+        "timed out after {PASS_CREATION_WAIT:?} waiting for another process to create {}; check \
          whether that process is suspended",
         path.display()
     )]

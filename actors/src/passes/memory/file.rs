@@ -16,15 +16,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::limits::PASS_MAKING_WAIT;
-use meshwork_protocol::passes::files::{FILE_NAME, LOCK_NAME, MAKING_BYTE, NEW_NAME};
+use meshwork_protocol::limits::PASS_CREATION_WAIT;
+use meshwork_protocol::passes::files::{CREATION_BYTE, FILE_NAME, LOCK_NAME, NEW_NAME};
 use meshwork_protocol::passes::layout::{Geometry, Header, Layout, MAGIC};
 use rustix::fs::FallocateFlags;
 
 use super::error::{OpenError, io_error};
 use super::locks::LockFile;
 use super::map::Mapping;
-use super::trust::{refuse_others, refuse_strangers};
+use super::trust::{check_owner, check_permissions};
 
 /// A memory-mapped pass file.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl MappedFile {
     ///
     /// Returns [`OpenError::Nothing`] if there is no current pass file, or another [`OpenError`] if
     /// it cannot be read.
-    pub fn look(directory: &Path) -> Result<Self, OpenError> {
+    pub fn inspect(directory: &Path) -> Result<Self, OpenError> {
         let nothing = |missing| OpenError::Nothing { path: directory.to_owned(), missing };
         let path = directory.join(FILE_NAME);
         let Some((file, header, layout)) = read(&path)? else {
@@ -178,7 +178,7 @@ fn read_own(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
     let found = read(path)?;
     if let Some((file, ..)) = &found {
         let metadata = file.metadata().map_err(io_error("stat", path))?;
-        refuse_strangers(path, &metadata)?;
+        check_owner(path, &metadata)?;
     }
     Ok(found)
 }
@@ -192,7 +192,7 @@ fn read(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
         Err(error) => return Err(io_error("open", path)(error)),
     };
     let metadata = file.metadata().map_err(io_error("stat", path))?;
-    refuse_others(path, &metadata)?;
+    check_permissions(path, &metadata)?;
     let size = if metadata.is_file() { metadata.len() } else { 0 };
     let mut bytes = [0; 128];
     let beginning = &mut bytes[..size.min(128) as usize];
@@ -212,9 +212,9 @@ fn make(
     let layout = Layout::new(geometry)?;
     let begun = Instant::now();
     let _making = loop {
-        match locks.try_lock(MAKING_BYTE).map_err(io_error("lock", &directory.join(LOCK_NAME)))? {
+        match locks.try_lock(CREATION_BYTE).map_err(io_error("lock", &directory.join(LOCK_NAME)))? {
             Some(lock) => break lock,
-            None if begun.elapsed() > PASS_MAKING_WAIT => return Err(OpenError::Stuck { path }),
+            None if begun.elapsed() > PASS_CREATION_WAIT => return Err(OpenError::Stuck { path }),
             None => std::thread::sleep(Duration::from_millis(1)),
         }
     };
@@ -241,7 +241,7 @@ fn make(
     }
     let made = write_new(&new, &layout, geometry, boot_id).and_then(|made| {
         let instance_id = made.1.instance_id;
-        let named = locks.name(instance_id);
+        let named = locks.write_instance_id(instance_id);
         named.map_err(io_error("write", &directory.join(LOCK_NAME)))?;
         fs::hard_link(&new, &path).map(|()| made).map_err(io_error("link", &path))
     });
@@ -267,7 +267,7 @@ fn write_new(
     fastrand::fill(&mut instance_id);
     let header = Header { geometry, boot_id, instance_id };
     let written = || -> io::Result<()> {
-        refuse_limit(layout.file_bytes as u64)?;
+        check_file_size_limit(layout.file_bytes as u64)?;
         file.set_len(layout.file_bytes as u64)?;
         allocate(&file, 0, layout.fixed_bytes as u64)?;
         file.write_all_at(&header.to_bytes(layout), 0)?;
@@ -278,7 +278,7 @@ fn write_new(
 }
 
 /// Checks the process's file size limit, because exceeding it would kill the process with a signal.
-fn refuse_limit(bytes: u64) -> io::Result<()> {
+fn check_file_size_limit(bytes: u64) -> io::Result<()> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Fsize).current;
     match limit {
         Some(limit) if limit < bytes => Err(io::Error::other(format!(
@@ -302,8 +302,8 @@ pub fn prepare_directory(directory: &Path) -> Result<(), OpenError> {
         _ => io_error("create the directory", directory)(error),
     })?;
     let metadata = fs::metadata(directory).map_err(io_error("stat", directory))?;
-    refuse_others(directory, &metadata)?;
-    refuse_strangers(directory, &metadata)
+    check_permissions(directory, &metadata)?;
+    check_owner(directory, &metadata)
 }
 
 /// Returns the id of this machine's current boot.

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::error::{OpenError, io_error};
 use super::map::{LocalFile, LockCommand, ProcessMark, lock_bytes};
-use super::trust::refuse_strangers;
+use super::trust::check_owner;
 
 /// The lock file: a byte for each row.
 #[derive(Debug)]
@@ -33,9 +33,9 @@ pub struct LockFile {
 #[derive(Debug)]
 enum OpenLocks {
     /// Opened for taking locks.
-    Ours(LocalFile),
+    Lockable(LocalFile),
     /// Opened only for querying locks.
-    Looked(File),
+    ReadOnly(File),
 }
 
 /// A lock on one byte of the lock file. It is released on drop, or when the process exits.
@@ -62,8 +62,8 @@ impl LockFile {
             .custom_flags(libc::O_NOFOLLOW)
             .open(path)
             .map_err(io_error("open", path))?;
-        refuse_strangers(path, &file.metadata().map_err(io_error("stat", path))?)?;
-        let file = OpenLocks::Ours(LocalFile::new(file)?);
+        check_owner(path, &file.metadata().map_err(io_error("stat", path))?)?;
+        let file = OpenLocks::Lockable(LocalFile::new(file)?);
         Ok(Arc::new(Self { file, held: Mutex::default(), mark: ProcessMark::here() }))
     }
 
@@ -72,9 +72,9 @@ impl LockFile {
     /// # Errors
     ///
     /// Returns [`OpenError::Io`] if the file cannot be opened.
-    pub fn look(path: &Path) -> Result<Self, OpenError> {
+    pub fn inspect(path: &Path) -> Result<Self, OpenError> {
         let file = File::open(path).map_err(io_error("open", path))?;
-        let file = OpenLocks::Looked(file);
+        let file = OpenLocks::ReadOnly(file);
         Ok(Self { file, held: Mutex::default(), mark: ProcessMark::here() })
     }
 
@@ -88,11 +88,11 @@ impl LockFile {
         if self.held.lock().unwrap_or_else(PoisonError::into_inner).contains(&byte) {
             return Ok(true);
         }
-        self.is_in_the_way(byte, 1)
+        self.has_conflict(byte, 1)
     }
 
     /// Writes the instance id of the matching pass file. See [`is_of`](Self::is_of).
-    pub(super) fn name(&self, instance_id: [u8; 16]) -> io::Result<()> {
+    pub(super) fn write_instance_id(&self, instance_id: [u8; 16]) -> io::Result<()> {
         self.file().write_all_at(&instance_id, 0)
     }
 
@@ -123,22 +123,22 @@ impl LockFile {
     }
 
     /// Returns whether another open file has locked any of these bytes.
-    fn is_in_the_way(&self, byte: u64, bytes: u64) -> io::Result<bool> {
-        let found = lock_bytes(self.file(), LockCommand::Look, byte, bytes)?;
+    fn has_conflict(&self, byte: u64, bytes: u64) -> io::Result<bool> {
+        let found = lock_bytes(self.file(), LockCommand::Query, byte, bytes)?;
         Ok(i32::from(found.l_type) != libc::F_UNLCK)
     }
 
     fn file(&self) -> &File {
         match &self.file {
-            OpenLocks::Ours(file) => file,
-            OpenLocks::Looked(file) => file,
+            OpenLocks::Lockable(file) => file,
+            OpenLocks::ReadOnly(file) => file,
         }
     }
 
     /// Returns whether another open file has locked any byte.
     pub(super) fn is_any_held(&self) -> io::Result<bool> {
         // A length of zero covers the whole file.
-        self.is_in_the_way(0, 0)
+        self.has_conflict(0, 0)
     }
 
     /// Returns whether this lock file contains the given pass file's instance id. A lock file that

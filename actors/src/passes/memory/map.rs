@@ -25,7 +25,9 @@ use memmap2::{Advice, MmapOptions, MmapRaw};
 use meshwork_protocol::limits::PASS_LOCK_FILES_MAX;
 
 use super::error::{OpenError, io_error};
-use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
+use super::rows::{
+    ClientRow, ClosureRow, Extras, HeaderWords, PaddedWord, PassSlot, RingEnds, WorkerRow,
+};
 
 /// The number of forks between the original process and this one. The `fork` handler increments it
 /// in the child.
@@ -36,7 +38,7 @@ static LOCK_FILES: [AtomicI32; PASS_LOCK_FILES_MAX] =
     [const { AtomicI32::new(-1) }; PASS_LOCK_FILES_MAX];
 
 /// A descriptor of `/dev/null`, which replaces each lock file in a forked child.
-static NOTHING: AtomicI32 = AtomicI32::new(-1);
+static DEV_NULL: AtomicI32 = AtomicI32::new(-1);
 
 /// Distinguishes a process from its forked children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,11 +61,11 @@ impl ProcessMark {
 /// of a multithreaded process is limited to async-signal-safe operations.
 extern "C" fn forked() {
     FORKS.fetch_add(1, Ordering::Relaxed);
-    let nothing = NOTHING.load(Ordering::Relaxed);
+    let nothing = DEV_NULL.load(Ordering::Relaxed);
     for slot in &LOCK_FILES {
         let lock_file = slot.swap(-1, Ordering::Relaxed);
         if lock_file >= 0 {
-            // SAFETY: both descriptors are open in this child: `NOTHING` is never closed, and a
+            // SAFETY: both descriptors are open in this child: `DEV_NULL` is never closed, and a
             // descriptor leaves `LOCK_FILES` before its owner closes it. The descriptor number
             // stays in use, so the owner's later `close` cannot hit another file.
             unsafe { libc::dup2(nothing, lock_file) };
@@ -74,10 +76,10 @@ extern "C" fn forked() {
 fn watch_forks() -> Result<(), OpenError> {
     static ONCE: Once = Once::new();
     let null = Path::new("/dev/null");
-    if NOTHING.load(Ordering::Relaxed) < 0 {
+    if DEV_NULL.load(Ordering::Relaxed) < 0 {
         let file = File::open(null).map_err(io_error("open", null))?.into_raw_fd();
         // If another thread won the race, this leaks one descriptor, which is harmless.
-        let _ = NOTHING.compare_exchange(-1, file, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = DEV_NULL.compare_exchange(-1, file, Ordering::Relaxed, Ordering::Relaxed);
     }
     // SAFETY: `forked` does only what is allowed in a forked child, and lives as long as the program.
     ONCE.call_once(|| unsafe {
@@ -170,7 +172,7 @@ pub(super) fn lock_bytes(
     bytes: u64,
 ) -> io::Result<libc::flock> {
     let (command, kind) = match command {
-        LockCommand::Look => (libc::F_OFD_GETLK, libc::F_WRLCK),
+        LockCommand::Query => (libc::F_OFD_GETLK, libc::F_WRLCK),
         LockCommand::Take => (libc::F_OFD_SETLK, libc::F_WRLCK),
         LockCommand::Free => (libc::F_OFD_SETLK, libc::F_UNLCK),
     };
@@ -191,7 +193,7 @@ pub(super) fn lock_bytes(
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LockCommand {
     /// Queries for a conflicting lock, without locking.
-    Look,
+    Query,
     /// Acquires the lock, if it is free.
     Take,
     /// Releases the lock.
@@ -285,7 +287,11 @@ impl Mapping {
     /// # Panics
     ///
     /// Panics if the records are out of bounds or misaligned.
-    pub(super) fn section<T: Record>(self: &Arc<Self>, offset: usize, count: usize) -> Section<T> {
+    pub(super) fn section<T: SharedRecord>(
+        self: &Arc<Self>,
+        offset: usize,
+        count: usize,
+    ) -> Section<T> {
         let end = count.checked_mul(size_of::<T>()).and_then(|bytes| bytes.checked_add(offset));
         assert!(end.is_some_and(|end| end <= self.bytes), "records past the end of the memory");
         let first = self.base.map_addr(|base| base.saturating_add(offset)).cast::<T>();
@@ -316,26 +322,26 @@ impl Drop for Mapping {
 /// Every bit pattern must be a valid value. The type must consist of atomics, and of `UnsafeCell`s
 /// that are accessed only through raw pointers. Threads can then share it while other processes
 /// write to it.
-pub(super) unsafe trait Record {}
+pub(super) unsafe trait SharedRecord {}
 
 // SAFETY: every bit pattern is a valid atomic integer.
-unsafe impl Record for AtomicU64 {}
+unsafe impl SharedRecord for AtomicU64 {}
 // SAFETY: this struct and the next six contain only atomics.
-unsafe impl Record for HeaderWords {}
+unsafe impl SharedRecord for HeaderWords {}
 // SAFETY: as above.
-unsafe impl Record for WorkerRow {}
+unsafe impl SharedRecord for WorkerRow {}
 // SAFETY: as above.
-unsafe impl Record for ClientRow {}
+unsafe impl SharedRecord for ClientRow {}
 // SAFETY: as above.
-unsafe impl Record for ClosureRow {}
+unsafe impl SharedRecord for ClosureRow {}
 // SAFETY: as above.
-unsafe impl Record for Line {}
+unsafe impl SharedRecord for PaddedWord {}
 // SAFETY: as above.
-unsafe impl Record for RingEnds {}
+unsafe impl SharedRecord for RingEnds {}
 // SAFETY: as above.
-unsafe impl Record for Extras {}
+unsafe impl SharedRecord for Extras {}
 // SAFETY: a slot contains atomics, and two cells that only the tokens in `bytes` access.
-unsafe impl Record for Slot {}
+unsafe impl SharedRecord for PassSlot {}
 
 /// A slice of records in a mapping. It keeps the mapping alive.
 ///
@@ -349,11 +355,11 @@ pub(super) struct Section<T> {
 }
 
 // SAFETY: records may be shared by threads, and so may the mapping.
-unsafe impl<T: Record> Send for Section<T> {}
+unsafe impl<T: SharedRecord> Send for Section<T> {}
 // SAFETY: as above.
-unsafe impl<T: Record> Sync for Section<T> {}
+unsafe impl<T: SharedRecord> Sync for Section<T> {}
 
-impl<T: Record> Deref for Section<T> {
+impl<T: SharedRecord> Deref for Section<T> {
     type Target = [T];
 
     #[inline(always)]
@@ -387,7 +393,7 @@ pub(super) unsafe fn copy(from: &[u8], to: *mut u8) {
 
 /// Prefetches a cache line for writing, so that the load overlaps with other work.
 #[inline(always)]
-pub(super) fn fetch_line(word: &AtomicU64) {
+pub(super) fn prefetch_line(word: &AtomicU64) {
     // SAFETY: a prefetch has no observable effect on memory. A CPU that lacks this instruction
     // treats it as a no-op.
     #[cfg(target_arch = "x86_64")]
@@ -409,12 +415,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_lie_within_the_memory_and_at_their_places() {
+    fn section_rejects_out_of_bounds_and_misaligned_records() {
         let map = Arc::new(Mapping::on_heap(4_096));
-        assert_eq!(map.section::<Line>(0, 32).len(), 32);
+        assert_eq!(map.section::<PaddedWord>(0, 32).len(), 32);
         let refused = |offset: usize, count: usize| {
             let map = Arc::clone(&map);
-            let made = AssertUnwindSafe(move || map.section::<Line>(offset, count).len());
+            let made = AssertUnwindSafe(move || map.section::<PaddedWord>(offset, count).len());
             catch_unwind(made).is_err()
         };
         assert!(refused(0, 33) && refused(4_096, 1) && refused(128, usize::MAX));
@@ -422,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_keeps_its_memory() {
+    fn section_keeps_its_mapping_alive() {
         let map = Arc::new(Mapping::on_heap(4_096));
         let words = map.section::<AtomicU64>(8, 2);
         drop(map);

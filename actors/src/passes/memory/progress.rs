@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::fence;
 
-use meshwork_protocol::passes::ring::Claim;
+use meshwork_protocol::passes::ring::SlotClaim;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, PassId};
 use meshwork_protocol::progress::Progress;
@@ -36,7 +36,7 @@ pub struct PassProgress {
 impl PassRing {
     /// Records the progress of a claimed pass. If two threads of its closure report concurrently,
     /// one report is dropped.
-    pub(in crate::passes) fn report(&self, claim: Claim, done: u64, total: u64, note: &str) {
+    pub(in crate::passes) fn report(&self, claim: SlotClaim, done: u64, total: u64, note: &str) {
         let record = &self.worker(claim.word.worker()).progress;
         let version = record.version.fetch_or(1, Acquire);
         if version % 2 == 1 {

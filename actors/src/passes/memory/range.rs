@@ -7,20 +7,20 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meshwork_protocol::limits::PASS_CLIENT_SLOTS_MAX;
-use meshwork_protocol::passes::buffers::{IdleSlots, Reservation};
-use meshwork_protocol::passes::completions::{Completions, gather, ones};
-use meshwork_protocol::passes::frame::{Call, DISOWNED};
+use meshwork_protocol::passes::buffers::{BufferReservation, IdleSlots};
+use meshwork_protocol::passes::completions::{CompletionBitmap, ones, take_announced};
+use meshwork_protocol::passes::frame::{CallDescriptor, DISOWNED};
 use meshwork_protocol::passes::layout::WORD_SLOTS;
-use meshwork_protocol::passes::ring::Slots as _;
+use meshwork_protocol::passes::ring::PassSlots as _;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
 use meshwork_protocol::time::Instant;
 
-use super::bytes::{self, Collected, Found, FreeSlot, OwnedSlots, WrittenSlot};
+use super::bytes::{self, Collected, FoundSlots, FreeSlot, OwnedSlots, WrittenSlot};
 use super::contents::{Arrived, NewCall};
 use super::locks::ByteLock;
 use super::ring::PassRing;
-use super::rows::Line;
+use super::rows::PaddedWord;
 
 /// The increment of the submission sort key. The lower bits hold the slot's position in its range.
 const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
@@ -29,7 +29,7 @@ const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 #[derive(Debug)]
 pub struct SlotRange {
     slots: OwnedSlots,
-    /// For each slot, the [`Reservation`] that this client has allocated. Accessed with the slot's token.
+    /// For each slot, the [`BufferReservation`] that this client has allocated. Accessed with the slot's token.
     reserved: Box<[AtomicU8]>,
     /// Locked while idle slots are taken out of use to release their memory.
     idle: Mutex<IdleSlots>,
@@ -49,9 +49,9 @@ pub struct SlotRange {
 
 /// The exclusive right to collect replies from a range.
 #[derive(Debug)]
-pub struct Drain<'r> {
+pub struct ReplyDrain<'r> {
     range: &'r SlotRange,
-    slots: bytes::Drain<'r>,
+    slots: bytes::DrainToken<'r>,
 }
 
 impl SlotRange {
@@ -79,7 +79,7 @@ impl SlotRange {
         };
         for slot in range.all() {
             if range.word(slot).state() != Some(SlotState::Free) && range.ring().is_disowned(slot) {
-                let (index, bit) = range.slots.place(slot);
+                let (index, bit) = range.slots.bit_of(slot);
                 range.inherited[index].fetch_or(bit, AcqRel);
             }
         }
@@ -113,13 +113,13 @@ impl SlotRange {
     /// that this client stopped waiting for at its deadline.
     #[inline]
     pub fn is_inherited(&self, slot: u32) -> bool {
-        let (index, bit) = self.slots.place(slot);
+        let (index, bit) = self.slots.bit_of(slot);
         self.inherited[index].load(Relaxed) & bit != 0
     }
 
     #[cold]
     fn drop_inherited(&self, slot: u32) {
-        let (index, bit) = self.slots.place(slot);
+        let (index, bit) = self.slots.bit_of(slot);
         self.inherited[index].fetch_and(!bit, AcqRel);
         self.ring().header().orphaned.fetch_add(1, AcqRel);
     }
@@ -177,14 +177,14 @@ impl SlotRange {
     /// Makes a written call available to workers. The caller must then wake a worker.
     #[inline(always)]
     pub fn publish(&self, slot: WrittenSlot<'_>) -> PassId {
-        let place = slot.pass().slot - self.slots.first();
+        let position = slot.pass().slot - self.slots.first();
         let order = self.last_order.load(Relaxed).wrapping_add(ORDER_STEP);
         self.last_order.store(order, Relaxed);
-        self.order[place as usize].store(order | u64::from(place), Relaxed);
+        self.order[position as usize].store(order | u64::from(position), Relaxed);
         slot.publish()
     }
 
-    /// Returns the slot to poll with [`Look::At`], if only one pass is in flight and its slot can
+    /// Returns the slot to poll with [`CollectScope::At`], if only one pass is in flight and its slot can
     /// be polled that way.
     #[inline(always)]
     pub fn leading(&self) -> Option<u32> {
@@ -209,15 +209,15 @@ impl SlotRange {
     /// Allocates the memory for a call with `arguments` bytes, unless the slot has it.
     #[inline(always)]
     fn make_room(&self, slot: u32, arguments: usize) -> io::Result<()> {
-        let needed = Reservation::for_arguments(arguments);
-        if needed <= Reservation(self.reserved(slot).load(Relaxed)) {
+        let needed = BufferReservation::for_arguments(arguments);
+        if needed <= BufferReservation(self.reserved(slot).load(Relaxed)) {
             return Ok(());
         }
         self.allocate(slot, needed)
     }
 
     #[cold]
-    fn allocate(&self, slot: u32, needed: Reservation) -> io::Result<()> {
+    fn allocate(&self, slot: u32, needed: BufferReservation) -> io::Result<()> {
         let ring = self.ring();
         // The result comes first, because that records that the slot has memory to release.
         ring.allocate_result(slot, needed.result_bytes())?;
@@ -231,7 +231,7 @@ impl SlotRange {
     /// Releases the memory of the slots that have been idle for a while. Call this regularly.
     pub(in crate::passes) fn release_idle(&self, now: Instant) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let positions = idle.look(now, self.all().map(|slot| self.word(slot)));
+        let positions = idle.check(now, self.all().map(|slot| self.word(slot)));
         self.is_releasing.store(true, SeqCst);
         self.release_memory(positions.into_iter().map(|position| self.slots.first() + position));
         self.is_releasing.store(false, SeqCst);
@@ -247,7 +247,8 @@ impl SlotRange {
         let free: Vec<FreeSlot<'_>> =
             with_memory.filter_map(|slot| self.slots.take(slot)).collect();
         for run in free.chunk_by(|a, b| a.slot() + 1 == b.slot()) {
-            run.iter().for_each(|it| self.reserved(it.slot()).store(Reservation::NONE.0, Relaxed));
+            run.iter()
+                .for_each(|it| self.reserved(it.slot()).store(BufferReservation::NONE.0, Relaxed));
             self.ring().release_buffers(run[0].slot(), run.len());
         }
     }
@@ -268,8 +269,8 @@ impl SlotRange {
 
     /// Cancels a call that no worker has claimed, and returns its tag and the freed slot. Returns
     /// `None` if it is too late.
-    pub fn take_back(&self, pass: PassId) -> Option<(u64, FreeSlot<'_>)> {
-        let taken = self.slots.take_back(pass)?;
+    pub fn withdraw(&self, pass: PassId) -> Option<(u64, FreeSlot<'_>)> {
+        let taken = self.slots.withdraw(pass)?;
         if self.is_inherited(pass.slot) {
             self.drop_inherited(pass.slot);
             return None;
@@ -302,7 +303,7 @@ impl SlotRange {
     pub fn waiting(&self) -> impl Iterator<Item = (PassId, ClosureId, u8)> + '_ {
         self.all().filter_map(|slot| {
             let word = self.word(slot);
-            let call = Call::from_bits(self.ring().table().call(slot).load(Relaxed));
+            let call = CallDescriptor::from_bits(self.ring().table().call(slot).load(Relaxed));
             let pass = PassId { slot, generation: word.generation() };
             word.is_ready().then_some((pass, call.closure, word.attempt()))
         })
@@ -317,13 +318,13 @@ impl SlotRange {
 
     /// Acquires the exclusive right to collect replies. Returns `None` if another thread holds it.
     #[inline]
-    pub fn drain(&self) -> Option<Drain<'_>> {
-        Some(Drain { range: self, slots: self.slots.drain()? })
+    pub fn drain(&self) -> Option<ReplyDrain<'_>> {
+        Some(ReplyDrain { range: self, slots: self.slots.drain()? })
     }
 
     /// Returns `true` if any slot may hold a reply.
     #[inline]
-    pub fn has_news(&self) -> bool {
+    pub fn has_completions(&self) -> bool {
         self.ring().completions_of(self.client()).iter().any(|line| line.0.load(SeqCst) != 0)
     }
 
@@ -351,7 +352,7 @@ impl SlotRange {
 
 /// Which replies to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum CollectScope {
     /// The replies announced since the last collection.
     Announced,
     /// The announced replies, and those that an earlier collection left in their slots.
@@ -361,11 +362,11 @@ pub enum Look {
     At(u32),
 }
 
-impl Drain<'_> {
+impl ReplyDrain<'_> {
     /// Stops waiting for the pass in a slot, and returns its tag. The slot stays in use until the
     /// worker finishes, and the reply is then dropped.
     pub(in crate::passes) fn abandon(&self, slot: u32) -> u64 {
-        let (index, bit) = self.range.slots.place(slot);
+        let (index, bit) = self.range.slots.bit_of(slot);
         self.range.inherited[index].fetch_or(bit, AcqRel);
         let slot = self.range.ring().table().slot(slot);
         slot.call.fetch_or(DISOWNED, AcqRel);
@@ -374,19 +375,23 @@ impl Drain<'_> {
 
     /// Offers replies to `each` in submission order, and returns the number accepted.
     ///
-    /// If `each` returns `false`, the reply stays in its slot, and [`Look::All`] offers it again.
+    /// If `each` returns `false`, the reply stays in its slot, and [`CollectScope::All`] offers it again.
     #[inline(always)]
-    pub fn collect(&mut self, look: Look, mut each: impl FnMut(Arrived<'_>) -> bool) -> usize {
+    pub fn collect(
+        &mut self,
+        scope: CollectScope,
+        mut each: impl FnMut(Arrived<'_>) -> bool,
+    ) -> usize {
         let range = self.range;
         let (mut collector, found) = self.slots.split();
         found.order.clear();
-        match look {
-            Look::At(slot) if range.is_done_alone(slot) => {
+        match scope {
+            CollectScope::At(slot) if range.is_done_alone(slot) => {
                 found.order.push((slot - range.slots.first()).into());
             }
-            _ => range.find(look != Look::Announced, found),
+            _ => range.find(scope != CollectScope::Announced, found),
         }
-        let (mut rest, mut collected) = (Rest { range, order: &found.order }, 0);
+        let (mut rest, mut collected) = (RemainingReplies { range, order: &found.order }, 0);
         while let [next, later @ ..] = rest.order {
             let slot = range.slot_of(*next);
             if range.is_inherited(slot) {
@@ -413,17 +418,17 @@ impl Drain<'_> {
 /// These methods require the caller to hold the `Drain`.
 impl SlotRange {
     /// Finds the slots that may be DONE, prefetches them, and sorts them in submission order.
-    fn find(&self, with_left: bool, Found { bits, order }: &mut Found) {
+    fn find(&self, with_left: bool, FoundSlots { bits, order }: &mut FoundSlots) {
         let lines = self.ring().completions_of(self.client());
-        gather(&OwnCompletions { range: self, lines }, bits);
+        take_announced(&OwnCompletions { range: self, lines }, bits);
         for ((index, bits), left) in (0..).zip(bits).zip(&self.left) {
             if with_left {
                 *bits |= left.load(Relaxed);
             }
             left.store(left.load(Relaxed) & !*bits, Relaxed);
-            for place in ones(std::mem::take(bits)).map(|bit| index * WORD_SLOTS + bit) {
-                self.ring().table().fetch(self.slots.first() + place);
-                order.push(self.order[place as usize].load(Relaxed));
+            for position in ones(std::mem::take(bits)).map(|bit| index * WORD_SLOTS + bit) {
+                self.ring().table().fetch(self.slots.first() + position);
+                order.push(self.order[position as usize].load(Relaxed));
             }
         }
         // The keys form a few sorted runs, which a stable sort merges.
@@ -441,24 +446,24 @@ impl SlotRange {
     /// since the caller counted the passes in flight.
     #[inline(always)]
     fn is_done_alone(&self, slot: u32) -> bool {
-        let (index, bit) = self.slots.place(slot);
+        let (index, bit) = self.slots.bit_of(slot);
         self.left[index].load(Relaxed) & bit == 0
             && self.word(slot).is_done()
             && self.room() as usize + 1 == self.order.len()
     }
 
     fn leave(&self, slot: u32) {
-        let (index, bit) = self.slots.place(slot);
+        let (index, bit) = self.slots.bit_of(slot);
         self.left[index].store(self.left[index].load(Relaxed) | bit, Relaxed);
     }
 }
 
 struct OwnCompletions<'r> {
     range: &'r SlotRange,
-    lines: &'r [Line],
+    lines: &'r [PaddedWord],
 }
 
-impl Completions for OwnCompletions<'_> {
+impl CompletionBitmap for OwnCompletions<'_> {
     type Word = AtomicU64;
 
     #[inline(always)]
@@ -479,12 +484,12 @@ impl Completions for OwnCompletions<'_> {
 
 /// Replies that were found but not yet offered. If the callback panics, dropping this keeps them
 /// for a later collection.
-struct Rest<'r> {
+struct RemainingReplies<'r> {
     range: &'r SlotRange,
     order: &'r [u64],
 }
 
-impl Drop for Rest<'_> {
+impl Drop for RemainingReplies<'_> {
     #[inline(always)]
     fn drop(&mut self) {
         self.order.iter().for_each(|order| self.range.leave(self.range.slot_of(*order)));

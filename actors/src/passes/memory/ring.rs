@@ -11,24 +11,26 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::{fmt, io};
 
 use meshwork_protocol::limits::PASS_CLOSURES_MAX;
-use meshwork_protocol::passes::blame::Death;
+use meshwork_protocol::passes::blame::WorkerDeath;
 use meshwork_protocol::passes::board::{Board, Memory, Recovered};
-use meshwork_protocol::passes::frame::{Call, DISOWNED, INLINE_BYTES, Reply};
+use meshwork_protocol::passes::frame::{CallDescriptor, DISOWNED, INLINE_BYTES, ReplyDescriptor};
 use meshwork_protocol::passes::layout::{Layout, PAGE_BYTES, WORD_SLOTS};
-use meshwork_protocol::passes::ring::{HintRing, Slots};
+use meshwork_protocol::passes::ring::{HintRing, PassSlots};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, Priority, WorkerIndex};
 use meshwork_protocol::trace::TraceContext;
 
 use super::file::MappedFile;
 use super::locks::ByteLock;
-use super::map::{Mapping, ProcessMark, Section, fetch_line};
+use super::map::{Mapping, ProcessMark, Section, prefetch_line};
 use super::parking::wake;
-use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
+use super::rows::{
+    ClientRow, ClosureRow, Extras, HeaderWords, PaddedWord, PassSlot, RingEnds, WorkerRow,
+};
 
 /// The slots, the hint rings and the bitmap of sleeping workers, on which [`Board`] operates.
 pub struct SlotTable {
-    slots: Section<Slot>,
+    slots: Section<PassSlot>,
     /// The head and tail of each priority's hint ring.
     ends: Section<RingEnds>,
     cells: [Section<AtomicU64>; 2],
@@ -43,7 +45,7 @@ impl fmt::Debug for SlotTable {
 
 impl SlotTable {
     #[inline(always)]
-    pub(super) fn slot(&self, slot: u32) -> &Slot {
+    pub(super) fn slot(&self, slot: u32) -> &PassSlot {
         &self.slots[slot as usize]
     }
 
@@ -51,12 +53,12 @@ impl SlotTable {
     #[inline(always)]
     pub(super) fn fetch(&self, slot: u32) {
         let slot = self.slot(slot);
-        fetch_line(&slot.word);
-        fetch_line(&slot.reply);
+        prefetch_line(&slot.word);
+        prefetch_line(&slot.reply);
     }
 }
 
-impl Slots for SlotTable {
+impl PassSlots for SlotTable {
     type Word = AtomicU64;
 
     #[inline(always)]
@@ -75,13 +77,13 @@ impl Slots for SlotTable {
     }
 
     #[inline(always)]
-    fn expect(&self, slot: u32) {
+    fn prefetch(&self, slot: u32) {
         self.fetch(slot);
     }
 
     #[inline(always)]
-    fn expect_word(&self, word: &AtomicU64) {
-        fetch_line(word);
+    fn prefetch_word(&self, word: &AtomicU64) {
+        prefetch_line(word);
     }
 }
 
@@ -110,7 +112,7 @@ pub struct PassRing {
     clients: Section<ClientRow>,
     closures: Section<ClosureRow>,
     beats: Section<AtomicU64>,
-    completions: Section<Line>,
+    completions: Section<PaddedWord>,
     map: Arc<Mapping>,
     /// `None` if the ring is in heap memory.
     file: Option<MappedFile>,
@@ -247,7 +249,7 @@ impl PassRing {
 
     /// Returns all completion words of a client.
     #[inline(always)]
-    pub(super) fn completions_of(&self, client: ClientIndex) -> &[Line] {
+    pub(super) fn completions_of(&self, client: ClientIndex) -> &[PaddedWord] {
         self.assert_here();
         let slots = self.range(client);
         &self.completions[(slots.start / WORD_SLOTS) as usize..(slots.end / WORD_SLOTS) as usize]
@@ -311,9 +313,9 @@ impl PassRing {
     }
 
     /// Loads the descriptor of the call in a slot.
-    pub fn call(&self, slot: u32) -> Call {
+    pub fn call(&self, slot: u32) -> CallDescriptor {
         self.assert_here();
-        Call::from_bits(self.table.call(slot).load(Relaxed))
+        CallDescriptor::from_bits(self.table.call(slot).load(Relaxed))
     }
 
     /// Marks a worker as asleep: see [`Board::fall_asleep`].
@@ -343,7 +345,7 @@ impl PassRing {
     /// Notifies a slot's client that the slot may hold a reply, and wakes the client if it is
     /// asleep.
     #[inline(always)]
-    pub fn tell_client(&self, slot: u32) {
+    pub fn notify_client(&self, slot: u32) {
         let row = self.client(self.client_of(slot));
         if self.board().announce(self.completions(slot), 1 << (slot % WORD_SLOTS), &row.sleeping) {
             wake_client(row);
@@ -426,15 +428,15 @@ impl PassRing {
     pub(in crate::passes) fn recover_worker(
         &self,
         dead: WorkerIndex,
-        death: Death,
+        death: WorkerDeath,
         lock: &ByteLock,
     ) -> Recovered {
         assert!(lock.is_of(dead.lock_byte()), "the lock of another row");
         let poison = |slot: u32, status| {
-            let reply = Reply { status, bytes: 0, cut: false };
+            let reply = ReplyDescriptor { status, bytes: 0, cut: false };
             self.table.slot(slot).reply.store(reply.to_bits(), Relaxed);
         };
-        self.board().recover(dead, death, poison, |slot| self.tell_client(slot))
+        self.board().recover(dead, death, poison, |slot| self.notify_client(slot))
     }
 
     /// Returns a pointer to arguments or a result of length `bytes`, which are either inline or in

@@ -259,20 +259,20 @@ pub struct ClosureRow {
 /// A word padded to two cache lines, because CPUs fetch lines in pairs.
 #[repr(C, align(128))]
 #[derive(Debug)]
-pub(super) struct Line(pub(super) AtomicU64);
+pub(super) struct PaddedWord(pub(super) AtomicU64);
 
 /// The tail and head positions of a hint ring.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub(super) struct RingEnds {
-    pub(super) tail: Line,
-    pub(super) head: Line,
+    pub(super) tail: PaddedWord,
+    pub(super) head: PaddedWord,
 }
 
 /// A pass slot, which holds one call and its reply.
 #[repr(C, align(128))]
 #[derive(Debug)]
-pub struct Slot {
+pub struct PassSlot {
     pub(in crate::passes) word: AtomicU64,
     pub(in crate::passes) call: AtomicU64,
     pub(in crate::passes) tag: AtomicU64,
@@ -299,8 +299,8 @@ const _: () = {
     assert!(size_of::<WorkerRow>() == WORKER_ROW_BYTES);
     assert!(size_of::<ClientRow>() == CLIENT_ROW_BYTES);
     assert!(size_of::<ClosureRow>() == CLOSURE_ROW_BYTES);
-    assert!(size_of::<Slot>() == SLOT_BYTES);
-    assert!(size_of::<Line>() == LINE_BYTES);
+    assert!(size_of::<PassSlot>() == SLOT_BYTES);
+    assert!(size_of::<PaddedWord>() == LINE_BYTES);
     assert!(size_of::<RingEnds>() == 2 * LINE_BYTES);
     holds!(RingEnds, "ring", tail = "tail");
     holds!(RingEnds, "ring", head = "head");
@@ -341,12 +341,12 @@ const _: () = {
     holds!(ClosureRow, "closure", id = "id");
     holds!(ClosureRow, "closure", name.bytes = "name_bytes");
     holds!(ClosureRow, "closure", name.text = "name");
-    holds!(Slot, "slot", word = "word");
-    holds!(Slot, "slot", call = "call");
-    holds!(Slot, "slot", arguments = "arguments");
-    holds!(Slot, "slot", reply = "reply");
-    holds!(Slot, "slot", tag = "tag");
-    holds!(Slot, "slot", result = "result");
+    holds!(PassSlot, "slot", word = "word");
+    holds!(PassSlot, "slot", call = "call");
+    holds!(PassSlot, "slot", arguments = "arguments");
+    holds!(PassSlot, "slot", reply = "reply");
+    holds!(PassSlot, "slot", tag = "tag");
+    holds!(PassSlot, "slot", result = "result");
     assert!(size_of::<Extras>() == EXTRAS_BYTES);
     holds!(Extras, "extras", deadline_us = "deadline_us");
     holds!(Extras, "extras", trace.bytes = "trace_bytes");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
 use meshwork_protocol::passes::board::Walker;
-use meshwork_protocol::passes::ring::Waiting;
+use meshwork_protocol::passes::ring::WaitingPass;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, WorkerIndex};
 
 use super::bytes::{ClaimedCall, OwnedWorker};
@@ -59,7 +59,7 @@ impl WorkerSeat {
     #[inline(always)]
     pub fn claim_if(
         &mut self,
-        accepts: impl Fn(Waiting) -> bool + Copy,
+        accepts: impl Fn(WaitingPass) -> bool + Copy,
     ) -> Option<ClaimedCall<'_>> {
         self.worker.claim(&mut self.walker, accepts)
     }
@@ -71,7 +71,10 @@ impl WorkerSeat {
     }
 
     /// Scans like [`scan`](Self::scan), for a call that `accepts` returns `true` for.
-    pub fn scan_if(&mut self, accepts: impl Fn(Waiting) -> bool + Copy) -> Option<ClaimedCall<'_>> {
+    pub fn scan_if(
+        &mut self,
+        accepts: impl Fn(WaitingPass) -> bool + Copy,
+    ) -> Option<ClaimedCall<'_>> {
         let Self { worker, walker } = self;
         let clients = (0..).map(ClientIndex).zip(worker.ring().clients());
         // Skip the ranges that no client has ever used.

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use meshwork_protocol::passes::ring::Claim;
+use meshwork_protocol::passes::ring::SlotClaim;
 use meshwork_protocol::passes::{ClosureId, PassId};
 use meshwork_protocol::trace::TraceContext;
 
@@ -41,7 +41,7 @@ pub struct PassCall<'a> {
 #[derive(Clone, Copy)]
 pub struct PassPlace<'a> {
     pub(super) ring: &'a PassRing,
-    pub(super) claim: Claim,
+    pub(super) claim: SlotClaim,
 }
 
 impl fmt::Debug for PassPlace<'_> {
@@ -150,7 +150,7 @@ struct Shared {
     /// Each worker copies this into its own table after a change, so running a pass takes no lock.
     closures: RwLock<HashMap<ClosureId, Registered>>,
     version: AtomicU64,
-    watchers: Mutex<Vec<Watcher>>,
+    watchers: Mutex<Vec<ChangeCallback>>,
 }
 
 impl Shared {
@@ -164,7 +164,7 @@ impl Shared {
 }
 
 /// A callback that is called on every change, until it returns `false`.
-type Watcher = Box<dyn Fn() -> bool + Send>;
+type ChangeCallback = Box<dyn Fn() -> bool + Send>;
 
 impl fmt::Debug for PassRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closure_is_found_by_its_name_and_by_its_id() {
+    fn closure_is_found_by_name_and_by_id() {
         let registry = PassRegistry::new();
         let id = registry.register("echo", echo).unwrap();
         registry.register_id(ClosureId(0x1234), echo).unwrap();
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_id_is_an_error_that_names_both() {
+    fn duplicate_id_error_names_both_closures() {
         let registry = PassRegistry::new();
         registry.register("echo", echo).unwrap();
         let error = registry.register("echo", echo).unwrap_err().to_string();

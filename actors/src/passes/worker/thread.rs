@@ -7,13 +7,13 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_CLOSURES_MAX, PASS_LOOK_EVERY};
+use meshwork_protocol::limits::{PASS_CLOSURES_MAX, PASS_POLL_EVERY};
 use meshwork_protocol::passes::deadline::Deadline;
-use meshwork_protocol::passes::frame::{Call, Reply, Status};
+use meshwork_protocol::passes::frame::{CallDescriptor, ReplyDescriptor, ReplyStatus};
 use meshwork_protocol::passes::layout::PAGE_BYTES;
-use meshwork_protocol::passes::polling::{AdaptiveSpin, Next, Spin};
-use meshwork_protocol::passes::ring::Waiting;
-use meshwork_protocol::passes::solitude::{Standing, is_exempt};
+use meshwork_protocol::passes::polling::{AdaptiveSpin, IdleAction, Spin};
+use meshwork_protocol::passes::ring::WaitingPass;
+use meshwork_protocol::passes::solitude::{ExclusiveRunStatus, is_exempt};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::trace::TraceContext;
 use tracing::Level;
@@ -21,7 +21,7 @@ use tracing::span::EnteredSpan;
 
 use super::registry::{Closure, PassCall, PassPlace, PassRegistry, PassReply};
 use super::timekeeper;
-use crate::passes::directory::crew::Crew;
+use crate::passes::directory::crew::LocalWorkers;
 use crate::passes::directory::host::{JoinError, PassHost};
 use crate::passes::directory::process::ProcessIdentity;
 use crate::passes::memory::Alarm;
@@ -46,35 +46,35 @@ pub struct WorkerOptions {
 #[derive(Debug)]
 pub struct WorkerThread {
     index: WorkerIndex,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Stop {
+struct StopSignal {
     asked: AtomicBool,
     host: Arc<PassHost>,
     worker: WorkerIndex,
 }
 
-impl Stop {
+impl StopSignal {
     fn wake(&self) {
         if self.host.ring().is_here() {
-            self.host.crew().alert();
+            self.host.local_workers().alert();
             wake(self.host.ring().worker(self.worker).wake_word());
         }
     }
 }
 
-/// A guard that removes a worker from its process's [`Crew`], even if its thread panics or never
+/// A guard that removes a worker from its process's [`LocalWorkers`], even if its thread panics or never
 /// starts.
-struct Membership(Arc<Stop>);
+struct LeaveOnDrop(Arc<StopSignal>);
 
-impl Drop for Membership {
+impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
-        let Stop { host, worker, .. } = &*self.0;
+        let StopSignal { host, worker, .. } = &*self.0;
         if host.ring().is_here() {
-            host.crew().leave(host.ring(), *worker);
+            host.local_workers().leave(host.ring(), *worker);
         }
     }
 }
@@ -97,10 +97,13 @@ impl WorkerThread {
     ) -> Result<Self, JoinError> {
         let worker = Worker::join(host, registry, &options.name)?;
         let index = worker.seat.index();
-        let stop =
-            Arc::new(Stop { asked: AtomicBool::new(false), host: Arc::clone(host), worker: index });
-        host.crew().join(index, || timekeeper::start(host)).map_err(JoinError::Thread)?;
-        let (spin, membership) = (options.spin, Membership(Arc::clone(&stop)));
+        let stop = Arc::new(StopSignal {
+            asked: AtomicBool::new(false),
+            host: Arc::clone(host),
+            worker: index,
+        });
+        host.local_workers().join(index, || timekeeper::start(host)).map_err(JoinError::Thread)?;
+        let (spin, membership) = (options.spin, LeaveOnDrop(Arc::clone(&stop)));
         let waker = Arc::downgrade(&stop);
         worker.registry.watch(move || {
             waker.upgrade().is_some_and(|stop| {
@@ -143,16 +146,16 @@ impl Drop for WorkerThread {
 }
 
 /// A worker's private copy of the registry's closures.
-struct Repertoire {
+struct ClosureTable {
     version: u64,
     /// A hash table with open addressing on the id's low bits. Its length is a power of two, and at
     /// least twice the number of closures.
-    places: Vec<Option<(ClosureId, Arc<Closure>)>>,
+    buckets: Vec<Option<(ClosureId, Arc<Closure>)>>,
 }
 
-impl Repertoire {
+impl ClosureTable {
     fn new() -> Self {
-        Self { version: u64::MAX, places: vec![None] }
+        Self { version: u64::MAX, buckets: vec![None] }
     }
 
     #[cold]
@@ -160,25 +163,25 @@ impl Repertoire {
         let version = registry.version();
         let closures = registry.all();
         let length = (2 * closures.len()).next_power_of_two();
-        self.places = vec![None; length];
+        self.buckets = vec![None; length];
         for (id, closure) in closures {
             let mut place = id.0 as usize & (length - 1);
-            while self.places[place].is_some() {
+            while self.buckets[place].is_some() {
                 place = (place + 1) & (length - 1);
             }
-            self.places[place] = Some((id, closure.run));
+            self.buckets[place] = Some((id, closure.run));
         }
         self.version = version;
     }
 
     #[inline(always)]
     fn find(&self, id: ClosureId) -> Option<&Arc<Closure>> {
-        let mut place = id.0 as usize & (self.places.len() - 1);
-        while let Some((found, closure)) = &self.places[place] {
+        let mut place = id.0 as usize & (self.buckets.len() - 1);
+        while let Some((found, closure)) = &self.buckets[place] {
             if *found == id {
                 return Some(closure);
             }
-            place = (place + 1) & (self.places.len() - 1);
+            place = (place + 1) & (self.buckets.len() - 1);
         }
         None
     }
@@ -227,7 +230,7 @@ pub struct Worker {
     host: Arc<PassHost>,
     seat: WorkerSeat,
     registry: PassRegistry,
-    repertoire: Repertoire,
+    closure_table: ClosureTable,
     /// Whether the client of the last hinted pass polls for its reply.
     is_polled: bool,
 }
@@ -248,7 +251,7 @@ impl Worker {
             host: Arc::clone(host),
             seat,
             registry,
-            repertoire: Repertoire::new(),
+            closure_table: ClosureTable::new(),
             is_polled: false,
         })
     }
@@ -260,25 +263,25 @@ impl Worker {
         self.run_ordinary::<false>(on_claim)
     }
 
-    /// Runs the next hinted pass that can run beside others. If `TAKES_TURNS` is set, the worker
+    /// Runs the next hinted pass that can run beside others. If `RUNS_EXCLUSIVE` is set, the worker
     /// claims nothing queued behind a pass that it must run alone.
     #[inline(always)]
-    fn run_ordinary<const TAKES_TURNS: bool>(&mut self, on_claim: impl FnOnce()) -> bool {
+    fn run_ordinary<const RUNS_EXCLUSIVE: bool>(&mut self, on_claim: impl FnOnce()) -> bool {
         self.refresh();
-        let Self { host, seat, registry, repertoire, is_polled } = self;
+        let Self { host, seat, registry, closure_table, is_polled } = self;
         let (worker, is_alerted) = (seat.index(), Cell::new(false));
-        let accepts = ordinary::<TAKES_TURNS>(repertoire, host.crew(), &is_alerted);
+        let accepts = ordinary::<RUNS_EXCLUSIVE>(closure_table, host.local_workers(), &is_alerted);
         let Some(call) = seat.claim_if(accepts) else { return false };
         *is_polled = call.is_polled();
         on_claim();
-        run(host, worker, call, repertoire, registry);
+        run(host, worker, call, closure_table, registry);
         true
     }
 
     #[inline(always)]
     fn refresh(&mut self) {
-        if self.registry.version() != self.repertoire.version {
-            self.repertoire.refresh(&self.registry);
+        if self.registry.version() != self.closure_table.version {
+            self.closure_table.refresh(&self.registry);
             advertise(self.host.ring(), self.seat.index(), &self.registry);
             self.seat.rewind();
         }
@@ -289,18 +292,18 @@ impl Worker {
         self.host.leave_worker(self.seat);
     }
 
-    fn work(mut self, spin: Spin, membership: Membership) {
+    fn work(mut self, spin: Spin, membership: LeaveOnDrop) {
         let mut spinning = AdaptiveSpin::new(spin);
-        let alarm: Arc<Alarm> = Arc::clone(&self.host.crew().stop);
-        while let Some(seen) = self.await_freedom(&membership.0.asked) {
+        let alarm: Arc<Alarm> = Arc::clone(&self.host.local_workers().stop);
+        while let Some(seen) = self.coordinate_exclusive_runs(&membership.0.asked) {
             while alarm.changes.load(Acquire) == seen {
                 if self.run_ordinary::<true>(|| spinning.found(|| Clock.now())) {
                     continue;
                 }
                 spinning.set_polled(self.is_polled);
-                match spinning.nothing(|| Clock.now()) {
-                    Next::Look { pauses } => pause(pauses),
-                    Next::Sleep => self.sleep(&mut spinning, seen),
+                match spinning.found_nothing(|| Clock.now()) {
+                    IdleAction::Poll { pauses } => pause(pauses),
+                    IdleAction::Sleep => self.sleep(&mut spinning, seen),
                 }
             }
         }
@@ -310,50 +313,52 @@ impl Worker {
 
     /// Coordinates exclusive runs with the process's other workers while any pass must run alone.
     ///
-    /// Returns the value of [`Crew::changes`] once this worker may claim ordinary passes, or `None`
+    /// Returns the value of [`LocalWorkers::changes`] once this worker may claim ordinary passes, or `None`
     /// if it must stop.
     #[cold]
-    fn await_freedom(&mut self, stop: &AtomicBool) -> Option<u64> {
+    fn coordinate_exclusive_runs(&mut self, stop: &AtomicBool) -> Option<u64> {
         // A child forked by a closure is not the worker, and must not access shared memory.
         while self.seat.ring().is_here() {
             let woken = self.seat.row().wake_word().load(Acquire);
-            let seen = self.host.crew().changes();
-            if stop.load(Acquire) || self.host.crew().stop.is_raised.load(Acquire) {
+            let seen = self.host.local_workers().changes();
+            if stop.load(Acquire) || self.host.local_workers().stop.is_raised.load(Acquire) {
                 break;
             }
             self.refresh();
             self.seat.rewind();
-            let Self { host, seat, registry, repertoire, .. } = self;
+            let Self { host, seat, registry, closure_table, .. } = self;
             let (ring, worker) = (host.ring(), seat.index());
-            let has = |closure| repertoire.find(closure).is_some();
-            let is_suspect = |pass: Waiting| pass.word.runs_alone() && has(pass.closure);
-            let call = match host.crew().decide(ring, worker, waiting(ring).any(is_suspect)) {
-                Standing::Free => return Some(seen),
-                Standing::Alone => {
-                    seat.scan_if(is_suspect).inspect(|call| host.crew().hold_for(call.attempt()))
-                }
-                Standing::Held | Standing::Waiting => {
-                    let (own, is_lifted) = (own_clients(host), host.crew().is_hold_lifted());
-                    // Register as asleep only if a pass could be exempt, so that other clients do
-                    // not waste a wake-up on this worker.
-                    if is_lifted || !own.is_empty() {
-                        ring.fall_asleep(worker);
+            let has = |closure| closure_table.find(closure).is_some();
+            let is_suspect = |pass: WaitingPass| pass.word.runs_alone() && has(pass.closure);
+            let call =
+                match host.local_workers().decide(ring, worker, waiting(ring).any(is_suspect)) {
+                    ExclusiveRunStatus::Free => return Some(seen),
+                    ExclusiveRunStatus::Alone => seat
+                        .scan_if(is_suspect)
+                        .inspect(|call| host.local_workers().restart_pause(call.attempt())),
+                    ExclusiveRunStatus::Paused | ExclusiveRunStatus::Waiting => {
+                        let (own, is_lifted) =
+                            (own_clients(host), host.local_workers().is_pause_lifted());
+                        // Register as asleep only if a pass could be exempt, so that other clients do
+                        // not waste a wake-up on this worker.
+                        if is_lifted || !own.is_empty() {
+                            ring.fall_asleep(worker);
+                        }
+                        let accepts = |pass: WaitingPass| {
+                            let is_own = own.contains(&ring.client_of(pass.slot));
+                            is_exempt(pass.word, is_own, is_lifted) && has(pass.closure)
+                        };
+                        let call = seat.scan_if(accepts);
+                        match call {
+                            Some(_) => host.local_workers().record_exempt_claim(worker, is_lifted),
+                            None => wait(ring.worker(worker).wake_word(), woken, PASS_POLL_EVERY),
+                        }
+                        ring.wake_up(worker);
+                        call
                     }
-                    let accepts = |pass: Waiting| {
-                        let is_own = own.contains(&ring.client_of(pass.slot));
-                        is_exempt(pass.word, is_own, is_lifted) && has(pass.closure)
-                    };
-                    let call = seat.scan_if(accepts);
-                    match call {
-                        Some(_) => host.crew().stand_aside(worker, is_lifted),
-                        None => wait(ring.worker(worker).wake_word(), woken, PASS_LOOK_EVERY),
-                    }
-                    ring.wake_up(worker);
-                    call
-                }
-            };
+                };
             if let Some(call) = call {
-                run(host, worker, call, repertoire, registry);
+                run(host, worker, call, closure_table, registry);
             }
         }
         None
@@ -362,10 +367,10 @@ impl Worker {
     /// Checks once more for a pass and runs it, or otherwise sleeps until woken.
     #[cold]
     fn sleep(&mut self, spinning: &mut AdaptiveSpin, changes: u64) {
-        let Self { host, seat, registry, repertoire, .. } = self;
+        let Self { host, seat, registry, closure_table, .. } = self;
         let (ring, worker) = (host.ring(), seat.index());
-        let is_alerted = Cell::new(host.crew().changes() != changes);
-        let accepts = ordinary::<true>(repertoire, host.crew(), &is_alerted);
+        let is_alerted = Cell::new(host.local_workers().changes() != changes);
+        let accepts = ordinary::<true>(closure_table, host.local_workers(), &is_alerted);
         let row = ring.worker(worker);
         let seen = row.wake_word().load(Acquire);
         ring.board().fall_asleep(worker);
@@ -380,10 +385,12 @@ impl Worker {
                 ring.wake_worker(|other| other != worker);
             }
             spinning.found(|| Clock.now());
-            run(host, worker, call, repertoire, registry);
+            run(host, worker, call, closure_table, registry);
         } else {
-            if host.crew().changes() == changes && registry.version() == repertoire.version {
-                wait(row.wake_word(), seen, PASS_LOOK_EVERY);
+            if host.local_workers().changes() == changes
+                && registry.version() == closure_table.version
+            {
+                wait(row.wake_word(), seen, PASS_POLL_EVERY);
             }
             ring.board().wake_up(worker);
         }
@@ -393,18 +400,18 @@ impl Worker {
 /// Returns a filter for the passes that a worker can run beside others.
 ///
 /// If the filter meets a pass that must run alone, it alerts the process's workers. With
-/// `TAKES_TURNS`, it then rejects all further passes.
+/// `RUNS_EXCLUSIVE`, it then rejects all further passes.
 #[inline(always)]
-fn ordinary<'w, const TAKES_TURNS: bool>(
-    repertoire: &'w Repertoire,
-    crew: &'w Crew,
+fn ordinary<'w, const RUNS_EXCLUSIVE: bool>(
+    closure_table: &'w ClosureTable,
+    local_workers: &'w LocalWorkers,
     is_alerted: &'w Cell<bool>,
-) -> impl Fn(Waiting) -> bool + Copy + 'w {
+) -> impl Fn(WaitingPass) -> bool + Copy + 'w {
     move |pass| {
-        let has_closure = repertoire.find(pass.closure).is_some();
+        let has_closure = closure_table.find(pass.closure).is_some();
         if has_closure && pass.word.runs_alone() {
-            crew.alert();
-            is_alerted.set(TAKES_TURNS);
+            local_workers.alert();
+            is_alerted.set(RUNS_EXCLUSIVE);
             return false;
         }
         has_closure && !is_alerted.get()
@@ -412,12 +419,12 @@ fn ordinary<'w, const TAKES_TURNS: bool>(
 }
 
 /// Iterates over the waiting passes that [`WorkerSeat::scan_if`] can find.
-fn waiting(ring: &PassRing) -> impl Iterator<Item = Waiting> {
+fn waiting(ring: &PassRing) -> impl Iterator<Item = WaitingPass> {
     let clients = (0..).map(ClientIndex).zip(ring.clients());
     let used = clients.filter(|(_, row)| row.holder.epoch.load(Acquire) != 0);
     used.flat_map(|(client, _)| ring.range(client)).filter_map(|slot| {
         let word = ring.word(slot);
-        word.is_ready().then(|| Waiting { slot, word, closure: ring.call(slot).closure })
+        word.is_ready().then(|| WaitingPass { slot, word, closure: ring.call(slot).closure })
     })
 }
 
@@ -445,17 +452,17 @@ fn run(
     host: &PassHost,
     worker: WorkerIndex,
     mut claimed: ClaimedCall<'_>,
-    repertoire: &Repertoire,
+    closure_table: &ClosureTable,
     registry: &PassRegistry,
 ) {
     let ring = &**host.ring();
-    let nothing = |status| Reply { status, bytes: 0, cut: false };
+    let nothing = |status| ReplyDescriptor { status, bytes: 0, cut: false };
     let Some(call) = claimed.call() else {
-        claimed.complete(nothing(Status::Unreadable));
+        claimed.complete(nothing(ReplyStatus::Unreadable));
         return;
     };
-    let Some(closure) = repertoire.find(call.closure) else {
-        claimed.complete(nothing(Status::Unreadable));
+    let Some(closure) = closure_table.find(call.closure) else {
+        claimed.complete(nothing(ReplyStatus::Unreadable));
         return;
     };
     let row = ring.worker(worker);
@@ -474,20 +481,20 @@ fn run(
     let mut failure = None;
     let ran = guarded(|| {
         if let Err(error) = closure(&given, &mut PassReply(&mut writer)) {
-            failure = Some((Status::Failed, error));
+            failure = Some((ReplyStatus::Failed, error));
         }
     });
     if let Err(panic) = ran {
-        failure = Some((Status::Panicked, panic));
+        failure = Some((ReplyStatus::Panicked, panic));
     }
     if !ring.is_here() {
         // Leak the span in a forked child. Its subscriber's locks may be held by threads that do
         // not exist here.
         std::mem::forget(span);
-        host.crew().alert();
+        host.local_workers().alert();
         return;
     }
-    if host.crew().is_dying.load(Acquire) {
+    if host.local_workers().is_dying.load(Acquire) {
         await_death();
     }
     let reply = match &failure {
@@ -502,7 +509,7 @@ fn run(
     }
 }
 
-fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: Reply) {
+fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: ReplyDescriptor) {
     let unless_overdue = |word| (!Deadline(word).is_overdue()).then_some(Deadline::NONE.0);
     match row.deadline_us().fetch_update(AcqRel, Acquire, unless_overdue) {
         Ok(_) => claimed.complete(reply),
@@ -520,7 +527,12 @@ fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: Reply) {
 /// Enters the span of one attempt, at level `INFO` if the pass has a trace context and otherwise at
 /// `TRACE`. If that level is disabled, this costs one relaxed load.
 #[inline(always)]
-fn trace_pass(ring: &PassRing, call: Call, pass: PassId, attempt: u8) -> Option<EnteredSpan> {
+fn trace_pass(
+    ring: &PassRing,
+    call: CallDescriptor,
+    pass: PassId,
+    attempt: u8,
+) -> Option<EnteredSpan> {
     let is_wanted =
         call.traced && tracing::enabled!(Level::INFO) || tracing::enabled!(Level::TRACE);
     is_wanted.then(|| span_of(call.closure, pass, attempt, ring.trace(pass.slot).as_ref()))
@@ -544,21 +556,25 @@ fn span_of(
 }
 
 #[inline(always)]
-fn returned(writer: &mut ReplyWriter<'_>) -> Reply {
+fn returned(writer: &mut ReplyWriter<'_>) -> ReplyDescriptor {
     let offered = writer.offered();
     if offered <= writer.limit() as u64 {
-        return Reply { status: Status::Returned, bytes: offered as u32, cut: false };
+        return ReplyDescriptor {
+            status: ReplyStatus::Returned,
+            bytes: offered as u32,
+            cut: false,
+        };
     }
     if writer.found_no_space() {
-        return Reply { status: Status::NoSpace, bytes: 0, cut: false };
+        return ReplyDescriptor { status: ReplyStatus::NoSpace, bytes: 0, cut: false };
     }
     writer.clear();
     writer.write(&offered.to_le_bytes());
-    Reply { status: Status::TooLong, bytes: 8, cut: false }
+    ReplyDescriptor { status: ReplyStatus::TooLong, bytes: 8, cut: false }
 }
 
 #[cold]
-fn text(status: Status, text: &str, writer: &mut ReplyWriter<'_>) -> Reply {
+fn text(status: ReplyStatus, text: &str, writer: &mut ReplyWriter<'_>) -> ReplyDescriptor {
     let mut end = 0;
     // The first page always has memory.
     for limit in [writer.limit(), PAGE_BYTES] {
@@ -569,7 +585,7 @@ fn text(status: Status, text: &str, writer: &mut ReplyWriter<'_>) -> Reply {
             break;
         }
     }
-    Reply { status, bytes: end as u32, cut: end < text.len() }
+    ReplyDescriptor { status, bytes: end as u32, cut: end < text.len() }
 }
 
 #[cfg(test)]
@@ -587,7 +603,7 @@ mod tests {
     use crate::passes::client::{ClientOptions, PassClient};
 
     /// A subscriber that records span activity as text.
-    struct Scribe(Arc<Mutex<String>>);
+    struct SpanRecorder(Arc<Mutex<String>>);
 
     struct Fields<'s>(&'s mut String);
 
@@ -597,7 +613,7 @@ mod tests {
         }
     }
 
-    impl Subscriber for Scribe {
+    impl Subscriber for SpanRecorder {
         fn enabled(&self, _: &Metadata<'_>) -> bool {
             true
         }
@@ -619,10 +635,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_has_a_span_where_passes_are_traced() {
+    fn attempt_has_a_span_when_tracing_is_enabled() {
         const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         // With only one subscriber, tracing lets another test's thread disable a callsite for all.
-        let _second = tracing::Dispatch::new(Scribe(Arc::default()));
+        let _second = tracing::Dispatch::new(SpanRecorder(Arc::default()));
         let directory = tempfile::tempdir().unwrap();
         let (host, registry) =
             (PassHost::open(directory.path(), None).unwrap(), PassRegistry::new());
@@ -634,7 +650,7 @@ mod tests {
             let pass =
                 client.submit(&Pass::new(ClosureId(7), vec![]).trace_context(parent, "")).unwrap();
             let written = Arc::new(Mutex::new(String::new()));
-            assert!(with_default(Scribe(Arc::clone(&written)), || worker.run_next(|| {})));
+            assert!(with_default(SpanRecorder(Arc::clone(&written)), || worker.run_next(|| {})));
             let expected = format!("pass closure=0x7 pass={pass} attempt=0{fields}, begins, ends");
             assert_eq!(*written.lock().unwrap(), expected);
         }

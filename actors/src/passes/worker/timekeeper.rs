@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_LOOK_EVERY, PASS_SCAN_EVERY, PASS_WATCH_EVERY};
+use meshwork_protocol::limits::{PASS_POLL_EVERY, PASS_SCAN_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::WorkerIndex;
 use meshwork_protocol::passes::deadline::RunClock;
 
-use crate::passes::directory::host::{PassHost, print_notice};
+use crate::passes::directory::host::{PassHost, print_warning};
 use crate::passes::directory::process::kill_descendants;
 use crate::passes::memory::kill_this_process;
 use crate::runtime::clock::Clock;
@@ -31,7 +31,7 @@ fn keep_time(host: &PassHost, mut clock: RunClock) {
         std::thread::sleep(PASS_WATCH_EVERY);
         let now = Clock.now();
         clock.tick(now);
-        if !host.crew().keep_time(|worker| check(host, &mut clock, worker)) {
+        if !host.local_workers().check_deadlines(|worker| check(host, &mut clock, worker)) {
             return;
         }
         if now >= check_file_at {
@@ -49,7 +49,7 @@ fn check(host: &PassHost, clock: &mut RunClock, worker: WorkerIndex) {
     }
     let slot = row.current().load(Relaxed).wrapping_sub(1);
     let limit = Duration::from_micros(host.ring().limit_us(slot));
-    let next = clock.check(worker, found, limit, host.crew().is_disposable.load(Acquire));
+    let next = clock.check(worker, found, limit, host.local_workers().is_disposable.load(Acquire));
     // The exchange fails if the pass has finished meanwhile.
     let is_changed = next != found
         && row.deadline_us().compare_exchange(found.0, next.0, AcqRel, Relaxed).is_ok();
@@ -60,17 +60,17 @@ fn check(host: &PassHost, clock: &mut RunClock, worker: WorkerIndex) {
 
 fn die(host: &PassHost, limit: Duration) -> ! {
     // The other closures are about to see their subprocesses fail, which must not become their result.
-    host.crew().is_dying.store(true, SeqCst);
-    host.crew().stop.raise();
+    host.local_workers().is_dying.store(true, SeqCst);
+    host.local_workers().stop.raise();
     // The overdue closure may hold the lock on stderr, so another thread prints.
     let (printed, has_printed) = mpsc::channel::<()>();
     let _ = std::thread::Builder::new().spawn(move || {
-        print_notice(&format!(
+        print_warning(&format!(
             "a pass exceeded its deadline of {limit:?}; killing this worker process"
         ));
         drop(printed);
     });
     kill_descendants();
-    let _ = has_printed.recv_timeout(PASS_LOOK_EVERY);
+    let _ = has_printed.recv_timeout(PASS_POLL_EVERY);
     kill_this_process()
 }

@@ -34,18 +34,18 @@ impl Default for Budget {
 }
 
 /// The maximum number of steps between two clock reads.
-const LOOK_EVERY_MAX: u64 = 8;
+const STEPS_PER_CLOCK_READ_MAX: u64 = 8;
 
 /// Tracks how much of its budget the current time slice has used.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct TimeSlice {
     budget: Budget,
     /// The slice's sequence number, which shows postponed work that the next slice has started.
     number: Cell<u64>,
     began: Cell<Instant>,
     steps: Cell<u32>,
     /// The step at which to read the clock next. A clock read costs as much as a short step.
-    look_at: Cell<u32>,
+    next_clock_read: Cell<u32>,
     /// Whether `is_spent` has been called in this slice.
     is_begun: Cell<bool>,
     is_spent: Cell<bool>,
@@ -54,20 +54,20 @@ pub(super) struct Turn {
 
 /// The outcome of a time slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ended {
+pub(super) struct SliceOutcome {
     pub(super) steps: u32,
     pub(super) took: Duration,
     pub(super) is_spent: bool,
 }
 
-impl Turn {
+impl TimeSlice {
     pub(super) fn new(budget: Budget) -> Self {
         Self {
             budget: Budget { steps: budget.steps.max(1), ..budget },
             number: Cell::new(0),
             began: Cell::new(Instant::now()),
             steps: Cell::new(0),
-            look_at: Cell::new(0),
+            next_clock_read: Cell::new(0),
             is_begun: Cell::new(false),
             is_spent: Cell::new(false),
             is_running: Cell::new(false),
@@ -78,16 +78,16 @@ impl Turn {
         self.number.set(self.number.get() + 1);
         self.began.set(Instant::now());
         self.steps.set(0);
-        self.look_at.set(0);
+        self.next_clock_read.set(0);
         self.is_begun.set(false);
         self.is_spent.set(false);
         self.is_running.set(true);
     }
 
-    pub(super) fn end(&self) -> Ended {
+    pub(super) fn end(&self) -> SliceOutcome {
         self.is_running.set(false);
         let (steps, is_spent) = (self.steps.get(), self.is_spent.get());
-        Ended { steps, took: self.began.get().elapsed(), is_spent }
+        SliceOutcome { steps, took: self.began.get().elapsed(), is_spent }
     }
 
     /// Counts one step.
@@ -111,7 +111,7 @@ impl Turn {
     /// through the remaining time, estimated from the average step so far.
     fn is_late(&self) -> bool {
         let steps = self.steps.get();
-        if steps < self.look_at.get() {
+        if steps < self.next_clock_read.get() {
             return false;
         }
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -120,7 +120,7 @@ impl Turn {
         let (took, lasts) = (ns(self.began.get().elapsed()), ns(self.budget.time.max(least)));
         let each = took / u64::from(steps.max(1)) + 1;
         let fit_in = lasts.saturating_sub(took) / each / 2;
-        self.look_at.set(steps + fit_in.clamp(1, LOOK_EVERY_MAX) as u32);
+        self.next_clock_read.set(steps + fit_in.clamp(1, STEPS_PER_CLOCK_READ_MAX) as u32);
         took >= lasts
     }
 
@@ -154,7 +154,7 @@ impl Streak {
     }
 
     /// Returns `true` if the task must yield, and in that case schedules it after the other tasks.
-    pub(super) fn gives_way(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(super) fn yield_if_spent(&mut self, cx: &mut Context<'_>) -> bool {
         // A new streak always gets one slice. Otherwise, a time limit of zero would yield forever.
         let is_late = !self.took.is_zero() && self.took >= self.budget.time;
         let is_over = self.steps >= self.budget.steps.max(1) || is_late;
@@ -166,13 +166,13 @@ impl Streak {
     }
 
     /// Adds a finished time slice to the streak.
-    pub(super) fn add(&mut self, turn: Ended) {
-        if turn.is_spent {
+    pub(super) fn add(&mut self, slice: SliceOutcome) {
+        if slice.is_spent {
             // A task yields after a spent slice, which ends the streak.
             *self = Self::new(self.budget);
         } else {
-            self.steps = self.steps.saturating_add(turn.steps);
-            self.took += turn.took;
+            self.steps = self.steps.saturating_add(slice.steps);
+            self.took += slice.took;
         }
     }
 }
@@ -190,37 +190,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_ends_with_its_steps_or_its_time_and_grants_one_step_always() {
-        let turn = Turn::new(Budget { steps: 3, time: Duration::MAX });
-        assert!(!turn.is_spent(), "it has not begun");
-        turn.begin();
+    fn slice_ends_at_step_or_time_limit_but_allows_one_step() {
+        let slice = TimeSlice::new(Budget { steps: 3, time: Duration::MAX });
+        assert!(!slice.is_spent(), "it has not begun");
+        slice.begin();
         for _ in 0..3 {
-            assert!(!turn.is_spent());
-            turn.step();
+            assert!(!slice.is_spent());
+            slice.step();
         }
-        assert!(turn.is_spent() && turn.is_spent());
-        let ended = turn.end();
-        assert_eq!((ended.steps, ended.is_spent, turn.is_spent()), (3, true, false));
-        turn.begin();
-        assert_eq!((turn.is_spent(), turn.number()), (false, 2));
+        assert!(slice.is_spent() && slice.is_spent());
+        let ended = slice.end();
+        assert_eq!((ended.steps, ended.is_spent, slice.is_spent()), (3, true, false));
+        slice.begin();
+        assert_eq!((slice.is_spent(), slice.number()), (false, 2));
 
-        let turn = Turn::new(Budget { steps: 0, time: Duration::ZERO });
-        turn.begin();
-        assert!(!turn.is_spent());
-        turn.step();
-        assert!(turn.is_spent());
+        let slice = TimeSlice::new(Budget { steps: 0, time: Duration::ZERO });
+        slice.begin();
+        assert!(!slice.is_spent());
+        slice.step();
+        assert!(slice.is_spent());
     }
 
     #[actix::test]
-    async fn short_turns_are_one_to_those_who_wait() {
+    async fn consecutive_short_slices_share_one_budget() {
         let mut streak = Streak::new(Budget { steps: 3, time: Duration::MAX });
-        let short = Ended { steps: 1, took: Duration::ZERO, is_spent: false };
+        let short = SliceOutcome { steps: 1, took: Duration::ZERO, is_spent: false };
         let mut gave_way = Vec::new();
         std::future::poll_fn(|cx| {
             for _ in 0..7 {
-                let gives_way = streak.gives_way(cx);
-                gave_way.push(gives_way);
-                if !gives_way {
+                let yield_if_spent = streak.yield_if_spent(cx);
+                gave_way.push(yield_if_spent);
+                if !yield_if_spent {
                     streak.add(short);
                 }
             }
@@ -228,7 +228,7 @@ mod tests {
         })
         .await;
         assert_eq!(gave_way, [false, false, false, true, false, false, false]);
-        streak.add(Ended { is_spent: true, ..short });
+        streak.add(SliceOutcome { is_spent: true, ..short });
         assert_eq!(streak.steps, 0);
     }
 }

@@ -14,8 +14,8 @@ use actix::dev::{
 use actix::prelude::*;
 use meshwork_protocol::time::Instant;
 
-use super::budget::{Budget, Ended, Turn};
-use super::timers::{Every, Once, later};
+use super::budget::{Budget, SliceOutcome, TimeSlice};
+use super::timers::{IntervalTimer, OneShotTimer, later};
 use crate::runtime::clock::Clock;
 
 /// An actor context that limits how long the actor runs before it yields.
@@ -52,12 +52,12 @@ use crate::runtime::clock::Clock;
 pub struct FairContext<A: Actor<Context = Self>> {
     parts: ContextParts<A>,
     mailbox: Option<Mailbox<A>>,
-    turn: Turn,
+    slice: TimeSlice,
     /// How long the first message of this time slice had waited.
     age: Cell<Option<Duration>>,
     /// The actor's own address, held from a spent time slice until the next one. Without it,
     /// dropping the last other address would stop the actor with messages still queued.
-    until_next_turn: RefCell<Option<Addr<A>>>,
+    keep_alive: RefCell<Option<Addr<A>>>,
 }
 
 impl<A: Actor<Context = Self>> FairContext<A> {
@@ -68,9 +68,9 @@ impl<A: Actor<Context = Self>> FairContext<A> {
         Self {
             parts: ContextParts::new(mailbox.sender_producer()),
             mailbox: Some(mailbox),
-            turn: Turn::new(budget),
+            slice: TimeSlice::new(budget),
             age: Cell::default(),
-            until_next_turn: RefCell::default(),
+            keep_alive: RefCell::default(),
         }
     }
 
@@ -83,32 +83,32 @@ impl<A: Actor<Context = Self>> FairContext<A> {
     ///
     /// A long-running handler can check this and defer its remaining work to the next slice.
     pub fn is_spent(&self) -> bool {
-        self.turn.is_spent()
+        self.slice.is_spent()
     }
 
     pub(super) fn budget(&self) -> Budget {
-        self.turn.budget()
+        self.slice.budget()
     }
 
     pub(super) fn take_mailbox(&mut self) -> Option<Mailbox<A>> {
         self.mailbox.take()
     }
 
-    pub(super) fn begin_turn(&self) {
+    pub(super) fn begin_slice(&self) {
         self.age.set(None);
-        self.until_next_turn.take();
-        self.turn.begin();
+        self.keep_alive.take();
+        self.slice.begin();
     }
 
     /// Ends the time slice. Returns its outcome and how long its first message had waited.
-    pub(super) fn end_turn(&self) -> (Ended, Option<Duration>) {
-        (self.turn.end(), self.age.get())
+    pub(super) fn end_slice(&self) -> (SliceOutcome, Option<Duration>) {
+        (self.slice.end(), self.age.get())
     }
 }
 
 impl<A: Actor<Context = Self>> fmt::Debug for FairContext<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FairContext").field("turn", &self.turn).finish_non_exhaustive()
+        f.debug_struct("FairContext").field("turn", &self.slice).finish_non_exhaustive()
     }
 }
 
@@ -135,9 +135,9 @@ impl<A: Actor<Context = Self>> AsyncContext<A> for FairContext<A> {
     where
         F: ActorFuture<A, Output = ()> + 'static,
     {
-        if self.turn.is_spent() {
-            let born = self.turn.number();
-            self.parts.spawn(Postponed { born, future: Box::pin(future) })
+        if self.slice.is_spent() {
+            let spawned_in = self.slice.number();
+            self.parts.spawn(Postponed { spawned_in, future: Box::pin(future) })
         } else {
             self.parts.spawn(future)
         }
@@ -152,8 +152,8 @@ impl<A: Actor<Context = Self>> AsyncContext<A> for FairContext<A> {
 
     /// Also returns `true` once the budget is spent, which makes actix stop handling messages.
     fn waiting(&self) -> bool {
-        if self.turn.is_spent() {
-            self.until_next_turn.borrow_mut().get_or_insert_with(|| self.parts.address());
+        if self.slice.is_spent() {
+            self.keep_alive.borrow_mut().get_or_insert_with(|| self.parts.address());
             return true;
         }
         self.parts.waiting()
@@ -168,7 +168,7 @@ impl<A: Actor<Context = Self>> AsyncContext<A> for FairContext<A> {
         A: Handler<M>,
         M: Message + 'static,
     {
-        self.spawn(Notice(Some(message)));
+        self.spawn(SelfMessage(Some(message)));
     }
 
     fn notify_later<M>(&mut self, message: M, after: Duration) -> SpawnHandle
@@ -185,7 +185,7 @@ impl<A: Actor<Context = Self>> AsyncContext<A> for FairContext<A> {
     where
         F: FnOnce(&mut A, &mut A::Context) + 'static,
     {
-        self.parts.spawn(Once::new(after, Box::new(call)))
+        self.parts.spawn(OneShotTimer::new(after, Box::new(call)))
     }
 
     fn run_interval<F>(&mut self, period: Duration, call: F) -> SpawnHandle
@@ -204,7 +204,7 @@ impl<A: Actor<Context = Self>> AsyncContext<A> for FairContext<A> {
     where
         F: FnMut(&mut A, &mut A::Context) + 'static,
     {
-        self.parts.spawn(Every::new(first, period, Box::new(call)))
+        self.parts.spawn(IntervalTimer::new(first, period, Box::new(call)))
     }
 }
 
@@ -215,12 +215,12 @@ impl<A: Actor<Context = Self>> AsyncContextParts<A> for FairContext<A> {
 }
 
 /// A message from an actor to itself. It counts against the budget like any other message.
-struct Notice<M>(Option<M>);
+struct SelfMessage<M>(Option<M>);
 
 /// The message is only moved, never pinned.
-impl<M> Unpin for Notice<M> {}
+impl<M> Unpin for SelfMessage<M> {}
 
-impl<A, M> ActorFuture<A> for Notice<M>
+impl<A, M> ActorFuture<A> for SelfMessage<M>
 where
     A: Actor<Context = FairContext<A>> + Handler<M>,
     M: Message + 'static,
@@ -233,7 +233,7 @@ where
         ctx: &mut FairContext<A>,
         _: &mut TaskContext<'_>,
     ) -> Poll<()> {
-        ctx.turn.step();
+        ctx.slice.step();
         if let Some(message) = self.0.take() {
             Handler::handle(actor, message, ctx).handle(ctx, None);
         }
@@ -243,7 +243,7 @@ where
 
 /// A future that was spawned after the budget was spent, and starts in the next time slice.
 struct Postponed<A: Actor> {
-    born: u64,
+    spawned_in: u64,
     future: Pin<Box<dyn ActorFuture<A, Output = ()>>>,
 }
 
@@ -256,7 +256,7 @@ impl<A: Actor<Context = FairContext<A>>> ActorFuture<A> for Postponed<A> {
         ctx: &mut FairContext<A>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
-        if self.born == ctx.turn.number() && ctx.turn.is_spent() {
+        if self.spawned_in == ctx.slice.number() && ctx.slice.is_spent() {
             // No waker is needed, because a spent slice always schedules the next one.
             return Poll::Pending;
         }
@@ -294,7 +294,7 @@ where
         if ctx.age.get().is_none() {
             ctx.age.set(Some(Clock.coarse().saturating_since(self.sent)));
         }
-        ctx.turn.step();
+        ctx.slice.step();
         let caller = self.caller.take();
         if caller.as_ref().is_some_and(OneshotSender::is_closed) {
             // The caller has given up.
@@ -307,7 +307,7 @@ where
 }
 
 /// The number of calls to [`give_way`] per yield.
-const CALLS_A_TURN: u32 = 32;
+const CALLS_PER_YIELD: u32 = 32;
 
 /// Makes an actor with the standard actix context yield periodically.
 ///
@@ -320,8 +320,8 @@ pub fn give_way<A: Actor<Context = Context<A>>>(ctx: &mut Context<A>) {
         static CALLS: Cell<u32> = const { Cell::new(0) };
     }
     let calls = CALLS.get() + 1;
-    CALLS.set(calls % CALLS_A_TURN);
-    if calls == CALLS_A_TURN {
+    CALLS.set(calls % CALLS_PER_YIELD);
+    if calls == CALLS_PER_YIELD {
         ctx.wait(fut::wrap_future(tokio::task::yield_now()));
     }
 }

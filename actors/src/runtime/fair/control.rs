@@ -9,11 +9,11 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::{mpsc, oneshot};
 
-use super::budget::Ended;
+use super::budget::SliceOutcome;
 
 /// A command that bypasses the actix mailbox.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum ControlCommand {
     Stop,
     Ping(oneshot::Sender<()>),
 }
@@ -24,8 +24,8 @@ pub(super) enum Order {
 /// queueing behind the mailbox. Like an address, it keeps the actor alive.
 pub struct FairHandle<A: Actor> {
     addr: Addr<A>,
-    orders: mpsc::UnboundedSender<Order>,
-    stats: Arc<Recorder>,
+    commands: mpsc::UnboundedSender<ControlCommand>,
+    stats: Arc<SliceRecorder>,
 }
 
 /// The error returned by [`FairHandle::ping`] when the actor has stopped.
@@ -37,16 +37,16 @@ pub struct Gone;
 #[derive(Debug, Default)]
 pub(super) struct ControlEnd {
     /// `None` once all handles have been dropped.
-    pub(super) orders: Option<mpsc::UnboundedReceiver<Order>>,
-    pub(super) stats: Arc<Recorder>,
+    pub(super) commands: Option<mpsc::UnboundedReceiver<ControlCommand>>,
+    pub(super) stats: Arc<SliceRecorder>,
 }
 
 impl<A: Actor> FairHandle<A> {
     /// Creates a handle to the actor at `addr`, and the actor's side of that handle.
     pub(super) fn new(addr: Addr<A>) -> (Self, ControlEnd) {
-        let (orders, receiver) = mpsc::unbounded_channel();
-        let lane = ControlEnd { orders: Some(receiver), stats: Arc::default() };
-        (Self { addr, orders, stats: lane.stats.clone() }, lane)
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let control = ControlEnd { commands: Some(receiver), stats: Arc::default() };
+        (Self { addr, commands, stats: control.stats.clone() }, control)
     }
 
     /// Returns the actor's address.
@@ -64,7 +64,7 @@ impl<A: Actor> FairHandle<A> {
     /// The queued messages are dropped, and their senders receive a mailbox error.
     pub fn stop(&self) {
         // Sending fails only if the actor has already stopped.
-        let _ = self.orders.send(Order::Stop);
+        let _ = self.commands.send(ControlCommand::Stop);
     }
 
     /// Checks that the actor is alive and that its thread is responsive.
@@ -76,7 +76,7 @@ impl<A: Actor> FairHandle<A> {
     /// Returns [`Gone`] if the actor has stopped.
     pub async fn ping(&self) -> Result<(), Gone> {
         let (answer, answered) = oneshot::channel();
-        self.orders.send(Order::Ping(answer)).map_err(|_| Gone)?;
+        self.commands.send(ControlCommand::Ping(answer)).map_err(|_| Gone)?;
         answered.await.map_err(|_| Gone)
     }
 
@@ -88,8 +88,8 @@ impl<A: Actor> FairHandle<A> {
 
 impl<A: Actor> Clone for FairHandle<A> {
     fn clone(&self) -> Self {
-        let Self { addr, orders, stats } = self;
-        Self { addr: addr.clone(), orders: orders.clone(), stats: stats.clone() }
+        let Self { addr, commands, stats } = self;
+        Self { addr: addr.clone(), commands: commands.clone(), stats: stats.clone() }
     }
 }
 
@@ -137,7 +137,7 @@ pub struct TurnStats {
 
 /// Records the [`TurnStats`] of one actor. Only that actor writes to it.
 #[derive(Debug, Default)]
-pub struct Recorder {
+pub struct SliceRecorder {
     turns: AtomicU64,
     spent: AtomicU64,
     messages: AtomicU64,
@@ -149,8 +149,8 @@ pub struct Recorder {
     mailbox_turns: AtomicU64,
 }
 
-impl Recorder {
-    pub(super) fn record(&self, turn: Ended, age: Option<Duration>) {
+impl SliceRecorder {
+    pub(super) fn record(&self, slice: SliceOutcome, age: Option<Duration>) {
         // There is only one writer, so a separate load and store cannot lose an update.
         let add = |cell: &AtomicU64, n: u64| {
             cell.store(cell.load(Ordering::Relaxed) + n, Ordering::Relaxed);
@@ -161,10 +161,10 @@ impl Recorder {
             }
         };
         add(&self.turns, 1);
-        add(&self.spent, u64::from(turn.is_spent));
-        add(&self.messages, u64::from(turn.steps));
-        raise(&self.messages_max, u64::from(turn.steps));
-        raise(&self.longest_us, micros(turn.took));
+        add(&self.spent, u64::from(slice.is_spent));
+        add(&self.messages, u64::from(slice.steps));
+        raise(&self.messages_max, u64::from(slice.steps));
+        raise(&self.longest_us, micros(slice.took));
         if let Some(age) = age {
             self.age_us.store(micros(age), Ordering::Relaxed);
             raise(&self.age_us_max, micros(age));

@@ -19,8 +19,8 @@ use meshwork_protocol::limits::{
 };
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
-use super::budget::{Budget, Ended, Streak, defer};
-use super::crowd::{Call, Crowd};
+use super::budget::{Budget, SliceOutcome, Streak, defer};
+use super::crowd::{FutureSet, FutureWaker};
 use crate::runtime::guard::Guarded;
 
 /// A type that identifies a tenant. Implemented for every type that meets the bounds.
@@ -154,16 +154,16 @@ impl<K: TenantKey> FairExecutor<K> {
             task: None,
             has_ended: false,
         }));
-        actix_rt::spawn(Rounds {
-            crowd: Crowd::new(true),
-            lanes: HashMap::new(),
+        actix_rt::spawn(ExecutorTask {
+            futures: FutureSet::new(true),
+            queues: HashMap::new(),
             round: RoundRobin::new(options.quantum),
             woken: VecDeque::new(),
             spawned: Rc::downgrade(&spawned),
             kept: Some(spawned.clone()),
             ledger: ledger.clone(),
-            told: Instant::now(),
-            lanes_told: 0,
+            flushed_at: Instant::now(),
+            queues_after_flush: 0,
             streak: Streak::new(options.turn),
             options,
         });
@@ -256,7 +256,7 @@ impl<K> fmt::Debug for FairExecutor<K> {
 
 /// One tenant's woken futures, and its usage since the last flush to the ledger.
 struct RunQueue<K> {
-    woken: VecDeque<Arc<Call<K>>>,
+    woken: VecDeque<Arc<FutureWaker<K>>>,
     usage: Usage,
 }
 
@@ -267,76 +267,76 @@ impl<K> Default for RunQueue<K> {
 }
 
 /// How often usage is flushed to the ledger.
-const TELL_EVERY: Duration = Duration::from_millis(100);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The task of an executor.
-struct Rounds<K> {
-    crowd: Crowd<BoxedFuture, K>,
+struct ExecutorTask<K> {
+    futures: FutureSet<BoxedFuture, K>,
     /// The run queues of tenants that have woken futures or unflushed usage.
-    lanes: HashMap<K, RunQueue<K>>,
+    queues: HashMap<K, RunQueue<K>>,
     round: RoundRobin<K>,
-    woken: VecDeque<Arc<Call<K>>>,
+    woken: VecDeque<Arc<FutureWaker<K>>>,
     spawned: Weak<RefCell<Spawned<K>>>,
     /// Keeps `spawned` alive while futures remain, because they may spawn more.
     kept: Option<Rc<RefCell<Spawned<K>>>>,
     ledger: Arc<Mutex<Ledger<K>>>,
-    told: Instant,
+    flushed_at: Instant,
     /// The number of run queues left after the last flush.
-    lanes_told: usize,
+    queues_after_flush: usize,
     streak: Streak,
     options: ExecutorOptions<K>,
 }
 
-impl<K: TenantKey> Rounds<K> {
+impl<K: TenantKey> ExecutorTask<K> {
     /// Moves newly spawned and woken futures into their tenants' run queues.
     fn collect(&mut self) {
         if let Some(spawned) = &self.kept {
             let futures = std::mem::take(&mut spawned.borrow_mut().futures);
             for (tenant, future) in futures {
-                self.lanes.entry(tenant.clone()).or_default().usage.begun += 1;
-                self.crowd.push(tenant, future);
+                self.queues.entry(tenant.clone()).or_default().usage.begun += 1;
+                self.futures.push(tenant, future);
             }
         }
-        self.crowd.take_woken(&mut self.woken);
-        for call in self.woken.drain(..) {
-            self.round.ready(&call.tag, (self.options.weight)(&call.tag));
-            match self.lanes.get_mut(&call.tag) {
-                Some(lane) => lane.woken.push_back(call),
+        self.futures.take_woken(&mut self.woken);
+        for waker in self.woken.drain(..) {
+            self.round.ready(&waker.tag, (self.options.weight)(&waker.tag));
+            match self.queues.get_mut(&waker.tag) {
+                Some(queue) => queue.woken.push_back(waker),
                 None => {
-                    self.lanes.entry(call.tag.clone()).or_default().woken.push_back(call);
+                    self.queues.entry(waker.tag.clone()).or_default().woken.push_back(waker);
                 }
             }
         }
     }
 
     /// Runs one time slice, until the budget is spent or no future is ready.
-    fn turn(&mut self, cx: &mut Context<'_>) -> Ended {
+    fn run_slice(&mut self, cx: &mut Context<'_>) -> SliceOutcome {
         let began = Instant::now();
         let mut now = began;
         let mut steps = 0;
         loop {
             self.collect();
             let Some((tenant, lasts)) = self.round.begin() else {
-                return Ended { steps, took: now - began, is_spent: false };
+                return SliceOutcome { steps, took: now - began, is_spent: false };
             };
-            let turn_began = now;
+            let quantum_began = now;
             let mut is_over = false;
-            while let Some(call) = self.lanes.get_mut(&tenant).and_then(|l| l.woken.pop_front()) {
+            while let Some(waker) = self.queues.get_mut(&tenant).and_then(|l| l.woken.pop_front()) {
                 // Each poll consumes one unit of tokio's cooperative budget, as a socket read does.
                 if let Poll::Ready(unit) = poll_proceed(cx) {
                     unit.made_progress();
                 }
                 let polled = now;
-                let ups = self.crowd.wake_ups(&call, polled);
-                let output = self.crowd.poll(&call);
+                let ups = self.futures.wake_ups(&waker, polled);
+                let output = self.futures.poll(&waker);
                 now = Instant::now();
                 steps += 1;
                 if output == Some(Poll::Ready(())) {
                     self.ended(&tenant);
                 }
-                if let Some(lane) = self.lanes.get_mut(&tenant) {
+                if let Some(queue) = self.queues.get_mut(&tenant) {
                     let took = now - polled;
-                    lane.usage.add(&Usage {
+                    queue.usage.add(&Usage {
                         polls: u64::from(output.is_some()),
                         wakes: u64::from(ups.count),
                         delay: ups.delay,
@@ -347,24 +347,24 @@ impl<K: TenantKey> Rounds<K> {
                     });
                     if took >= STALLING_POLL {
                         let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
-                        ledger.add_stall(&tenant, &std::mem::take(&mut lane.usage), took);
+                        ledger.add_stall(&tenant, &std::mem::take(&mut queue.usage), took);
                     }
                 }
                 is_over = steps >= self.options.turn.steps
                     || now - began >= self.options.turn.time
                     || !has_budget_remaining();
-                if is_over || now - turn_began >= lasts {
+                if is_over || now - quantum_began >= lasts {
                     break;
                 }
             }
             self.collect();
-            let is_more = self.lanes.get(&tenant).is_some_and(|lane| !lane.woken.is_empty());
-            self.round.end(&tenant, now - turn_began, is_more);
-            if let Some(lane) = self.lanes.get_mut(&tenant) {
-                lane.usage.debt_max = lane.usage.debt_max.max(self.round.debt(&tenant));
+            let is_more = self.queues.get(&tenant).is_some_and(|queue| !queue.woken.is_empty());
+            self.round.end(&tenant, now - quantum_began, is_more);
+            if let Some(queue) = self.queues.get_mut(&tenant) {
+                queue.usage.debt_max = queue.usage.debt_max.max(self.round.debt(&tenant));
             }
             if is_over {
-                return Ended { steps, took: now - began, is_spent: true };
+                return SliceOutcome { steps, took: now - began, is_spent: true };
             }
         }
     }
@@ -383,23 +383,23 @@ impl<K: TenantKey> Rounds<K> {
     }
 
     /// Flushes usage to the ledger, and removes the run queues of idle tenants.
-    fn tell(&mut self) {
-        if self.lanes.is_empty() {
+    fn flush_usage(&mut self) {
+        if self.queues.is_empty() {
             return;
         }
-        self.told = Instant::now();
+        self.flushed_at = Instant::now();
         let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
-        self.lanes.retain(|tenant, lane| {
-            if lane.usage != Usage::default() {
-                ledger.add(tenant, &std::mem::take(&mut lane.usage));
+        self.queues.retain(|tenant, queue| {
+            if queue.usage != Usage::default() {
+                ledger.add(tenant, &std::mem::take(&mut queue.usage));
             }
-            !lane.woken.is_empty()
+            !queue.woken.is_empty()
         });
-        self.lanes_told = self.lanes.len();
+        self.queues_after_flush = self.queues.len();
     }
 }
 
-impl<K> Drop for Rounds<K> {
+impl<K> Drop for ExecutorTask<K> {
     fn drop(&mut self) {
         if let Some(spawned) = self.spawned.upgrade() {
             let mut spawned = spawned.borrow_mut();
@@ -412,15 +412,15 @@ impl<K> Drop for Rounds<K> {
     }
 }
 
-impl<K: TenantKey> Future for Rounds<K> {
+impl<K: TenantKey> Future for ExecutorTask<K> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        if this.streak.gives_way(cx) {
+        if this.streak.yield_if_spent(cx) {
             return Poll::Pending;
         }
-        this.crowd.is_awake();
+        this.futures.unregister_task();
         if this.kept.is_none() {
             this.kept = this.spawned.upgrade();
         }
@@ -429,13 +429,13 @@ impl<K: TenantKey> Future for Rounds<K> {
             // runtime poll the task again immediately.
             spawned.borrow_mut().task = None;
         }
-        let turn = this.turn(cx);
-        let is_more = turn.is_spent || this.crowd.sleeps(cx.waker());
-        this.streak.add(Ended { is_spent: is_more, ..turn });
+        let turn = this.run_slice(cx);
+        let is_more = turn.is_spent || this.futures.register_task(cx.waker());
+        this.streak.add(SliceOutcome { is_spent: is_more, ..turn });
         // Flush early if short-lived tenants pile up, to bound the number of run queues.
-        let are_many = this.lanes.len() > TENANTS_IDLE_MAX.max(2 * this.lanes_told);
-        if !is_more || this.told.elapsed() >= TELL_EVERY || are_many {
-            this.tell();
+        let are_many = this.queues.len() > TENANTS_IDLE_MAX.max(2 * this.queues_after_flush);
+        if !is_more || this.flushed_at.elapsed() >= FLUSH_INTERVAL || are_many {
+            this.flush_usage();
         }
         if is_more {
             defer(cx);
@@ -444,7 +444,7 @@ impl<K: TenantKey> Future for Rounds<K> {
         if let Some(spawned) = &this.kept {
             spawned.borrow_mut().task = Some(cx.waker().clone());
         }
-        if this.crowd.len() > 0 {
+        if this.futures.len() > 0 {
             return Poll::Pending;
         }
         // No futures remain, so only the handles keep the executor alive.

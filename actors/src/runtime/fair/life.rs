@@ -13,7 +13,7 @@ use tokio::task::coop::unconstrained;
 
 use super::budget::{Streak, defer};
 use super::context::FairContext;
-use super::control::{ControlEnd, Order, Recorder};
+use super::control::{ControlCommand, ControlEnd, SliceRecorder};
 use crate::runtime::guard::guarded;
 
 /// The limit on how often a supervised actor is restarted after panics.
@@ -42,7 +42,7 @@ type Restart<A> = fn(&mut ContextFut<A, FairContext<A>>) -> bool;
 #[doc(alias = "ContextFut")]
 pub struct FairLife<A: Actor<Context = FairContext<A>>> {
     life: ContextFut<A, FairContext<A>>,
-    lane: ControlEnd,
+    control: ControlEnd,
     streak: Streak,
     restarts: Option<(Restarts, Restart<A>)>,
     /// The start of the window in which restarts are currently counted.
@@ -57,19 +57,19 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
     ///
     /// Panics if `ctx` has already been used to run an actor.
     pub fn new(ctx: FairContext<A>, actor: A) -> Self {
-        Self::with_lane(ctx, actor, ControlEnd::default())
+        Self::with_control(ctx, actor, ControlEnd::default())
     }
 
-    pub(crate) fn recorded(ctx: FairContext<A>, actor: A, stats: Arc<Recorder>) -> Self {
-        Self::with_lane(ctx, actor, ControlEnd { orders: None, stats })
+    pub(crate) fn recorded(ctx: FairContext<A>, actor: A, stats: Arc<SliceRecorder>) -> Self {
+        Self::with_control(ctx, actor, ControlEnd { commands: None, stats })
     }
 
-    pub(super) fn with_lane(mut ctx: FairContext<A>, actor: A, lane: ControlEnd) -> Self {
+    pub(super) fn with_control(mut ctx: FairContext<A>, actor: A, control: ControlEnd) -> Self {
         let mailbox = ctx.take_mailbox().expect("a FairContext can run only one actor");
         let streak = Streak::new(ctx.budget());
         Self {
             life: ContextFut::new(ctx, actor, mailbox),
-            lane,
+            control,
             streak,
             restarts: None,
             since: Instant::now(),
@@ -91,22 +91,22 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
         self
     }
 
-    fn obey(&mut self, cx: &mut Context<'_>) {
-        while let Some(orders) = &mut self.lane.orders {
+    fn handle_commands(&mut self, cx: &mut Context<'_>) {
+        while let Some(orders) = &mut self.control.commands {
             // Receive commands even if another future has used up this task's cooperative budget.
             let mut next = unconstrained(poll_fn(|cx| orders.poll_recv(cx)));
             match Pin::new(&mut next).poll(cx) {
                 Poll::Pending => break,
-                Poll::Ready(None) => self.lane.orders = None,
-                Poll::Ready(Some(Order::Stop)) => self.life.ctx().stop(),
+                Poll::Ready(None) => self.control.commands = None,
+                Poll::Ready(Some(ControlCommand::Stop)) => self.life.ctx().stop(),
                 // The caller may have given up.
-                Poll::Ready(Some(Order::Ping(caller))) => drop(caller.send(())),
+                Poll::Ready(Some(ControlCommand::Ping(caller))) => drop(caller.send(())),
             }
         }
     }
 
     /// Tries to restart the actor after a panic. Returns `true` on success.
-    fn lives_again(&mut self) -> bool {
+    fn try_restart(&mut self) -> bool {
         let Some((restarts, restart)) = self.restarts else { return false };
         if self.since.elapsed() >= restarts.within {
             (self.since, self.count) = (Instant::now(), 0);
@@ -121,16 +121,16 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        if this.streak.gives_way(cx) {
+        if this.streak.yield_if_spent(cx) {
             return Poll::Pending;
         }
-        this.obey(cx);
-        this.life.ctx().begin_turn();
-        let turn = guarded(|| Pin::new(&mut this.life).poll(cx));
-        let (ended, age) = this.life.ctx().end_turn();
-        this.lane.stats.record(ended, age);
+        this.handle_commands(cx);
+        this.life.ctx().begin_slice();
+        let polled = guarded(|| Pin::new(&mut this.life).poll(cx));
+        let (ended, age) = this.life.ctx().end_slice();
+        this.control.stats.record(ended, age);
         this.streak.add(ended);
-        match turn {
+        match polled {
             Ok(Poll::Ready(())) => Poll::Ready(()),
             Ok(Poll::Pending) => {
                 if ended.is_spent {
@@ -138,7 +138,7 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
                 }
                 Poll::Pending
             }
-            Err(reason) if this.lives_again() => {
+            Err(reason) if this.try_restart() => {
                 let actor = std::any::type_name::<A>();
                 tracing::error!(
                     actor,

@@ -32,7 +32,7 @@ mod timers;
 pub use budget::Budget;
 pub use charged::{Charged, ChargedExt};
 pub use context::{FairContext, give_way};
-pub use control::{FairHandle, Gone, Recorder, TurnStats};
+pub use control::{FairHandle, Gone, SliceRecorder, TurnStats};
 pub use executor::{ExecutorOptions, FairExecutor, Refused, TenantKey};
 pub use life::{FairLife, Restarts};
 pub use pool::BlockingPool;

@@ -30,20 +30,20 @@ use crate::runtime::guard::guarded;
 /// assert_eq!(sum, Ok(5050));
 /// # });
 /// ```
-pub struct BlockingPool<K: TenantKey = Tenant>(Arc<Owner<K>>);
+pub struct BlockingPool<K: TenantKey = Tenant>(Arc<PoolCloser<K>>);
 
 /// Closes the pool when the last handle is dropped, so that the threads exit.
-struct Owner<K: TenantKey>(Arc<Shared<K>>);
+struct PoolCloser<K: TenantKey>(Arc<Shared<K>>);
 
 struct Shared<K> {
-    state: Mutex<State<K>>,
+    state: Mutex<PoolState<K>>,
     work: Condvar,
     threads_max: usize,
     ledger: Arc<Mutex<Ledger<K>>>,
 }
 
-struct State<K> {
-    waiting: HashMap<K, VecDeque<Task>>,
+struct PoolState<K> {
+    waiting: HashMap<K, VecDeque<BlockingTask>>,
     /// The number of queued tasks across all tenants.
     count: usize,
     round: RoundRobin<K>,
@@ -53,14 +53,14 @@ struct State<K> {
 }
 
 /// Runs the work unless its caller has given up. Returns `true` if the work ran.
-type Task = Box<dyn FnOnce() -> bool + Send>;
+type BlockingTask = Box<dyn FnOnce() -> bool + Send>;
 
 impl<K: TenantKey> BlockingPool<K> {
     /// Creates a pool of up to `threads_max` threads that records each tenant's usage in `ledger`.
     ///
     /// No thread starts until there is work. A `threads_max` of 0 is treated as 1.
     pub fn new(threads_max: usize, ledger: Arc<Mutex<Ledger<K>>>) -> Self {
-        let state = State {
+        let state = PoolState {
             waiting: HashMap::new(),
             count: 0,
             round: RoundRobin::new(TENANT_QUANTUM),
@@ -68,7 +68,7 @@ impl<K: TenantKey> BlockingPool<K> {
             idle: 0,
             is_closed: false,
         };
-        Self(Arc::new(Owner(Arc::new(Shared {
+        Self(Arc::new(PoolCloser(Arc::new(Shared {
             state: Mutex::new(state),
             work: Condvar::new(),
             threads_max: threads_max.max(1),
@@ -97,7 +97,7 @@ impl<K: TenantKey> BlockingPool<K> {
         W: FnOnce() -> T + Send + 'static,
     {
         let (answer, answered) = oneshot::channel();
-        let task: Task = Box::new(move || {
+        let task: BlockingTask = Box::new(move || {
             let is_wanted = !answer.is_closed();
             if is_wanted {
                 // The caller may give up meanwhile.
@@ -116,11 +116,11 @@ impl<K: TenantKey> BlockingPool<K> {
 }
 
 impl<K: TenantKey> Shared<K> {
-    fn state(&self) -> MutexGuard<'_, State<K>> {
+    fn state(&self) -> MutexGuard<'_, PoolState<K>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn submit(self: &Arc<Self>, tenant: K, weight: u32, task: Task) -> io::Result<()> {
+    fn submit(self: &Arc<Self>, tenant: K, weight: u32, task: BlockingTask) -> io::Result<()> {
         let mut state = self.state();
         state.round.ready(&tenant, weight);
         state.waiting.entry(tenant).or_default().push_back(task);
@@ -185,9 +185,9 @@ impl<K: TenantKey> Shared<K> {
     }
 }
 
-impl<K: TenantKey> State<K> {
+impl<K: TenantKey> PoolState<K> {
     /// Pops a task of the next tenant in the rotation.
-    fn next(&mut self) -> Option<(K, Task)> {
+    fn next(&mut self) -> Option<(K, BlockingTask)> {
         let (tenant, _) = self.round.begin()?;
         let tasks = self.waiting.get_mut(&tenant)?;
         let task = tasks.pop_front()?;
@@ -202,7 +202,7 @@ impl<K: TenantKey> State<K> {
     }
 }
 
-impl<K: TenantKey> Drop for Owner<K> {
+impl<K: TenantKey> Drop for PoolCloser<K> {
     fn drop(&mut self) {
         self.0.state().is_closed = true;
         self.0.work.notify_all();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn tenants_take_turns_however_much_each_has_submitted() {
+    async fn tenants_run_round_robin_regardless_of_backlog() {
         let pool = pool(1);
         // With a short quantum, a preemption would put a tenant into debt.
         pool.0.0.state().round = RoundRobin::new(Duration::from_secs(60));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_panic_is_told_and_what_nobody_waits_for_is_not_begun() {
+    async fn panic_is_returned_and_abandoned_task_never_starts() {
         let pool = pool(1);
         let (hold, held) = mpsc::channel::<()>();
         let first = pool.run('a', 1, move || assert!(held.recv().is_err()));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_thread_outlives_what_panics_when_it_is_dropped() {
+    async fn thread_survives_panic_in_destructor() {
         struct Bomb;
 
         impl Drop for Bomb {
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn as_many_run_at_once_as_there_may_be_threads() {
+    async fn pool_runs_up_to_threads_max_tasks_concurrently() {
         let pool = pool(3);
         let barrier = Arc::new(std::sync::Barrier::new(3));
         let meet = || {

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use futures_util::Stream;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
-use super::budget::{Budget, Ended, Streak, Turn, defer};
-use super::crowd::Crowd;
+use super::budget::{Budget, SliceOutcome, Streak, TimeSlice, defer};
+use super::crowd::FutureSet;
 
 /// A set of futures that share one scheduling budget, such as the connections of one tenant.
 ///
@@ -41,8 +41,8 @@ use super::crowd::Crowd;
 /// ```
 #[doc(alias = "FuturesUnordered")]
 pub struct TenantSet<F: Future> {
-    crowd: Crowd<F>,
-    turn: Turn,
+    futures: FutureSet<F>,
+    slice: TimeSlice,
     streak: Streak,
 }
 
@@ -54,12 +54,16 @@ impl<F: Future> TenantSet<F> {
 
     /// Creates an empty set that limits each time slice to `budget`.
     pub fn with_budget(budget: Budget) -> Self {
-        Self { crowd: Crowd::new(false), turn: Turn::new(budget), streak: Streak::new(budget) }
+        Self {
+            futures: FutureSet::new(false),
+            slice: TimeSlice::new(budget),
+            streak: Streak::new(budget),
+        }
     }
 
     /// Returns the number of futures in the set.
     pub fn len(&self) -> usize {
-        self.crowd.len()
+        self.futures.len()
     }
 
     /// Returns `true` if the set contains no futures.
@@ -69,7 +73,7 @@ impl<F: Future> TenantSet<F> {
 
     /// Adds a future to the set. The future makes progress only while the set is polled.
     pub fn push(&mut self, future: F) {
-        self.crowd.push((), future);
+        self.futures.push((), future);
     }
 }
 
@@ -81,32 +85,32 @@ impl<F: Future> Stream for TenantSet<F> {
         if this.is_empty() {
             return Poll::Ready(None);
         }
-        this.crowd.is_awake();
+        this.futures.unregister_task();
         // A time slice spans several calls, and ends only when the stream returns `Pending`.
-        if !this.turn.is_running() {
-            if this.streak.gives_way(cx) {
+        if !this.slice.is_running() {
+            if this.streak.yield_if_spent(cx) {
                 return Poll::Pending;
             }
-            this.turn.begin();
+            this.slice.begin();
         }
         loop {
-            if this.turn.is_spent() || !has_budget_remaining() {
-                this.streak.add(Ended { is_spent: true, ..this.turn.end() });
+            if this.slice.is_spent() || !has_budget_remaining() {
+                this.streak.add(SliceOutcome { is_spent: true, ..this.slice.end() });
                 defer(cx);
                 return Poll::Pending;
             }
-            let Some(call) = this.crowd.next_woken() else {
-                if this.crowd.sleeps(cx.waker()) {
+            let Some(call) = this.futures.next_woken() else {
+                if this.futures.register_task(cx.waker()) {
                     continue;
                 }
-                this.streak.add(this.turn.end());
+                this.streak.add(this.slice.end());
                 return Poll::Pending;
             };
-            this.turn.step();
+            this.slice.step();
             if let Poll::Ready(unit) = poll_proceed(cx) {
                 unit.made_progress();
             }
-            if let Some(Poll::Ready(output)) = this.crowd.poll(&call) {
+            if let Some(Poll::Ready(output)) = this.futures.poll(&call) {
                 return Poll::Ready(Some(output));
             }
         }

@@ -33,8 +33,8 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         budget: Budget,
         make: impl FnOnce(&mut FairContext<Self>) -> Self,
     ) -> FairHandle<Self> {
-        let (handle, seed) = Seed::new(budget);
-        actix_rt::spawn(seed.grow(make));
+        let (handle, parts) = ActorParts::new(budget);
+        actix_rt::spawn(parts.build(make));
         handle
     }
 
@@ -49,8 +49,8 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
     where
         Self: Supervised,
     {
-        let (handle, seed) = Seed::new(Budget::default());
-        actix_rt::spawn(seed.grow(|_| self).supervised(restarts));
+        let (handle, parts) = ActorParts::new(Budget::default());
+        actix_rt::spawn(parts.build(|_| self).supervised(restarts));
         handle
     }
 
@@ -61,8 +61,8 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         arbiter: &ArbiterHandle,
         make: impl FnOnce(&mut FairContext<Self>) -> Self + Send + 'static,
     ) -> FairHandle<Self> {
-        let (handle, seed) = Seed::new(Budget::default());
-        arbiter.spawn_fn(move || drop(actix_rt::spawn(seed.grow(make))));
+        let (handle, parts) = ActorParts::new(Budget::default());
+        arbiter.spawn_fn(move || drop(actix_rt::spawn(parts.build(make))));
         handle
     }
 }
@@ -70,22 +70,22 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
 impl<A: Actor<Context = FairContext<A>>> StartFair for A {}
 
 /// The parts needed to start an actor whose handle already exists.
-struct Seed<A: Actor<Context = FairContext<A>>> {
+struct ActorParts<A: Actor<Context = FairContext<A>>> {
     receiver: channel::AddressReceiver<A>,
-    lane: ControlEnd,
+    control: ControlEnd,
     budget: Budget,
 }
 
-impl<A: Actor<Context = FairContext<A>>> Seed<A> {
+impl<A: Actor<Context = FairContext<A>>> ActorParts<A> {
     fn new(budget: Budget) -> (FairHandle<A>, Self) {
         let (sender, receiver) = channel::channel(CAPACITY);
-        let (handle, lane) = FairHandle::new(Addr::new(sender));
-        (handle, Self { receiver, lane, budget })
+        let (handle, control) = FairHandle::new(Addr::new(sender));
+        (handle, Self { receiver, control, budget })
     }
 
-    fn grow(self, make: impl FnOnce(&mut FairContext<A>) -> A) -> FairLife<A> {
+    fn build(self, make: impl FnOnce(&mut FairContext<A>) -> A) -> FairLife<A> {
         let mut ctx = FairContext::with_receiver(self.receiver, self.budget);
         let actor = make(&mut ctx);
-        FairLife::with_lane(ctx, actor, self.lane)
+        FairLife::with_control(ctx, actor, self.control)
     }
 }

@@ -31,23 +31,23 @@ pub(super) fn later(now: Instant, after: Duration) -> Instant {
 }
 
 /// The callback of a one-shot timer.
-type Call<A> = Box<dyn FnOnce(&mut A, &mut <A as Actor>::Context)>;
+type OnceCallback<A> = Box<dyn FnOnce(&mut A, &mut <A as Actor>::Context)>;
 /// The callback of an interval timer.
-type CallEach<A> = Box<dyn FnMut(&mut A, &mut <A as Actor>::Context)>;
+type IntervalCallback<A> = Box<dyn FnMut(&mut A, &mut <A as Actor>::Context)>;
 
 /// Calls a function once.
-pub(super) struct Once<A: Actor> {
+pub(super) struct OneShotTimer<A: Actor> {
     timeout: Timeout,
-    call: Option<Call<A>>,
+    call: Option<OnceCallback<A>>,
 }
 
-impl<A: Actor> Once<A> {
-    pub(super) fn new(after: Duration, call: Call<A>) -> Self {
+impl<A: Actor> OneShotTimer<A> {
+    pub(super) fn new(after: Duration, call: OnceCallback<A>) -> Self {
         Self { timeout: Timeout::new(later(Instant::now(), after)), call: Some(call) }
     }
 }
 
-impl<A: Actor> ActorFuture<A> for Once<A> {
+impl<A: Actor> ActorFuture<A> for OneShotTimer<A> {
     type Output = ();
 
     fn poll(
@@ -65,19 +65,19 @@ impl<A: Actor> ActorFuture<A> for Once<A> {
 }
 
 /// Calls a function at each tick.
-pub(super) struct Every<A: Actor> {
+pub(super) struct IntervalTimer<A: Actor> {
     timeout: Timeout,
     period: Duration,
-    call: CallEach<A>,
+    call: IntervalCallback<A>,
 }
 
-impl<A: Actor> Every<A> {
-    pub(super) fn new(first: Instant, period: Duration, call: CallEach<A>) -> Self {
+impl<A: Actor> IntervalTimer<A> {
+    pub(super) fn new(first: Instant, period: Duration, call: IntervalCallback<A>) -> Self {
         Self { timeout: Timeout::new(first), period, call }
     }
 }
 
-impl<A: Actor> ActorFuture<A> for Every<A> {
+impl<A: Actor> ActorFuture<A> for IntervalTimer<A> {
     type Output = ();
 
     fn poll(
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missed_ticks_are_skipped_and_the_beat_is_kept() {
+    fn missed_ticks_are_skipped_without_drift() {
         let last = Instant::now();
         let ms = Duration::from_millis;
         let next = |late| next_tick(last, ms(10), last + ms(late)) - last;

@@ -13,10 +13,10 @@ use meshwork_protocol::store::{
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::rows::{job_id, millis, number, uuid};
-use super::session::{Access, Session};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession};
+use super::step::{Query, query};
 use super::task::Task;
 use super::upkeep::{catch_up, followed};
 
@@ -136,37 +136,42 @@ pub(super) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 
 
 /// Runs a statement that finishes `jobs`, settles them, and commits.
 pub(super) async fn change(
-    link: &Link,
+    conn: &PgConnection,
     sql: &'static str,
     jobs: &[JobId],
-) -> Result<Vec<Row>, Trouble> {
-    let [rows] = link.run([step!(sql, jobs.iter().map(uuid).collect::<Vec<_>>())]).await?;
+) -> Result<Vec<Row>, PgError> {
+    let [rows] = conn.run([query!(sql, jobs.iter().map(uuid).collect::<Vec<_>>())]).await?;
     let followed = followed(&rows)?;
     if !followed.is_empty() {
-        let settle = step!("SELECT 1 FROM meshwork.settle($1, $2)", followed, SETTLE_MAX as i32);
-        link.commit(&[settle]).await?;
+        let settle = query!("SELECT 1 FROM meshwork.settle($1, $2)", followed, SETTLE_MAX as i32);
+        conn.commit(&[settle]).await?;
     }
     Ok(rows)
 }
 
 /// Commits `steps` in one round trip, and returns the row count of the last query.
-async fn count(session: &mut Session, deadline: Instant, steps: &[Step<'_>]) -> StoreResult<usize> {
-    let commit = async |link: &Link| Ok(link.commit(steps).await?.last().map_or(0, Vec::len));
-    session.transact(Access::Idempotent, deadline, commit).await
+async fn count(
+    session: &mut PgSession,
+    deadline: Instant,
+    queries: &[Query<'_>],
+) -> StoreResult<usize> {
+    let commit =
+        async |conn: &PgConnection| Ok(conn.commit(queries).await?.last().map_or(0, Vec::len));
+    session.transact(AccessMode::Idempotent, deadline, commit).await
 }
 
 impl Task for Cancel {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Cancelled> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Cancelled> {
         let deadline = catch_up(session, &self.jobs, deadline).await?;
-        let cancel = async |link: &Link| {
+        let cancel = async |conn: &PgConnection| {
             let mut nodes = HashMap::<Uuid, Option<NodeId>>::new();
-            for row in change(link, CANCEL, &self.jobs).await? {
+            for row in change(conn, CANCEL, &self.jobs).await? {
                 let node: Option<&str> = row.try_get(2)?;
                 nodes.insert(row.try_get(0)?, node.and_then(|node| NodeId::new(node).ok()));
             }
             Ok(nodes)
         };
-        let mut nodes = session.transact(Access::Once, deadline, cancel).await?;
+        let mut nodes = session.transact(AccessMode::Once, deadline, cancel).await?;
         let mut cancelled = Cancelled::default();
         for job in &self.jobs {
             if let Some(Some(node)) = nodes.get(&uuid(job)) {
@@ -181,13 +186,13 @@ impl Task for Cancel {
 
 /// Reusing the space of deleted rows is left to autovacuum.
 impl Task for Shrink {
-    async fn run(&self, _: &mut Session, _: Instant) -> StoreResult<bool> {
+    async fn run(&self, _: &mut PgSession, _: Instant) -> StoreResult<bool> {
         Ok(false)
     }
 }
 
 impl Task for Prune {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<usize> {
         if !self.state.is_final() {
             return Ok(0);
         }
@@ -197,12 +202,12 @@ impl Task for Prune {
         // needed when the cursor passed them.
         for from_ms in session.pruned_ms.remove(&state).into_iter().chain([i64::MIN]) {
             let left = (max - deleted) as i64;
-            let prune = async |link: &Link| {
+            let prune = async |conn: &PgConnection| {
                 let rows =
-                    link.commit(&[step!(PRUNE, state, millis(self.age), left, from_ms)]).await?;
+                    conn.commit(&[query!(PRUNE, state, millis(self.age), left, from_ms)]).await?;
                 rows.iter().flatten().map(|row| Ok(row.try_get(1)?)).collect()
             };
-            let times: Vec<i64> = session.transact(Access::Idempotent, deadline, prune).await?;
+            let times: Vec<i64> = session.transact(AccessMode::Idempotent, deadline, prune).await?;
             deleted += times.len();
             if deleted == max {
                 let last = times.into_iter().max().filter(|_| max == PRUNE_MAX);
@@ -215,32 +220,32 @@ impl Task for Prune {
 }
 
 impl Task for PruneListed {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
         let (state, ids) =
             (i16::from(self.state.number()), self.jobs.iter().map(uuid).collect::<Vec<_>>());
-        let prune = async |link: &Link| {
+        let prune = async |conn: &PgConnection| {
             let rows =
-                link.commit(&[step!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
+                conn.commit(&[query!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
             rows.iter().flatten().map(|row| Ok(job_id(row.try_get(0)?))).collect()
         };
-        session.transact(Access::Idempotent, deadline, prune).await
+        session.transact(AccessMode::Idempotent, deadline, prune).await
     }
 }
 
 impl Task for NoteProgress {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<usize> {
         let all = || self.progress.iter();
         let ids: Vec<Uuid> = all().map(|(claim, _)| uuid(&claim.job)).collect();
         let tokens: Vec<i64> = all().map(|(claim, _)| number(claim.token.0)).collect();
         let texts: Vec<String> = all().map(|(_, progress)| progress.to_string()).collect();
-        count(session, deadline, &[step!(NOTE_PROGRESS, ids, tokens, texts)]).await
+        count(session, deadline, &[query!(NOTE_PROGRESS, ids, tokens, texts)]).await
     }
 }
 
 impl Task for SetPaused {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {
         let (first, change) = if self.is_paused { (LOCK_LEASES, PAUSE) } else { (NUDGE, RESUME) };
-        let steps = [step!(first), step!(change, self.queue.as_str())];
-        Ok(count(session, deadline, &steps).await? > 0)
+        let queries = [query!(first), query!(change, self.queue.as_str())];
+        Ok(count(session, deadline, &queries).await? > 0)
     }
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
-use meshwork_protocol::store::affinity::{KeyedJob, Left, Route, Routed, routed};
+use meshwork_protocol::store::affinity::{KeyedJob, ReservedRange, Route, Routed, routed};
 use meshwork_protocol::store::{HandlerQueue, StoreResult};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::link::Link;
+use super::link::PgConnection;
 use super::rows::{RowError, millis};
-use super::session::{Access, Session, Tries};
-use super::step::step;
+use super::session::{AccessMode, PgSession, RetryState};
+use super::step::query;
 use super::task::Task;
 
 const KEYED_JOBS: &str = "
@@ -20,14 +20,14 @@ const KEYED_JOBS: &str = "
     FROM meshwork.keyed_jobs($1, $2, $3, $4, $5, $6)";
 
 impl Task for Route {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Routed> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Routed> {
         let nodes: Vec<_> = self.ranges.iter().map(|range| range.node.as_str()).collect();
         let levels: Vec<_> = self.ranges.iter().map(|range| range.priority).collect();
         let tenants: Vec<_> = self.ranges.iter().map(|range| range.tenant.as_str()).collect();
         let ages_ms: Vec<_> = self.ranges.iter().map(|range| millis(range.due_for)).collect();
         let most = i32::try_from(self.jobs_per_range()).unwrap_or(i32::MAX);
-        let route = async |link: &Link, _| {
-            let list = step!(
+        let route = async |conn: &PgConnection, _| {
+            let list = query!(
                 KEYED_JOBS,
                 self.node().as_str(),
                 &*nodes,
@@ -36,19 +36,22 @@ impl Task for Route {
                 &*ages_ms,
                 most
             );
-            let moves = self.decide(keyed_jobs(&link.call(list).await?, &self.ranges)?);
+            let moves = self.decide(keyed_jobs(&conn.call(list).await?, &self.ranges)?);
             if !moves.is_empty() {
                 let (ids, nodes): (Vec<_>, Vec<_>) =
                     moves.iter().map(|(job, node)| (job.job, node.as_str())).unzip();
-                link.call(step!("SELECT meshwork.route($1, $2)", ids, nodes)).await?;
+                conn.call(query!("SELECT meshwork.route($1, $2)", ids, nodes)).await?;
             }
             Ok(routed(&moves))
         };
-        session.run(&mut Tries::new(Access::Idempotent, deadline), route).await
+        session.run(&mut RetryState::new(AccessMode::Idempotent, deadline), route).await
     }
 }
 
-fn keyed_jobs<'a>(row: &Row, ranges: &'a [Left]) -> Result<Vec<KeyedJob<'a, Uuid>>, RowError> {
+fn keyed_jobs<'a>(
+    row: &Row,
+    ranges: &'a [ReservedRange],
+) -> Result<Vec<KeyedJob<'a, Uuid>>, RowError> {
     let Some(nths) = row.try_get::<_, Option<Vec<i64>>>(0)? else { return Ok(Vec::new()) };
     let ids: Vec<Uuid> = row.try_get(1)?;
     let (handlers, keys): (Vec<&str>, Vec<&str>) = (row.try_get(2)?, row.try_get(3)?);
@@ -64,9 +67,9 @@ fn keyed_jobs<'a>(row: &Row, ranges: &'a [Left]) -> Result<Vec<KeyedJob<'a, Uuid
 }
 
 /// Parses an entry of `meshwork.reserved`.
-pub(super) fn left(text: &str) -> Option<Left> {
+pub(super) fn left(text: &str) -> Option<ReservedRange> {
     let mut words = text.split(' ');
     let (node, priority) = (NodeId::new(words.next()?).ok()?, words.next()?.parse().ok()?);
     let due_for = Duration::from_millis(words.next()?.parse().ok()?);
-    Some(Left { node, priority, tenant: Tenant::new(words.next()?).ok()?, due_for })
+    Some(ReservedRange { node, priority, tenant: Tenant::new(words.next()?).ok()?, due_for })
 }

@@ -12,37 +12,40 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::store::Insert;
-use tokio::sync::{Mutex as Turn, oneshot};
+use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
-use super::requests::Pending;
+use super::requests::PendingRequest;
 use crate::store::limits::{KEY_LOCK_WAIT, LOCK_WAIT};
 
 /// A retry of a blocked insert. If the insert is still blocked, it is sent back through `again`.
-pub(super) struct Probe {
-    pub(super) asked: Pending<Insert>,
-    pub(super) again: oneshot::Sender<Pending<Insert>>,
+pub(super) struct InsertProbe {
+    pub(super) asked: PendingRequest<Insert>,
+    pub(super) again: oneshot::Sender<PendingRequest<Insert>>,
 }
 
 /// A queue of inserts that wait for the same keys. The value becomes `true` once the first insert
 /// is no longer blocked.
-type Line = Turn<bool>;
+type WaitQueue = AsyncMutex<bool>;
 
 /// The blocked inserts of a store.
 #[derive(Default)]
-pub(super) struct Blocked {
+pub(super) struct BlockedInserts {
     /// The wait queues, indexed by the hash of their inserts' keys.
-    lines: Mutex<HashMap<u64, Weak<Line>>>,
+    wait_queues: Mutex<HashMap<u64, Weak<WaitQueue>>>,
     /// Paces first tries separately. An insert may have failed only because it shared an exchange
     /// with a blocked insert, so it should not queue behind inserts that are known to be blocked.
-    first_tries: Turn<()>,
-    later_tries: Turn<()>,
+    first_tries: AsyncMutex<()>,
+    later_tries: AsyncMutex<()>,
 }
 
-impl Blocked {
+impl BlockedInserts {
     /// Returns `true` if an insert with the same keys is blocked, so that this one would be too.
-    pub(super) fn has_line(&self, insert: &Insert) -> bool {
-        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        !lines.is_empty() && lines.get(&keys(insert)).is_some_and(|line| line.strong_count() > 0)
+    pub(super) fn has_wait_queue(&self, insert: &Insert) -> bool {
+        let wait_queues = self.wait_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        !wait_queues.is_empty()
+            && wait_queues
+                .get(&keys(insert))
+                .is_some_and(|wait_queue| wait_queue.strong_count() > 0)
     }
 
     /// Resubmits an insert through `submit` until it completes or its deadline passes.
@@ -52,12 +55,12 @@ impl Blocked {
     /// deadlines.
     pub(super) async fn retry(
         &self,
-        asked: Pending<Insert>,
-        submit: impl Fn(Probe),
-    ) -> Option<Pending<Insert>> {
+        asked: PendingRequest<Insert>,
+        submit: impl Fn(InsertProbe),
+    ) -> Option<PendingRequest<Insert>> {
         let (keys, deadline) = (keys(&asked.request), asked.deadline);
-        let line = self.line(keys);
-        let mut is_free = line.lock().await;
+        let wait_queue = self.wait_queue(keys);
+        let mut is_free = wait_queue.lock().await;
         if *is_free {
             return Some(asked);
         }
@@ -65,7 +68,7 @@ impl Blocked {
         let probe = async || {
             if let Some(blocked) = asked.take() {
                 let (again, returned) = oneshot::channel();
-                submit(Probe { asked: blocked, again });
+                submit(InsertProbe { asked: blocked, again });
                 asked = returned.await.ok();
             }
             asked.is_none().then_some(())
@@ -73,7 +76,7 @@ impl Blocked {
         self.poll(probe).await;
         if Instant::now() < deadline {
             *is_free = true;
-            self.lines.lock().unwrap_or_else(PoisonError::into_inner).remove(&keys);
+            self.wait_queues.lock().unwrap_or_else(PoisonError::into_inner).remove(&keys);
         }
         None
     }
@@ -82,8 +85,8 @@ impl Blocked {
     pub(super) async fn poll<T>(&self, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
         let mut tries = 0;
         loop {
-            let turn = if tries == 0 { &self.first_tries } else { &self.later_tries };
-            let (probing, began) = (turn.lock().await, Instant::now());
+            let pacer = if tries == 0 { &self.first_tries } else { &self.later_tries };
+            let (probing, began) = (pacer.lock().await, Instant::now());
             if let Some(value) = attempt().await {
                 return value;
             }
@@ -94,13 +97,13 @@ impl Blocked {
         }
     }
 
-    fn line(&self, keys: u64) -> Arc<Line> {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.get(&keys).and_then(Weak::upgrade).unwrap_or_else(|| {
-            lines.retain(|_, line| line.strong_count() > 0);
-            let line = Arc::default();
-            lines.insert(keys, Arc::downgrade(&line));
-            line
+    fn wait_queue(&self, keys: u64) -> Arc<WaitQueue> {
+        let mut wait_queues = self.wait_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        wait_queues.get(&keys).and_then(Weak::upgrade).unwrap_or_else(|| {
+            wait_queues.retain(|_, wait_queue| wait_queue.strong_count() > 0);
+            let wait_queue = Arc::default();
+            wait_queues.insert(keys, Arc::downgrade(&wait_queue));
+            wait_queue
         })
     }
 }

@@ -14,10 +14,10 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::admin::{DELETE, NUDGE, change};
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::rows::{millis, number, uuid};
-use super::session::{Access, Session};
-use super::step::step;
+use super::session::{AccessMode, PgSession};
+use super::step::query;
 use super::task::Task;
 use super::upkeep::{catch_up, settle_rest};
 
@@ -62,58 +62,58 @@ const CANCEL_UNSTARTED: &str = "
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
 
 /// Returns the subset of `jobs` whose ids are in the first column of `rows`, without duplicates.
-fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, Trouble> {
+fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, PgError> {
     let ids = rows.iter().flatten().map(|row| row.try_get(0));
     let mut ids = ids.collect::<Result<HashSet<Uuid>, _>>()?;
     Ok(jobs.iter().copied().filter(|job| ids.remove(&uuid(job))).collect())
 }
 
 impl Task for RunNow {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
         // A job enqueued through SQL may be invisible until it is settled.
         settle_rest(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let horizon_ms = if self.only_halted { millis(HALT_HORIZON) } else { 0 };
-        let run_now = async |link: &Link| {
-            let steps = [
-                step!(AWAIT_SINGLE, &*ids),
-                step!(NUDGE),
-                step!(RUN_NOW, &*ids, horizon_ms, number(SUSPENSION_LAG_MAX_MS)),
+        let run_now = async |conn: &PgConnection| {
+            let queries = [
+                query!(AWAIT_SINGLE, &*ids),
+                query!(NUDGE),
+                query!(RUN_NOW, &*ids, horizon_ms, number(SUSPENSION_LAG_MAX_MS)),
             ];
-            let rows = link.commit(&steps).await?;
+            let rows = conn.commit(&queries).await?;
             changed(&self.jobs, &rows[2..])
         };
-        session.transact(Access::Once, deadline, run_now).await
+        session.transact(AccessMode::Once, deadline, run_now).await
     }
 }
 
 impl Task for CancelUnstarted {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<()> {
         let deadline = catch_up(session, &self.jobs, deadline).await?;
-        let cancel = async |link: &Link| {
+        let cancel = async |conn: &PgConnection| {
             if let [job] = &self.jobs[..] {
-                link.run([step!(AWAIT_SINGLE, vec![uuid(job)])]).await?;
+                conn.run([query!(AWAIT_SINGLE, vec![uuid(job)])]).await?;
             }
-            change(link, CANCEL_UNSTARTED, &self.jobs).await.map(drop)
+            change(conn, CANCEL_UNSTARTED, &self.jobs).await.map(drop)
         };
-        session.transact(Access::Idempotent, deadline, cancel).await
+        session.transact(AccessMode::Idempotent, deadline, cancel).await
     }
 }
 
 impl Task for Delete {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
         // A dependant enqueued through SQL protects its prerequisites from deletion only once it is
         // settled.
         settle_rest(session).await;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
-        let delete = async |link: &Link| {
+        let delete = async |conn: &PgConnection| {
             let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
-            let mut steps = vec![step!(AWAIT_SINGLE_FINISHED, &*ids)];
-            steps.extend(states.map(|state| step!(DELETE, i16::from(state.number()), &*ids)));
-            let rows = link.commit(&steps).await?;
+            let mut queries = vec![query!(AWAIT_SINGLE_FINISHED, &*ids)];
+            queries.extend(states.map(|state| query!(DELETE, i16::from(state.number()), &*ids)));
+            let rows = conn.commit(&queries).await?;
             changed(&self.jobs, &rows[1..])
         };
-        session.transact(Access::Once, deadline, delete).await
+        session.transact(AccessMode::Once, deadline, delete).await
     }
 }

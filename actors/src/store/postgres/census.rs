@@ -10,12 +10,12 @@ use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::{Request, SetLimit, StoreResult, StoreTime};
 use tokio_postgres::Row;
 
-use super::link::Link;
+use super::link::PgConnection;
 use super::mesh_limits::rule;
 use super::reads::{Read, state};
 use super::rows::{RowError, number, unsigned};
-use super::session::{Access, Session};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession};
+use super::step::{Query, query};
 use super::task::Task;
 
 /// The `due_by` of a parked job.
@@ -72,7 +72,7 @@ const OVERDUE: &str = tallies!(
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms <= c.unix_ms")
 );
 const PARKED_JOBS: &str = tallies!(later!("s.due_by = {PARKED}"));
-/// Tallies [`Part::Distant`]: jobs that are due more than `$4` ms from now.
+/// Tallies [`CensusPart::Distant`]: jobs that are due more than `$4` ms from now.
 const DISTANT: &str = tallies!(later!("s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms + $4"));
 const LATER: &str = tallies!(
     later!(
@@ -186,19 +186,20 @@ fn optional(row: &Row, column: &str) -> Result<Option<u64>, RowError> {
     row.try_get::<_, Option<i64>>(column)?.map(unsigned).transpose()
 }
 
-fn tally(row: &Row) -> Result<Option<Tally>, RowError> {
+fn tally(row: &Row) -> Result<Option<JobTally>, RowError> {
     let number = |column| unsigned(row.try_get(column)?);
     let text = |column| row.try_get::<_, Option<&str>>(column);
-    let now = StoreTime { unix_ms: number("unix_ms")?, steady_ms: number("steady_ms")? };
+    let now = StoreTime { unix_ms: number("unix_ms")?, monotonic_ms: number("steady_ms")? };
     let due_by: i16 = row.try_get("due_by")?;
     let due_ms = number("due_ms").unwrap_or(0);
     let (readiness, due_for) = read_due(now, due_by.into(), due_ms);
     let is_distant = due_by == 1 && due_ms > distant_ms(now);
     let state = state(row.try_get("state")?, row.try_get("runs")?).ok();
-    let class = state.and_then(|state| Part::of(state, readiness, due_by == PARKED, is_distant));
+    let class =
+        state.and_then(|state| CensusPart::of(state, readiness, due_by == PARKED, is_distant));
     // Skip a corrupt row.
     let (Some((part, status)), Ok(queue)) = (class, queue(text("queue")?)) else { return Ok(None) };
-    Ok(Some(Tally {
+    Ok(Some(JobTally {
         lane: row.try_get::<_, i32>("handler")?.into(),
         part,
         status,
@@ -217,8 +218,8 @@ fn seqs(seqs: &[u64]) -> Vec<i64> {
 }
 
 impl Read for ReadCensus {
-    fn query(&self) -> Step<'_> {
-        step!(READ, self.known, PAUSED_MAX as i64)
+    fn query(&self) -> Query<'_> {
+        query!(READ, self.known, PAUSED_MAX as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<CensusRow, RowError> {
@@ -237,20 +238,21 @@ impl Read for ReadCensus {
 }
 
 impl Task for ClaimCensus {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {
         let claim =
-            [step!(CLAIM, self.version, number(self.claimed_until_ms), number(self.until_ms))];
-        let claim =
-            async |link: &Link| Ok(link.commit(&claim).await?.iter().any(|rows| !rows.is_empty()));
-        session.transact(Access::Idempotent, deadline, claim).await
+            [query!(CLAIM, self.version, number(self.claimed_until_ms), number(self.until_ms))];
+        let claim = async |conn: &PgConnection| {
+            Ok(conn.commit(&claim).await?.iter().any(|rows| !rows.is_empty()))
+        };
+        session.transact(AccessMode::Idempotent, deadline, claim).await
     }
 }
 
 impl Task for WriteCensus {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
-        let write = [step!(WRITE, self.version, self.record.as_str())];
-        let write = async |link: &Link| link.commit(&write).await.map(drop);
-        session.transact(Access::Idempotent, deadline, write).await
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<()> {
+        let write = [query!(WRITE, self.version, self.record.as_str())];
+        let write = async |conn: &PgConnection| conn.commit(&write).await.map(drop);
+        session.transact(AccessMode::Idempotent, deadline, write).await
     }
 }
 
@@ -258,22 +260,22 @@ impl Task for WriteCensus {
 struct ReadTables;
 
 impl Request for ReadTables {
-    type Response = Basis;
+    type Response = CensusBasis;
 }
 
 impl Read for ReadTables {
-    fn query(&self) -> Step<'_> {
-        step!(BASIS, RULES_MAX as i64)
+    fn query(&self) -> Query<'_> {
+        query!(BASIS, RULES_MAX as i64)
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Basis, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<CensusBasis, RowError> {
         let row = rows.first().ok_or("the clock returned no row")?;
         let sets = row.try_get::<_, Vec<i64>>("sets")?.into_iter();
-        let mut basis = Basis {
+        let mut basis = CensusBasis {
             now_ms: unsigned(row.try_get("unix_ms")?)?,
             seqs: optional(row, "first")?.zip(optional(row, "last")?).map(|(a, z)| a..=z),
             sets: sets.map(|it| unsigned(it).map(HandlersDigest)).collect::<Result<_, _>>()?,
-            ..Basis::default()
+            ..CensusBasis::default()
         };
         for row in rows {
             if row.try_get::<_, Option<i32>>("scope")?.is_some() {
@@ -294,8 +296,8 @@ impl Request for Measure {
 }
 
 impl Read for Measure {
-    fn query(&self) -> Step<'_> {
-        step!(MEASURE)
+    fn query(&self) -> Query<'_> {
+        query!(MEASURE)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
@@ -305,17 +307,17 @@ impl Read for Measure {
 }
 
 impl Task for ReadBasis {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Basis> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<CensusBasis> {
         let basis = ReadTables.run(session, deadline).await?;
         let (size_bytes, oldest_snapshot_ms) =
             Measure.run(session, deadline).await.unwrap_or_default();
-        Ok(Basis { size_bytes, oldest_snapshot_ms, ..basis })
+        Ok(CensusBasis { size_bytes, oldest_snapshot_ms, ..basis })
     }
 }
 
 impl Read for ListLanes {
-    fn query(&self) -> Step<'_> {
-        step!(LANES, self.after.unwrap_or(-1), LANES_MAX as i64)
+    fn query(&self) -> Query<'_> {
+        query!(LANES, self.after.unwrap_or(-1), LANES_MAX as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<Lane>, RowError> {
@@ -335,33 +337,33 @@ impl Read for ListLanes {
 }
 
 impl Read for ScanJobs {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let sql = match self.part {
-            Part::Queued => QUEUED,
-            Part::Overdue => OVERDUE,
-            Part::Parked => PARKED_JOBS,
-            Part::Distant => DISTANT,
-            Part::Later => LATER,
-            Part::Held => HELD,
-            Part::Dead => DEAD,
-            Part::Fronts => FRONTS,
+            CensusPart::Queued => QUEUED,
+            CensusPart::Overdue => OVERDUE,
+            CensusPart::Parked => PARKED_JOBS,
+            CensusPart::Distant => DISTANT,
+            CensusPart::Later => LATER,
+            CensusPart::Held => HELD,
+            CensusPart::Dead => DEAD,
+            CensusPart::Fronts => FRONTS,
         };
         let lanes = self.lanes.iter().filter_map(|lane| i32::try_from(lane.id).ok());
         let lanes: Vec<i32> = lanes.chain((!self.part.has_lanes()).then_some(0)).collect();
-        step!(sql, lanes, self.max as i64, self.by_tenant, HALT_HORIZON.as_millis() as i64)
+        query!(sql, lanes, self.max as i64, self.by_tenant, HALT_HORIZON.as_millis() as i64)
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<Tally>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<Vec<JobTally>, RowError> {
         rows.iter().filter_map(|row| tally(row).transpose()).collect()
     }
 }
 
 impl Read for SampleJobs {
-    fn query(&self) -> Step<'_> {
-        step!(SAMPLE, seqs(&self.0))
+    fn query(&self) -> Query<'_> {
+        query!(SAMPLE, seqs(&self.0))
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Sampled<Tally>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<Sampled<JobTally>, RowError> {
         let found = |row| Ok(optional(row, "first")?.zip(tally(row)?));
         let found = rows.iter().map(found).filter_map(Result::transpose);
         Ok(Sampled { tried: self.0.len(), found: found.collect::<Result<_, RowError>>()? })
@@ -369,8 +371,8 @@ impl Read for SampleJobs {
 }
 
 impl Read for SampleArrivals {
-    fn query(&self) -> Step<'_> {
-        step!(ARRIVALS, seqs(&self.0))
+    fn query(&self) -> Query<'_> {
+        query!(ARRIVALS, seqs(&self.0))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {

@@ -7,7 +7,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::{SaveStep, Saved};
 use serde::Serialize;
 
-use super::database::Database;
+use super::database::PgDatabase;
 use super::exchange::to_json;
 use super::rows::number;
 
@@ -37,17 +37,17 @@ impl Claimant {
 
     /// Reserves new stamps, and returns the JSON object `request` with `self` added as its `owner`
     /// field.
-    pub(super) fn sign(&mut self, database: &Database, request: &str) -> String {
+    pub(super) fn stamp_request(&mut self, database: &PgDatabase, request: &str) -> String {
         self.stamp = database.stamps(self.children).start() - 1;
         format!(r#"{{"owner":{},{}"#, to_json(self), &request[1..])
     }
 
     /// Marks the claims of a call whose reply was lost for release, unless the retry's `reply`
     /// reports them.
-    pub(super) fn doubt(&self, database: &Database, reply: Option<&str>) {
+    pub(super) fn mark_in_doubt(&self, database: &PgDatabase, reply: Option<&str>) {
         if !matches!(reply.map(serde_json::from_str), Some(Ok(Saved::Claimed(_)))) {
             let stamps = self.stamp + 1..=self.stamp + self.children as i64;
-            database.state().doubts.push((self.node.clone(), stamps));
+            database.state().stamps_in_doubt.push((self.node.clone(), stamps));
         }
     }
 }

@@ -9,41 +9,41 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::sync::watch;
 
-use super::history::History;
-use super::notices::Listener;
+use super::history::CommitHistory;
+use super::notices::NoticeListener;
 use super::options::PostgresOptions;
 use super::schema::MIGRATIONS;
 
 /// A database whose schema has been checked. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Database(Arc<Inner>);
+pub(super) struct PgDatabase(Arc<Inner>);
 
 struct Inner {
     options: PostgresOptions,
     /// The id of the store that was opened. A store with another id is never written to.
     id: i64,
     /// `Ok` while the jobs connection is open, or else the connection error.
-    jobs_link: watch::Sender<StoreResult<()>>,
-    state: Mutex<State>,
+    jobs_connection: watch::Sender<StoreResult<()>>,
+    state: Mutex<DatabaseState>,
 }
 
-pub(super) struct State {
-    pub(super) history: History,
+pub(super) struct DatabaseState {
+    pub(super) history: CommitHistory,
     /// Increases when the primary may have moved. Connections from an earlier era are replaced.
     pub(super) era: u64,
     /// Opaque JSON that the server returns with each claim, and that is passed back with the next
     /// claim.
-    pub(super) memory: Option<String>,
+    pub(super) claim_memo: Option<String>,
     /// The stamps of exchanges whose outcome is unknown, and which still have to be undone.
-    pub(super) doubts: Vec<(NodeId, RangeInclusive<i64>)>,
+    pub(super) stamps_in_doubt: Vec<(NodeId, RangeInclusive<i64>)>,
     /// Whether a turn or a serial chunk has advanced a serial key since the last claim.
     pub(super) has_advanced: bool,
     /// Whether the last exchange found any mesh-wide limits.
     pub(super) is_limited: bool,
     /// Set if the store serves a node.
-    pub(super) listener: Option<Listener>,
+    pub(super) listener: Option<NoticeListener>,
     /// Set if the store serves a client.
-    pub(super) client: Option<Listener>,
+    pub(super) client: Option<NoticeListener>,
     /// The stamp of the next registration. It changes only after a registration is confirmed, so
     /// that a retry does not mistake its own earlier attempt for another process's registration.
     pub(super) registration: i64,
@@ -52,25 +52,25 @@ pub(super) struct State {
     last_stamp: i64,
 }
 
-impl Database {
+impl PgDatabase {
     pub(super) fn new(options: PostgresOptions, id: i64) -> Self {
         // Random, so that two processes never use the same stamps.
         let last_stamp = fastrand::i64(0..1 << 62);
-        let state = State {
+        let state = DatabaseState {
             has_advanced: false,
             is_limited: false,
-            history: History::default(),
+            history: CommitHistory::default(),
             era: 0,
-            memory: None,
-            doubts: Vec::new(),
+            claim_memo: None,
+            stamps_in_doubt: Vec::new(),
             listener: None,
             client: None,
             registration: last_stamp,
             disk_full_at: None,
             last_stamp,
         };
-        let jobs_link = watch::Sender::new(Ok(()));
-        Self(Arc::new(Inner { options, id, jobs_link, state: Mutex::new(state) }))
+        let jobs_connection = watch::Sender::new(Ok(()));
+        Self(Arc::new(Inner { options, id, jobs_connection, state: Mutex::new(state) }))
     }
 
     pub(super) fn options(&self) -> &PostgresOptions {
@@ -81,12 +81,12 @@ impl Database {
         self.0.id
     }
 
-    pub(super) fn jobs_link(&self) -> &watch::Sender<StoreResult<()>> {
-        &self.0.jobs_link
+    pub(super) fn jobs_connection(&self) -> &watch::Sender<StoreResult<()>> {
+        &self.0.jobs_connection
     }
 
     /// Locks the state. The guard is never held across an `await`.
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, DatabaseState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -95,8 +95,8 @@ impl Database {
         self.state().history.epoch()
     }
 
-    pub(super) fn memory(&self) -> Option<String> {
-        self.state().memory.clone()
+    pub(super) fn claim_memo(&self) -> Option<String> {
+        self.state().claim_memo.clone()
     }
 
     /// Reserves `count` stamps, which are higher than all earlier ones.

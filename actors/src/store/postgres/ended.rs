@@ -2,12 +2,12 @@
 
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
-use meshwork_protocol::store::retention_rules::{EndedJob, ListEnded};
+use meshwork_protocol::store::retention_rules::{ListEnded, PruneCandidate};
 use tokio_postgres::Row;
 
 use super::reads::Read;
 use super::rows::{RowError, job_id, millis, number, unsigned, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 const ATTEMPTS: &str = "
     SELECT a.attempt, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = a.node), a.state, a.started_ms, a.ran_ms::bigint, a.at_ms, a.log
@@ -28,8 +28,8 @@ const ENDED: &str = "
     ) s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id]) ORDER BY s.finished_ms";
 
 impl Read for ReadAttempts {
-    fn query(&self) -> Step<'_> {
-        step!(ATTEMPTS, uuid(&self.job))
+    fn query(&self) -> Query<'_> {
+        query!(ATTEMPTS, uuid(&self.job))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<AttemptRecord>, RowError> {
@@ -53,8 +53,8 @@ impl Read for ReadAttempts {
 }
 
 impl Read for ListEnded {
-    fn query(&self) -> Step<'_> {
-        step!(
+    fn query(&self) -> Query<'_> {
+        query!(
             ENDED,
             i16::from(self.state.number()),
             millis(self.age),
@@ -63,11 +63,11 @@ impl Read for ListEnded {
         )
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<EndedJob>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<Vec<PruneCandidate>, RowError> {
         let job = |row: &Row| {
             let (handler, queue): (&str, &str) = (row.try_get(2)?, row.try_get(3)?);
             let (finished_ms, id) = (unsigned(row.try_get(0)?)?, job_id(row.try_get(1)?));
-            Ok(EndedJob { finished_ms, id, handler: handler.parse()?, queue: queue.parse()? })
+            Ok(PruneCandidate { finished_ms, id, handler: handler.parse()?, queue: queue.parse()? })
         };
         rows.iter().map(job).collect()
     }

@@ -14,7 +14,7 @@ use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
 
 use super::rows::{millis, number, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 use crate::store::limits::{MARKS_KEPT, MARKS_MAX};
 
 /// The phase that a job has reached under one fencing token. The numbers match `meshwork.resume`.
@@ -27,14 +27,14 @@ pub(super) enum Reached {
 
 /// The epoch that the store knows, and evidence of its last commits.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct CommitHistory {
     epoch: Option<i64>,
     /// The last lease that was registered or renewed, with its number of renewals.
     lease: Option<(Owner, i64)>,
     marks: VecDeque<(Instant, Claim, Reached)>,
 }
 
-impl History {
+impl CommitHistory {
     pub(super) fn epoch(&self) -> Option<i64> {
         self.epoch
     }
@@ -51,11 +51,11 @@ impl History {
     }
 
     /// Returns the statement that checks the evidence against the store with this id.
-    pub(super) fn resume(&self, store: i64) -> Step<'static> {
+    pub(super) fn resume(&self, store: i64) -> Query<'static> {
         let now = Instant::now();
         let marks = || self.marks.iter().filter(|(at, ..)| now - *at < MARKS_KEPT);
         let lease = self.lease.as_ref();
-        step!(
+        query!(
             "SELECT id, oldest, epoch, rewound FROM meshwork.resume($1, $2, $3, $4, $5, $6, $7, $8, $9)",
             store,
             self.epoch,

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::connect::explain;
 use super::rows::{after_ms, at_ms, job_id, millis, saturated, uuid};
 use super::schema::in_schema;
-use super::step::step;
+use super::step::query;
 
 const INSERT: &str = "
     SELECT meshwork.enqueue(
@@ -49,7 +49,7 @@ pub async fn insert(
     let expires_at = terms.expires.and_then(at_ms);
     let queue = terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
     let debounce = terms.debounce.as_ref();
-    let enqueue = step!(
+    let enqueue = query!(
         INSERT,
         spec.handler.as_str(),
         &*spec.arguments,

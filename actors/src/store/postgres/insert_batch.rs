@@ -13,7 +13,7 @@ use super::connect::explain;
 use super::insert::insert;
 use super::rows::{job_id, uuid};
 use super::schema::in_schema;
-use super::step::step;
+use super::step::query;
 use crate::jobs::batch::{Batch, Tickets};
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::request::checks::{checked_job, checked_requests};
@@ -81,7 +81,7 @@ async fn reserve_keys(
     if specs().filter(|job| job.terms.unique.is_some()).count() < 2 {
         return Ok(Vec::new());
     }
-    let reserve = step!(
+    let reserve = query!(
         "SELECT meshwork.reserve_keys($1, $2, $3, $4)",
         specs().map(|job| uuid(&job.id)).collect::<Vec<_>>(),
         specs().map(|job| job.handler.as_str()).collect::<Vec<_>>(),

@@ -1,13 +1,13 @@
 //! Reads the ancestry of a job.
 
-use meshwork_protocol::store::kin::{Kin, ReadKin};
+use meshwork_protocol::store::kin::{Ancestry, ReadAncestry};
 use tokio_postgres::Row;
 
 use super::reads::Read;
 use super::rows::{RowError, job_id, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
-const KIN: &str = "
+const ANCESTRY: &str = "
     SELECT (SELECT m.job FROM meshwork.mail m WHERE m.child = s.id LIMIT 1),
         s.tenant, CASE WHEN s.state IN ({UNFINISHED}) THEN s.serial_key END,
         array_remove(ARRAY(
@@ -18,14 +18,14 @@ const KIN: &str = "
         s.state = {CANCELLED} OR s.cancelled AND s.state IN ({CLAIMED}, {DEAD}), s.undone IS TRUE AND s.state = {CLAIMED}
     FROM meshwork.job_states s WHERE s.id = $1";
 
-impl Read for ReadKin {
-    fn query(&self) -> Step<'_> {
-        step!(KIN, uuid(&self.job))
+impl Read for ReadAncestry {
+    fn query(&self) -> Query<'_> {
+        query!(ANCESTRY, uuid(&self.job))
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Kin, RowError> {
-        let Some(row) = rows.first() else { return Ok(Kin::default()) };
-        Ok(Kin {
+    fn response(&self, rows: &[Row]) -> Result<Ancestry, RowError> {
+        let Some(row) = rows.first() else { return Ok(Ancestry::default()) };
+        Ok(Ancestry {
             parent: row.try_get::<_, Option<_>>(0)?.map(job_id),
             is_attached: row.try_get(4)?,
             is_cancelled: row.try_get(5)?,

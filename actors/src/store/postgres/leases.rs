@@ -12,20 +12,20 @@ use meshwork_protocol::id::{FencingToken, Generation, HandlerName, NodeId, Owner
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::rules::{LeaseEnd, next_generation};
 use meshwork_protocol::store::{
-    Foretell, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered, Renew,
-    Renewal, Retire, StoreError, StoreResult, queue_name,
+    DeclareLeaseEnd, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered,
+    Renew, Renewal, Retire, StoreError, StoreResult, queue_name,
 };
 use tokio::time::timeout_at;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::orphans::orphan;
 use super::reads::Read;
-use super::requests::Pending;
+use super::requests::PendingRequest;
 use super::rows::{RowError, job_id, millis, number, unsigned};
-use super::session::{Access, Session, Tries};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession, RetryState};
+use super::step::{Query, query};
 use super::task::Task;
 use super::upkeep::{settle_rest, tidy};
 
@@ -81,21 +81,22 @@ const DELETE_REPORT: &str = "
 
 /// Waits until a node's store has its connection for jobs. A node without it can neither start nor
 /// finish its jobs, so it must not hold a lease.
-async fn await_jobs_link(session: &Session, deadline: Instant) -> StoreResult<()> {
-    let mut link = session.database.jobs_link().subscribe();
-    let is_decided = |link: &StoreResult<()>| !link.as_ref().is_err_and(StoreError::is_retryable);
-    drop(timeout_at(deadline, link.wait_for(is_decided)).await);
-    link.borrow().clone()
+async fn await_jobs_connection(session: &PgSession, deadline: Instant) -> StoreResult<()> {
+    let mut conn = session.database.jobs_connection().subscribe();
+    let is_decided = |conn: &StoreResult<()>| !conn.as_ref().is_err_and(StoreError::is_retryable);
+    drop(timeout_at(deadline, conn.wait_for(is_decided)).await);
+    conn.borrow().clone()
 }
 
 impl Task for Identify {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<StoreId> {
-        let identify = async |link: &Link| {
-            let name = step!("UPDATE meshwork.store SET mesh = $1 WHERE mesh IS NULL", &*self.mesh);
-            let rows = link.commit(&[name, step!("SELECT mesh FROM meshwork.store")]).await?;
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<StoreId> {
+        let identify = async |conn: &PgConnection| {
+            let name =
+                query!("UPDATE meshwork.store SET mesh = $1 WHERE mesh IS NULL", &*self.mesh);
+            let rows = conn.commit(&[name, query!("SELECT mesh FROM meshwork.store")]).await?;
             Ok(rows.iter().flatten().next().map(|row| row.try_get::<_, String>(0)).transpose()?)
         };
-        match session.transact(Access::Idempotent, deadline, identify).await? {
+        match session.transact(AccessMode::Idempotent, deadline, identify).await? {
             Some(known) if known != self.mesh => Err(StoreError::OtherMesh(known)),
             _ => Ok(StoreId(session.database.id().unsigned_abs())),
         }
@@ -103,11 +104,11 @@ impl Task for Identify {
 }
 
 impl Task for Register {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Registered> {
-        await_jobs_link(session, deadline).await?;
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Registered> {
+        await_jobs_connection(session, deadline).await?;
         let stamp = session.database.state().registration;
-        let attempt = async |link: &Link| register(link, self, stamp).await;
-        let registered = session.transact(Access::Idempotent, deadline, attempt).await?;
+        let attempt = async |conn: &PgConnection| register(conn, self, stamp).await;
+        let registered = session.transact(AccessMode::Idempotent, deadline, attempt).await?;
         let owner = Owner { node: self.node.clone(), generation: registered.generation };
         let next = *session.database.stamps(1).start();
         {
@@ -120,16 +121,20 @@ impl Task for Register {
     }
 }
 
-async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registered, Trouble> {
+async fn register(
+    conn: &PgConnection,
+    request: &Register,
+    stamp: i64,
+) -> Result<Registered, PgError> {
     let name = request.node.as_str();
-    let [_, _, rows] = link
+    let [_, _, rows] = conn
         .run([
-            step!(LOCK_LEASE, name),
-            step!("SELECT meshwork.node($1)", name),
-            step!(PREVIOUS, name),
+            query!(LOCK_LEASE, name),
+            query!("SELECT meshwork.node($1)", name),
+            query!(PREVIOUS, name),
         ])
         .await?;
-    let row = rows.first().ok_or_else(|| link.database.failed("the node's row is missing"))?;
+    let row = rows.first().ok_or_else(|| conn.database.failed("the node's row is missing"))?;
     let (seq, previous): (i32, u64) = (row.try_get(0)?, unsigned(row.try_get(1)?)?);
     let is_own = row.try_get::<_, Option<i64>>(2)? == Some(stamp);
     let was_rewound: bool = row.try_get(3)?;
@@ -140,7 +145,7 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     }
     let generation = next_generation(previous, request.at_least)?;
     let Reaped { buffered, interrupted, dead } =
-        orphan(link, seq, LeaseEnd::of_silent(request.ended)).await?;
+        orphan(conn, seq, LeaseEnd::undeclared(request.ended)).await?;
     let digest = number(request.handlers.digest().0);
     let handlers: Vec<&str> = request.handlers.names().map(HandlerName::as_str).collect();
     let gossip = request.gossip.map(|gossip| gossip.to_string());
@@ -149,11 +154,17 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     let defaults: Vec<_> = request.handlers.defaults().map(|(_, defaults)| defaults).collect();
     let queues: Vec<&str> = defaults.iter().map(|it| queue_name(it.queue.as_ref())).collect();
     let attempts: Vec<i64> = defaults.iter().map(|it| it.max_attempts.into()).collect();
-    link.commit(&[
-        step!(NOTE_HANDLERS, digest, &*handlers),
-        step!(NOTE_QUEUES, digest, request.handlers.queues()),
-        step!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp, term_ms),
-        step!("SELECT meshwork.record_defaults($1, $2, $3, $4)", seq, &*handlers, queues, attempts),
+    conn.commit(&[
+        query!(NOTE_HANDLERS, digest, &*handlers),
+        query!(NOTE_QUEUES, digest, request.handlers.queues()),
+        query!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp, term_ms),
+        query!(
+            "SELECT meshwork.record_defaults($1, $2, $3, $4)",
+            seq,
+            &*handlers,
+            queues,
+            attempts
+        ),
     ])
     .await?;
     Ok(Registered {
@@ -165,11 +176,11 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
 }
 
 impl Task for Renew {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Renewal> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Renewal> {
         renew(session, deadline, &self.owner).await.map(|(renewal, _)| renewal)
     }
 
-    async fn serve(asked: Pending<Self>, session: &mut Session) {
+    async fn serve(asked: PendingRequest<Self>, session: &mut PgSession) {
         let renewed = renew(session, asked.deadline, &asked.request.owner).await;
         let is_untidy = matches!(renewed, Ok((_, true)));
         asked.answer(renewed.map(|(renewal, _)| renewal));
@@ -181,17 +192,18 @@ impl Task for Renew {
 
 /// Renews a lease. Returns the reply, and whether the caller should run `tidy`.
 async fn renew(
-    session: &mut Session,
+    session: &mut PgSession,
     deadline: Instant,
     owner: &Owner,
 ) -> StoreResult<(Renewal, bool)> {
-    await_jobs_link(session, deadline).await?;
-    let renew = async |link: &Link, _| {
-        let database = &link.database;
+    await_jobs_connection(session, deadline).await?;
+    let renew = async |conn: &PgConnection, _| {
+        let database = &conn.database;
         let (name, generation) = (owner.node.as_str(), number(owner.generation.0));
         let sql = "SELECT * FROM meshwork.renew($1, $2, $3, $4)";
-        let row =
-            link.call(step!(sql, database.epoch(), name, generation, database.memory())).await?;
+        let row = conn
+            .call(query!(sql, database.epoch(), name, generation, database.claim_memo()))
+            .await?;
         database.check(database.id(), row.try_get(1)?)?;
         let renewals: Option<i64> = row.try_get(0)?;
         let renewals = renewals.ok_or_else(|| StoreError::LeaseLost(owner.clone()))?;
@@ -205,21 +217,21 @@ async fn renew(
         let renewal = Renewal { cancelled, is_drain_requested: row.try_get(5)? };
         Ok((renewals, renewal, row.try_get(4)?))
     };
-    let mut tries = Tries::new(Access::Idempotent, deadline);
+    let mut tries = RetryState::new(AccessMode::Idempotent, deadline);
     let (renewals, renewal, is_untidy) = session.run(&mut tries, renew).await?;
     session.database.state().history.note_lease(owner, renewals);
     Ok((renewal, is_untidy))
 }
 
 impl Task for Reap {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Option<Reaped>> {
-        let (renewals, how) = (Some(number(self.renewals)), LeaseEnd::of_silent(self.ended));
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Option<Reaped>> {
+        let (renewals, how) = (Some(number(self.renewals)), LeaseEnd::undeclared(self.ended));
         end(session, deadline, &self.owner, renewals, how).await
     }
 }
 
 impl Task for Retire {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<usize> {
         let reaped = end(session, deadline, &self.owner, None, LeaseEnd::Stop).await?;
         Ok(reaped.map_or(0, |reaped| reaped.buffered.len() + reaped.interrupted.len()))
     }
@@ -228,46 +240,46 @@ impl Task for Retire {
 /// Ends a lease and releases its jobs. Does nothing if the lease has already ended, or if its
 /// renewal count differs from `renewals`.
 async fn end(
-    session: &mut Session,
+    session: &mut PgSession,
     deadline: Instant,
     owner: &Owner,
     renewals: Option<i64>,
     how: LeaseEnd,
 ) -> StoreResult<Option<Reaped>> {
     let (name, generation) = (owner.node.as_str(), number(owner.generation.0));
-    let end = async |link: &Link| {
-        let [_, _, rows] = link
+    let end = async |conn: &PgConnection| {
+        let [_, _, rows] = conn
             .run([
-                step!(END_EXCHANGES, name, generation, renewals),
-                step!(LOCK_LEASE, name),
-                step!(LIVE, name, generation, renewals),
+                query!(END_EXCHANGES, name, generation, renewals),
+                query!(LOCK_LEASE, name),
+                query!(LIVE, name, generation, renewals),
             ])
             .await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let seq: i32 = row.try_get(0)?;
-        let reaped = orphan(link, seq, how).await?;
-        link.commit(&[step!(END, seq, how as i16), step!(DELETE_REPORT, seq)]).await?;
+        let reaped = orphan(conn, seq, how).await?;
+        conn.commit(&[query!(END, seq, how as i16), query!(DELETE_REPORT, seq)]).await?;
         Ok(Some(reaped))
     };
-    let reaped = session.transact(Access::Idempotent, deadline, end).await?;
+    let reaped = session.transact(AccessMode::Idempotent, deadline, end).await?;
     settle_rest(session).await;
     Ok(reaped)
 }
 
-impl Task for Foretell {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
+impl Task for DeclareLeaseEnd {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<()> {
         let sql = "UPDATE meshwork.nodes SET foretold = $3 WHERE id = $1 AND generation = $2 AND NOT reaped";
         let (name, generation) = (self.owner.node.as_str(), number(self.owner.generation.0));
-        let foretell = async |link: &Link| {
-            link.commit(&[step!(sql, name, generation, self.end as i16)]).await.map(drop)
+        let declare = async |conn: &PgConnection| {
+            conn.commit(&[query!(sql, name, generation, self.end as i16)]).await.map(drop)
         };
-        session.transact(Access::Idempotent, deadline, foretell).await
+        session.transact(AccessMode::Idempotent, deadline, declare).await
     }
 }
 
 impl Read for LeaseOf {
-    fn query(&self) -> Step<'_> {
-        step!(LEASE, self.node.as_str())
+    fn query(&self) -> Query<'_> {
+        query!(LEASE, self.node.as_str())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Option<LeaseRow>, RowError> {
@@ -276,8 +288,8 @@ impl Read for LeaseOf {
 }
 
 impl Read for Leases {
-    fn query(&self) -> Step<'_> {
-        step!(LEASES)
+    fn query(&self) -> Query<'_> {
+        query!(LEASES)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<LeaseRow>, RowError> {

@@ -14,11 +14,11 @@ use futures_util::future::join_all;
 use meshwork_protocol::store::StoreError;
 use tokio_postgres::{AsyncMessage, Error, Row, Statement};
 
-use super::connect::{Connection, connect};
-use super::database::Database;
+use super::connect::{RawConnection, connect};
+use super::database::PgDatabase;
 use super::rows::RowError;
 use super::schema::in_schema;
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 /// Uses READ COMMITTED, because a statement that follows a lock must see all commits made before
 /// the lock was granted.
@@ -32,7 +32,7 @@ const CACHED_PLANS: &str = "SET LOCAL plan_cache_mode = force_generic_plan";
 
 /// The error of one attempt at a request.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum PgError {
     /// The server reported an error, or the connection broke.
     Postgres(Error),
     /// No connection could be made.
@@ -45,28 +45,28 @@ pub(super) enum Trouble {
     Answer(StoreError),
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for PgError {
     fn from(error: Error) -> Self {
         Self::Postgres(error)
     }
 }
 
-impl From<StoreError> for Trouble {
+impl From<StoreError> for PgError {
     fn from(error: StoreError) -> Self {
         Self::Answer(error)
     }
 }
 
-impl From<RowError> for Trouble {
+impl From<RowError> for PgError {
     fn from(error: RowError) -> Self {
         Self::Answer(StoreError::Failed(format!("a row cannot be read: {error}")))
     }
 }
 
 /// A connection to the store that was opened.
-pub(super) struct Link {
-    pub(super) connection: Connection,
-    pub(super) database: Database,
+pub(super) struct PgConnection {
+    pub(super) raw: RawConnection,
+    pub(super) database: PgDatabase,
     pub(super) era: u64,
     /// Whether the store's history has been checked on this connection.
     pub(super) is_resumed: bool,
@@ -83,14 +83,14 @@ pub(super) struct Link {
     prepared: RefCell<HashMap<&'static str, Statement>>,
 }
 
-impl Link {
+impl PgConnection {
     /// Connects, and checks that the server has the right store.
-    pub(super) async fn open(database: &Database) -> Result<Self, Trouble> {
+    pub(super) async fn open(database: &PgDatabase) -> Result<Self, PgError> {
         let era = database.state().era;
         let connection =
-            connect(database.options()).await.map_err(|it| Trouble::Unreachable(it.reason))?;
-        let mut link = Self {
-            connection,
+            connect(database.options()).await.map_err(|it| PgError::Unreachable(it.reason))?;
+        let mut conn = Self {
+            raw: connection,
             database: database.clone(),
             era,
             is_resumed: false,
@@ -101,26 +101,26 @@ impl Link {
             begin: Cell::new(None),
             prepared: RefCell::default(),
         };
-        let facts = step!(
+        let facts = query!(
             "SELECT id, oldest, current_setting('transaction_isolation') <> 'read committed',
                  current_setting('client_min_messages') = 'error'
              FROM meshwork.store"
         );
-        let row = link.first_row(link.send(&[facts], false).await?.pop().unwrap_or_default())?;
+        let row = conn.first_row(conn.send(&[facts], false).await?.pop().unwrap_or_default())?;
         database.check(row.try_get(0)?, row.try_get(1)?)?;
-        link.needs_begin = row.try_get(2)?;
+        conn.needs_begin = row.try_get(2)?;
         if row.try_get(3)? {
-            link.ask_for_warnings().await?;
+            conn.enable_warnings().await?;
         }
-        Ok(link)
+        Ok(conn)
     }
 
     /// Enables warnings, the server's only indication that a commit has not reached the synchronous
     /// standbys. That warning is sent after the transaction ends, so the setting must apply to the
     /// session.
-    async fn ask_for_warnings(&self) -> Result<(), Error> {
-        if !self.connection.is_pooled {
-            return self.connection.client.batch_execute("SET client_min_messages = warning").await;
+    async fn enable_warnings(&self) -> Result<(), Error> {
+        if !self.raw.is_pooled {
+            return self.raw.client.batch_execute("SET client_min_messages = warning").await;
         }
         tracing::warn!(
             database = %self.database.options(),
@@ -132,7 +132,7 @@ impl Link {
     }
 
     /// Adopts the server's epoch, and warns if commits have been lost.
-    pub(super) async fn resume(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn resume(&mut self) -> Result<(), PgError> {
         let resume = self.database.state().history.resume(self.database.id());
         let row = self.call(resume).await?;
         self.has_sent_commit.set(false);
@@ -140,7 +140,7 @@ impl Link {
         let (epoch, rewound) = (row.try_get(2)?, row.try_get(3)?);
         let mut state = self.database.state();
         if state.history.epoch().is_some_and(|known| known < epoch) {
-            state.memory = None;
+            state.claim_memo = None;
             state.era += 1;
             self.era = state.era;
         }
@@ -158,34 +158,34 @@ impl Link {
     }
 
     /// Calls a function as a transaction of its own, and returns its row.
-    pub(super) async fn call(&self, call: Step<'_>) -> Result<Row, Trouble> {
+    pub(super) async fn call(&self, call: Query<'_>) -> Result<Row, PgError> {
         self.first_row(self.call_for_rows(call).await?)
     }
 
     /// Calls a function as a transaction of its own, and returns all its rows.
-    pub(super) async fn call_for_rows(&self, call: Step<'_>) -> Result<Vec<Row>, Trouble> {
-        if self.connection.is_pooled || self.needs_begin {
+    pub(super) async fn call_for_rows(&self, call: Query<'_>) -> Result<Vec<Row>, PgError> {
+        if self.raw.is_pooled || self.needs_begin {
             self.begin.set(self.needs_begin.then(|| BEGIN.to_owned()));
             self.has_sent_commit.set(true);
             return Ok(self.send(&[call], self.needs_begin).await?.pop().unwrap_or_default());
         }
         let (statement, (values, _)) = (self.prepare(&call).await?, call.split());
         self.has_sent_commit.set(true);
-        Ok(self.connection.client.query(&statement, &values).await?)
+        Ok(self.raw.client.query(&statement, &values).await?)
     }
 
     /// Prepares a statement once. Parsing a call with many parameters is a large part of its cost.
-    async fn prepare(&self, step: &Step<'_>) -> Result<Statement, Error> {
-        if let Some(statement) = self.prepared.borrow().get(step.sql) {
+    async fn prepare(&self, query: &Query<'_>) -> Result<Statement, Error> {
+        if let Some(statement) = self.prepared.borrow().get(query.sql) {
             return Ok(statement.clone());
         }
-        let sql = in_schema(step.sql, self.database.options().schema());
-        let statement = self.connection.client.prepare_typed(&sql, &step.split().1).await?;
-        self.prepared.borrow_mut().insert(step.sql, statement.clone());
+        let sql = in_schema(query.sql, self.database.options().schema());
+        let statement = self.raw.client.prepare_typed(&sql, &query.split().1).await?;
+        self.prepared.borrow_mut().insert(query.sql, statement.clone());
         Ok(statement)
     }
 
-    fn first_row(&self, rows: Vec<Row>) -> Result<Row, Trouble> {
+    fn first_row(&self, rows: Vec<Row>) -> Result<Row, PgError> {
         let row = rows.into_iter().next();
         Ok(row.ok_or_else(|| self.database.failed("the table `store` is empty"))?)
     }
@@ -193,9 +193,9 @@ impl Link {
     /// Runs a query in one round trip. The server cancels it after `limit`.
     pub(super) async fn read(
         &self,
-        query: &Step<'_>,
+        query: &Query<'_>,
         limit: Duration,
-    ) -> Result<Vec<Row>, Trouble> {
+    ) -> Result<Vec<Row>, PgError> {
         let limit = limit.as_millis().max(1);
         let begin = format!("{BEGIN} READ ONLY; {BY_INDEX}; SET LOCAL statement_timeout = {limit}");
         self.begin.set(Some(begin));
@@ -222,20 +222,20 @@ impl Link {
     /// Runs statements of the current transaction in one round trip.
     pub(super) async fn run<const N: usize>(
         &self,
-        steps: [Step<'_>; N],
-    ) -> Result<[Vec<Row>; N], Trouble> {
-        let mut rows = self.send(&steps, false).await?.into_iter();
-        Ok(steps.map(|_| rows.next().unwrap_or_default()))
+        queries: [Query<'_>; N],
+    ) -> Result<[Vec<Row>; N], PgError> {
+        let mut rows = self.send(&queries, false).await?.into_iter();
+        Ok(queries.map(|_| rows.next().unwrap_or_default()))
     }
 
     /// Runs the last statements of the current transaction and commits, in one round trip.
-    pub(super) async fn commit(&self, steps: &[Step<'_>]) -> Result<Vec<Vec<Row>>, Trouble> {
+    pub(super) async fn commit(&self, queries: &[Query<'_>]) -> Result<Vec<Vec<Row>>, PgError> {
         self.has_sent_commit.set(true);
-        self.send(steps, true).await
+        self.send(queries, true).await
     }
 
-    async fn send(&self, steps: &[Step<'_>], commits: bool) -> Result<Vec<Vec<Row>>, Trouble> {
-        let (client, schema) = (&self.connection.client, self.database.options().schema());
+    async fn send(&self, steps: &[Query<'_>], commits: bool) -> Result<Vec<Vec<Row>>, PgError> {
+        let (client, schema) = (&self.raw.client, self.database.options().schema());
         let command = |sql: String| {
             async move { client.batch_execute(&sql).await.map(|()| None) }.boxed_local()
         };
@@ -243,9 +243,12 @@ impl Link {
         if begin.is_some() || commits {
             self.is_in_transaction.set(!commits);
         }
-        let queries = steps.iter().map(|step| {
+        let queries = steps.iter().map(|query| {
             async move {
-                client.query_typed(&in_schema(step.sql, schema), &step.parameters()).await.map(Some)
+                client
+                    .query_typed(&in_schema(query.sql, schema), &query.parameters())
+                    .await
+                    .map(Some)
             }
             .boxed_local()
         });
@@ -275,7 +278,7 @@ impl Link {
     /// them.
     pub(super) fn drain(&mut self) -> bool {
         let mut is_replicated = true;
-        while let Ok(message) = self.connection.messages.try_recv() {
+        while let Ok(message) = self.raw.messages.try_recv() {
             is_replicated &= self.receive(&message);
         }
         is_replicated

@@ -11,8 +11,8 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::reads::{Read, progress, state};
-use super::rows::{RowError, Whole, job_id, saturated, unsigned, uuid};
-use super::step::{Step, step};
+use super::rows::{EncodedJob, RowError, job_id, saturated, unsigned, uuid};
+use super::step::{Query, query};
 
 /// The columns that [`summary`] reads. The query must alias the job as `j`, its state as `s`, its
 /// owner as `o` and the clock as `c`.
@@ -81,8 +81,8 @@ pub(super) fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
 }
 
 impl Read for ReadJob {
-    fn query(&self) -> Step<'_> {
-        step!(RECORD, uuid(&self.job))
+    fn query(&self) -> Query<'_> {
+        query!(RECORD, uuid(&self.job))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Option<JobRecord>, RowError> {
@@ -91,7 +91,7 @@ impl Read for ReadJob {
         let charge = |at: usize| Ok::<_, RowError>(u32::try_from(row.try_get::<_, i32>(at)?)?);
         Ok(Some(JobRecord {
             summary: summary(row, 1)?,
-            spec: Whole::new(row.try_get(0)?)?.job(None)?.spec,
+            spec: EncodedJob::new(row.try_get(0)?)?.job(None)?.spec,
             replaced_by: row.try_get::<_, Option<_>>("replaced_by")?.map(job_id),
             affinity: NodeId::new(row.try_get::<_, &str>(rest)?)?,
             charges: Charges { crashes: charge(rest + 1)?, lapses: charge(rest + 2)? },
@@ -103,8 +103,8 @@ impl Read for ReadJob {
 }
 
 impl Read for ReadOptions {
-    fn query(&self) -> Step<'_> {
-        step!(
+    fn query(&self) -> Query<'_> {
+        query!(
             OPTIONS,
             self.jobs.iter().map(uuid).collect::<Vec<_>>(),
             saturated(self.after_max as u64)
@@ -117,7 +117,7 @@ impl Read for ReadOptions {
             let after = others.into_iter().map(job_id).zip(kinds);
             let after = after.map(|(job, must_succeed)| Prerequisite { job, must_succeed });
             let read = |record| {
-                let options = EnqueueOptions::from(&*Whole::new(record)?.job(None)?.spec);
+                let options = EnqueueOptions::from(&*EncodedJob::new(record)?.job(None)?.spec);
                 Ok::<_, RowError>(options.with_after(after.collect()))
             };
             let job = row.try_get::<_, Option<_>>(0)?.map(read);

@@ -1,12 +1,12 @@
 //! Reads the mailbox of a job.
 
-use meshwork_protocol::store::mailbox::{MailRecord, PeekSignals, ReadMailbox, Source};
-use meshwork_protocol::store::resume::{Events, ReadEvents};
+use meshwork_protocol::store::mailbox::{MailRecord, MailSource, PeekSignals, ReadMailbox};
+use meshwork_protocol::store::resume::{FlowEventTimes, ReadEvents};
 use tokio_postgres::Row;
 
 use super::reads::Read;
 use super::rows::{RowError, unsigned, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 const MAILBOX: &str = "
     SELECT m.source, m.id, m.at_ms, m.is_pending, m.is_pending AND m.source LIKE 'signal %' AND EXISTS (
@@ -25,8 +25,8 @@ const UNREAD: &str = "
     ) ORDER BY m.seq DESC LIMIT {CHECKED_SIGNALS_MAX}";
 
 impl Read for PeekSignals {
-    fn query(&self) -> Step<'_> {
-        step!(UNREAD, uuid(&self.job), self.source.0.as_str())
+    fn query(&self) -> Query<'_> {
+        query!(UNREAD, uuid(&self.job), self.source.0.as_str())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<String>, RowError> {
@@ -35,13 +35,13 @@ impl Read for PeekSignals {
 }
 
 impl Read for ReadMailbox {
-    fn query(&self) -> Step<'_> {
-        step!(MAILBOX, uuid(&self.job))
+    fn query(&self) -> Query<'_> {
+        query!(MAILBOX, uuid(&self.job))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<MailRecord>, RowError> {
         let record = |row: &Row| {
-            let (source, at_ms) = (Source(row.try_get(0)?), unsigned(row.try_get(2)?)?);
+            let (source, at_ms) = (MailSource(row.try_get(0)?), unsigned(row.try_get(2)?)?);
             let (pending, undelivered) = (row.try_get(3)?, row.try_get(4)?);
             Ok(MailRecord { source, id: row.try_get(1)?, at_ms, pending, undelivered })
         };
@@ -50,21 +50,21 @@ impl Read for ReadMailbox {
 }
 
 impl Read for ReadEvents {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let sources: Vec<&str> = self.sources.iter().map(|it| it.0.as_str()).collect();
         let steps: Vec<&str> = self.steps.iter().map(|it| &**it).collect();
-        step!("SELECT * FROM meshwork.read_events($1, $2, $3)", uuid(&self.job), sources, steps)
+        query!("SELECT * FROM meshwork.read_events($1, $2, $3)", uuid(&self.job), sources, steps)
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Events, RowError> {
-        let mut events = Events::default();
+    fn response(&self, rows: &[Row]) -> Result<FlowEventTimes, RowError> {
+        let mut events = FlowEventTimes::default();
         for row in rows {
             let (is_deadline, name): (bool, &str) = (row.try_get(0)?, row.try_get(1)?);
             let at_ms = unsigned(row.try_get(2)?)?;
             if is_deadline {
                 events.deadlines.push((name.into(), at_ms));
             } else {
-                events.arrivals.push((Source(name.into()), at_ms));
+                events.arrivals.push((MailSource(name.into()), at_ms));
             }
         }
         Ok(events)

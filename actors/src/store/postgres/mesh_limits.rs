@@ -10,11 +10,11 @@ use meshwork_protocol::store::mesh_limits::{
 use tokio_postgres::Row;
 
 use super::admin::{LOCK_LEASES, NUDGE};
-use super::link::Link;
+use super::link::PgConnection;
 use super::reads::Read;
 use super::rows::{RowError, millis, unsigned};
-use super::session::{Access, Session};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession};
+use super::step::{Query, query};
 use super::task::Task;
 
 const SET: &str = "
@@ -66,11 +66,11 @@ const LIST: &str = r#"
     ) ranked WHERE nth <= $1 ORDER BY scope, pattern, nth"#;
 
 impl Task for SetLimit {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {
         let (scope, pattern) = (self.target.scope as i16, &*self.target.pattern);
         let change = || match self.limit {
-            None => step!(REMOVE, scope, pattern, self.is_default),
-            Some(limit) => step!(
+            None => query!(REMOVE, scope, pattern, self.is_default),
+            Some(limit) => query!(
                 SET,
                 scope,
                 pattern,
@@ -81,23 +81,23 @@ impl Task for SetLimit {
                 limit.burst.map(i64::from),
             ),
         };
-        let set = async |link: &Link| {
-            let [changed] = link.run([change()]).await?;
+        let set = async |conn: &PgConnection| {
+            let [changed] = conn.run([change()]).await?;
             // Lock the leases only if the rule changed. Every node sets its defaults at startup,
             // and that should not block the other nodes.
             if !changed.is_empty() {
-                link.commit(&[step!(LOCK_LEASES), step!(APPLY, scope, pattern), step!(NUDGE)])
+                conn.commit(&[query!(LOCK_LEASES), query!(APPLY, scope, pattern), query!(NUDGE)])
                     .await?;
             }
             Ok(!changed.is_empty())
         };
-        session.transact(Access::Idempotent, deadline, set).await
+        session.transact(AccessMode::Idempotent, deadline, set).await
     }
 }
 
 impl Read for ListLimits {
-    fn query(&self) -> Step<'_> {
-        step!(LIST, LISTED_NAMES_MAX as i64, self.waiting_max.map(i64::from))
+    fn query(&self) -> Query<'_> {
+        query!(LIST, LISTED_NAMES_MAX as i64, self.waiting_max.map(i64::from))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<LimitStatus>, RowError> {

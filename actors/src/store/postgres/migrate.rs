@@ -8,14 +8,14 @@ use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Error, Row};
 
-use super::connect::{Connection, Failure, connect, explain};
+use super::connect::{ConnectFailure, RawConnection, connect, explain};
 use super::options::PostgresOptions;
 use super::repair::{Damage, REPAIR, has_lagging_sequences};
 use super::schema::{MIGRATIONS, Migration, in_schema};
-use super::stage::{Index, Stage, begin, lift_timeouts};
+use super::stage::{ConcurrentIndex, MigrationPhase, begin, lift_timeouts};
 use crate::store::limits::{
-    BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_REPORT_EVERY, MIGRATION_TRIES_MAX, RECONNECT_PAUSE,
-    RECONNECT_PAUSE_MAX,
+    BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_REPORT_EVERY, MIGRATION_TRIES_MAX, RECONNECT_BACKOFF,
+    RECONNECT_BACKOFF_MAX,
 };
 
 /// Why a database cannot be used as a store.
@@ -109,14 +109,14 @@ pub(super) async fn prepare(
 
 /// The row of `meshwork.store`. All values are zero if there is none.
 #[derive(Clone, Copy, Default)]
-struct Found {
+struct SchemaInfo {
     id: i64,
     version: usize,
     oldest: usize,
     damage: Option<Damage>,
 }
 
-impl Found {
+impl SchemaInfo {
     fn number(self) -> i32 {
         i32::try_from(self.version).unwrap_or(i32::MAX)
     }
@@ -136,7 +136,7 @@ impl<'a> Migrator<'a> {
         options: &'a PostgresOptions,
         migrations: &'a [Migration],
         wait: Duration,
-    ) -> Result<(Self, Found), ConnectError> {
+    ) -> Result<(Self, SchemaInfo), ConnectError> {
         let (began, mut reported) = (Instant::now(), String::new());
         loop {
             let reason = match Self::connect_once(options, migrations).await {
@@ -157,27 +157,29 @@ impl<'a> Migrator<'a> {
                 );
                 reported = reason;
             }
-            sleep(left.min(RECONNECT_PAUSE_MAX)).await;
+            sleep(left.min(RECONNECT_BACKOFF_MAX)).await;
         }
     }
 
     async fn connect_once(
         options: &'a PostgresOptions,
         migrations: &'a [Migration],
-    ) -> Result<(Self, Found), Failure> {
+    ) -> Result<(Self, SchemaInfo), ConnectFailure> {
         let connected = async {
-            let Connection { client, messages, is_pooled, .. } = connect_patiently(options).await?;
+            let RawConnection { client, messages, is_pooled, .. } =
+                connect_without_timeouts(options).await?;
             let migrator = Self { options, migrations, client, messages, is_pooled };
             let found = migrator.read().await?;
             Ok((migrator, found))
         };
         let limit = options.busy_wait.max(BUSY_WAIT);
         let connected = timeout(limit, connected).await;
-        connected
-            .unwrap_or_else(|_| Err(Failure::transient(format!("no response within {limit:?}"))))
+        connected.unwrap_or_else(|_| {
+            Err(ConnectFailure::transient(format!("no response within {limit:?}")))
+        })
     }
 
-    async fn repair(&self, found: Found) -> Result<Found, ConnectError> {
+    async fn repair(&self, found: SchemaInfo) -> Result<SchemaInfo, ConnectError> {
         let Some(damage) = found.damage else { return Ok(found) };
         let refused = |e: Error| {
             failed(self.options, format!("{damage}, and the repair failed: {}", explain(&e)))
@@ -196,7 +198,7 @@ impl<'a> Migrator<'a> {
         self.read().await.map_err(refused)
     }
 
-    async fn upgrade(&mut self, mut found: Found) -> Result<Found, ConnectError> {
+    async fn upgrade(&mut self, mut found: SchemaInfo) -> Result<SchemaInfo, ConnectError> {
         let options = self.options;
         let refused = |e: Error| failed(options, explain(&e));
         if found.version == 0 {
@@ -208,13 +210,13 @@ impl<'a> Migrator<'a> {
         if matches!(self.migrations.get(found.version), Some(Migration::Indexed { .. }))
             || self.migrations.iter().skip(found.version).any(is_index)
         {
-            let connection = connect_patiently(options).await;
+            let connection = connect_without_timeouts(options).await;
             builder = Some(connection.map_err(|it| failed(options, it.reason))?.client);
         }
         while found.version < known {
-            match self.apply_stage(builder.as_ref()).await {
+            match self.apply_phase(builder.as_ref()).await {
                 Ok(true) => {}
-                Ok(false) => sleep(RECONNECT_PAUSE).await,
+                Ok(false) => sleep(RECONNECT_BACKOFF).await,
                 Err(e)
                     if matches!(
                         e.code(),
@@ -244,7 +246,7 @@ impl<'a> Migrator<'a> {
 
     /// Applies the next migration phase, using the connection `builder` for statements that run
     /// outside the transaction. Returns `false` if another process is migrating.
-    async fn apply_stage(&mut self, builder: Option<&Client>) -> Result<bool, Error> {
+    async fn apply_phase(&mut self, builder: Option<&Client>) -> Result<bool, Error> {
         self.client.batch_execute(&begin()).await?;
         // Do not wait for the lock. Waiting holds a snapshot, which would block the lock holder's
         // index build.
@@ -255,19 +257,19 @@ impl<'a> Migrator<'a> {
             self.client.batch_execute("ROLLBACK").await?;
             return Ok(is_alone);
         }
-        let (stage, schema) = (Stage::at(self.migrations, version), self.options.schema());
+        let (phase, schema) = (MigrationPhase::at(self.migrations, version), self.options.schema());
         if let Some(builder) = builder {
-            for index in &stage.indexes {
+            for index in &phase.indexes {
                 self.build(index, builder).await?;
             }
         }
-        self.client.batch_execute(&in_schema(&stage.script, schema)).await?;
+        self.client.batch_execute(&in_schema(&phase.script, schema)).await?;
         self.client.batch_execute("COMMIT").await?;
-        tracing::info!(database = %self.options, version = stage.to, "applied a schema migration");
+        tracing::info!(database = %self.options, version = phase.to, "applied a schema migration");
         Ok(true)
     }
 
-    async fn build(&mut self, index: &Index, builder: &Client) -> Result<(), Error> {
+    async fn build(&mut self, index: &ConcurrentIndex, builder: &Client) -> Result<(), Error> {
         // An earlier try may have built the index, and then timed out waiting for a table.
         if self.row(&format!("SELECT {}", index.is_built())).await?.try_get::<_, bool>(0)? {
             return Ok(());
@@ -287,7 +289,7 @@ impl<'a> Migrator<'a> {
         Ok(())
     }
 
-    async fn report_blockers(&mut self, index: &Index) -> Result<(), Error> {
+    async fn report_blockers(&mut self, index: &ConcurrentIndex) -> Result<(), Error> {
         while self.messages.try_recv().is_ok() {}
         let report = in_schema(&index.report_blockers(), self.options.schema());
         self.client.batch_execute(&report).await?;
@@ -306,24 +308,24 @@ impl<'a> Migrator<'a> {
         );
     }
 
-    async fn read(&self) -> Result<Found, Error> {
+    async fn read(&self) -> Result<SchemaInfo, Error> {
         // `to_regclass` could answer from a cache that misses another process's commit.
         let exists = "
             SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'meshwork' AND tablename = 'store')";
         if !self.row(exists).await?.try_get::<_, bool>(0)? {
-            return Ok(Found::default());
+            return Ok(SchemaInfo::default());
         }
         // Version 1 has no column `oldest`.
         let store = "
             SELECT id, version, coalesce((to_json(s) ->> 'oldest')::integer, version) FROM meshwork.store s";
         let schema = self.options.schema();
         let Some(row) = self.client.query_typed(&in_schema(store, schema), &[]).await?.pop() else {
-            return Ok(Found { damage: Some(Damage::NoRows), ..Found::default() });
+            return Ok(SchemaInfo { damage: Some(Damage::NoRows), ..SchemaInfo::default() });
         };
         let damage =
             has_lagging_sequences(&self.client, schema).await?.then_some(Damage::Sequences);
         let number = |at| row.try_get::<_, i32>(at).map(|n| usize::try_from(n).unwrap_or_default());
-        Ok(Found { id: row.try_get(0)?, version: number(1)?, oldest: number(2)?, damage })
+        Ok(SchemaInfo { id: row.try_get(0)?, version: number(1)?, oldest: number(2)?, damage })
     }
 
     /// Refuses to create a store in a database that cannot hold all text. `SQL_ASCII` holds any bytes.
@@ -348,7 +350,9 @@ impl<'a> Migrator<'a> {
 }
 
 /// Connects, and lifts the role's timeouts unless the session belongs to a pooler.
-async fn connect_patiently(options: &PostgresOptions) -> Result<Connection, Failure> {
+async fn connect_without_timeouts(
+    options: &PostgresOptions,
+) -> Result<RawConnection, ConnectFailure> {
     let connection = connect(options).await?;
     if !connection.is_pooled {
         connection.client.batch_execute(&lift_timeouts(false)).await?;

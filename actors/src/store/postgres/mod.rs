@@ -84,7 +84,7 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
-use meshwork_protocol::store::kin::ReadKin;
+use meshwork_protocol::store::kin::ReadAncestry;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
@@ -102,34 +102,36 @@ use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::stuck::FindStuck;
-use meshwork_protocol::store::trace::{FindBusySteps, FindCompensated, ReadStepTimes, ReadTies};
-use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
+use meshwork_protocol::store::trace::{
+    FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
+};
+use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_protocol::store::{
-    Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
-    HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
+    Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
+    Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
     NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
-    Renew, Replay, Request, Retake, Retire, SetPaused, Shrink, Start, StoreResult, Transfer,
+    Renew, Request, Retake, Retire, RetryJobs, SetPaused, Shrink, Start, StoreResult, Transfer,
     Unserved, Unstart, WasQueueUsed,
 };
 use tokio::sync::oneshot;
 
-use self::database::Database;
-use self::exchange::Change;
+use self::database::PgDatabase;
+use self::exchange::ExchangeRequest;
 pub use self::insert::insert;
 pub use self::insert_batch::insert_batch;
 pub use self::migrate::{ConnectError, Migrated, migrate, migrate_to};
-use self::notices::Listener;
+use self::notices::NoticeListener;
 pub use self::options::{
     PASSWORD_VARIABLE, PostgresOptions, SCHEMA_DEFAULT, UrlError, check_schema,
     is_connection_string,
 };
-use self::requests::Pending;
+use self::requests::PendingRequest;
 pub use self::schema::{MIGRATIONS, Migration};
-pub use self::server::{Activity, ServerFacts, Snapshot};
-use self::session::{Role, Session};
+pub use self::server::{ServerActivity, ServerFacts, Snapshot};
+use self::session::{ConnectionRole, PgSession};
 pub use self::stage::migration_sql;
 pub use self::transactions::{CommitError, JobTransaction, Transactions, step_parameter};
-use self::worker::{RequestQueues, Work, Worker};
+use self::worker::{ConnectionWorker, RequestQueues, WorkItem};
 use super::limits::{MAILBOX_MAX, TASK_UNITS};
 use super::messages::{Call, Close};
 use super::notices::Notices;
@@ -137,7 +139,7 @@ use crate::runtime::fair::FairContext;
 
 /// The store in a PostgreSQL database.
 pub struct PostgresStore {
-    database: Database,
+    database: PgDatabase,
     queues: RequestQueues,
 }
 
@@ -161,7 +163,7 @@ impl PostgresStore {
         wait: Duration,
     ) -> Result<Self, ConnectError> {
         let id = migrate::prepare(&options, wait).await?;
-        Ok(Self { database: Database::new(options, id), queues: RequestQueues::default() })
+        Ok(Self { database: PgDatabase::new(options, id), queues: RequestQueues::default() })
     }
 
     /// Attaches the store to `node`, and returns the stream of notices about jobs that are enqueued
@@ -170,7 +172,7 @@ impl PostgresStore {
     /// The store of a node keeps two connections open, and renews the lease only while it has both.
     pub fn notices(&self, node: &NodeId) -> Notices {
         let (sender, notices) = Notices::new();
-        self.database.state().listener = Some(Listener::new(node.clone(), sender));
+        self.database.state().listener = Some(NoticeListener::new(node.clone(), sender));
         notices
     }
 
@@ -178,7 +180,7 @@ impl PostgresStore {
     /// watches.
     pub fn client_notices(&self, name: &NodeId) -> Notices {
         let (sender, notices) = Notices::new();
-        self.database.state().client = Some(Listener::new(name.clone(), sender));
+        self.database.state().client = Some(NoticeListener::new(name.clone(), sender));
         notices
     }
 }
@@ -197,14 +199,15 @@ impl Actor for PostgresStore {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         for role in RequestQueues::ROLES {
-            let session = Session::new(self.database.clone(), role);
-            let worker =
-                actix_rt::spawn(Worker { session, queues: self.queues.clone(), role }.serve());
+            let session = PgSession::new(self.database.clone(), role);
+            let worker = actix_rt::spawn(
+                ConnectionWorker { session, queues: self.queues.clone(), role }.serve(),
+            );
             let me = ctx.address();
             actix_rt::spawn(async move {
                 // A store without one of its workers would leave requests unanswered.
                 if worker.await.is_err() {
-                    me.do_send(Closed);
+                    me.do_send(ConnectionsClosed);
                 }
             });
         }
@@ -218,17 +221,17 @@ impl Actor for PostgresStore {
 }
 
 /// A request that can add itself to the appropriate request queue.
-trait Operation: Request + Sized {
-    fn enter(queues: &RequestQueues, asked: Pending<Self>);
+trait PgOperation: Request + Sized {
+    fn enter(queues: &RequestQueues, asked: PendingRequest<Self>);
 }
 
 macro_rules! changes {
     ($($request:ident: $units:expr,)*) => {
-        $(impl Operation for $request {
-            fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+        $(impl PgOperation for $request {
+            fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
                 let units: fn(&Self) -> usize = $units;
                 let units = units(&asked.request);
-                queues.of(Role::Jobs).push(Precedence::Write, units, Work::Change(Change::$request(asked)));
+                queues.of(ConnectionRole::Jobs).push(Precedence::Write, units, WorkItem::Change(ExchangeRequest::$request(asked)));
             }
         })*
     };
@@ -244,18 +247,26 @@ changes! {
     Readopt: |m| m.claims.len(),
 }
 
-impl Operation for ClaimAndReport {
-    fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+impl PgOperation for ClaimAndReport {
+    fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
         let units = asked.request.0.max.min(CLAIM_MAX);
-        queues.of(Role::Jobs).push(Precedence::Write, units, Work::Change(Change::ClaimDue(asked)));
+        queues.of(ConnectionRole::Jobs).push(
+            Precedence::Write,
+            units,
+            WorkItem::Change(ExchangeRequest::ClaimDue(asked)),
+        );
     }
 }
 
 /// Runs as a [`ClaimAndReport`], and discards the report.
-impl Operation for ClaimDue {
-    fn enter(queues: &RequestQueues, Pending { request, deadline, caller }: Pending<Self>) {
+impl PgOperation for ClaimDue {
+    fn enter(
+        queues: &RequestQueues,
+        PendingRequest { request, deadline, caller }: PendingRequest<Self>,
+    ) {
         let (sender, claimed) = oneshot::channel();
-        let asked = Pending { request: ClaimAndReport(request), deadline, caller: Some(sender) };
+        let asked =
+            PendingRequest { request: ClaimAndReport(request), deadline, caller: Some(sender) };
         ClaimAndReport::enter(queues, asked);
         actix_rt::spawn(async move {
             if let (Ok(answer), Some(caller)) = (claimed.await, caller) {
@@ -267,13 +278,19 @@ impl Operation for ClaimDue {
 
 /// Both requests are queued without yielding in between, so they share an exchange unless it is
 /// full.
-impl Operation for FinishAndClaim {
-    fn enter(queues: &RequestQueues, Pending { request, deadline, caller }: Pending<Self>) {
+impl PgOperation for FinishAndClaim {
+    fn enter(
+        queues: &RequestQueues,
+        PendingRequest { request, deadline, caller }: PendingRequest<Self>,
+    ) {
         let ((of_finish, finished), (of_claim, claimed)) = (oneshot::channel(), oneshot::channel());
-        Finish::enter(queues, Pending { request: request.0, deadline, caller: Some(of_finish) });
+        Finish::enter(
+            queues,
+            PendingRequest { request: request.0, deadline, caller: Some(of_finish) },
+        );
         ClaimAndReport::enter(
             queues,
-            Pending { request: request.1, deadline, caller: Some(of_claim) },
+            PendingRequest { request: request.1, deadline, caller: Some(of_claim) },
         );
         actix_rt::spawn(async move {
             if let (Ok(finished), Ok(claimed), Some(caller)) =
@@ -285,22 +302,22 @@ impl Operation for FinishAndClaim {
     }
 }
 
-impl Operation for Insert {
-    fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+impl PgOperation for Insert {
+    fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
         queues.insert(asked);
     }
 }
 
-impl Operation for PostSignal {
-    fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+impl PgOperation for PostSignal {
+    fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
         signals::send_signal(queues, asked);
     }
 }
 
 macro_rules! posted {
     ($($request:ident),*) => {
-        $(impl Operation for $request {
-            fn enter(queues: &RequestQueues, asked: Pending<Self>) {
+        $(impl PgOperation for $request {
+            fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
                 queues.post(asked.into());
             }
         })*
@@ -308,13 +325,13 @@ macro_rules! posted {
 }
 
 // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
-posted!(ReadSteps, ReadFlow, ResumeFlow, SaveStep, Continue, ReadTurn, CommitTurn);
+posted!(ReadSteps, ReadFlow, ResumeFlow, SaveStep, Continue, ReadSerialChunk, CommitSerialChunk);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
-        $($(impl Operation for $request {
-            fn enter(queues: &RequestQueues, asked: Pending<Self>) {
-                queues.of(Role::$role).push(Precedence::$precedence, TASK_UNITS, Work::Task(Box::new(asked)));
+        $($(impl PgOperation for $request {
+            fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
+                queues.of(ConnectionRole::$role).push(Precedence::$precedence, TASK_UNITS, WorkItem::Task(Box::new(asked)));
             }
         })*)*
     };
@@ -325,10 +342,10 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
-    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals, ReadEvents;
+    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadAncestry, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
-    Bulk, Write: ReadStepTimes, ReadTies, FindBusySteps, FindCompensated;
+    Bulk, Write: ReadStepTimes, ReadChildEntries, FindBusySteps, FindCompensated;
     // These requests must be ordered after the job changes that the node sent earlier.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // On this connection, a report neither delays a renewal nor keeps the bulk connection open.
@@ -343,36 +360,36 @@ tasks! {
     // Like steps, an attempt's output is read on the connection that started the attempt.
     Jobs, Write: AppendOutput, ReadOutput;
     Leases, Write: ReadOutputEnds, ReadRevisions;
-    Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
+    Leases, Write: Identify, Register, LeaseOf, Leases, Reap, DeclareLeaseEnd;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
-    Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune, ReadBursts;
-    Bulk, Write: ReadOptions, ReadWaits, CheckReplay, CancelledDependants, Shrink, ListLimits;
+    Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, RetryJobs, Prune, ReadBursts;
+    Bulk, Write: ReadOptions, ReadWaits, CheckRetry, CancelledDependants, Shrink, ListLimits;
 }
 
-impl<O: Operation> Handler<Call<O>> for PostgresStore {
-    type Result = Entering<O>;
+impl<O: PgOperation> Handler<Call<O>> for PostgresStore {
+    type Result = DeferredResponse<O>;
 
     fn handle(&mut self, Call(request): Call<O>, _: &mut Self::Context) -> Self::Result {
         let deadline = Instant::now() + self.database.options().busy_wait;
-        Entering { request, deadline, queues: self.queues.clone() }
+        DeferredResponse { request, deadline, queues: self.queues.clone() }
     }
 }
 
 /// A request that is answered once it has been committed.
-pub struct Entering<O> {
+pub struct DeferredResponse<O> {
     request: O,
     deadline: Instant,
     queues: RequestQueues,
 }
 
-impl<O: Operation> MessageResponse<PostgresStore, Call<O>> for Entering<O> {
+impl<O: PgOperation> MessageResponse<PostgresStore, Call<O>> for DeferredResponse<O> {
     fn handle(
         self,
         _: &mut FairContext<PostgresStore>,
         caller: Option<OneshotSender<StoreResult<O::Response>>>,
     ) {
         let Self { request, deadline, queues } = self;
-        O::enter(&queues, Pending { request, deadline, caller });
+        O::enter(&queues, PendingRequest { request, deadline, caller });
     }
 }
 
@@ -388,7 +405,7 @@ impl Handler<Close> for PostgresStore {
         let me = ctx.address();
         Box::pin(async move {
             join_all(closed).await;
-            me.do_send(Closed);
+            me.do_send(ConnectionsClosed);
         })
     }
 }
@@ -396,12 +413,12 @@ impl Handler<Close> for PostgresStore {
 /// Stops the actor, because its connections are closed or a worker has panicked.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Closed;
+struct ConnectionsClosed;
 
-impl Handler<Closed> for PostgresStore {
+impl Handler<ConnectionsClosed> for PostgresStore {
     type Result = ();
 
-    fn handle(&mut self, _: Closed, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: ConnectionsClosed, ctx: &mut Self::Context) {
         ctx.stop();
     }
 }

@@ -11,11 +11,11 @@ use meshwork_protocol::store::{
 };
 use tokio_postgres::Row;
 
-use super::link::Link;
+use super::link::PgConnection;
 use super::reads::Read;
 use super::rows::{RowError, millis, number, unsigned};
-use super::session::{Access, Session};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession};
+use super::step::{Query, query};
 use super::task::Task;
 use crate::store::limits::DISK_FULL_FOR;
 
@@ -55,40 +55,40 @@ const FORGET: &str = "
     SELECT 1 FROM forgotten";
 
 impl Task for ForgetNodes {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
-        let forget = async |link: &Link| {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<usize> {
+        let forget = async |conn: &PgConnection| {
             let rows =
-                link.commit(&[step!(ALLOW_SCANS), step!(FORGET, millis(DEPARTED_KEPT))]).await?;
+                conn.commit(&[query!(ALLOW_SCANS), query!(FORGET, millis(DEPARTED_KEPT))]).await?;
             Ok(rows.last().map_or(0, Vec::len))
         };
-        session.transact(Access::Idempotent, deadline, forget).await
+        session.transact(AccessMode::Idempotent, deadline, forget).await
     }
 }
 
 impl Task for WriteReport {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<()> {
         let (name, generation) = (self.owner.node.as_str(), number(self.owner.generation.0));
-        let write = async |link: &Link| {
-            link.commit(&[step!(WRITE, name, generation, self.report.as_str())]).await.map(drop)
+        let write = async |conn: &PgConnection| {
+            conn.commit(&[query!(WRITE, name, generation, self.report.as_str())]).await.map(drop)
         };
-        session.transact(Access::Idempotent, deadline, write).await
+        session.transact(AccessMode::Idempotent, deadline, write).await
     }
 }
 
 impl Task for RequestDrain {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
-        let mark = async |link: &Link| {
-            let marked = link.commit(&[step!(MARK, self.node.as_str())]).await?;
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {
+        let mark = async |conn: &PgConnection| {
+            let marked = conn.commit(&[query!(MARK, self.node.as_str())]).await?;
             Ok(marked.iter().any(|rows| !rows.is_empty()))
         };
         // A repeat could mark the lease of a node that has been restarted since.
-        session.transact(Access::Once, deadline, mark).await
+        session.transact(AccessMode::Once, deadline, mark).await
     }
 }
 
 impl Read for ReadClock {
-    fn query(&self) -> Step<'_> {
-        step!("SELECT meshwork.unix_ms()")
+    fn query(&self) -> Query<'_> {
+        query!("SELECT meshwork.unix_ms()")
     }
 
     fn response(&self, rows: &[Row]) -> Result<u64, RowError> {
@@ -97,8 +97,8 @@ impl Read for ReadClock {
 }
 
 impl Read for ListNodes {
-    fn query(&self) -> Step<'_> {
-        step!(LIST)
+    fn query(&self) -> Query<'_> {
+        query!(LIST)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<NodeStatus>, RowError> {
@@ -107,8 +107,8 @@ impl Read for ListNodes {
 }
 
 impl Read for ListCrashed {
-    fn query(&self) -> Step<'_> {
-        step!(CRASHED, LeaseEnd::Stop as i16, number(CRASH_LISTED_MS))
+    fn query(&self) -> Query<'_> {
+        query!(CRASHED, LeaseEnd::Stop as i16, number(CRASH_LISTED_MS))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<NodeId>, RowError> {
@@ -124,14 +124,14 @@ fn status(row: &Row) -> Result<NodeStatus, RowError> {
         slots: u32::try_from(row.try_get::<_, i64>(2)?)?,
         renewed_ms: unsigned(row.try_get(3)?)?,
         is_drain_requested: row.try_get(4)?,
-        foretold: LeaseEnd::from_number(u8::try_from(row.try_get::<_, i16>(5)?)?),
+        declared_end: LeaseEnd::from_number(u8::try_from(row.try_get::<_, i16>(5)?)?),
         report: reported_ms.zip(row.try_get(7)?),
     };
     Ok(read.status(unsigned(row.try_get(8)?)?))
 }
 
 impl Task for CheckWrites {
-    async fn run(&self, session: &mut Session, _: Instant) -> StoreResult<()> {
+    async fn run(&self, session: &mut PgSession, _: Instant) -> StoreResult<()> {
         let full_at = session.database.state().disk_full_at;
         match full_at.filter(|at| at.elapsed() < DISK_FULL_FOR) {
             Some(_) => Err(session.database.failed("the server's disk is full; free some space")),

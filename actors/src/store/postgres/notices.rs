@@ -9,20 +9,20 @@ use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
-use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::mailbox::MailSource;
 use tokio::sync::mpsc;
 
 /// The affinity of jobs that belong to no node, and the receiver of hints for all nodes.
 pub(super) const NOBODY: &str = "sql";
 
 /// The node or client that a store serves.
-pub(super) struct Listener {
+pub(super) struct NoticeListener {
     node: NodeId,
     notices: mpsc::Sender<Notice>,
     announced_at: Option<Instant>,
 }
 
-impl Listener {
+impl NoticeListener {
     pub(super) fn new(node: NodeId, notices: mpsc::Sender<Notice>) -> Self {
         Self { node, notices, announced_at: None }
     }
@@ -51,7 +51,7 @@ impl Listener {
 /// Parses `JOB SOURCE`.
 pub(super) fn mail(text: &str) -> Option<Notice> {
     let (job, source) = text.split_once(' ')?;
-    Some(Notice::Mail { job: job.parse().ok()?, source: Source(source.into()).digest() })
+    Some(Notice::Mail { job: job.parse().ok()?, source: MailSource(source.into()).digest() })
 }
 
 /// Parses a notification, which has one of these forms:
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notification_nudges_the_named_node_or_all_and_announcements_reach_everyone() {
+    fn nudge_reaches_its_target_and_announcement_reaches_all_nodes() {
         let [me, other] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let nudge = Nudge { priority: 7, due_in: Duration::from_millis(250) };
         assert_eq!(notice("a 7 250", &me), Some(Notice::Nudge(nudge)));

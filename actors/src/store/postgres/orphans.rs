@@ -1,14 +1,14 @@
 //! Releases the jobs of a generation that has ended, as [`CrashRule`] decides.
 
-use meshwork_protocol::limits::LAPSE_PAUSE;
+use meshwork_protocol::limits::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::store::Reaped;
 use meshwork_protocol::store::limits::ATTEMPT_ERRORS_MAX;
 use meshwork_protocol::store::rules::{Charges, CrashRule, HeldJob, LeaseEnd, Orphaned};
 use uuid::Uuid;
 
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::rows::{job_id, millis, uuid};
-use super::step::step;
+use super::step::query;
 use super::transactions::transaction_lock;
 use super::upkeep::leave_unsettled;
 
@@ -54,13 +54,17 @@ const FORGET_ERRORS: &str = "
     )";
 
 /// Requeues or ends all jobs of a node whose lease is locked.
-pub(super) async fn orphan(link: &Link, node: i32, end: LeaseEnd) -> Result<Reaped, Trouble> {
+pub(super) async fn orphan(
+    conn: &PgConnection,
+    node: i32,
+    end: LeaseEnd,
+) -> Result<Reaped, PgError> {
     let ended = "SELECT slots, foretold FROM meshwork.nodes WHERE seq = $1";
-    let [of_node, rows] = link.run([step!(ended, node), step!(HELD, node)]).await?;
-    let (slots, foretold): (i64, i16) = of_node
+    let [of_node, rows] = conn.run([query!(ended, node), query!(HELD, node)]).await?;
+    let (slots, declared_end): (i64, i16) = of_node
         .first()
-        .map_or(Ok((0, 0)), |row| Ok::<_, Trouble>((row.try_get(0)?, row.try_get(1)?)))?;
-    let foretold = u8::try_from(foretold).ok().and_then(LeaseEnd::from_number);
+        .map_or(Ok((0, 0)), |row| Ok::<_, PgError>((row.try_get(0)?, row.try_get(1)?)))?;
+    let declared_end = u8::try_from(declared_end).ok().and_then(LeaseEnd::from_number);
     let (mut ids, mut held, mut followed, mut locks) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for row in &rows {
@@ -93,9 +97,9 @@ pub(super) async fn orphan(link: &Link, node: i32, end: LeaseEnd) -> Result<Reap
     if ids.is_empty() {
         return Ok(reaped);
     }
-    let rule: CrashRule = link.database.options().crash_rule;
+    let rule: CrashRule = conn.database.options().crash_rule;
     let slots = u32::try_from(slots).unwrap_or(u32::MAX);
-    let orphans = rule.orphan(foretold.unwrap_or(end), slots, &held);
+    let orphans = rule.orphan(declared_end.unwrap_or(end), slots, &held);
     for (id, orphaned) in ids.iter().zip(&orphans) {
         reaped.add(*id, orphaned);
     }
@@ -105,14 +109,14 @@ pub(super) async fn orphan(link: &Link, node: i32, end: LeaseEnd) -> Result<Reap
         .filter_map(|(id, orphan)| Some((uuid(id), orphan.error.as_deref()?)));
     let (failed, errors): (Vec<_>, Vec<&str>) = failed.unzip();
     if !failed.is_empty() {
-        link.run([
-            step!(NOTE_ORPHANS, failed.clone(), errors),
-            step!(FORGET_ERRORS, failed, ATTEMPT_ERRORS_MAX as i64),
+        conn.run([
+            query!(NOTE_ORPHANS, failed.clone(), errors),
+            query!(FORGET_ERRORS, failed, ATTEMPT_ERRORS_MAX as i64),
         ])
         .await?;
     }
     let of = |read: fn(&Orphaned) -> i32| orphans.iter().map(read).collect::<Vec<i32>>();
-    link.run([step!(
+    conn.run([query!(
         REQUEUE,
         ids.iter().map(uuid).collect::<Vec<_>>(),
         orphans.iter().map(|orphan| i16::from(orphan.state.number())).collect::<Vec<_>>(),
@@ -125,15 +129,15 @@ pub(super) async fn orphan(link: &Link, node: i32, end: LeaseEnd) -> Result<Reap
             .iter()
             .map(|orphan| orphan.cause().map_or(0, |cause| cause as i16))
             .collect::<Vec<_>>(),
-        millis(LAPSE_PAUSE),
+        millis(LEASE_EXPIRY_DELAY),
         orphans.iter().map(|orphan| orphan.is_suspect).collect::<Vec<_>>(),
     )])
     .await?;
     if !followed.is_empty() {
-        link.run([leave_unsettled(followed)]).await?;
+        conn.run([leave_unsettled(followed)]).await?;
     }
     if !locks.is_empty() {
-        link.run([step!(END_TRANSACTIONS, locks)]).await?;
+        conn.run([query!(END_TRANSACTIONS, locks)]).await?;
     }
     Ok(reaped)
 }

@@ -4,15 +4,15 @@ use actix_rt::time::Instant;
 use meshwork_protocol::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::output::{
-    AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
+    AppendOutput, Appended, OutputChunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
 };
 use tokio_postgres::Row;
 
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::reads::{Read, server_limit};
 use super::rows::{RowError, millis, number, unsigned, uuid};
-use super::session::{Access, Session, Tries};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession, RetryState};
+use super::step::{Query, query};
 use super::task::Task;
 
 const APPEND: &str = "SELECT meshwork.append_output($1, $2, $3, $4, $5, $6, $7)";
@@ -34,16 +34,16 @@ const ENDS: &str = "
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) ORDER BY u.nth";
 
 impl Task for AppendOutput {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<Appended>> {
-        let send = async |link: &Link, _: bool| append(link, self).await;
-        session.run(&mut Tries::new(Access::Idempotent, deadline), send).await
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<Appended>> {
+        let send = async |conn: &PgConnection, _: bool| append(conn, self).await;
+        session.run(&mut RetryState::new(AccessMode::Idempotent, deadline), send).await
     }
 }
 
 async fn append(
-    link: &Link,
+    conn: &PgConnection,
     AppendOutput { chunks }: &AppendOutput,
-) -> Result<Vec<Appended>, Trouble> {
+) -> Result<Vec<Appended>, PgError> {
     let (ids, tokens): (Vec<_>, Vec<_>) =
         chunks.iter().map(|(it, _)| (uuid(&it.job), number(it.token.0))).unzip();
     let (offsets, sizes): (Vec<_>, Vec<_>) =
@@ -51,8 +51,8 @@ async fn append(
     let (outlines, bodies): (Vec<bool>, Vec<&str>) =
         chunks.iter().map(|(_, it)| (it.is_outline, &*it.body)).unzip();
     let call =
-        step!(APPEND, ids, tokens, offsets, sizes, outlines, bodies, number(OUTPUT_BYTES_MAX));
-    let answers: Vec<Option<bool>> = link.call(call).await?.try_get(0)?;
+        query!(APPEND, ids, tokens, offsets, sizes, outlines, bodies, number(OUTPUT_BYTES_MAX));
+    let answers: Vec<Option<bool>> = conn.call(call).await?.try_get(0)?;
     let answers = answers.into_iter().map(|is_stored| match is_stored {
         Some(true) => Appended::Stored,
         Some(false) => Appended::NotOwner,
@@ -61,8 +61,8 @@ async fn append(
     Ok(answers.collect())
 }
 
-fn chunk(row: &Row) -> Result<Chunk, RowError> {
-    Ok(Chunk {
+fn chunk(row: &Row) -> Result<OutputChunk, RowError> {
+    Ok(OutputChunk {
         next: unsigned(row.try_get(0)?)?,
         bytes: unsigned(row.try_get(1)?)?,
         is_outline: row.try_get(2)?,
@@ -71,20 +71,20 @@ fn chunk(row: &Row) -> Result<Chunk, RowError> {
 }
 
 impl Read for ReadOutput {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let job = uuid(&self.job);
-        let Some((from, only_outline)) = self.wanted.range() else { return step!(LAST, job) };
-        step!(PAGE, job, number(from), only_outline, PAGE_CHUNKS_MAX as i64, number(PAGE_BYTES))
+        let Some((from, only_outline)) = self.wanted.range() else { return query!(LAST, job) };
+        query!(PAGE, job, number(from), only_outline, PAGE_CHUNKS_MAX as i64, number(PAGE_BYTES))
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<Chunk>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<Vec<OutputChunk>, RowError> {
         rows.iter().map(chunk).collect()
     }
 }
 
 impl Read for ReadOutputEnds {
-    fn query(&self) -> Step<'_> {
-        step!(ENDS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
+    fn query(&self) -> Query<'_> {
+        query!(ENDS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<Option<u64>>, RowError> {
@@ -93,13 +93,13 @@ impl Read for ReadOutputEnds {
 }
 
 impl Task for ReadRevisions {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Revisions> {
-        let read = async |link: &Link, _: bool| -> Result<Revisions, Trouble> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Revisions> {
+        let read = async |conn: &PgConnection, _: bool| -> Result<Revisions, PgError> {
             let ids: Vec<_> = self.jobs.iter().map(uuid).collect();
             let lock_ms = millis(server_limit(deadline)).max(1);
-            let row = link.call(step!(REVISIONS, ids, self.since, lock_ms)).await?;
+            let row = conn.call(query!(REVISIONS, ids, self.since, lock_ms)).await?;
             Ok(Revisions { writes: row.try_get(0)?, jobs: row.try_get(1)? })
         };
-        session.run(&mut Tries::new(Access::Read, deadline), read).await
+        session.run(&mut RetryState::new(AccessMode::Read, deadline), read).await
     }
 }

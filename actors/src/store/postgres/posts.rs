@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::convert::identity;
 use std::time::Duration;
 
-use meshwork_protocol::store::mailbox::{PostSignal, Source, Tie};
+use meshwork_protocol::store::mailbox::{ChildKind, MailSource, PostSignal};
 use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, StoredFlow};
-use meshwork_protocol::store::turns::{CommitTurn, ReadTurn, State, StateKey};
+use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk, State, StateKey};
 use meshwork_protocol::store::{
     ReadSteps, Request, SaveStep, StepRecord, StepValue, StoreError, StoreResult,
 };
@@ -16,14 +16,14 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::children::Claimant;
-use super::database::Database;
+use super::database::PgDatabase;
 use super::exchange::{AddedJobs, to_json};
-use super::link::Link;
-use super::requests::Pending;
-use super::rows::{Whole, millis, number, saturated, uuid};
-use super::session::{Access, Session, Tries};
+use super::link::PgConnection;
+use super::requests::PendingRequest;
+use super::rows::{EncodedJob, millis, number, saturated, uuid};
+use super::session::{AccessMode, PgSession, RetryState};
 use super::solo::Solo;
-use super::step::step;
+use super::step::query;
 
 pub(super) const POST: &str = "SELECT meshwork.post($1, $2, $3)";
 const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";
@@ -61,7 +61,7 @@ struct StepRow<'a> {
     version: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     forgets: Vec<&'a str>,
-    tie: Option<Tie>,
+    tie: Option<ChildKind>,
     #[serde(flatten)]
     jobs: Option<AddedJobs<'a>>,
 }
@@ -76,7 +76,7 @@ impl Post {
     /// Creates a request. `convert` turns the decoded JSON reply into the response.
     fn new<R: Request, T: DeserializeOwned + 'static>(
         json: String,
-        asked: Pending<R>,
+        asked: PendingRequest<R>,
         convert: fn(T) -> R::Response,
     ) -> Self {
         let read = move |json: String| read_reply(&json).map(convert);
@@ -90,9 +90,9 @@ impl Post {
         }
     }
 
-    fn request(&mut self, database: &Database) -> Cow<'_, str> {
+    fn request(&mut self, database: &PgDatabase) -> Cow<'_, str> {
         match &mut self.claimant {
-            Some(claimant) => claimant.sign(database, &self.json).into(),
+            Some(claimant) => claimant.stamp_request(database, &self.json).into(),
             None => self.json.as_str().into(),
         }
     }
@@ -103,14 +103,14 @@ impl Post {
     }
 }
 
-impl From<Pending<SaveStep>> for Post {
-    fn from(asked: Pending<SaveStep>) -> Self {
+impl From<PendingRequest<SaveStep>> for Post {
+    fn from(asked: PendingRequest<SaveStep>) -> Self {
         let SaveStep {
             claim,
             name,
             value,
             jobs,
-            tie,
+            child_kind: tie,
             renews_attempts,
             version,
             forgets,
@@ -118,7 +118,7 @@ impl From<Pending<SaveStep>> for Post {
             owner: _,
         } = &asked.request;
         let (awaits, room) = match value {
-            StepValue::Wait { sources, room, .. } => (Some(Source::join(sources)), Some(*room)),
+            StepValue::Wait { sources, room, .. } => (Some(MailSource::join(sources)), Some(*room)),
             _ => (None, None),
         };
         let tie = (!jobs.is_empty()).then_some(*tie);
@@ -136,7 +136,7 @@ impl From<Pending<SaveStep>> for Post {
             version: *version,
             forgets: forgets.iter().map(|name| &**name).collect(),
             tie,
-            jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
+            jobs: tie.map(|tie| AddedJobs::new(jobs, tie != ChildKind::Undo)),
         };
         let is_ordinary = !renews_attempts
             && forgets.is_empty()
@@ -151,10 +151,10 @@ impl From<Pending<SaveStep>> for Post {
 }
 
 /// An element of the result of `meshwork.read_steps`.
-type StoredStep = (String, u32, u64, Option<String>, Option<i64>, Option<String>);
+type StepTuple = (String, u32, u64, Option<String>, Option<i64>, Option<String>);
 
-fn records(steps: Vec<StoredStep>) -> Vec<StepRecord> {
-    let record = |(name, attempt, at_ms, result, left_ms, awaits): StoredStep| {
+fn records(steps: Vec<StepTuple>) -> Vec<StepRecord> {
+    let record = |(name, attempt, at_ms, result, left_ms, awaits): StepTuple| {
         let left_ms = left_ms.map(|ms| u64::try_from(ms).unwrap_or(0));
         StepRecord::new(name.into(), attempt, at_ms, result.map(Into::into), left_ms)
             .awaiting(awaits.as_deref())
@@ -162,15 +162,15 @@ fn records(steps: Vec<StoredStep>) -> Vec<StepRecord> {
     steps.into_iter().map(record).collect()
 }
 
-impl From<Pending<ReadSteps>> for Post {
-    fn from(asked: Pending<ReadSteps>) -> Self {
+impl From<PendingRequest<ReadSteps>> for Post {
+    fn from(asked: PendingRequest<ReadSteps>) -> Self {
         let json = serde_json::json!({ "job": asked.request.job, "name": asked.request.only });
         Self { response_units: STEPS_UNITS, ..Self::new(json.to_string(), asked, records) }
     }
 }
 
 /// The result of `meshwork.read_flow`.
-type FlowRow = (u32, u32, u32, bool, bool, Vec<StoredStep>, bool, u64, Vec<String>, bool);
+type FlowRow = (u32, u32, u32, bool, bool, Vec<StepTuple>, bool, u64, Vec<String>, bool);
 
 fn changes(row: Option<FlowRow>) -> FlowChanges {
     let Some(row) = row else { return FlowChanges::default() };
@@ -182,23 +182,23 @@ fn changes(row: Option<FlowRow>) -> FlowChanges {
     FlowChanges { flow, is_partial, now_ms, quiet: quiet.into_iter().map(Into::into).collect() }
 }
 
-impl From<Pending<ReadFlow>> for Post {
-    fn from(asked: Pending<ReadFlow>) -> Self {
+impl From<PendingRequest<ReadFlow>> for Post {
+    fn from(asked: PendingRequest<ReadFlow>) -> Self {
         let json = serde_json::json!({ "flow": asked.request.job }).to_string();
         Self { response_units: STEPS_UNITS, ..Self::new(json, asked, |row| changes(row).flow) }
     }
 }
 
-impl From<Pending<ResumeFlow>> for Post {
-    fn from(asked: Pending<ResumeFlow>) -> Self {
+impl From<PendingRequest<ResumeFlow>> for Post {
+    fn from(asked: PendingRequest<ResumeFlow>) -> Self {
         let (run, since) = asked.request.known.map(|(run, token)| (run, number(token.0))).unzip();
         let json = serde_json::json!({ "flow": asked.request.job, "run": run, "since": since });
         Self { response_units: STEPS_UNITS, ..Self::new(json.to_string(), asked, changes) }
     }
 }
 
-impl From<Pending<Continue>> for Post {
-    fn from(asked: Pending<Continue>) -> Self {
+impl From<PendingRequest<Continue>> for Post {
+    fn from(asked: PendingRequest<Continue>) -> Self {
         let Continue { claim, run, arguments } = &asked.request;
         let json = serde_json::json!({
             "flow": claim.job, "token": number(claim.token.0), "run": run, "payload": &**arguments
@@ -207,21 +207,21 @@ impl From<Pending<Continue>> for Post {
     }
 }
 
-impl From<Pending<PostSignal>> for Post {
-    fn from(asked: Pending<PostSignal>) -> Self {
+impl From<PendingRequest<PostSignal>> for Post {
+    fn from(asked: PendingRequest<PostSignal>) -> Self {
         let solo = Some(Box::new(Solo::Signal(asked.request.clone())));
         Self { solo, ..Self::new(to_json(&asked.request), asked, identity) }
     }
 }
 
-impl From<Pending<ReadTurn>> for Post {
-    fn from(asked: Pending<ReadTurn>) -> Self {
+impl From<PendingRequest<ReadSerialChunk>> for Post {
+    fn from(asked: PendingRequest<ReadSerialChunk>) -> Self {
         Self::new(to_json(&asked.request), asked, |(state, jobs): (Option<State>, Vec<String>)| {
             // A row that cannot be read is set aside when it is claimed.
             let job = |hex: &String| {
                 let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
                 let record: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
-                Some(Whole::new(&record).ok()?.job(None).ok()?.spec)
+                Some(EncodedJob::new(&record).ok()?.job(None).ok()?.spec)
             };
             (state.unwrap_or_default(), jobs.iter().map_while(job).collect())
         })
@@ -229,7 +229,7 @@ impl From<Pending<ReadTurn>> for Post {
 }
 
 #[derive(Serialize)]
-struct TurnRow<'a> {
+struct SerialChunkRow<'a> {
     token: Option<i64>,
     finished: Vec<Uuid>,
     results: Vec<&'a str>,
@@ -240,14 +240,14 @@ struct TurnRow<'a> {
     record: Option<&'a str>,
 }
 
-impl From<Pending<CommitTurn>> for Post {
-    fn from(asked: Pending<CommitTurn>) -> Self {
-        let CommitTurn { leader, followers, change } = &asked.request;
+impl From<PendingRequest<CommitSerialChunk>> for Post {
+    fn from(asked: PendingRequest<CommitSerialChunk>) -> Self {
+        let CommitSerialChunk { leader, followers, change } = &asked.request;
         let first = leader.iter().map(|(claim, result)| (uuid(&claim.job), &**result));
         let (finished, results) =
             first.chain(followers.iter().map(|(job, result)| (uuid(job), &**result))).unzip();
         let changed = change.as_ref().filter(|(_, known, new)| *known != new.version);
-        let row = TurnRow {
+        let row = SerialChunkRow {
             token: leader.as_ref().map(|(claim, _)| number(claim.token.0)),
             finished,
             results,
@@ -261,7 +261,7 @@ impl From<Pending<CommitTurn>> for Post {
 }
 
 /// Executes and answers `posts` in their order.
-pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wait: Duration) {
+pub(super) async fn send_posts(session: &mut PgSession, posts: Vec<Post>, lock_wait: Duration) {
     let mut batches = vec![posts];
     let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
     while let Some(mut batch) = batches.pop() {
@@ -270,23 +270,23 @@ pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wai
         let requests = format!("[{}]", requests.join(","));
         let Some(first) = batch.first() else { continue };
         let sql = if batch.iter().all(|post| post.call == first.call) { first.call } else { POST };
-        let call = async |link: &Link, is_repeat: bool| {
+        let call = async |conn: &PgConnection, is_repeat: bool| {
             if let Some(solo) = first.solo.as_ref().filter(|_| batch.len() == 1 && !is_repeat)
-                && let Some(call) = solo.call(&link.database, lock_ms, first.claimant.as_ref())
-                && let Some(reply) = link.call(call).await?.try_get::<_, Option<String>>(0)?
+                && let Some(call) = solo.call(&conn.database, lock_ms, first.claimant.as_ref())
+                && let Some(reply) = conn.call(call).await?.try_get::<_, Option<String>>(0)?
             {
                 return Ok(vec![Some(reply)]);
             }
-            let epoch = link.database.epoch();
-            let call = step!(sql, epoch, lock_ms, &*requests);
-            Ok(link.call(call).await?.try_get::<_, Vec<Option<String>>>(0)?)
+            let epoch = conn.database.epoch();
+            let call = query!(sql, epoch, lock_ms, &*requests);
+            Ok(conn.call(call).await?.try_get::<_, Vec<Option<String>>>(0)?)
         };
-        let mut tries = Tries::new(Access::Idempotent, session.deadline());
+        let mut tries = RetryState::new(AccessMode::Idempotent, session.deadline());
         let replies = session.run(&mut tries, call).await;
         for (nth, post) in batch.iter().enumerate() {
             if let Some(claimant) = post.claimant.as_ref().filter(|_| tries.is_in_doubt) {
                 let reply = replies.as_ref().ok().and_then(|all| all.get(nth)?.as_deref());
-                claimant.doubt(&session.database, reply);
+                claimant.mark_in_doubt(&session.database, reply);
             }
         }
         match replies {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix_rt::time::Instant;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{FencingToken, HandlerName, QueueName, Tenant};
-use meshwork_protocol::job::{Cause, Claim, JobState};
+use meshwork_protocol::job::{Claim, FinalCause, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::rules::{failure, outcome};
@@ -16,10 +16,10 @@ use meshwork_protocol::store::{
 };
 use tokio_postgres::Row;
 
-use super::link::Link;
+use super::link::PgConnection;
 use super::rows::{RowError, job_id, millis, number, unsigned, uuid};
-use super::session::{Access, Session, Tries};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession, RetryState};
+use super::step::{Query, query};
 use super::task::Task;
 
 const CLAIMS_OF: &str = "
@@ -87,22 +87,26 @@ const WAS_QUEUE_USED: &str = "
 
 /// A request that is one query. It also works on a standby.
 pub(super) trait Read: Request {
-    fn query(&self) -> Step<'_>;
+    fn query(&self) -> Query<'_>;
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError>;
 }
 
 impl<R: Read> Task for R {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<R::Response> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<R::Response> {
         let rows = read(session, deadline, &self.query()).await?;
         let unreadable = |error| format!("a row cannot be read: {error}");
         self.response(&rows).map_err(|error| session.database.failed(unreadable(error)))
     }
 }
 
-async fn read(session: &mut Session, deadline: Instant, query: &Step<'_>) -> StoreResult<Vec<Row>> {
-    let read = async |link: &Link, _| link.read(query, server_limit(deadline)).await;
-    session.run(&mut Tries::new(Access::Read, deadline), read).await
+async fn read(
+    session: &mut PgSession,
+    deadline: Instant,
+    query: &Query<'_>,
+) -> StoreResult<Vec<Row>> {
+    let read = async |conn: &PgConnection, _| conn.read(query, server_limit(deadline)).await;
+    session.run(&mut RetryState::new(AccessMode::Read, deadline), read).await
 }
 
 /// Returns the server-side timeout for `deadline`. The server times out before the client does, so
@@ -112,16 +116,16 @@ pub(super) fn server_limit(deadline: Instant) -> Duration {
 }
 
 impl Task for NextDue {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Upcoming> {
-        let upcoming = async |link: &Link, _| {
-            let (epoch, memory) = (link.database.epoch(), link.database.memory());
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Upcoming> {
+        let upcoming = async |conn: &PgConnection, _| {
+            let (epoch, memory) = (conn.database.epoch(), conn.database.claim_memo());
             let sql = if self.is_thorough {
                 "SELECT CASE WHEN EXISTS (SELECT FROM meshwork.unsettled) THEN 0 ELSE due_in_ms END, highest, tenants
                  FROM meshwork.upcoming($1, $2, $3)"
             } else {
                 "SELECT * FROM meshwork.upcoming($1, $2, $3)"
             };
-            let row = link.call(step!(sql, epoch, self.node.as_str(), memory)).await?;
+            let row = conn.call(query!(sql, epoch, self.node.as_str(), memory)).await?;
             let due_in_ms: Option<i64> = row.try_get(0)?;
             let due_in = due_in_ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
             let names: Vec<&str> = row.try_get(2)?;
@@ -129,13 +133,13 @@ impl Task for NextDue {
             Ok(Upcoming { due_in, highest: row.try_get(1)?, tenants })
         };
         // The function checks the epoch, as writes do.
-        session.run(&mut Tries::new(Access::Idempotent, deadline), upcoming).await
+        session.run(&mut RetryState::new(AccessMode::Idempotent, deadline), upcoming).await
     }
 }
 
 impl Read for WasQueueUsed {
-    fn query(&self) -> Step<'_> {
-        step!(WAS_QUEUE_USED, self.queue.as_str())
+    fn query(&self) -> Query<'_> {
+        query!(WAS_QUEUE_USED, self.queue.as_str())
     }
 
     fn response(&self, rows: &[Row]) -> Result<bool, RowError> {
@@ -144,8 +148,8 @@ impl Read for WasQueueUsed {
 }
 
 impl Read for ListQueues {
-    fn query(&self) -> Step<'_> {
-        step!(QUEUES)
+    fn query(&self) -> Query<'_> {
+        query!(QUEUES)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<QueueStatus>, RowError> {
@@ -161,8 +165,8 @@ impl Read for ListQueues {
 }
 
 impl Read for ClaimsOf {
-    fn query(&self) -> Step<'_> {
-        step!(CLAIMS_OF, self.owner.node.as_str(), number(self.owner.generation.0))
+    fn query(&self) -> Query<'_> {
+        query!(CLAIMS_OF, self.owner.node.as_str(), number(self.owner.generation.0))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Holdings, RowError> {
@@ -178,12 +182,12 @@ impl Read for ClaimsOf {
 /// Uses a SQL function for its cached plan: callers wait for this read, and planning it costs more
 /// than running it.
 impl Task for Lookup {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobRow>> {
-        let look_up = async |link: &Link, _: bool| {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobRow>> {
+        let look_up = async |conn: &PgConnection, _: bool| {
             let ids: Vec<_> = self.jobs.iter().map(uuid).collect();
-            link.call_for_rows(step!(LOOKUP, ids, millis(server_limit(deadline)).max(1))).await
+            conn.call_for_rows(query!(LOOKUP, ids, millis(server_limit(deadline)).max(1))).await
         };
-        let rows = session.run(&mut Tries::new(Access::Read, deadline), look_up).await?;
+        let rows = session.run(&mut RetryState::new(AccessMode::Read, deadline), look_up).await?;
         let jobs: Result<Vec<JobRow>, RowError> = rows.iter().map(job).collect();
         jobs.map_err(|error| session.database.failed(format!("a row cannot be read: {error}")))
     }
@@ -195,7 +199,7 @@ fn job(row: &Row) -> Result<JobRow, RowError> {
     let error: Option<String> = row.try_get(4)?;
     let last_error = failure(state, error.clone()).filter(|_| !state.is_final());
     let result = row.try_get::<_, Option<&str>>(5)?.map(Into::into);
-    let cause = u8::try_from(row.try_get::<_, i16>(6)?).ok().and_then(Cause::from_number);
+    let cause = u8::try_from(row.try_get::<_, i16>(6)?).ok().and_then(FinalCause::from_number);
     let recorded = outcome(state, cause, attempts, error, result);
     let progress = progress(row, 7)?;
     Ok(JobRow { id: job_id(row.try_get(0)?), state, attempts, recorded, last_error, progress })
@@ -219,9 +223,9 @@ pub(super) fn state(number: i16, has_started: bool) -> Result<JobState, RowError
 }
 
 impl Read for ReadPrerequisites {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let max = self.max.clamp(1, PREREQUISITES_PAGE_MAX) as i64;
-        step!(PREREQUISITES, uuid(&self.job), i64::from(self.from), max)
+        query!(PREREQUISITES, uuid(&self.job), i64::from(self.from), max)
     }
 
     fn response(&self, rows: &[Row]) -> Result<PrerequisitePage, RowError> {
@@ -233,8 +237,8 @@ impl Read for ReadPrerequisites {
 }
 
 impl Read for CountJobs {
-    fn query(&self) -> Step<'_> {
-        step!(
+    fn query(&self) -> Query<'_> {
+        query!(
             "
         SELECT state, state = {CLAIMED} AND started IS NOT NULL AS runs, count(*) FROM meshwork.job_states
         GROUP BY state, runs"
@@ -251,8 +255,8 @@ impl Read for CountJobs {
 }
 
 impl Read for HandlersOf {
-    fn query(&self) -> Step<'_> {
-        step!(
+    fn query(&self) -> Query<'_> {
+        query!(
             "
         SELECT h.name, (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $1)
         FROM meshwork.handler_sets s JOIN meshwork.handlers h ON h.seq = s.handler
@@ -274,9 +278,9 @@ impl Read for HandlersOf {
 }
 
 impl Read for Unserved {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let by: Vec<i64> = self.by.iter().map(|digest| number(digest.0)).collect();
-        step!(UNSERVED, by, self.known.iter().map(HandlerName::as_str).collect::<Vec<_>>())
+        query!(UNSERVED, by, self.known.iter().map(HandlerName::as_str).collect::<Vec<_>>())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<UnservedHandler>, RowError> {

@@ -10,10 +10,10 @@ use meshwork_protocol::limits::WATCH_TERM;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::relay::{SendHints, StoredParcel, SwapParcels};
 
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::notices::NOBODY;
-use super::session::{Access, Session, Tries};
-use super::step::step;
+use super::session::{AccessMode, PgSession, RetryState};
+use super::step::query;
 use super::task::Task;
 
 /// The transaction changes no row, so its commit waits for no flush.
@@ -24,45 +24,51 @@ const SWAP: &str = "
     FROM meshwork.swap_parcels($1, $2, $3, $4)";
 
 impl Task for SendHints {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<bool> {
-        let send = async |link: &Link, _: bool| send_hints(link, self).await;
-        session.run(&mut Tries::new(Access::Read, deadline), send).await
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<bool> {
+        let send = async |conn: &PgConnection, _: bool| send_hints(conn, self).await;
+        session.run(&mut RetryState::new(AccessMode::Read, deadline), send).await
     }
 }
 
-async fn send_hints(link: &Link, SendHints { from, hints }: &SendHints) -> Result<bool, Trouble> {
-    let is_direct = !link.connection.is_pooled;
+async fn send_hints(
+    conn: &PgConnection,
+    SendHints { from, hints }: &SendHints,
+) -> Result<bool, PgError> {
+    let is_direct = !conn.raw.is_pooled;
     let expects_hints = hints.is_empty() || hints.iter().any(|it| matches!(it.1, Hint::Watch(_)));
     if is_direct && is_client(from) && expects_hints {
-        if link.listens_until.get().is_none() {
-            link.connection.client.batch_execute(&format!("LISTEN \"{from}\"")).await?;
+        if conn.listens_until.get().is_none() {
+            conn.raw.client.batch_execute(&format!("LISTEN \"{from}\"")).await?;
         }
-        link.listens_until.set(Some(Instant::now() + WATCH_TERM));
+        conn.listens_until.set(Some(Instant::now() + WATCH_TERM));
     }
     let (mut channels, mut payloads) = (Vec::new(), Vec::new());
     for (to, hint) in hints {
         channels.push(to.as_ref().filter(|to| is_client(to)).map(NodeId::as_str));
         payloads.push(format!("{} hint {from} {hint}", to.as_ref().map_or(NOBODY, NodeId::as_str)));
     }
-    link.call(step!(NOTIFY, channels, payloads)).await?;
+    conn.call(query!(NOTIFY, channels, payloads)).await?;
     Ok(is_direct)
 }
 
 impl Task for SwapParcels {
     async fn run(
         &self,
-        session: &mut Session,
+        session: &mut PgSession,
         deadline: Instant,
     ) -> StoreResult<Vec<StoredParcel>> {
-        let swap = async |link: &Link, _: bool| swap_parcels(link, self).await;
-        session.run(&mut Tries::new(Access::Once, deadline), swap).await
+        let swap = async |conn: &PgConnection, _: bool| swap_parcels(conn, self).await;
+        session.run(&mut RetryState::new(AccessMode::Once, deadline), swap).await
     }
 }
 
-async fn swap_parcels(link: &Link, swap: &SwapParcels) -> Result<Vec<StoredParcel>, Trouble> {
+async fn swap_parcels(
+    conn: &PgConnection,
+    swap: &SwapParcels,
+) -> Result<Vec<StoredParcel>, PgError> {
     let (targets, outgoing): (Vec<&str>, Vec<&[u8]>) =
         swap.outgoing.iter().map(|(to, payload)| (to.as_str(), payload.as_slice())).unzip();
-    let row = link.call(step!(SWAP, swap.node.as_str(), swap.first, targets, outgoing)).await?;
+    let row = conn.call(query!(SWAP, swap.node.as_str(), swap.first, targets, outgoing)).await?;
     let (senders, receivers): (Vec<&str>, Vec<&str>) = (row.try_get(0)?, row.try_get(1)?);
     let payloads: Vec<Vec<u8>> = row.try_get(2)?;
     let parcels =

@@ -9,17 +9,19 @@ use std::collections::HashSet;
 use actix_rt::time::Instant;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::limits::SETTLE_MAX;
-use meshwork_protocol::store::replay::{self, Candidate, Plan, Refusal};
-use meshwork_protocol::store::{CancelledDependants, CheckReplay, ReadBursts, Replay, StoreResult};
+use meshwork_protocol::store::replay::{self, RetryCandidate, RetryPlan, RetryRefusal};
+use meshwork_protocol::store::{
+    CancelledDependants, CheckRetry, ReadBursts, RetryJobs, StoreResult,
+};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::admin::NUDGE;
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::reads::{Read, state};
 use super::rows::{RowError, job_id, unsigned, uuid};
-use super::session::{Access, Session};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession};
+use super::step::{Query, query};
 use super::task::Task;
 use super::upkeep::{catch_up, followed, tidy};
 
@@ -56,9 +58,9 @@ const CANDIDATES: &str = "
         WHERE p.job = s.id
     ) l
     ORDER BY u.nth";
-const CLOSE_LINKS: &str =
+const CLOSE_EDGES: &str =
     "UPDATE meshwork.prerequisites SET has_ended = true WHERE job = ANY ($1) AND NOT has_ended";
-const OPEN_LINKS: &str = "
+const OPEN_EDGES: &str = "
     UPDATE meshwork.prerequisites p SET has_ended = false, is_noted = false
     FROM unnest($1, $2) u(job, nth) WHERE p.job = ANY (ARRAY[u.job]) AND p.nth = ANY (ARRAY[u.nth])";
 /// Requeues jobs. A job with a serial key is flagged `BEHIND` until it is settled. A job that was
@@ -99,17 +101,17 @@ fn uuids(jobs: &[JobId]) -> Vec<Uuid> {
     jobs.iter().map(uuid).collect()
 }
 
-fn candidate(row: &Row) -> Result<Candidate, RowError> {
+fn candidate(row: &Row) -> Result<RetryCandidate, RowError> {
     let nths = row.try_get::<_, Option<Vec<i32>>>(7)?.unwrap_or_default();
     let jobs = row.try_get::<_, Option<Vec<Uuid>>>(8)?.unwrap_or_default();
     let states = row.try_get::<_, Option<Vec<i16>>>(9)?.unwrap_or_default();
     let musts = row.try_get::<_, Option<Vec<bool>>>(10)?.unwrap_or_default();
-    let links = nths.into_iter().zip(jobs).zip(states.into_iter().zip(musts));
+    let edges = nths.into_iter().zip(jobs).zip(states.into_iter().zip(musts));
     let link = |((nth, job), (number, must_succeed))| {
         let (nth, job, state) = (u32::try_from(nth)?, job_id(job), state(number, false)?);
-        Ok(replay::Link { nth, job, state, must_succeed })
+        Ok(replay::DependencyEdge { nth, job, state, must_succeed })
     };
-    Ok(Candidate {
+    Ok(RetryCandidate {
         id: job_id(row.try_get(0)?),
         seq: unsigned(row.try_get(1)?)?,
         unique: row.try_get(2)?,
@@ -119,17 +121,20 @@ fn candidate(row: &Row) -> Result<Candidate, RowError> {
         is_settling: row.try_get(5)?,
         has_missing_prerequisite: row.try_get(6)?,
         replaced_by: row.try_get::<_, Option<Uuid>>(11)?.map(job_id),
-        after: links.map(link).collect::<Result<_, RowError>>()?,
+        after: edges.map(link).collect::<Result<_, RowError>>()?,
     })
 }
 
-fn plan(candidates: &[Row]) -> Result<Plan, RowError> {
+fn plan(candidates: &[Row]) -> Result<RetryPlan, RowError> {
     candidates.iter().map(candidate).collect::<Result<_, _>>().map(replay::plan)
 }
 
 /// Locks the dead and cancelled jobs among `jobs`, and plans their manual retry.
-pub(super) async fn lock_and_plan(link: &Link, jobs: &[Uuid]) -> Result<Plan, Trouble> {
-    let [locked, mut candidates] = link.run([step!(LOCK, jobs), step!(CANDIDATES, jobs)]).await?;
+pub(super) async fn lock_and_plan(
+    link: &PgConnection,
+    jobs: &[Uuid],
+) -> Result<RetryPlan, PgError> {
+    let [locked, mut candidates] = link.run([query!(LOCK, jobs), query!(CANDIDATES, jobs)]).await?;
     // Skip jobs that died after the lock statement, since they are not locked.
     let locked = locked.iter().map(|row| row.try_get(0));
     let locked = locked.collect::<Result<HashSet<Uuid>, _>>()?;
@@ -138,53 +143,53 @@ pub(super) async fn lock_and_plan(link: &Link, jobs: &[Uuid]) -> Result<Plan, Tr
 }
 
 /// Returns the statements that requeue the jobs of `plan`.
-pub(super) fn revive(plan: &Plan) -> [Step<'static>; 4] {
-    let jobs = || plan.revived.iter();
+pub(super) fn revive(plan: &RetryPlan) -> [Query<'static>; 4] {
+    let jobs = || plan.requeued.iter();
     let ids: Vec<Uuid> = jobs().map(|job| uuid(&job.id)).collect();
     let counts: Vec<i32> = jobs().map(|job| job.open.len() as i32).collect();
-    let links =
+    let edges =
         jobs().flat_map(|job| job.open.iter().map(|nth| (uuid(&job.id), nth.cast_signed())));
-    let (waiting, nths): (Vec<Uuid>, Vec<i32>) = links.unzip();
+    let (waiting, nths): (Vec<Uuid>, Vec<i32>) = edges.unzip();
     let covered = plan.covered.iter().map(|(job, newer)| (uuid(job), uuid(newer)));
     let (covered, newer): (Vec<Uuid>, Vec<Uuid>) = covered.unzip();
     [
-        step!(COVER, covered, newer),
-        step!(CLOSE_LINKS, ids.clone()),
-        step!(OPEN_LINKS, waiting, nths),
-        step!(REVIVE, ids, counts),
+        query!(COVER, covered, newer),
+        query!(CLOSE_EDGES, ids.clone()),
+        query!(OPEN_EDGES, waiting, nths),
+        query!(REVIVE, ids, counts),
     ]
 }
 
-impl Task for Replay {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
+impl Task for RetryJobs {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
         tidy(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let jobs = uuids(&self.jobs);
-        let replay = async |link: &Link| {
+        let replay = async |link: &PgConnection| {
             let plan = lock_and_plan(link, &jobs).await?;
             let [.., revived] = link.run(revive(&plan)).await?;
-            let mut steps = vec![step!(SETTLE, followed(&revived)?, SETTLE_MAX as i32)];
-            steps.extend((!revived.is_empty()).then(|| step!(NUDGE)));
-            link.commit(&steps).await?;
+            let mut queries = vec![query!(SETTLE, followed(&revived)?, SETTLE_MAX as i32)];
+            queries.extend((!revived.is_empty()).then(|| query!(NUDGE)));
+            link.commit(&queries).await?;
             Ok(plan.response(self))
         };
-        session.transact(Access::Once, deadline, replay).await
+        session.transact(AccessMode::Once, deadline, replay).await
     }
 }
 
-impl Read for CheckReplay {
-    fn query(&self) -> Step<'_> {
-        step!(CANDIDATES, uuids(&self.jobs))
+impl Read for CheckRetry {
+    fn query(&self) -> Query<'_> {
+        query!(CANDIDATES, uuids(&self.jobs))
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, Refusal)>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, RetryRefusal)>, RowError> {
         Ok(plan(rows)?.refusals(self))
     }
 }
 
 impl Read for CancelledDependants {
-    fn query(&self) -> Step<'_> {
-        step!(DEPENDANTS, uuids(&self.jobs), i64::try_from(self.max).unwrap_or(i64::MAX))
+    fn query(&self) -> Query<'_> {
+        query!(DEPENDANTS, uuids(&self.jobs), i64::try_from(self.max).unwrap_or(i64::MAX))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<(u64, JobId)>, RowError> {
@@ -193,8 +198,8 @@ impl Read for CancelledDependants {
 }
 
 impl Read for ReadBursts {
-    fn query(&self) -> Step<'_> {
-        step!("SELECT unnest(meshwork.with_bursts($1))", uuids(&self.jobs))
+    fn query(&self) -> Query<'_> {
+        query!("SELECT unnest(meshwork.with_bursts($1))", uuids(&self.jobs))
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<JobId>, RowError> {

@@ -14,14 +14,14 @@ use meshwork_protocol::time;
 use tokio::sync::Notify;
 
 /// A request, and the caller that waits for its reply.
-pub(super) struct Pending<R: Request> {
+pub(super) struct PendingRequest<R: Request> {
     pub(super) request: R,
     /// When the request fails if it has not succeeded.
     pub(super) deadline: Instant,
     pub(super) caller: Option<OneshotSender<StoreResult<R::Response>>>,
 }
 
-impl<R: Request> Pending<R> {
+impl<R: Request> PendingRequest<R> {
     pub(super) fn answer(self, answer: StoreResult<R::Response>) {
         if let Some(caller) = self.caller {
             // The caller may have given up.
@@ -31,7 +31,7 @@ impl<R: Request> Pending<R> {
 }
 
 /// A request that can wait in a queue.
-pub(super) trait Waits {
+pub(super) trait QueuedRequest {
     fn fail(self, error: StoreError);
 }
 
@@ -39,7 +39,7 @@ pub(super) trait Waits {
 pub(super) type Closer = OneshotSender<()>;
 
 /// The next batch for a queue's worker to execute.
-pub(super) struct Next<T> {
+pub(super) struct NextBatch<T> {
     pub(super) batch: Vec<T>,
     /// Set if this is the last batch.
     pub(super) closers: Option<Vec<Closer>>,
@@ -49,22 +49,25 @@ pub(super) struct Next<T> {
 pub(super) struct RequestQueue<T> {
     /// `None` once the queue has been abandoned.
     batcher: Arc<Mutex<Option<Batcher<T, Closer>>>>,
-    turn: Arc<Notify>,
+    batch_ready: Arc<Notify>,
 }
 
 impl<T> Clone for RequestQueue<T> {
     fn clone(&self) -> Self {
-        Self { batcher: self.batcher.clone(), turn: self.turn.clone() }
+        Self { batcher: self.batcher.clone(), batch_ready: self.batch_ready.clone() }
     }
 }
 
 impl<T> Default for RequestQueue<T> {
     fn default() -> Self {
-        Self { batcher: Arc::new(Mutex::new(Some(Batcher::default()))), turn: Arc::default() }
+        Self {
+            batcher: Arc::new(Mutex::new(Some(Batcher::default()))),
+            batch_ready: Arc::default(),
+        }
     }
 }
 
-impl<T: Waits> RequestQueue<T> {
+impl<T: QueuedRequest> RequestQueue<T> {
     /// Queues a request, or fails it if the queue is full or closed.
     pub(super) fn push(&self, precedence: Precedence, units: usize, request: T) {
         self.input(Input::Arrived { precedence, units, request });
@@ -82,18 +85,18 @@ impl<T: Waits> RequestQueue<T> {
     }
 
     /// Waits for the next batch. This method is cancel safe.
-    pub(super) async fn next(&self) -> Next<T> {
-        self.turn.notified().await;
-        self.input(Input::Turn)
+    pub(super) async fn next(&self) -> NextBatch<T> {
+        self.batch_ready.notified().await;
+        self.input(Input::Flush)
     }
 
     /// Returns the requests that have arrived since the last batch.
-    pub(super) fn more(&self) -> Next<T> {
-        self.input(Input::Turn)
+    pub(super) fn more(&self) -> NextBatch<T> {
+        self.input(Input::Flush)
     }
 
-    fn input(&self, input: Input<T, Closer>) -> Next<T> {
-        let mut next = Next { batch: Vec::new(), closers: None };
+    fn input(&self, input: Input<T, Closer>) -> NextBatch<T> {
+        let mut next = NextBatch { batch: Vec::new(), closers: None };
         let mut batcher = self.lock();
         let Some(batcher) = &mut *batcher else {
             if let Input::Arrived { request, .. } = input {
@@ -104,7 +107,7 @@ impl<T: Waits> RequestQueue<T> {
         batcher.handle(time::Instant::ZERO, input);
         while let Some(effect) = batcher.poll_effect() {
             match effect {
-                Effect::Schedule => self.turn.notify_one(),
+                Effect::Schedule => self.batch_ready.notify_one(),
                 Effect::Refuse(request, error) => request.fail(error),
                 Effect::Commit(batch) => next.batch = batch.writes,
                 Effect::Closed(closers) => next.closers = Some(closers),

@@ -3,16 +3,16 @@
 use actix_rt::time::Instant;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::limits::SETTLE_MAX;
-use meshwork_protocol::store::replay::{Plan, Refusal};
+use meshwork_protocol::store::replay::{RetryPlan, RetryRefusal};
 use meshwork_protocol::store::runs::{Rewind, Rewound};
 
 use super::admin::NUDGE;
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::reads::state;
 use super::replay::{lock_and_plan, revive};
 use super::rows::{job_id, uuid};
-use super::session::{Access, Session};
-use super::step::step;
+use super::session::{AccessMode, PgSession};
+use super::step::query;
 use super::task::Task;
 use super::upkeep::{catch_up, followed, tidy};
 
@@ -24,16 +24,20 @@ const LOCK_DISCARDED: &str =
 const REWIND: &str = "SELECT 1 FROM meshwork.settle(meshwork.rewind($1, $2, $3) || meshwork.debounce($4, 'replay'), $5)";
 
 impl Task for Rewind {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Rewound> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Rewound> {
         tidy(session).await;
         let deadline = catch_up(session, &[self.job], deadline).await?;
-        session.transact(Access::Once, deadline, async |link: &Link| rewind(link, self).await).await
+        session
+            .transact(AccessMode::Once, deadline, async |conn: &PgConnection| {
+                rewind(conn, self).await
+            })
+            .await
     }
 }
 
-async fn rewind(link: &Link, request: &Rewind) -> Result<Rewound, Trouble> {
+async fn rewind(conn: &PgConnection, request: &Rewind) -> Result<Rewound, PgError> {
     let (job, from) = (uuid(&request.job), &*request.from);
-    let [rows, steps] = link.run([step!(LOCK, job), step!(STEP, job, from)]).await?;
+    let [rows, steps] = conn.run([query!(LOCK, job), query!(STEP, job, from)]).await?;
     let Some(row) = rows.first() else { return Ok(Rewound::Unknown) };
     let state = state(row.try_get(0)?, row.try_get(1)?)?;
     if let Some(refusal) = request.refusal(row.try_get::<_, i32>(2)?.unsigned_abs(), state) {
@@ -43,19 +47,19 @@ async fn rewind(link: &Link, request: &Rewind) -> Result<Rewound, Trouble> {
         return Ok(Rewound::NoSuchStep);
     }
     if let Some(newer) = row.try_get(3)? {
-        return Ok(Rewound::Refused(Refusal::Replaced(job_id(newer))));
+        return Ok(Rewound::Refused(RetryRefusal::Replaced(job_id(newer))));
     }
     let has_finished = state.is_final();
-    let plan = if has_finished { lock_and_plan(link, &[job]).await? } else { Plan::default() };
+    let plan = if has_finished { lock_and_plan(conn, &[job]).await? } else { RetryPlan::default() };
     if let Some((_, refusal)) = plan.refused.iter().find(|(it, _)| *it == request.job) {
         return Ok(Rewound::Refused(*refusal));
     }
-    let [busy] = link.run([step!(LOCK_DISCARDED, job, from)]).await?;
+    let [busy] = conn.run([query!(LOCK_DISCARDED, job, from)]).await?;
     if let Some(row) = busy.first() {
-        return Ok(Rewound::Refused(Refusal::DescendantBusy(job_id(row.try_get(0)?))));
+        return Ok(Rewound::Refused(RetryRefusal::DescendantBusy(job_id(row.try_get(0)?))));
     }
-    let [.., revived] = link.run(revive(&plan)).await?;
-    let rewind = step!(REWIND, job, from, has_finished, followed(&revived)?, SETTLE_MAX as i32);
-    link.commit(&[rewind, step!(NUDGE)]).await?;
+    let [.., revived] = conn.run(revive(&plan)).await?;
+    let rewind = query!(REWIND, job, from, has_finished, followed(&revived)?, SETTLE_MAX as i32);
+    conn.commit(&[rewind, query!(NUDGE)]).await?;
     Ok(Rewound::Done)
 }

@@ -2,14 +2,14 @@
 
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::store::limits::LISTED_MESSAGES_MAX;
-use meshwork_protocol::store::roster::{ActorRow, ListKeys, Position, ReadActors, TimerRow};
+use meshwork_protocol::store::roster::{ActorRow, KeyPosition, ListKeys, ReadActors, TimerRow};
 use meshwork_protocol::store::turns::State;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::reads::Read;
 use super::rows::{RowError, job_id, list, unsigned};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 /// Lists keys with a skip scan, so the cost does not depend on the number of jobs per serial key.
 const KEYS: &str = r#"
@@ -45,13 +45,13 @@ const ACTORS: &str = "
         FROM (SELECT * FROM meshwork.timers_of(a.tenant, a.key, c.unix_ms, c.steady_ms) ORDER BY seq DESC LIMIT {LISTED_TIMERS_MAX}) t
     ) t WHERE coalesce(a.bytes_before, 0) <= $4 ORDER BY a.nth";
 
-fn position(row: &Row) -> Result<Position, RowError> {
+fn position(row: &Row) -> Result<KeyPosition, RowError> {
     Ok((row.try_get(0)?, row.try_get(1)?))
 }
 
 impl Read for ListKeys {
-    fn query(&self) -> Step<'_> {
-        step!(KEYS, self.from.0.as_str(), self.from.1.as_str(), self.max as i64)
+    fn query(&self) -> Query<'_> {
+        query!(KEYS, self.from.0.as_str(), self.from.1.as_str(), self.max as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
@@ -82,10 +82,10 @@ fn actor(row: &Row) -> Result<ActorRow, RowError> {
 }
 
 impl Read for ReadActors {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let (tenants, keys): (Vec<&str>, Vec<&str>) =
             self.keys.iter().map(|it| (it.tenant.as_str(), &*it.key)).unzip();
-        step!(
+        query!(
             ACTORS,
             tenants,
             keys,

@@ -74,9 +74,9 @@ pub(super) fn list<'a, T: FromSql<'a>>(row: &'a Row, column: &str) -> Result<Vec
 
 /// The fields of a record in PostgreSQL's binary format. Each is a type, a length and a value.
 #[derive(Clone, Copy)]
-pub(super) struct Fields<'a>(&'a [u8]);
+pub(super) struct RecordReader<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> RecordReader<'a> {
     pub(super) fn of(record: &'a [u8]) -> Result<Self, RowError> {
         let mut fields = Self(record);
         // The number of fields.
@@ -120,14 +120,14 @@ impl<'a> Fields<'a> {
 }
 
 /// A job as `meshwork.whole` encodes it.
-pub(super) struct Whole<'a> {
+pub(super) struct EncodedJob<'a> {
     pub(super) id: Uuid,
-    rest: Fields<'a>,
+    rest: RecordReader<'a>,
 }
 
-impl<'a> Whole<'a> {
+impl<'a> EncodedJob<'a> {
     pub(super) fn new(record: &'a [u8]) -> Result<Self, RowError> {
-        let mut rest = Fields::of(record)?;
+        let mut rest = RecordReader::of(record)?;
         Ok(Self { id: rest.next()?, rest })
     }
 

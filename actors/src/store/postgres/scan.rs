@@ -21,7 +21,8 @@ use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::search::{
-    Hit, Horizon, Needle, Place, Scanned, Source, before_quotes_pattern, preview, suspension,
+    Hit, Horizon, IndexPosition, Needle, Scanned, SearchIndex, before_quotes_pattern, preview,
+    suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -31,7 +32,7 @@ use tokio_postgres::Row;
 use super::listings::{SUMMARY, summary, summary_columns};
 use super::reads::Read;
 use super::rows::{RowError, saturated, text, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 /// The number of the node that ran the latest unsuccessful attempt of the job `s`.
 macro_rules! failed_on {
@@ -316,21 +317,23 @@ fn bits<const N: usize>(flags: [bool; N]) -> i32 {
     flags.into_iter().rev().fold(0, |bits, is_set| bits << 1 | i32::from(is_set))
 }
 
-fn query(scan: &Scan) -> Step<'static> {
+fn query(scan: &Scan) -> Query<'static> {
     let Scan { query, from, .. } = scan;
     let (sql, seq) = match from.source {
-        Source::Accepted | Source::Finished => (ACCEPTED, from.seq),
-        Source::SetAside if scan.is_oldest_first => (SET_ASIDE_OLDEST_FIRST, from.seq_ascending()),
-        Source::SetAside => (SET_ASIDE, from.seq),
-        Source::Later => (LATER, from.seq),
-        Source::Queued => (QUEUED, from.seq),
-        Source::Held => (HELD, from.seq),
-        Source::Keyed => (KEYED, from.seq),
+        SearchIndex::Accepted | SearchIndex::Finished => (ACCEPTED, from.seq),
+        SearchIndex::SetAside if scan.is_oldest_first => {
+            (SET_ASIDE_OLDEST_FIRST, from.seq_ascending())
+        }
+        SearchIndex::SetAside => (SET_ASIDE, from.seq),
+        SearchIndex::Later => (LATER, from.seq),
+        SearchIndex::Queued => (QUEUED, from.seq),
+        SearchIndex::Held => (HELD, from.seq),
+        SearchIndex::Keyed => (KEYED, from.seq),
     };
     let wait = query.wait_filter();
     let during = query.during.as_ref();
     let pattern = |text: Option<&str>| Needle::new(text).map(|needle| needle.pattern());
-    step!(
+    query!(
         sql,
         saturated(scan.rows),
         saturated(scan.bytes),
@@ -370,35 +373,37 @@ fn query(scan: &Scan) -> Step<'static> {
     )
 }
 
-fn place(source: Source, row: &Row) -> Result<Place, RowError> {
+fn position(source: SearchIndex, row: &Row) -> Result<IndexPosition, RowError> {
     let lane: i32 = row.try_get(3)?;
-    let Some(seq) = row.try_get(2)? else { return Ok(Place::start_of_lane(source, lane - 1)) };
+    let Some(seq) = row.try_get(2)? else {
+        return Ok(IndexPosition::start_of_lane(source, lane - 1));
+    };
     let (rank, due_ms) = (row.try_get(4)?, row.try_get(5)?);
     let mut tenant: String = row.try_get(8)?;
-    if source == Source::Keyed {
+    if source == SearchIndex::Keyed {
         tenant = format!("{} {tenant}", row.try_get::<_, &str>(7)?);
     }
-    Ok(Place { source, lane, rank, tenant, due_ms, seq })
+    Ok(IndexPosition { source, lane, rank, tenant, due_ms, seq })
 }
 
 impl Read for Scan {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         query(self)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Scanned, RowError> {
         let mut scanned = Scanned::default();
         for (nth, row) in (1..).zip(rows) {
-            let place = place(self.from.source, row)?;
+            let position = position(self.from.source, row)?;
             if row.try_get(1)? || nth == self.max {
-                scanned.next = Some(place.clone());
+                scanned.next = Some(position.clone());
             }
             match row.try_get::<_, bool>(0)?.then(|| hit(row, 6)).transpose() {
-                Ok(hit) => scanned.hits.extend(hit.map(|hit| (place, hit))),
+                Ok(hit) => scanned.hits.extend(hit.map(|hit| (position, hit))),
                 // Only skip the unreadable row here. A claim that encounters it reports it and sets
                 // it aside.
                 Err(error) => tracing::warn!(
-                    place = place.seq,
+                    place = position.seq,
                     error,
                     runbook = "docs/RUNBOOK.md#unreadable-job",
                     "a job's row cannot be read; omitting the job from the listing",
@@ -410,7 +415,7 @@ impl Read for Scan {
 }
 
 impl Read for ListJobs {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         query(&self.into())
     }
 
@@ -420,8 +425,8 @@ impl Read for ListJobs {
 }
 
 impl Read for ReadHorizon {
-    fn query(&self) -> Step<'_> {
-        step!("SELECT coalesce(max(seq), 0), meshwork.unix_ms() FROM meshwork.jobs")
+    fn query(&self) -> Query<'_> {
+        query!("SELECT coalesce(max(seq), 0), meshwork.unix_ms() FROM meshwork.jobs")
     }
 
     fn response(&self, rows: &[Row]) -> Result<Horizon, RowError> {
@@ -431,13 +436,13 @@ impl Read for ReadHorizon {
 }
 
 impl Read for Describe {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         match self {
-            Self::Jobs(jobs) => step!(JOBS, jobs.iter().map(uuid).collect::<Vec<_>>()),
+            Self::Jobs(jobs) => query!(JOBS, jobs.iter().map(uuid).collect::<Vec<_>>()),
             Self::Prerequisites { of, max } => {
-                step!(PREREQUISITES, uuid(of), saturated(*max as u64))
+                query!(PREREQUISITES, uuid(of), saturated(*max as u64))
             }
-            Self::Dependants { of, max } => step!(DEPENDANTS, uuid(of), saturated(*max as u64)),
+            Self::Dependants { of, max } => query!(DEPENDANTS, uuid(of), saturated(*max as u64)),
         }
     }
 

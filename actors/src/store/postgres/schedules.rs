@@ -7,11 +7,11 @@ use meshwork_protocol::store::{
 use tokio_postgres::Row;
 
 use super::insert::insert;
-use super::link::Link;
+use super::link::PgConnection;
 use super::reads::Read;
 use super::rows::{RowError, unsigned};
-use super::session::{Access, Session};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession};
+use super::step::{Query, query};
 use super::task::Task;
 use crate::store::limits::KEY_LOCK_WAIT;
 
@@ -32,13 +32,13 @@ const HAS_VERSION: &str = "SELECT 1 FROM meshwork.schedules WHERE key = $1 AND v
 const EDIT: &str = "UPDATE meshwork.schedule_edition SET edition = $1 WHERE one";
 /// Shortens the lock timeout, because an application's transaction may hold the job's unique key.
 /// The scheduler then continues with the other schedules, and retries this one later.
-const HURRY: &str = "SELECT set_config('lock_timeout', $1, true)";
+const SET_LOCK_TIMEOUT: &str = "SELECT set_config('lock_timeout', $1, true)";
 /// Rolls back and opens an empty transaction, because every task ends with a commit.
 const UNDO: &str = "ROLLBACK AND CHAIN";
 
 impl Read for ReadSchedules {
-    fn query(&self) -> Step<'_> {
-        step!(READ, self.known, self.keys.as_slice())
+    fn query(&self) -> Query<'_> {
+        query!(READ, self.known, self.keys.as_slice())
     }
 
     fn response(&self, rows: &[Row]) -> Result<Schedules, RowError> {
@@ -56,35 +56,36 @@ impl Read for ReadSchedules {
 }
 
 impl Task for SwapSchedule {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Swapped> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Swapped> {
         let (key, version) = (self.key.as_str(), self.version);
-        let swap = async |link: &Link| {
+        let swap = async |conn: &PgConnection| {
             let change = match (self.record.as_deref(), self.expected) {
-                (Some(record), None) => step!(CREATE, key, version, record),
-                (Some(record), Some(expected)) => step!(REPLACE, key, version, record, expected),
-                (None, expected) => step!(REMOVE, key, expected),
+                (Some(record), None) => query!(CREATE, key, version, record),
+                (Some(record), Some(expected)) => query!(REPLACE, key, version, record, expected),
+                (None, expected) => query!(REMOVE, key, expected),
             };
-            let [changed] = link.run([change]).await?;
+            let [changed] = conn.run([change]).await?;
             if changed.is_empty() {
-                let own = link.commit(&[step!(HAS_VERSION, key, version)]).await?;
+                let own = conn.commit(&[query!(HAS_VERSION, key, version)]).await?;
                 return Ok(Swapped::of_mismatch(own.iter().any(|rows| !rows.is_empty())));
             }
-            let schema = link.database.options().schema();
+            let schema = conn.database.options().schema();
             for NewJob { spec, affinity, .. } in self.insert.iter().flat_map(|it| &it.jobs) {
                 if spec.terms.unique.is_some() {
-                    link.run([step!(HURRY, KEY_LOCK_WAIT.as_millis().to_string())]).await?;
+                    conn.run([query!(SET_LOCK_TIMEOUT, KEY_LOCK_WAIT.as_millis().to_string())])
+                        .await?;
                 }
-                let stored = insert(&link.connection.client, schema, affinity, spec).await?;
+                let stored = insert(&conn.raw.client, schema, affinity, spec).await?;
                 if stored != spec.id {
-                    link.commit(&[step!(UNDO)]).await?;
+                    conn.commit(&[query!(UNDO)]).await?;
                     return Ok(Swapped::KeyHeld(stored));
                 }
             }
             if self.is_edit {
-                link.commit(&[step!(EDIT, version)]).await?;
+                conn.commit(&[query!(EDIT, version)]).await?;
             }
             Ok(Swapped::Yes)
         };
-        session.transact(Access::Idempotent, deadline, swap).await
+        session.transact(AccessMode::Idempotent, deadline, swap).await
     }
 }

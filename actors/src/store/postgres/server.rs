@@ -9,7 +9,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::connect::{Connection, connect, explain};
+use super::connect::{RawConnection, connect, explain};
 use super::options::PostgresOptions;
 use super::schema::in_schema;
 use crate::runtime::clock::unix_ms;
@@ -103,12 +103,12 @@ pub struct ServerFacts {
     /// Whether the role may create the store's tables, and the schema if it is missing.
     pub may_create: bool,
     /// The activity of other sessions, or `None` if the role may not read the statistics views.
-    pub activity: Option<Activity>,
+    pub activity: Option<ServerActivity>,
 }
 
 /// The connections, standbys and snapshots of a server's other sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Activity {
+pub struct ServerActivity {
     /// How many more connections the role can open.
     pub free_connections: i64,
     /// The name of the limit that decides `free_connections`.
@@ -148,15 +148,16 @@ impl ServerFacts {
         asked.await.unwrap_or_else(|_| Err(format!("no response within {:?}", options.busy_wait)))
     }
 
-    async fn read(connection: &Connection, schema: &str) -> Result<Self, Error> {
+    async fn read(connection: &RawConnection, schema: &str) -> Result<Self, Error> {
         let before_ms = unix_ms();
         let row = connection.client.query_typed_one(SETTINGS, &[(&schema, Type::TEXT)]).await?;
         let there_ms = row.try_get::<_, i64>("now_ms")?.unsigned_abs();
         let offset_ms = before_ms.saturating_sub(there_ms).max(there_ms.saturating_sub(unix_ms()));
-        let activity = match Activity::read(&connection.client, row.try_get("synchronous")?).await {
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => None,
-            activity => Some(activity?),
-        };
+        let activity =
+            match ServerActivity::read(&connection.client, row.try_get("synchronous")?).await {
+                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => None,
+                activity => Some(activity?),
+            };
         let has_tables: bool = row.try_get("has_tables")?;
         let store_id = if has_tables { store_id(&connection.client, schema).await } else { None };
         Ok(Self {
@@ -177,7 +178,7 @@ impl ServerFacts {
     }
 }
 
-impl Activity {
+impl ServerActivity {
     async fn read(client: &Client, synchronous: &str) -> Result<Self, Error> {
         let connections = client.query_typed_one(CONNECTIONS, &[]).await?;
         let (synchronous_needed, names) = synchronous_standbys(synchronous);

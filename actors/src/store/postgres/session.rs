@@ -21,16 +21,16 @@ use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 
 use super::connect::explain;
-use super::database::Database;
-use super::link::{Link, Trouble};
+use super::database::PgDatabase;
+use super::link::{PgConnection, PgError};
 use super::schema::in_schema;
 use crate::store::limits::{
-    CONFLICTS_MAX, KEY_LOCK_WAIT, LOCK_WAIT, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX,
+    CONFLICTS_MAX, KEY_LOCK_WAIT, LOCK_WAIT, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX,
 };
 
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ConnectionRole {
     /// Exchanges, which insert, claim, start and finish jobs.
     Jobs,
     /// Leases, notifications, quick reads, and inserts that may wait briefly for a lock.
@@ -41,7 +41,7 @@ pub(super) enum Role {
     Actors,
 }
 
-impl Role {
+impl ConnectionRole {
     /// Returns how long an exchange on this connection waits for a lock.
     pub(super) fn lock_wait(self) -> Duration {
         if self == Self::Leases { KEY_LOCK_WAIT } else { LOCK_WAIT }
@@ -50,7 +50,7 @@ impl Role {
 
 /// The kind of access that a request makes, which decides whether it can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum AccessMode {
     Read,
     /// A write that can be repeated if its reply is lost.
     Idempotent,
@@ -59,31 +59,39 @@ pub(super) enum Access {
 }
 
 /// The retry state of one request.
-pub(super) struct Tries {
-    access: Access,
+pub(super) struct RetryState {
+    access: AccessMode,
     pub(super) deadline: Instant,
     /// Whether to give up at the first lock timeout. Otherwise the request is tried again.
-    pub(super) is_hasty: bool,
+    pub(super) fails_on_lock_timeout: bool,
     /// Whether an attempt may have been committed although it failed.
     pub(super) is_in_doubt: bool,
     /// Whether the last attempt failed because of another transaction's lock.
-    pub(super) was_held_up: bool,
+    pub(super) hit_lock_timeout: bool,
     conflicts: u32,
     /// Why the connection was last dropped during this request.
     cause: Option<StoreError>,
 }
 
-impl Tries {
-    pub(super) fn new(access: Access, deadline: Instant) -> Self {
-        let (is_hasty, is_in_doubt, was_held_up) = (false, false, false);
-        Self { access, deadline, is_hasty, is_in_doubt, was_held_up, conflicts: 0, cause: None }
+impl RetryState {
+    pub(super) fn new(access: AccessMode, deadline: Instant) -> Self {
+        let (fails_on_lock_timeout, is_in_doubt, hit_lock_timeout) = (false, false, false);
+        Self {
+            access,
+            deadline,
+            fails_on_lock_timeout,
+            is_in_doubt,
+            hit_lock_timeout,
+            conflicts: 0,
+            cause: None,
+        }
     }
 }
 
-pub(super) struct Session {
-    pub(super) database: Database,
-    role: Role,
-    link: Option<Link>,
+pub(super) struct PgSession {
+    pub(super) database: PgDatabase,
+    role: ConnectionRole,
+    conn: Option<PgConnection>,
     /// The number of connections that have failed or broken since a request last succeeded.
     failures: u32,
     /// The last failure, and the end of the backoff after it.
@@ -94,12 +102,12 @@ pub(super) struct Session {
     pub(super) pruned_ms: HashMap<i16, i64>,
 }
 
-impl Session {
-    pub(super) fn new(database: Database, role: Role) -> Self {
+impl PgSession {
+    pub(super) fn new(database: PgDatabase, role: ConnectionRole) -> Self {
         let session = Self {
             database,
             role,
-            link: None,
+            conn: None,
             failures: 0,
             outage: None,
             has_warned: false,
@@ -115,71 +123,71 @@ impl Session {
     }
 
     pub(super) fn is_connected(&self) -> bool {
-        self.link.is_some()
+        self.conn.is_some()
     }
 
     /// Runs `work` until it succeeds, fails permanently or misses its deadline. Its second argument
     /// is `true` if an earlier attempt may have been committed.
     pub(super) async fn run<T>(
         &mut self,
-        tries: &mut Tries,
-        work: impl AsyncFn(&Link, bool) -> Result<T, Trouble>,
+        tries: &mut RetryState,
+        work: impl AsyncFn(&PgConnection, bool) -> Result<T, PgError>,
     ) -> StoreResult<T> {
         loop {
-            let link = self.ready(tries).await?;
-            let trouble = match timeout_at(tries.deadline, work(link, tries.is_in_doubt)).await {
+            let conn = self.ready(tries).await?;
+            let failure = match timeout_at(tries.deadline, work(conn, tries.is_in_doubt)).await {
                 Ok(Ok(value)) if self.confirm() => return Ok(value),
-                Ok(Ok(_)) => Trouble::Unreplicated,
-                Ok(Err(trouble)) => trouble,
-                Err(_) => Trouble::Timeout,
+                Ok(Ok(_)) => PgError::Unreplicated,
+                Ok(Err(failure)) => failure,
+                Err(_) => PgError::Timeout,
             };
-            self.recover(trouble, tries).await?;
+            self.recover(failure, tries).await?;
         }
     }
 
     /// Runs `work` in an explicit transaction, and commits it unless `work` has done so.
     pub(super) async fn transact<T>(
         &mut self,
-        access: Access,
+        access: AccessMode,
         deadline: Instant,
-        work: impl AsyncFn(&Link) -> Result<T, Trouble>,
+        work: impl AsyncFn(&PgConnection) -> Result<T, PgError>,
     ) -> StoreResult<T> {
-        let transaction = async |link: &Link, is_repeat| {
-            link.begin(is_repeat);
-            let value = work(link).await?;
-            if !link.has_sent_commit.get() {
-                link.commit(&[]).await?;
+        let transaction = async |conn: &PgConnection, is_repeat| {
+            conn.begin(is_repeat);
+            let value = work(conn).await?;
+            if !conn.has_sent_commit.get() {
+                conn.commit(&[]).await?;
             }
             Ok(value)
         };
-        self.run(&mut Tries::new(access, deadline), transaction).await
+        self.run(&mut RetryState::new(access, deadline), transaction).await
     }
 
     /// Forwards notifications while there is no request, and keeps a node's connections open.
     ///
     /// This method is cancel safe.
     pub(super) async fn idle(&mut self) -> Infallible {
-        let stays_open = matches!(self.role, Role::Jobs | Role::Leases)
+        let stays_open = matches!(self.role, ConnectionRole::Jobs | ConnectionRole::Leases)
             && self.database.state().listener.is_some();
         loop {
-            if let Some(link) = &mut self.link {
-                let received = match link.listens_until.get() {
-                    Some(until) => timeout_at(until, link.connection.messages.recv()).await,
-                    None => Ok(link.connection.messages.recv().await),
+            if let Some(conn) = &mut self.conn {
+                let received = match conn.listens_until.get() {
+                    Some(until) => timeout_at(until, conn.raw.messages.recv()).await,
+                    None => Ok(conn.raw.messages.recv().await),
                 };
                 match received {
-                    Ok(Some(message)) => drop(link.receive(&message)),
+                    Ok(Some(message)) => drop(conn.receive(&message)),
                     Ok(None) => self.disconnect(self.database.failed("the connection was closed")),
                     // Each notification wakes every listening session, so an idle client closes its
                     // connection.
-                    Err(_) => self.link = None,
+                    Err(_) => self.conn = None,
                 }
             } else if stays_open {
                 if let Some((_, until)) = self.outage {
                     sleep_until(until).await;
                 }
-                if let Err(trouble) = self.connect().await {
-                    let error = self.describe(trouble);
+                if let Err(failure) = self.connect().await {
+                    let error = self.describe(failure);
                     self.warn(&error);
                     self.disconnect(error);
                 }
@@ -190,11 +198,11 @@ impl Session {
     }
 
     /// Returns a connection on which the request can run.
-    async fn ready(&mut self, tries: &mut Tries) -> StoreResult<&Link> {
+    async fn ready(&mut self, tries: &mut RetryState) -> StoreResult<&PgConnection> {
         loop {
             let era = self.database.state().era;
-            self.link.take_if(|link| link.era != era || link.connection.client.is_closed());
-            if let Some((error, until)) = self.outage.as_ref().filter(|_| self.link.is_none()) {
+            self.conn.take_if(|conn| conn.era != era || conn.raw.client.is_closed());
+            if let Some((error, until)) = self.outage.as_ref().filter(|_| self.conn.is_none()) {
                 if *until < tries.deadline {
                     sleep_until(*until).await;
                 }
@@ -207,39 +215,40 @@ impl Session {
                 return Err(StoreError::Busy("timed out waiting for earlier requests".into()));
             }
             let prepared = timeout_at(tries.deadline, self.prepare(tries.access)).await;
-            let Err(trouble) = prepared.unwrap_or(Err(Trouble::Timeout)) else { break };
-            if let Some(link) = &self.link {
+            let Err(failure) = prepared.unwrap_or(Err(PgError::Timeout)) else { break };
+            if let Some(conn) = &self.conn {
                 // Only the store's bookkeeping was sent, so the request itself cannot have
                 // committed.
-                link.has_sent_commit.set(false);
+                conn.has_sent_commit.set(false);
             }
-            self.recover(trouble, tries).await?;
+            self.recover(failure, tries).await?;
         }
-        self.link.as_ref().ok_or(StoreError::Stopped)
+        self.conn.as_ref().ok_or(StoreError::Stopped)
     }
 
-    async fn prepare(&mut self, access: Access) -> Result<(), Trouble> {
-        if self.link.is_none() {
+    async fn prepare(&mut self, access: AccessMode) -> Result<(), PgError> {
+        if self.conn.is_none() {
             self.connect().await?;
         }
-        let Some(link) = &mut self.link else { return Ok(()) };
-        link.drain();
-        link.has_sent_commit.set(false);
-        if access != Access::Read && !link.is_resumed {
-            link.resume().await?;
+        let Some(conn) = &mut self.conn else { return Ok(()) };
+        conn.drain();
+        conn.has_sent_commit.set(false);
+        if access != AccessMode::Read && !conn.is_resumed {
+            conn.resume().await?;
         }
         Ok(())
     }
 
-    async fn connect(&mut self) -> Result<(), Trouble> {
-        let link = Link::open(&self.database).await?;
-        let listens = self.role == Role::Leases && self.database.state().listener.is_some();
-        let is_direct = !link.connection.is_pooled;
+    async fn connect(&mut self) -> Result<(), PgError> {
+        let conn = PgConnection::open(&self.database).await?;
+        let listens =
+            self.role == ConnectionRole::Leases && self.database.state().listener.is_some();
+        let is_direct = !conn.raw.is_pooled;
         if listens && is_direct {
             let listen = in_schema("LISTEN meshwork", self.database.options().schema());
-            link.connection.client.batch_execute(&listen).await?;
+            conn.raw.client.batch_execute(&listen).await?;
         }
-        self.link = Some(link);
+        self.conn = Some(conn);
         self.publish(Ok(is_direct));
         Ok(())
     }
@@ -247,10 +256,10 @@ impl Session {
     /// Publishes whether this connection is open, and whether it is direct or pooled.
     fn publish(&self, is_direct: StoreResult<bool>) {
         match (self.role, &self.database.state().listener) {
-            (Role::Jobs, Some(_)) => {
-                drop(self.database.jobs_link().send_replace(is_direct.map(drop)));
+            (ConnectionRole::Jobs, Some(_)) => {
+                drop(self.database.jobs_connection().send_replace(is_direct.map(drop)));
             }
-            (Role::Leases, Some(listener)) => {
+            (ConnectionRole::Leases, Some(listener)) => {
                 listener.send(Notice::Listening(is_direct == Ok(true)));
             }
             _ => {}
@@ -263,32 +272,32 @@ impl Session {
         if std::mem::take(&mut self.has_warned) {
             tracing::info!(database = %self.database.options(), "the database connection is restored");
         }
-        self.link.as_mut().is_some_and(Link::drain)
+        self.conn.as_mut().is_some_and(PgConnection::drain)
     }
 
     /// Cleans up after a failed attempt. Returns an error unless the request should be tried again.
-    async fn recover(&mut self, trouble: Trouble, tries: &mut Tries) -> StoreResult<()> {
-        let code = match &trouble {
-            Trouble::Postgres(error) => error.code().cloned(),
+    async fn recover(&mut self, failure: PgError, tries: &mut RetryState) -> StoreResult<()> {
+        let code = match &failure {
+            PgError::Postgres(error) => error.code().cloned(),
             _ => None,
         };
         let is = |wanted: &SqlState| code.as_ref() == Some(wanted);
         let is_read_only = is(&SqlState::READ_ONLY_SQL_TRANSACTION);
-        let is_unanswered = match &trouble {
-            Trouble::Postgres(error) => is_cut(error),
-            Trouble::Unreachable(_) | Trouble::Timeout | Trouble::Unreplicated => true,
-            Trouble::Answer(_) => false,
+        let is_unanswered = match &failure {
+            PgError::Postgres(error) => is_disconnect(error),
+            PgError::Unreachable(_) | PgError::Timeout | PgError::Unreplicated => true,
+            PgError::Answer(_) => false,
         };
-        let has_timed_out = matches!(trouble, Trouble::Timeout);
+        let has_timed_out = matches!(failure, PgError::Timeout);
         let is_late = is_unanswered && Instant::now() >= tries.deadline;
         let error = match tries.cause.take().filter(|_| is_late) {
             // The retry may have had only a moment, so the earlier error is the one to act on.
             Some(StoreError::Failed(cause)) => {
                 StoreError::Failed(format!("{cause}; the next attempt timed out"))
             }
-            _ => self.describe(trouble),
+            _ => self.describe(failure),
         };
-        tries.was_held_up = is(&SqlState::LOCK_NOT_AVAILABLE);
+        tries.hit_lock_timeout = is(&SqlState::LOCK_NOT_AVAILABLE);
         if is(&SqlState::DISK_FULL) {
             self.database.state().disk_full_at = Some(Instant::now());
         }
@@ -296,17 +305,18 @@ impl Session {
             self.database.state().era += 1;
         }
         if is_unanswered || is_read_only {
-            let has_sent_commit = self.link.as_ref().is_some_and(|link| link.has_sent_commit.get());
-            tries.is_in_doubt |= is_unanswered && has_sent_commit && tries.access != Access::Read;
-            if let Some(link) = self.link.take().filter(|_| has_timed_out) {
+            let has_sent_commit = self.conn.as_ref().is_some_and(|conn| conn.has_sent_commit.get());
+            tries.is_in_doubt |=
+                is_unanswered && has_sent_commit && tries.access != AccessMode::Read;
+            if let Some(conn) = self.conn.take().filter(|_| has_timed_out) {
                 // Cancel the statement, or the server would keep running it or waiting for a
                 // standby.
-                actix_rt::spawn(async move { link.connection.canceller.cancel().await });
+                actix_rt::spawn(async move { conn.raw.canceller.cancel().await });
             }
             self.warn(&error);
             self.disconnect(error.clone());
             tries.cause = Some(error);
-            if tries.is_in_doubt && tries.access == Access::Once {
+            if tries.is_in_doubt && tries.access == AccessMode::Once {
                 return Err(self.database.failed(
                     "the connection broke during the commit, so the request may have taken effect",
                 ));
@@ -315,18 +325,18 @@ impl Session {
         }
 
         self.roll_back(tries.deadline).await;
-        if let Some(link) = &mut self.link {
+        if let Some(conn) = &mut self.conn {
             match code.as_ref().map(SqlState::code) {
-                Some("MW002") => link.needs_begin = true,
-                Some("MW003") => link.is_resumed = false,
+                Some("MW002") => conn.needs_begin = true,
+                Some("MW003") => conn.is_resumed = false,
                 _ => {}
             }
         }
-        if tries.was_held_up && (!tries.is_hasty || tries.is_in_doubt) {
+        if tries.hit_lock_timeout && (!tries.fails_on_lock_timeout || tries.is_in_doubt) {
             // Add jitter, in case two nodes are waiting for each other.
-            let pause = RECONNECT_PAUSE.mul_f64(fastrand::f64());
+            let pause = RECONNECT_BACKOFF.mul_f64(fastrand::f64());
             sleep(pause).await;
-            return if Instant::now() + 4 * RECONNECT_PAUSE < tries.deadline {
+            return if Instant::now() + 4 * RECONNECT_BACKOFF < tries.deadline {
                 Ok(())
             } else {
                 Err(error)
@@ -339,12 +349,12 @@ impl Session {
     }
 
     async fn roll_back(&mut self, deadline: Instant) {
-        let Some(link) = self.link.as_ref().filter(|link| link.is_in_transaction.take()) else {
+        let Some(conn) = self.conn.as_ref().filter(|conn| conn.is_in_transaction.take()) else {
             return;
         };
-        let rolled_back = timeout_at(deadline, link.connection.client.batch_execute("ROLLBACK"));
+        let rolled_back = timeout_at(deadline, conn.raw.client.batch_execute("ROLLBACK"));
         if !matches!(rolled_back.await, Ok(Ok(()))) {
-            self.link = None;
+            self.conn = None;
         }
     }
 
@@ -352,9 +362,9 @@ impl Session {
     fn disconnect(&mut self, error: StoreError) {
         let pause = match self.failures {
             0 => Duration::ZERO,
-            failures => backoff(RECONNECT_PAUSE, failures - 1, RECONNECT_PAUSE_MAX),
+            failures => backoff(RECONNECT_BACKOFF, failures - 1, RECONNECT_BACKOFF_MAX),
         };
-        self.link = None;
+        self.conn = None;
         self.failures = self.failures.saturating_add(1);
         self.publish(Err(error.clone()));
         self.outage = Some((error, Instant::now() + pause.mul_f64(0.5 + fastrand::f64())));
@@ -369,16 +379,16 @@ impl Session {
         }
     }
 
-    fn describe(&self, trouble: Trouble) -> StoreError {
+    fn describe(&self, failure: PgError) -> StoreError {
         let (database, options) = (&self.database, self.database.options());
-        let error = match trouble {
-            Trouble::Postgres(error) => error,
-            Trouble::Answer(error) => return error,
-            Trouble::Unreachable(reason) => return database.failed(reason),
-            Trouble::Timeout => {
+        let error = match failure {
+            PgError::Postgres(error) => error,
+            PgError::Answer(error) => return error,
+            PgError::Unreachable(reason) => return database.failed(reason),
+            PgError::Timeout => {
                 return database.failed(format_args!("no response within {:?}", options.busy_wait));
             }
-            Trouble::Unreplicated => {
+            PgError::Unreplicated => {
                 return database.failed("a commit was not confirmed by the synchronous standbys");
             }
         };
@@ -399,7 +409,7 @@ impl Session {
 }
 
 /// Returns `true` if the server, or a pooler, has closed the connection or is about to.
-fn is_cut(error: &Error) -> bool {
+fn is_disconnect(error: &Error) -> bool {
     match error.as_db_error() {
         Some(error) => {
             // Poolers report a lost server as a connection exception, and may omit the severity.

@@ -14,14 +14,14 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use super::exchange::{AddedJobs, to_json};
-use super::link::Link;
+use super::link::PgConnection;
 use super::posts::{POST, read_reply};
-use super::requests::Pending;
+use super::requests::PendingRequest;
 use super::rows::millis;
-use super::session::{Access, Role, Session, Tries};
-use super::step::step;
+use super::session::{AccessMode, ConnectionRole, PgSession, RetryState};
+use super::step::query;
 use super::task::Task;
-use super::worker::{RequestQueues, Work};
+use super::worker::{RequestQueues, WorkItem};
 use crate::store::limits::{KEY_LOCK_WAIT, TASK_UNITS};
 
 #[derive(Serialize)]
@@ -42,32 +42,32 @@ impl Request for StartAndSignal {
 }
 
 impl Task for StartAndSignal {
-    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Option<Posted>> {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Option<Posted>> {
         if Instant::now() >= deadline {
             let reason = "timed out waiting for a lock that another transaction holds";
             return Err(session.database.failed(reason));
         }
         let lock_ms = i32::try_from(millis(KEY_LOCK_WAIT)).unwrap_or(i32::MAX);
-        let call = async |link: &Link, _| {
-            let call = step!(POST, link.database.epoch(), lock_ms, &*self.0);
-            Ok(link.call(call).await?.try_get::<_, Vec<String>>(0)?)
+        let call = async |conn: &PgConnection, _| {
+            let call = query!(POST, conn.database.epoch(), lock_ms, &*self.0);
+            Ok(conn.call(call).await?.try_get::<_, Vec<String>>(0)?)
         };
-        let mut tries = Tries::new(Access::Idempotent, session.deadline());
-        tries.is_hasty = true;
+        let mut tries = RetryState::new(AccessMode::Idempotent, session.deadline());
+        tries.fails_on_lock_timeout = true;
         match session.run(&mut tries, call).await {
             Ok(replies) => read_reply(replies.first().map_or("", String::as_str)).map(Some),
-            Err(_) if tries.was_held_up => Ok(None),
+            Err(_) if tries.hit_lock_timeout => Ok(None),
             Err(error) => Err(error),
         }
     }
 }
 
 /// Queues a signal.
-pub(super) fn send_signal(queues: &RequestQueues, mut asked: Pending<PostSignal>) {
+pub(super) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<PostSignal>) {
     let Some(job) = asked.request.start.take() else { return queues.post(asked.into()) };
     let (caller, posted) = oneshot::channel();
     let (request, deadline) = (asked.request.clone(), asked.deadline);
-    queues.post(Pending { request, deadline, caller: Some(caller) }.into());
+    queues.post(PendingRequest { request, deadline, caller: Some(caller) }.into());
     let queues = queues.clone();
     actix_rt::spawn(async move {
         let answer = match posted.await.unwrap_or(Err(StoreError::Stopped)) {
@@ -80,7 +80,7 @@ pub(super) fn send_signal(queues: &RequestQueues, mut asked: Pending<PostSignal>
 
 async fn start(
     queues: &RequestQueues,
-    asked: &Pending<PostSignal>,
+    asked: &PendingRequest<PostSignal>,
     job: NewJob,
 ) -> StoreResult<Posted> {
     let jobs = [NewJob { claim: false, start: false, ..job }];
@@ -88,9 +88,16 @@ async fn start(
     let request = StartAndSignal(to_json(&[row]).into());
     let attempt = async || {
         let (caller, posted) = oneshot::channel();
-        let task =
-            Pending { request: request.clone(), deadline: asked.deadline, caller: Some(caller) };
-        queues.of(Role::Leases).push(Precedence::Write, TASK_UNITS, Work::Task(Box::new(task)));
+        let task = PendingRequest {
+            request: request.clone(),
+            deadline: asked.deadline,
+            caller: Some(caller),
+        };
+        queues.of(ConnectionRole::Leases).push(
+            Precedence::Write,
+            TASK_UNITS,
+            WorkItem::Task(Box::new(task)),
+        );
         posted.await.unwrap_or(Err(StoreError::Stopped)).transpose()
     };
     queues.blocked.poll(attempt).await

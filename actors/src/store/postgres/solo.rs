@@ -1,13 +1,13 @@
 //! The fast path for a step or signal that is alone in its round trip (`solo.sql`).
 
-use meshwork_protocol::store::mailbox::{PostSignal, Receiver, Source, Tie};
+use meshwork_protocol::store::mailbox::{ChildKind, MailSource, PostSignal, Receiver};
 use meshwork_protocol::store::{SaveStep, StepValue};
 
 use super::children::Claimant;
-use super::database::Database;
+use super::database::PgDatabase;
 use super::exchange::job_json;
 use super::rows::{number, saturated, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7)";
 const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8)";
@@ -27,16 +27,16 @@ impl Solo {
     /// as `meshwork.post`, or NULL if the caller must fall back to that function.
     pub(super) fn call<'a>(
         &'a self,
-        database: &Database,
+        database: &PgDatabase,
         lock_ms: i32,
         claimant: Option<&'a Claimant>,
-    ) -> Option<Step<'a>> {
+    ) -> Option<Query<'a>> {
         let epoch = database.epoch();
         let it = match self {
             Self::Step(step) => step,
             Self::Signal(PostSignal { to, signal, id, payload, .. }) => {
                 let Receiver::Job { job } = to else { return None };
-                return Some(step!(
+                return Some(query!(
                     SIGNAL,
                     epoch,
                     lock_ms,
@@ -50,25 +50,25 @@ impl Solo {
         let (flow, token, name) = (uuid(&it.claim.job), number(it.claim.token.0), &*it.name);
         Some(match (&it.value, &it.jobs[..]) {
             (StepValue::Result(json), []) => {
-                step!(STEP, epoch, lock_ms, flow, token, name, &**json, it.ran_ms.map(saturated))
+                query!(STEP, epoch, lock_ms, flow, token, name, &**json, it.ran_ms.map(saturated))
             }
             (StepValue::Wait { sources, timeout_ms, room }, []) => {
                 let (timeout_ms, room) = (timeout_ms.map(saturated), saturated(*room as u64));
-                step!(
+                query!(
                     WAIT,
                     epoch,
                     lock_ms,
                     flow,
                     token,
                     name,
-                    Source::join(sources),
+                    MailSource::join(sources),
                     timeout_ms,
                     room
                 )
             }
             (StepValue::Result(json), [child]) => {
                 let claimant = claimant.filter(|_| !database.state().is_limited)?;
-                step!(
+                query!(
                     CHILD,
                     epoch,
                     lock_ms,
@@ -83,7 +83,7 @@ impl Solo {
                     job_json(child),
                     &*child.spec.arguments,
                     claimant.starts?,
-                    it.tie == Tie::Attached,
+                    it.child_kind == ChildKind::Attached,
                 )
             }
             _ => return None,

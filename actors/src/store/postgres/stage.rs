@@ -34,31 +34,31 @@ pub(super) fn begin() -> String {
 pub fn migration_sql(schema: &str, from: usize) -> String {
     let (mut script, mut at) = (String::new(), from);
     while at < MIGRATIONS.len() {
-        let stage = Stage::at(MIGRATIONS, at);
+        let phase = MigrationPhase::at(MIGRATIONS, at);
         let guard = include_str!("schema/upgrade/guard.sql").replace("{from}", &at.to_string());
-        let _ = writeln!(script, "-- From schema version {at} to {}.", stage.to);
-        if !stage.indexes.is_empty() {
+        let _ = writeln!(script, "-- From schema version {at} to {}.", phase.to);
+        if !phase.indexes.is_empty() {
             script.extend([lift_timeouts(false), guard.clone()]);
-            for index in &stage.indexes {
+            for index in &phase.indexes {
                 script += &index.report_blockers();
                 script.extend(index.build());
             }
             let reset = "SELECT count(set_config(name, NULL, false)) AS restored_timeouts";
             let _ = writeln!(script, "{reset} FROM {TIMEOUTS};");
         }
-        let _ = writeln!(script, "{}{guard}{}\nCOMMIT;", begin(), stage.script);
-        at = stage.to;
+        let _ = writeln!(script, "{}{guard}{}\nCOMMIT;", begin(), phase.script);
+        at = phase.to;
     }
     in_schema(&script, schema)
 }
 
 /// An index that is built outside a transaction, without blocking writes.
-pub(super) struct Index {
+pub(super) struct ConcurrentIndex {
     name: &'static str,
     on: &'static str,
 }
 
-impl Index {
+impl ConcurrentIndex {
     /// Returns a condition that holds once the index is complete.
     pub(super) fn is_built(&self) -> String {
         let index = format!("to_regclass('meshwork.{}')", self.name);
@@ -88,45 +88,45 @@ impl Index {
 }
 
 /// The statements that lead from one version to a later one.
-pub(super) struct Stage {
+pub(super) struct MigrationPhase {
     /// The indexes that are built first.
-    pub indexes: Vec<Index>,
+    pub indexes: Vec<ConcurrentIndex>,
     /// Statements that run in one transaction.
     pub script: String,
     pub to: usize,
 }
 
-impl Stage {
+impl MigrationPhase {
     /// Returns the phase that starts at `version`: the next index, or all scripts up to the next
     /// index. The scripts share one transaction, because a database with a publication of all
     /// tables cannot record version 1 on its own.
     pub(super) fn at(migrations: &[Migration], version: usize) -> Self {
         let script = include_str!("schema/upgrade/begin.sql").to_owned();
-        let mut stage = Self { indexes: Vec::new(), script, to: version };
+        let mut phase = Self { indexes: Vec::new(), script, to: version };
         for migration in &migrations[version..] {
             match migration {
-                Migration::Scripts(scripts) => stage.script.extend(scripts.iter().copied()),
-                Migration::Index { .. } if stage.to > version => break,
-                Migration::Index { name, on } => stage.build_first(Index { name, on }),
+                Migration::Scripts(scripts) => phase.script.extend(scripts.iter().copied()),
+                Migration::Index { .. } if phase.to > version => break,
+                Migration::Index { name, on } => phase.build_first(ConcurrentIndex { name, on }),
                 Migration::Indexed { indexes, scripts } => {
                     for (name, on) in *indexes {
-                        if stage.to == version {
-                            stage.build_first(Index { name, on });
+                        if phase.to == version {
+                            phase.build_first(ConcurrentIndex { name, on });
                         } else {
-                            let _ = writeln!(stage.script, "CREATE INDEX {name} ON {on};");
+                            let _ = writeln!(phase.script, "CREATE INDEX {name} ON {on};");
                         }
                     }
-                    stage.script.extend(scripts.iter().copied());
+                    phase.script.extend(scripts.iter().copied());
                 }
             }
-            stage.to += 1;
+            phase.to += 1;
         }
-        stage.script += include_str!("schema/upgrade/end.sql");
-        let _ = write!(stage.script, "\nUPDATE meshwork.store SET version = {};", stage.to);
-        stage
+        phase.script += include_str!("schema/upgrade/end.sql");
+        let _ = write!(phase.script, "\nUPDATE meshwork.store SET version = {};", phase.to);
+        phase
     }
 
-    fn build_first(&mut self, index: Index) {
+    fn build_first(&mut self, index: ConcurrentIndex) {
         // By default, `psql` continues after a failed build.
         let refuse =
             format!("RAISE 'the index {} is incomplete; repeat the migration'", index.name);

@@ -9,12 +9,12 @@ use tokio_postgres::types::{ToSql, Type};
 use uuid::Uuid;
 
 /// One of the store's own statements, with its parameters.
-pub(super) struct Step<'a> {
+pub(super) struct Query<'a> {
     pub(super) sql: &'static str,
     pub(super) values: Vec<(Box<dyn ToSql + Send + Sync + 'a>, Type)>,
 }
 
-impl Step<'_> {
+impl Query<'_> {
     /// Returns the parameters in the form that the driver takes.
     pub(super) fn parameters(&self) -> Vec<(&(dyn ToSql + Sync), Type)> {
         self.values.iter().map(|(value, of)| (&**value as _, of.clone())).collect()
@@ -26,30 +26,32 @@ impl Step<'_> {
     }
 }
 
-/// Creates a [`Step`] from its SQL and its parameters.
-macro_rules! step {
+/// Creates a [`Query`] from its SQL and its parameters.
+macro_rules! query {
     ($sql:expr $(, $value:expr)* $(,)?) => {
-        $crate::store::postgres::step::Step {
+        $crate::store::postgres::step::Query {
             sql: $sql,
             values: vec![$($crate::store::postgres::step::typed($value)),*],
         }
     };
 }
-pub(super) use step;
+pub(super) use query;
 
-pub(super) fn typed<'a, T: Typed + 'a>(value: T) -> (Box<dyn ToSql + Send + Sync + 'a>, Type) {
+pub(super) fn typed<'a, T: SqlParameter + 'a>(
+    value: T,
+) -> (Box<dyn ToSql + Send + Sync + 'a>, Type) {
     (Box::new(value), T::TYPE)
 }
 
 /// A parameter whose SQL type follows from its Rust type.
-pub(super) trait Typed: ToSql + Send + Sync {
+pub(super) trait SqlParameter: ToSql + Send + Sync {
     const TYPE: Type;
     const ARRAY: Type;
 }
 
 macro_rules! typed {
     ($($rust:ty: $sql:ident, $array:ident;)*) => {
-        $(impl Typed for $rust {
+        $(impl SqlParameter for $rust {
             const TYPE: Type = Type::$sql;
             const ARRAY: Type = Type::$array;
         })*
@@ -68,17 +70,17 @@ typed! {
     &[u8]: BYTEA, BYTEA_ARRAY;
 }
 
-impl<T: Typed> Typed for Option<T> {
+impl<T: SqlParameter> SqlParameter for Option<T> {
     const TYPE: Type = T::TYPE;
     const ARRAY: Type = T::ARRAY;
 }
 
-impl<T: Typed> Typed for Vec<T> {
+impl<T: SqlParameter> SqlParameter for Vec<T> {
     const TYPE: Type = T::ARRAY;
     const ARRAY: Type = T::ARRAY;
 }
 
-impl<T: Typed> Typed for &[T] {
+impl<T: SqlParameter> SqlParameter for &[T] {
     const TYPE: Type = T::ARRAY;
     const ARRAY: Type = T::ARRAY;
 }

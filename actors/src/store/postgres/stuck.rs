@@ -1,12 +1,12 @@
 //! Executes [`FindStuck`].
 
 use meshwork_protocol::store::limits::HALT_HORIZON;
-use meshwork_protocol::store::stuck::{FindStuck, Stop, Suspect};
+use meshwork_protocol::store::stuck::{FindStuck, StuckCandidate, StuckReason};
 use tokio_postgres::Row;
 
 use super::reads::Read;
 use super::rows::{RowError, job_id, millis};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 /// Each branch reads the first entries of one index. A flow is halted if it is due more than `$7`
 /// ms from now.
@@ -40,18 +40,18 @@ const STUCK: &str = "
         ) w
     ) s WHERE CASE WHEN s.is_behind THEN s.serial_key IS NOT NULL ELSE s.error IS NOT NULL AND s.state <> {SCHEDULED} END";
 
-fn suspect(row: &Row) -> Result<Suspect, RowError> {
+fn suspect(row: &Row) -> Result<StuckCandidate, RowError> {
     let text = |at: usize| row.try_get::<_, Option<String>>(at);
-    Ok(Suspect {
+    Ok(StuckCandidate {
         job: job_id(row.try_get(0)?),
         lane: row.try_get::<_, i32>(1)?.into(),
         attempts: u32::try_from(row.try_get::<_, i64>(2)?).unwrap_or(0),
         backs_off: row.try_get(3)?,
         is_behind: row.try_get(4)?,
         stop: if row.try_get::<_, bool>(8)? {
-            Some(Stop::DeadCompensation)
+            Some(StuckReason::DeadCompensation)
         } else {
-            row.try_get::<_, bool>(9)?.then_some(Stop::Halted)
+            row.try_get::<_, bool>(9)?.then_some(StuckReason::Halted)
         },
         key: text(5)?.zip(text(6)?),
         error: text(7)?.map(Into::into),
@@ -59,12 +59,12 @@ fn suspect(row: &Row) -> Result<Suspect, RowError> {
 }
 
 impl Read for FindStuck {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let lanes: Vec<i32> =
             self.lanes.iter().filter_map(|lane| lane.id.try_into().ok()).collect();
         let [depth, held, failed] =
             [self.depth, self.held_max, self.failed_max].map(|it| it as i64);
-        step!(
+        query!(
             STUCK,
             self.text,
             millis(self.behind_for),

@@ -6,22 +6,23 @@ use std::sync::Arc;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
-use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::mailbox::MailSource;
 use meshwork_protocol::store::trace::{
-    FindBusySteps, FindCompensated, ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome,
+    ChildEntry, FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes, StepTimes,
+    state_of_outcome,
 };
 use tokio_postgres::Row;
 
 use super::reads::Read;
 use super::rows::{RowError, job_id, millis, unsigned, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 const TIMES: &str = "
     SELECT t.name, t.ran_ms, t.answered_ms, meshwork.after(c.unix_ms, t.wake_ms - c.steady_ms), t.has_undo IS TRUE
     FROM meshwork.clock() c CROSS JOIN meshwork.steps t WHERE t.job = $1";
 
 /// A signal can have duplicates, which count once.
-const TIES: &str = "
+const CHILD_ENTRIES: &str = "
     SELECT m.source, m.id, m.at_ms, m.ready_ms - c.steady_ms + c.unix_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL,
         (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer)::bigint, m.outcome,
         (s.state = {FAILED} AND s.due_ms > c.steady_ms + $2) IS TRUE
@@ -53,8 +54,8 @@ fn optional(row: &Row, at: usize) -> Result<Option<u64>, RowError> {
 }
 
 impl Read for ReadStepTimes {
-    fn query(&self) -> Step<'_> {
-        step!(TIMES, uuid(&self.job))
+    fn query(&self) -> Query<'_> {
+        query!(TIMES, uuid(&self.job))
     }
 
     fn response(&self, rows: &[Row]) -> Result<BTreeMap<Arc<str>, StepTimes>, RowError> {
@@ -74,15 +75,15 @@ impl Read for ReadStepTimes {
     }
 }
 
-impl Read for ReadTies {
-    fn query(&self) -> Step<'_> {
-        step!(TIES, uuid(&self.job), millis(HALT_HORIZON), TRACED_MAIL_MAX as i64)
+impl Read for ReadChildEntries {
+    fn query(&self) -> Query<'_> {
+        query!(CHILD_ENTRIES, uuid(&self.job), millis(HALT_HORIZON), TRACED_MAIL_MAX as i64)
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<Tied>, RowError> {
-        let tied = |row: &Row| -> Result<Tied, RowError> {
-            Ok(Tied {
-                source: Source(row.try_get(0)?),
+    fn response(&self, rows: &[Row]) -> Result<Vec<ChildEntry>, RowError> {
+        let entry = |row: &Row| -> Result<ChildEntry, RowError> {
+            Ok(ChildEntry {
+                source: MailSource(row.try_get(0)?),
                 id: row.try_get(1)?,
                 at_ms: unsigned(row.try_get(2)?)?,
                 ready_ms: optional(row, 3)?,
@@ -95,24 +96,24 @@ impl Read for ReadTies {
                 is_halted: row.try_get(8)?,
             })
         };
-        rows.iter().map(tied).collect()
+        rows.iter().map(entry).collect()
     }
 }
 
 impl Read for FindBusySteps {
-    fn query(&self) -> Step<'_> {
-        step!(BUSY, uuid(&self.job), TRACED_DESCENDANTS_MAX as i64)
+    fn query(&self) -> Query<'_> {
+        query!(BUSY, uuid(&self.job), TRACED_DESCENDANTS_MAX as i64)
     }
 
-    fn response(&self, rows: &[Row]) -> Result<BTreeSet<Source>, RowError> {
-        rows.iter().map(|row| Ok(Source(row.try_get(0)?))).collect()
+    fn response(&self, rows: &[Row]) -> Result<BTreeSet<MailSource>, RowError> {
+        rows.iter().map(|row| Ok(MailSource(row.try_get(0)?))).collect()
     }
 }
 
 impl Read for FindCompensated {
-    fn query(&self) -> Step<'_> {
+    fn query(&self) -> Query<'_> {
         let [low, high] = self.bounds();
-        step!(COMPENSATED, uuid(&low), uuid(&high), self.job.to_string(), TRACED_MAIL_MAX as i64)
+        query!(COMPENSATED, uuid(&low), uuid(&high), self.job.to_string(), TRACED_MAIL_MAX as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Option<JobId>, RowError> {

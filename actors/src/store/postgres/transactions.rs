@@ -24,10 +24,10 @@ use super::migrate::ConnectError;
 use super::options::PostgresOptions;
 use super::rows::{number, uuid};
 use super::schema::in_schema;
-use super::step::{Step, step};
+use super::step::{Query, query};
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
-use crate::store::limits::{OUTAGE_PAUSE_MAX, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX};
+use crate::store::limits::{OUTAGE_BACKOFF_MAX, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
 
 /// The connection pool for the transactions of a node's handlers.
 pub struct Transactions {
@@ -52,7 +52,7 @@ impl Transactions {
     pub fn new(options: &PostgresOptions) -> Result<Self, ConnectError> {
         let failed = |reason| ConnectError::Failed { database: options.to_string(), reason };
         let pool = pool(options, options.connections).map_err(failed)?;
-        let outage = Outage { since: None, warnings: Throttle::new(OUTAGE_PAUSE_MAX) };
+        let outage = Outage { since: None, warnings: Throttle::new(OUTAGE_BACKOFF_MAX) };
         Ok(Self { pool, options: Arc::new(options.clone()), outage: Mutex::new(outage) })
     }
 
@@ -99,7 +99,7 @@ impl Transactions {
     /// Returns zero if the last attempt succeeded.
     pub fn outage(&self) -> Duration {
         let since = self.lock().since;
-        since.map_or(Duration::ZERO, |since| since.elapsed().min(OUTAGE_PAUSE_MAX))
+        since.map_or(Duration::ZERO, |since| since.elapsed().min(OUTAGE_BACKOFF_MAX))
     }
 
     /// Locks the outage state. The lock is held only briefly.
@@ -158,12 +158,12 @@ pub struct CommitError {
 impl JobTransaction {
     async fn take_over(&self, lock: i64) -> Result<(), Error> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
-        let locked = self.run(step!(BEGIN_ATTEMPT, lock, id, token));
+        let locked = self.run(query!(BEGIN_ATTEMPT, lock, id, token));
         let (begun, locked) = join(self.batch_execute(BEGIN), locked).await;
         begun.and(locked).map(drop)
     }
 
-    async fn run(&self, step: Step<'_>) -> Result<Vec<Row>, Error> {
+    async fn run(&self, step: Query<'_>) -> Result<Vec<Row>, Error> {
         self.query_typed(&in_schema(step.sql, self.options.schema()), &step.parameters()).await
     }
 
@@ -175,7 +175,7 @@ impl JobTransaction {
     /// the commit may have succeeded, and the job is then persisted as succeeded.
     pub async fn commit(self, result: &str) -> Result<(), String> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
-        self.commit_with(step!(FINISH, id, token, result)).await.map_err(|error| explain(&error))
+        self.commit_with(query!(FINISH, id, token, result)).await.map_err(|error| explain(&error))
     }
 
     /// Stores a step of the job, with this JSON text as its result, and commits.
@@ -184,7 +184,7 @@ impl JobTransaction {
     /// Fails like [`commit`](Self::commit), and also if the step is already stored.
     pub async fn commit_step(self, name: &str, result: &str) -> Result<(), CommitError> {
         let parameter = step_parameter(self.claim, name, result);
-        self.commit_with(step!(RECORD_STEP, parameter)).await.map_err(|error| {
+        self.commit_with(query!(RECORD_STEP, parameter)).await.map_err(|error| {
             // Constraints, an aborted transaction, a serialization failure, a deadlock or a trigger.
             let refusals = ["23", "25P02", "40001", "40P01", "P0"];
             let code = error.code().map_or("", tokio_postgres::error::SqlState::code);
@@ -195,7 +195,7 @@ impl JobTransaction {
         })
     }
 
-    async fn commit_with(mut self, last: Step<'_>) -> Result<(), Error> {
+    async fn commit_with(mut self, last: Query<'_>) -> Result<(), Error> {
         // Sent together, so that this process cannot freeze between them.
         let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
         // After an error, `COMMIT` rolls back without reporting one.
@@ -241,7 +241,7 @@ async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
     let mut undone = pin!(client.batch_execute("ROLLBACK"));
     // Cancel repeatedly, because a cancel request misses a statement that has not arrived yet.
     for tries in 0.. {
-        let pause = backoff(RECONNECT_PAUSE, tries, RECONNECT_PAUSE_MAX);
+        let pause = backoff(RECONNECT_BACKOFF, tries, RECONNECT_BACKOFF_MAX);
         if timeout(pause, undone.as_mut()).await.is_ok() {
             return;
         }

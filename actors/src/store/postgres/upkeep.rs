@@ -14,10 +14,10 @@ use meshwork_protocol::store::StoreResult;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::link::{Link, Trouble};
+use super::link::{PgConnection, PgError};
 use super::rows::uuid;
-use super::session::{Access, Session, Tries};
-use super::step::{Step, step};
+use super::session::{AccessMode, PgSession, RetryState};
+use super::step::{Query, query};
 use crate::store::health::log_if_gone;
 
 /// The delay before a retry while another transaction is settling the same debounce key.
@@ -29,28 +29,28 @@ const SET_ASIDE: &str = "
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
 
 /// Cancels expired jobs, and settles those that were left unsettled.
-pub(super) async fn tidy(session: &mut Session) {
+pub(super) async fn tidy(session: &mut PgSession) {
     call_tidy(session, true).await;
 }
 
 /// Settles the jobs that were left unsettled.
-pub(super) async fn settle_rest(session: &mut Session) {
+pub(super) async fn settle_rest(session: &mut PgSession) {
     call_tidy(session, false).await;
 }
 
 /// Fully settles the debounce keys of `jobs`, in as many calls as needed, so that a request can
 /// treat each burst as a whole. Returns the new deadline for that request.
 pub(super) async fn catch_up(
-    session: &mut Session,
+    session: &mut PgSession,
     jobs: &[JobId],
     mut deadline: Instant,
 ) -> StoreResult<Instant> {
     let jobs: Vec<Uuid> = jobs.iter().map(uuid).collect();
-    let step = async |link: &Link, _| {
-        Ok(link.call(step!("SELECT meshwork.catch_up($1)", &*jobs)).await?.try_get(0)?)
+    let step = async |conn: &PgConnection, _| {
+        Ok(conn.call(query!("SELECT meshwork.catch_up($1)", &*jobs)).await?.try_get(0)?)
     };
     loop {
-        match session.run(&mut Tries::new(Access::Idempotent, deadline), &step).await? {
+        match session.run(&mut RetryState::new(AccessMode::Idempotent, deadline), &step).await? {
             None => return Ok(deadline),
             Some(true) => deadline = session.deadline(),
             Some(false) => sleep(LOCKED_KEY_PAUSE).await,
@@ -58,18 +58,20 @@ pub(super) async fn catch_up(
     }
 }
 
-async fn call_tidy(session: &mut Session, expires: bool) {
-    let mut tries = Tries::new(Access::Idempotent, session.deadline());
-    tries.is_hasty = true;
-    let tidy = async |link: &Link, _| {
-        let (epoch, memory) = (link.database.epoch(), link.database.memory());
-        link.call(step!("SELECT meshwork.tidy($1, $2, $3)", epoch, memory, expires)).await.map(drop)
+async fn call_tidy(session: &mut PgSession, expires: bool) {
+    let mut tries = RetryState::new(AccessMode::Idempotent, session.deadline());
+    tries.fails_on_lock_timeout = true;
+    let tidy = async |conn: &PgConnection, _| {
+        let (epoch, memory) = (conn.database.epoch(), conn.database.claim_memo());
+        conn.call(query!("SELECT meshwork.tidy($1, $2, $3)", epoch, memory, expires))
+            .await
+            .map(drop)
     };
     report(session.run(&mut tries, tidy).await);
 }
 
 /// Marks claimed jobs as dead because their rows cannot be decoded.
-pub(super) async fn set_aside(session: &mut Session, jobs: Vec<(Uuid, String)>) {
+pub(super) async fn set_aside(session: &mut PgSession, jobs: Vec<(Uuid, String)>) {
     if jobs.is_empty() {
         return;
     }
@@ -82,21 +84,21 @@ pub(super) async fn set_aside(session: &mut Session, jobs: Vec<(Uuid, String)>) 
         );
     }
     let (ids, errors): (Vec<Uuid>, Vec<String>) = jobs.into_iter().unzip();
-    let set_aside = async |link: &Link| {
-        let [ended] = link.run([step!(SET_ASIDE, &*ids, &*errors)]).await?;
-        link.commit(&[leave_unsettled(followed(&ended)?)]).await.map(drop)
+    let set_aside = async |conn: &PgConnection| {
+        let [ended] = conn.run([query!(SET_ASIDE, &*ids, &*errors)]).await?;
+        conn.commit(&[leave_unsettled(followed(&ended)?)]).await.map(drop)
     };
-    report(session.transact(Access::Idempotent, session.deadline(), set_aside).await);
+    report(session.transact(AccessMode::Idempotent, session.deadline(), set_aside).await);
 }
 
 /// Returns the statement that marks `jobs` as unsettled, for [`tidy`] to process.
-pub(super) fn leave_unsettled(jobs: Vec<Uuid>) -> Step<'static> {
-    step!("INSERT INTO meshwork.unsettled (job) SELECT unnest($1)", jobs)
+pub(super) fn leave_unsettled(jobs: Vec<Uuid>) -> Query<'static> {
+    query!("INSERT INTO meshwork.unsettled (job) SELECT unnest($1)", jobs)
 }
 
 /// Returns the jobs that other jobs may be waiting for. In each row, column 0 is the id, and column
 /// 1 is true for such a job.
-pub(super) fn followed(rows: &[Row]) -> Result<Vec<Uuid>, Trouble> {
+pub(super) fn followed(rows: &[Row]) -> Result<Vec<Uuid>, PgError> {
     let mut followed = Vec::new();
     for row in rows {
         if row.try_get(1)? {

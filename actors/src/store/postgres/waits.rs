@@ -2,13 +2,13 @@
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::store::ReadWaits;
-use meshwork_protocol::store::waits::{Wait, Waits};
+use meshwork_protocol::store::waits::{WaitReason, WaitReasons};
 use tokio_postgres::Row;
 
 use super::mesh_limits::scope;
 use super::reads::Read;
 use super::rows::{RowError, job_id, uuid};
-use super::step::{Step, step};
+use super::step::{Query, query};
 
 /// A job enqueued through SQL is flagged `BEHIND` until it is settled, even if it is the first of
 /// its serial key. It may also have no lane yet, so its handler is looked up by name.
@@ -62,15 +62,15 @@ const WAITS: &str = "
     ORDER BY u.nth";
 
 impl Read for ReadWaits {
-    fn query(&self) -> Step<'_> {
-        step!(WAITS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
+    fn query(&self) -> Query<'_> {
+        query!(WAITS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, Vec<Wait>)>, RowError> {
+    fn response(&self, rows: &[Row]) -> Result<Vec<(JobId, Vec<WaitReason>)>, RowError> {
         let entry = |row: &Row| {
             let text = |at| row.try_get::<_, Option<&str>>(at);
             let unserved: Option<&str> = row.try_get("unserved_queue")?;
-            let waits = Waits {
+            let waits = WaitReasons {
                 unserved_queue: unserved.map(QueueName::new).transpose()?,
                 prerequisite: row.try_get::<_, Option<_>>(1)?.map(job_id),
                 serial_key: row.try_get::<_, Option<_>>(2)?.map(job_id),

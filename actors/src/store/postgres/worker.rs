@@ -9,24 +9,24 @@ use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::rules::insert_units;
 use meshwork_protocol::store::{Insert, StoreError};
 
-use super::blocked::{Blocked, Probe};
-use super::exchange::{Change, exchange};
+use super::blocked::{BlockedInserts, InsertProbe};
+use super::exchange::{ExchangeRequest, exchange};
 use super::posts::{Post, send_posts};
-use super::requests::{Next, Pending, RequestQueue, Waits};
-use super::session::{Role, Session};
+use super::requests::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
+use super::session::{ConnectionRole, PgSession};
 use super::task::AnyTask;
-use crate::store::limits::{GATHER, INSERT_APART, SERIAL_KEYS_APART};
+use crate::store::limits::{BATCH_DELAY, INSERT_APART, SERIAL_KEYS_APART};
 
 /// A request in a queue.
-pub(super) enum Work {
-    Change(Change),
+pub(super) enum WorkItem {
+    Change(ExchangeRequest),
     /// An insert that may be blocked by a user's transaction, and so shares no exchange.
-    Probe(Probe),
+    Probe(InsertProbe),
     Post(Post),
     Task(Box<dyn AnyTask>),
 }
 
-impl Waits for Work {
+impl QueuedRequest for WorkItem {
     fn fail(self, error: StoreError) {
         match self {
             Self::Change(change) => change.fail(error),
@@ -40,33 +40,43 @@ impl Waits for Work {
 /// The queues of the four connections.
 #[derive(Clone, Default)]
 pub(super) struct RequestQueues {
-    by_role: [RequestQueue<Work>; 4],
-    pub(super) blocked: Arc<Blocked>,
+    by_role: [RequestQueue<WorkItem>; 4],
+    pub(super) blocked: Arc<BlockedInserts>,
 }
 
 impl RequestQueues {
-    pub(super) const ROLES: [Role; 4] = [Role::Jobs, Role::Leases, Role::Bulk, Role::Actors];
+    pub(super) const ROLES: [ConnectionRole; 4] = [
+        ConnectionRole::Jobs,
+        ConnectionRole::Leases,
+        ConnectionRole::Bulk,
+        ConnectionRole::Actors,
+    ];
 
-    pub(super) fn of(&self, role: Role) -> &RequestQueue<Work> {
+    pub(super) fn of(&self, role: ConnectionRole) -> &RequestQueue<WorkItem> {
         &self.by_role[role as usize]
     }
 
     pub(super) fn post(&self, post: Post) {
-        self.of(Role::Jobs).push(Precedence::Write, post.units(), Work::Post(post));
+        self.of(ConnectionRole::Jobs).push(Precedence::Write, post.units(), WorkItem::Post(post));
     }
 
-    pub(super) fn insert(&self, asked: Pending<Insert>) {
-        if self.blocked.has_line(&asked.request) {
+    pub(super) fn insert(&self, asked: PendingRequest<Insert>) {
+        if self.blocked.has_wait_queue(&asked.request) {
             return self.retry(asked);
         }
         let (role, units) = route(&asked.request, false);
-        self.of(role).push(Precedence::Write, units, Work::Change(Change::Insert(asked)));
+        self.of(role).push(
+            Precedence::Write,
+            units,
+            WorkItem::Change(ExchangeRequest::Insert(asked)),
+        );
     }
 
-    fn retry(&self, asked: Pending<Insert>) {
+    fn retry(&self, asked: PendingRequest<Insert>) {
         let (queues, (role, units)) = (self.clone(), route(&asked.request, true));
         actix_rt::spawn(async move {
-            let submit = |probe| queues.of(role).push(Precedence::Write, units, Work::Probe(probe));
+            let submit =
+                |probe| queues.of(role).push(Precedence::Write, units, WorkItem::Probe(probe));
             if let Some(asked) = queues.blocked.retry(asked, submit).await {
                 queues.insert(asked);
             }
@@ -76,37 +86,37 @@ impl RequestQueues {
 
 /// Chooses the connection for an insert, and returns it with the insert's size. Large or possibly
 /// blocked inserts avoid the jobs connection, so that they do not delay starts and results.
-fn route(insert: &Insert, is_blocked: bool) -> (Role, usize) {
+fn route(insert: &Insert, is_blocked: bool) -> (ConnectionRole, usize) {
     let specs = || insert.jobs.iter().map(|job| &*job.spec);
     let units = specs().map(insert_units).sum();
     if units > INSERT_APART {
-        (Role::Bulk, units)
+        (ConnectionRole::Bulk, units)
     } else if is_blocked || specs().any(|spec| spec.terms.unique.is_some()) {
-        (Role::Leases, units)
+        (ConnectionRole::Leases, units)
     } else {
-        (Role::Jobs, units)
+        (ConnectionRole::Jobs, units)
     }
 }
 
 /// Executes the requests of one connection, in their order.
-pub(super) struct Worker {
-    pub(super) session: Session,
+pub(super) struct ConnectionWorker {
+    pub(super) session: PgSession,
     pub(super) queues: RequestQueues,
-    pub(super) role: Role,
+    pub(super) role: ConnectionRole,
 }
 
-impl Worker {
+impl ConnectionWorker {
     /// Runs until the queue has been closed and all its requests have been answered.
     pub(super) async fn serve(mut self) {
         let queue = self.queues.of(self.role).clone();
         loop {
-            let Next { mut batch, mut closers } = tokio::select! {
+            let NextBatch { mut batch, mut closers } = tokio::select! {
                 biased;
                 next = queue.next() => next,
                 never = self.session.idle() => match never {},
             };
-            if closers.is_none() && expects_company(&batch) {
-                sleep(GATHER).await;
+            if closers.is_none() && should_wait_for_more(&batch) {
+                sleep(BATCH_DELAY).await;
                 let more = queue.more();
                 batch.extend(more.batch);
                 closers = more.closers;
@@ -120,24 +130,26 @@ impl Worker {
         }
     }
 
-    async fn run(&mut self, batch: Vec<Work>) {
+    async fn run(&mut self, batch: Vec<WorkItem>) {
         // Posts go first, so that the completion of a dropped handler does not overtake its last
         // step.
         let (mut together, mut posts, mut rest) = (Vec::new(), Vec::new(), Vec::new());
         for work in batch {
-            if let Work::Post(post) = work { posts.push(post) } else { rest.push(work) }
+            if let WorkItem::Post(post) = work { posts.push(post) } else { rest.push(work) }
         }
         send_posts(&mut self.session, posts, self.role.lock_wait()).await;
         for work in rest {
             match work {
-                Work::Post(_) => unreachable!("posts have been sent"),
-                Work::Change(change) if change.fits(&together) => together.push(change),
-                Work::Change(change) => self.exchange(replace(&mut together, vec![change])).await,
-                Work::Probe(probe) => {
+                WorkItem::Post(_) => unreachable!("posts have been sent"),
+                WorkItem::Change(change) if change.fits(&together) => together.push(change),
+                WorkItem::Change(change) => {
+                    self.exchange(replace(&mut together, vec![change])).await
+                }
+                WorkItem::Probe(probe) => {
                     self.exchange(take(&mut together)).await;
                     self.probe(probe).await;
                 }
-                Work::Task(task) => {
+                WorkItem::Task(task) => {
                     self.exchange(take(&mut together)).await;
                     task.serve(&mut self.session).await;
                 }
@@ -146,7 +158,7 @@ impl Worker {
         self.exchange(together).await;
     }
 
-    async fn exchange(&mut self, changes: Vec<Change>) {
+    async fn exchange(&mut self, changes: Vec<ExchangeRequest>) {
         for changes in split_off_inserts(changes).into_iter().filter(|it| !it.is_empty()) {
             for asked in exchange(&mut self.session, changes, self.role.lock_wait()).await {
                 self.queues.retry(asked);
@@ -154,12 +166,12 @@ impl Worker {
         }
     }
 
-    async fn probe(&mut self, Probe { asked, again }: Probe) {
+    async fn probe(&mut self, InsertProbe { asked, again }: InsertProbe) {
         if Instant::now() >= asked.deadline {
             let reason = "timed out waiting for a lock that another transaction holds";
             return asked.answer(Err(self.session.database.failed(reason)));
         }
-        let changes = vec![Change::Insert(asked)];
+        let changes = vec![ExchangeRequest::Insert(asked)];
         if let Some(asked) = exchange(&mut self.session, changes, self.role.lock_wait()).await.pop()
         {
             // The send fails only if the arbiter has stopped, and the caller detects that itself.
@@ -172,17 +184,17 @@ impl Worker {
 ///
 /// The split helps because the first job of a serial key is written without a later update only if
 /// the exchange contains nothing but plain inserts.
-fn split_off_inserts(changes: Vec<Change>) -> [Vec<Change>; 2] {
+fn split_off_inserts(changes: Vec<ExchangeRequest>) -> [Vec<ExchangeRequest>; 2] {
     let inserts = || {
         changes.iter().filter_map(|it| match it {
-            Change::Insert(asked) => Some(&asked.request),
+            ExchangeRequest::Insert(asked) => Some(&asked.request),
             _ => None,
         })
     };
     let jobs = inserts().flat_map(|it| &it.jobs);
     let keys: HashSet<_> = jobs.filter_map(|job| job.spec.terms.serial.as_ref()).collect();
     let are_apart = keys.len() >= SERIAL_KEYS_APART && inserts().all(Insert::is_plain);
-    changes.into_iter().partition(|it| are_apart && matches!(it, Change::Insert(_))).into()
+    changes.into_iter().partition(|it| are_apart && matches!(it, ExchangeRequest::Insert(_))).into()
 }
 
 /// Returns `true` if `batch` should wait briefly for more requests.
@@ -190,15 +202,15 @@ fn split_off_inserts(changes: Vec<Change>) -> [Vec<Change>; 2] {
 /// Under a backlog, a node refills in two parts that come from different actors: a claim, and
 /// starts with results. Neither part is urgent, so the first can wait to share an exchange with the
 /// second. A large part gains nothing by waiting.
-fn expects_company(batch: &[Work]) -> bool {
+fn should_wait_for_more(batch: &[WorkItem]) -> bool {
     let (mut claimed, mut starts, mut has_results) = (0, 0, false);
     for work in batch {
         match work {
-            Work::Change(Change::ClaimDue(asked)) if asked.request.0.start == 0 => {
+            WorkItem::Change(ExchangeRequest::ClaimDue(asked)) if asked.request.0.start == 0 => {
                 claimed += asked.request.0.max;
             }
-            Work::Change(Change::Start(asked)) => starts += asked.request.claims.len(),
-            Work::Change(Change::Finish(_)) => has_results = true,
+            WorkItem::Change(ExchangeRequest::Start(asked)) => starts += asked.request.claims.len(),
+            WorkItem::Change(ExchangeRequest::Finish(_)) => has_results = true,
             _ => return false,
         }
     }
@@ -206,7 +218,7 @@ fn expects_company(batch: &[Work]) -> bool {
     if claimed > 0 { is_batch(claimed) && starts == 0 } else { is_batch(starts) && has_results }
 }
 
-impl Drop for Worker {
+impl Drop for ConnectionWorker {
     /// Fails the queued requests, even if the worker has panicked.
     fn drop(&mut self) {
         self.queues.of(self.role).abandon();

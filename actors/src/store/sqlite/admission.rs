@@ -6,33 +6,33 @@
 
 use std::collections::VecDeque;
 
-use meshwork_protocol::store::batch::Batch;
+use meshwork_protocol::store::batch::CommitBatch;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::sync::oneshot;
 
-use super::database::{Database, Pending};
+use super::database::{Database, PendingRequest};
 use super::inbox::Admit;
-use super::operation::Waiting;
+use super::operation::QueuedOperation;
 use crate::store::limits::MAILBOX_MAX;
 
-type Requests = Batch<Box<dyn Pending>>;
+type Requests = CommitBatch<Box<dyn PendingRequest>>;
 
 /// The requests that wait for the inbox, oldest first.
 #[derive(Default)]
-pub(super) struct Admission {
-    held: VecDeque<Held>,
+pub(super) struct InboxAdmission {
+    held: VecDeque<DeferredRequest>,
     /// Whether the inbox had rows when it was last seen.
     has_rows: bool,
 }
 
-struct Held {
-    request: Box<dyn Pending>,
+struct DeferredRequest {
+    request: Box<dyn PendingRequest>,
     is_write: bool,
     /// The newest row that the request has to see.
     row: i64,
 }
 
-impl Admission {
+impl InboxAdmission {
     /// Returns whether [`step`](Self::step) has work to do.
     pub(super) fn is_due(&self) -> bool {
         self.has_rows || self.has_requests()
@@ -43,12 +43,12 @@ impl Admission {
     }
 
     /// Checks for new rows. Errors are ignored, because the next check finds the rows.
-    pub(super) fn look(&mut self, database: &Database) {
+    pub(super) fn check_inbox(&mut self, database: &Database) {
         self.has_rows = matches!(database.newest_in_inbox(), Ok(Some(_)));
     }
 
     /// Takes the requests that have to wait for the inbox out of `batch`.
-    pub(super) fn hold(&mut self, database: &Database, batch: &mut Requests) {
+    pub(super) fn defer(&mut self, database: &Database, batch: &mut Requests) {
         if !batch.writes.iter().chain(&batch.reads).any(|request| request.follows_inbox()) {
             return;
         }
@@ -66,7 +66,7 @@ impl Admission {
                         refuse(request, StoreError::Busy(reason));
                     }
                     Ok(row) => {
-                        self.held.push_back(Held {
+                        self.held.push_back(DeferredRequest {
                             request,
                             is_write,
                             row: row.unwrap_or(i64::MIN),
@@ -79,11 +79,13 @@ impl Admission {
 
     /// Admits some rows in one transaction, and returns the requests that can run now.
     pub(super) fn step(&mut self, database: &Database) -> Requests {
-        let mut ready = Batch { writes: Vec::new(), reads: Vec::new() };
+        let mut ready = CommitBatch { writes: Vec::new(), reads: Vec::new() };
         let left = admit(database);
         self.has_rows = matches!(left, Ok(Some(_)));
-        let is_ready = |held: &mut Held| !matches!(left, Ok(Some(oldest)) if oldest <= held.row);
-        while let Some(Held { request, is_write, .. }) = self.held.pop_front_if(is_ready) {
+        let is_ready =
+            |held: &mut DeferredRequest| !matches!(left, Ok(Some(oldest)) if oldest <= held.row);
+        while let Some(DeferredRequest { request, is_write, .. }) = self.held.pop_front_if(is_ready)
+        {
             match &left {
                 Err(error) => refuse(request, error.clone()),
                 Ok(_) if is_write => ready.writes.push(request),
@@ -101,13 +103,14 @@ fn admit(database: &Database) -> StoreResult<Option<i64>> {
         return Ok(None);
     }
     let (caller, mut reply) = oneshot::channel();
-    let mut batch: Vec<Box<dyn Pending>> = vec![Box::new(Waiting::new(Admit, Some(caller)))];
+    let mut batch: Vec<Box<dyn PendingRequest>> =
+        vec![Box::new(QueuedOperation::new(Admit, Some(caller)))];
     database.write(&mut batch);
-    batch.into_iter().for_each(Pending::reply);
+    batch.into_iter().for_each(PendingRequest::reply);
     reply.try_recv().unwrap_or(Err(StoreError::Stopped))
 }
 
-fn refuse(mut request: Box<dyn Pending>, error: StoreError) {
+fn refuse(mut request: Box<dyn PendingRequest>, error: StoreError) {
     request.fail(error);
     request.reply();
 }

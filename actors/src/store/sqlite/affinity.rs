@@ -7,7 +7,7 @@ use rusqlite::{OptionalExtension, Row};
 
 use super::columns::name;
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 /// The affinity of job `?1`, if it has a key and the affinity is not node `?2`.
 pub(super) const RESERVED_FOR: &str = "
@@ -26,7 +26,7 @@ impl Operation for Route {
         self.ranges.len() * self.jobs_per_range()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut set = tx.connection.prepare_cached("SELECT handlers FROM nodes WHERE id = ?1")?;
         let set = set.query_row([self.node().as_str()], |row| row.get(0)).optional()?;
         let lanes = set.map(|digest| tx.set(digest)).transpose()?.unwrap_or_default();

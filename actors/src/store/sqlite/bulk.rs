@@ -12,7 +12,7 @@ use rusqlite::OptionalExtension;
 use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::duplicates::{holder_of, or_holder};
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::operator::remove;
 use super::reads::state;
 
@@ -49,12 +49,12 @@ impl Operation for RunNow {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
         let horizon_ms = self.only_halted.then_some(number(HALT_HORIZON.as_secs() * 1_000));
         let mut early = tx.connection.prepare_cached(EARLY)?;
         let mut early = |job: &JobId| {
-            let of = (job.as_bytes(), unix_ms, steady_ms, horizon_ms);
+            let of = (job.as_bytes(), unix_ms, monotonic_ms, horizon_ms);
             early.query_row(of, |row| <(i64, i16, bool, i64)>::try_from(row)).optional()
         };
         let (mut changed, mut highest) = (Vec::new(), None);
@@ -63,7 +63,7 @@ impl Operation for RunNow {
             else {
                 continue;
             };
-            tx.connection.prepare_cached(RUN_NOW)?.execute((seq, steady_ms))?;
+            tx.connection.prepare_cached(RUN_NOW)?.execute((seq, monotonic_ms))?;
             if may_sleep {
                 end_next_sleeps(tx, seq, snooze_ms.unsigned_abs())?;
             }
@@ -76,7 +76,7 @@ impl Operation for RunNow {
 }
 
 fn end_next_sleeps(tx: &Tx<'_>, job: i64, snooze_ms: u64) -> rusqlite::Result<()> {
-    let (mut read, now_ms) = (tx.connection.prepare_cached(SLEEPS)?, number(tx.now.steady_ms));
+    let (mut read, now_ms) = (tx.connection.prepare_cached(SLEEPS)?, number(tx.now.monotonic_ms));
     let sleeps_ms: Vec<u64> =
         read.query_map((job, now_ms), |row| unsigned(row, 0))?.collect::<Result<_, _>>()?;
     let Some(skipped) = skipped_ms(&sleeps_ms, snooze_ms) else { return Ok(()) };
@@ -94,7 +94,7 @@ impl Operation for CancelUnstarted {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut unstarted = tx.connection.prepare_cached(UNSTARTED)?;
         let mut jobs = Vec::new();
         for job in &self.jobs {
@@ -116,7 +116,7 @@ impl Operation for Delete {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(FINISHED)?;
         let mut read = |job: &JobId| -> rusqlite::Result<Option<(i64, JobState, bool)>> {
             let columns = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, state(row, 1)?, row.get(2)?));

@@ -12,7 +12,7 @@ use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::gates::PARKED;
 use super::mesh_limits::rule;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 /// A sample ends early after this long, because its rows may be large or not cached.
 const SAMPLE_TIME: Duration = Duration::from_millis(5);
@@ -111,16 +111,17 @@ fn all<T>(
     tx.connection.prepare_cached(sql)?.query_map(parameters, read)?.collect()
 }
 
-fn tally(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Option<Tally>> {
+fn tally(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Option<JobTally>> {
     let due_by: i64 = row.get(2)?;
     let due_ms = unsigned(row, 6).unwrap_or(0);
     let (readiness, due_for) = read_due(tx.now, due_by, due_ms);
     let is_distant = due_by == 1 && due_ms > distant_ms(tx.now);
     let state = row.get(1).ok().and_then(JobState::from_number);
-    let class =
-        state.and_then(|state| Part::of(state, readiness, due_by == i64::from(PARKED), is_distant));
+    let class = state.and_then(|state| {
+        CensusPart::of(state, readiness, due_by == i64::from(PARKED), is_distant)
+    });
     let Some((part, status)) = class else { return Ok(None) };
-    Ok(Some(Tally {
+    Ok(Some(JobTally {
         lane: row.get(0)?,
         part,
         status,
@@ -134,12 +135,12 @@ fn tally(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Option<Tally>> {
     }))
 }
 
-fn one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Option<Tally>> {
+fn one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Option<JobTally>> {
     let found = tx.connection.prepare_cached(ONE)?.query_row([seq], |row| tally(tx, row));
     Ok(found.optional()?.flatten())
 }
 
-fn fronts(tx: &Tx<'_>, lane: i64, max: usize) -> rusqlite::Result<Vec<Tally>> {
+fn fronts(tx: &Tx<'_>, lane: i64, max: usize) -> rusqlite::Result<Vec<JobTally>> {
     let mut priorities = tx.connection.prepare_cached(NEXT_PRIORITY)?;
     let mut tenants = tx.connection.prepare_cached(NEXT_TENANT)?;
     let (mut seqs, mut priority) = (Vec::new(), i64::MIN);
@@ -177,7 +178,7 @@ fn sample<T>(
 impl Operation for ReadCensus {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let sql = "SELECT queue, since_ms FROM paused ORDER BY queue LIMIT ?1";
         let paused = all(tx, sql, [PAUSED_MAX as i64], |row| {
             Ok((name(row, 0, QueueName::new)?, unsigned(row, 1)?))
@@ -200,7 +201,7 @@ impl Operation for ReadCensus {
 impl Operation for ClaimCensus {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let sql =
             "UPDATE census SET claimed_until_ms = ?3 WHERE version = ?1 AND claimed_until_ms = ?2";
         let of = (self.version, number(self.claimed_until_ms), number(self.until_ms));
@@ -211,7 +212,7 @@ impl Operation for ClaimCensus {
 impl Operation for WriteCensus {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let sql = "UPDATE census SET version = ?1, claimed_until_ms = 0, record = ?2";
         tx.connection.prepare_cached(sql)?.execute((self.version, &self.record))?;
         Ok(Ok(()))
@@ -221,12 +222,12 @@ impl Operation for WriteCensus {
 impl Operation for ReadBasis {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (seqs, size_bytes) = tx.connection.prepare_cached(BOUNDS)?.query_row([], |row| {
             Ok((unsigned(row, 0).ok().zip(unsigned(row, 1).ok()), unsigned(row, 2)?))
         })?;
         let sets = "SELECT DISTINCT handlers FROM nodes WHERE reaped = 0";
-        Ok(Ok(Basis {
+        Ok(Ok(CensusBasis {
             now_ms: tx.now.unix_ms,
             seqs: seqs.map(|(first, last)| first..=last),
             sets: all(tx, sets, [], |row| unsigned(row, 0).map(HandlersDigest))?,
@@ -244,7 +245,7 @@ impl Operation for ListLanes {
         self.after.is_none()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let lanes = all(tx, LANES, (self.after.unwrap_or(-1), LANES_MAX as i64), |row| {
             Ok(Lane {
                 id: row.get(0)?,
@@ -261,26 +262,27 @@ impl Operation for ListLanes {
 impl Operation for ScanJobs {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let lanes = self.lanes.iter().map(|lane| lane.id);
         let mut tallies = Vec::new();
         for lane in lanes.chain((!self.part.has_lanes()).then_some(0)) {
             let (sql, parameters) = match self.part {
-                Part::Queued => (QUEUED, 3),
-                Part::Overdue => (OVERDUE, 5),
-                Part::Parked => (PARKED_JOBS, 3),
-                Part::Distant => (DISTANT, 6),
-                Part::Later => (LATER, 6),
-                Part::Held => (HELD, 3),
-                Part::Dead => (DEAD, 3),
-                Part::Fronts => {
+                CensusPart::Queued => (QUEUED, 3),
+                CensusPart::Overdue => (OVERDUE, 5),
+                CensusPart::Parked => (PARKED_JOBS, 3),
+                CensusPart::Distant => (DISTANT, 6),
+                CensusPart::Later => (LATER, 6),
+                CensusPart::Held => (HELD, 3),
+                CensusPart::Dead => (DEAD, 3),
+                CensusPart::Fronts => {
                     tallies.extend(fronts(tx, lane, self.max)?);
                     continue;
                 }
             };
-            let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+            let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
             let distant_ms = number(distant_ms(tx.now));
-            let of = [lane, self.max as i64, self.by_tenant.into(), unix_ms, steady_ms, distant_ms];
+            let of =
+                [lane, self.max as i64, self.by_tenant.into(), unix_ms, monotonic_ms, distant_ms];
             let of = rusqlite::params_from_iter(&of[..parameters]);
             tallies.extend(all(tx, sql, of, |row| tally(tx, row))?.into_iter().flatten());
         }
@@ -291,7 +293,7 @@ impl Operation for ScanJobs {
 impl Operation for SampleJobs {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         sample(&self.0, |seq| one(tx, seq)).map(Ok)
     }
 }
@@ -299,7 +301,7 @@ impl Operation for SampleJobs {
 impl Operation for SampleArrivals {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let sql = "SELECT coalesce(queue, 'default'), enqueued_ms FROM jobs WHERE seq = ?1";
         let mut read = tx.connection.prepare_cached(sql)?;
         // A damaged row is skipped.

@@ -1,4 +1,4 @@
-//! Claims due jobs for a node, in the order decided by `ClaimTurns`.
+//! Claims due jobs for a node, in the order decided by `ClaimRotation`.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use rusqlite::Params;
 
 use super::columns::number;
 use super::database::Tx;
-use super::due::{is_of_the_row, select, set_aside};
+use super::due::{is_invalid_row, select, set_aside};
 use super::ends::expire;
 use super::gates::claim_gated;
 use super::jobs::lost;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::whole::{BY_SEQ, claimed_job};
 
 // A claim runs in one exclusive write transaction. It finds the node's handlers that have due jobs,
@@ -50,7 +50,7 @@ impl Operation for ClaimDue {
         1 + self.max.min(CLAIM_MAX)
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(claim_due(tx, self)?.map(|claimed| claimed.jobs))
     }
 }
@@ -62,7 +62,7 @@ impl Operation for ClaimAndReport {
         self.0.units()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         claim_due(tx, &self.0)
     }
 }
@@ -74,12 +74,12 @@ impl Operation for FinishAndClaim {
         self.0.units() + self.1.units()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(Ok((self.0.execute(tx)?, self.1.execute(tx)?)))
     }
 }
 
-fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<Reply<ClaimAndReport>> {
+fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<OperationResult<ClaimAndReport>> {
     let Some((owner, set)) = tx.live_with_handlers(&request.owner)? else {
         return Ok(lost(&request.owner));
     };
@@ -91,23 +91,23 @@ fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<Reply<ClaimAnd
         let seqs = select(tx, request, (owner, set), &BTreeSet::new())?;
         Claimed { jobs: claim(tx, seqs, owner, request)?, ..Claimed::default() }
     };
-    Ok(Ok(Claimed { left: tx.turns.borrow_mut().end_claim(), ..claimed }))
+    Ok(Ok(Claimed { left: tx.rotation.borrow_mut().end_claim(), ..claimed }))
 }
 
 /// Queues the scheduled and failed jobs of the handler set that are now due, except in paused
 /// queues.
 fn promote(tx: &Tx<'_>, set: i64) -> rusqlite::Result<()> {
     let now = ClockKind::ALL.map(|clock| number(tx.now.by(clock)));
-    let [unix_ms, steady_ms] = now;
+    let [unix_ms, monotonic_ms] = now;
     let may_be_claimed = tx.set(set)?;
-    for handler in column(tx, HANDLERS_LATER, [set, unix_ms, steady_ms])? {
+    for handler in column(tx, HANDLERS_LATER, [set, unix_ms, monotonic_ms])? {
         if may_be_claimed.binary_search_by_key(&handler, |of| of.seq).is_err() {
             continue;
         }
         let mut promote = tx.connection.prepare_cached(PROMOTE)?;
         for (clock, now_ms) in ClockKind::ALL.into_iter().zip(now) {
             let limit = PROMOTE_MAX as i64;
-            promote.execute((handler, clock as u8, now_ms, limit, steady_ms - now_ms))?;
+            promote.execute((handler, clock as u8, now_ms, limit, monotonic_ms - now_ms))?;
         }
     }
     Ok(())
@@ -148,7 +148,7 @@ fn claim(
                     claimed.push(job);
                 }
             }
-            Err(e) if is_of_the_row(&e) => set_aside(tx, seq, &e)?,
+            Err(e) if is_invalid_row(&e) => set_aside(tx, seq, &e)?,
             Err(e) => return Err(e),
         }
     }

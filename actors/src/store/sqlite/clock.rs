@@ -18,32 +18,32 @@ use super::layout::Layout;
 use super::schema::MIGRATIONS;
 use crate::runtime::process;
 use crate::store::StoreClock;
-use crate::store::limits::{CLOCK_LOOK_EVERY_MS, CLOCK_RECORD_EVERY_MS};
+use crate::store::limits::{CLOCK_CHECK_EVERY_MS, CLOCK_RECORD_EVERY_MS};
 
 /// One connection's view of the store's clocks.
-pub(super) struct SteadyClock {
+pub(super) struct MonotonicClock {
     source: StoreClock,
     run: Option<String>,
     /// The offset of the monotonic clock from the uptime.
     ahead_ms: Cell<u64>,
     /// The uptime at which the stored reading was last checked.
-    looked_ms: Cell<Option<u64>>,
+    checked_ms: Cell<Option<u64>>,
     seen: Cell<Option<Edition>>,
     is_restored: Cell<bool>,
     is_taken_over: Cell<bool>,
 }
 
-impl SteadyClock {
+impl MonotonicClock {
     /// Creates a clock that continues from the reading in the database.
     pub(super) fn open(source: StoreClock, connection: &Connection) -> rusqlite::Result<Self> {
-        let (run, last) = (process::machine_run(), recorded(connection)?);
+        let (run, last) = (process::uptime_clock_id(), recorded(connection)?);
         let (uptime_ms, unix_ms) = (source.uptime_ms(), source.unix_ms());
         let now = ClockReading::next(last.as_ref(), run.clone(), uptime_ms, unix_ms);
         Ok(Self {
-            ahead_ms: Cell::new(now.time.steady_ms.saturating_sub(uptime_ms)),
+            ahead_ms: Cell::new(now.time.monotonic_ms.saturating_sub(uptime_ms)),
             source,
             run,
-            looked_ms: Cell::default(),
+            checked_ms: Cell::default(),
             seen: Cell::default(),
             is_restored: Cell::default(),
             is_taken_over: Cell::default(),
@@ -52,8 +52,8 @@ impl SteadyClock {
 
     /// Returns the current time on both clocks.
     pub(super) fn now(&self) -> StoreTime {
-        let steady_ms = self.source.uptime_ms().saturating_add(self.ahead_ms.get());
-        StoreTime { unix_ms: self.source.unix_ms(), steady_ms }
+        let monotonic_ms = self.source.uptime_ms().saturating_add(self.ahead_ms.get());
+        StoreTime { unix_ms: self.source.unix_ms(), monotonic_ms }
     }
 
     /// Returns whether an older edition of the database was seen after a newer one.
@@ -72,10 +72,10 @@ impl SteadyClock {
     pub(super) fn record(&self, connection: &Connection) -> rusqlite::Result<()> {
         let uptime_ms = self.source.uptime_ms();
         let within = |then: u64, ms: u64| uptime_ms.saturating_sub(then) < ms;
-        if self.looked_ms.get().is_some_and(|then| within(then, CLOCK_LOOK_EVERY_MS)) {
+        if self.checked_ms.get().is_some_and(|then| within(then, CLOCK_CHECK_EVERY_MS)) {
             return Ok(());
         }
-        self.looked_ms.set(Some(uptime_ms));
+        self.checked_ms.set(Some(uptime_ms));
         let version = connection.layout().version(connection.file())?;
         self.is_taken_over.set(version as usize > MIGRATIONS.len());
         let edition = Edition::of(connection)?;
@@ -84,21 +84,21 @@ impl SteadyClock {
             return Ok(());
         }
         let last = recorded(connection)?.filter(|last| {
-            self.run.is_some() && last.run == self.run && last.uptime_ms <= uptime_ms
+            self.run.is_some() && last.boot_id == self.run && last.uptime_ms <= uptime_ms
         });
         if let Some(last) = last {
-            self.ahead_ms.set(last.time.steady_ms.saturating_sub(last.uptime_ms));
+            self.ahead_ms.set(last.time.monotonic_ms.saturating_sub(last.uptime_ms));
             if within(last.uptime_ms, CLOCK_RECORD_EVERY_MS) {
                 return Ok(());
             }
         }
-        let StoreTime { unix_ms, steady_ms } = self.now();
+        let StoreTime { unix_ms, monotonic_ms } = self.now();
         connection
             .prepare_cached(
                 "UPDATE store SET run = ?1, uptime_ms = ?2, unix_ms = ?3, steady_ms = ?4,
                     readings = readings + 1",
             )?
-            .execute((&self.run, number(uptime_ms), number(unix_ms), number(steady_ms)))?;
+            .execute((&self.run, number(uptime_ms), number(unix_ms), number(monotonic_ms)))?;
         Ok(())
     }
 }
@@ -109,8 +109,8 @@ fn recorded(connection: &Connection) -> rusqlite::Result<Option<ClockReading>> {
             "SELECT run, uptime_ms, unix_ms, steady_ms FROM store WHERE steady_ms IS NOT NULL",
         )?
         .query_row([], |row| {
-            let time = StoreTime { unix_ms: unsigned(row, 2)?, steady_ms: unsigned(row, 3)? };
-            Ok(ClockReading { run: row.get(0)?, uptime_ms: unsigned(row, 1)?, time })
+            let time = StoreTime { unix_ms: unsigned(row, 2)?, monotonic_ms: unsigned(row, 3)? };
+            Ok(ClockReading { boot_id: row.get(0)?, uptime_ms: unsigned(row, 1)?, time })
         })
         .optional()
 }
@@ -133,12 +133,14 @@ impl Edition {
     }
 
     /// Reads the edition from the main database file, ignoring the write-ahead log.
-    pub(super) fn in_file(path: &Path, layout: Layout) -> InFile {
+    pub(super) fn in_file(path: &Path, layout: Layout) -> FileEdition {
         match Self::read_file(path, layout) {
-            Ok(Some(edition)) => InFile::Edition(edition),
-            Ok(None) => InFile::None,
-            Err(e) if e.sqlite_error_code() == Some(ErrorCode::NotADatabase) => InFile::Foreign,
-            Err(_) => InFile::Unknown,
+            Ok(Some(edition)) => FileEdition::Edition(edition),
+            Ok(None) => FileEdition::None,
+            Err(e) if e.sqlite_error_code() == Some(ErrorCode::NotADatabase) => {
+                FileEdition::Foreign
+            }
+            Err(_) => FileEdition::Unknown,
         }
     }
 
@@ -174,7 +176,7 @@ impl Edition {
 
 /// The result of reading the edition from the main database file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum InFile {
+pub(super) enum FileEdition {
     /// The file has this edition.
     Edition(Edition),
     /// The file has no edition, because it is empty or has never been checkpointed.
@@ -185,7 +187,7 @@ pub(super) enum InFile {
     Unknown,
 }
 
-impl InFile {
+impl FileEdition {
     /// Ignores anomalies that an application's migration or `VACUUM` can cause in a shared file.
     /// Until a checkpoint completes, the store's row may be missing, or its page may belong to
     /// another table.

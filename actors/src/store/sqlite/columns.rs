@@ -18,8 +18,8 @@ pub(super) fn unsigned(row: &Row<'_>, at: usize) -> rusqlite::Result<u64> {
 
 /// Reads a clock from the lowest bit of column `at`, and its time from the next column.
 pub(super) fn due_time(row: &Row<'_>, at: usize) -> rusqlite::Result<DueTime> {
-    let is_steady = row.get::<_, i64>(at)? & ClockKind::Steady as i64 != 0;
-    let clock = if is_steady { ClockKind::Steady } else { ClockKind::TimeOfDay };
+    let is_monotonic = row.get::<_, i64>(at)? & ClockKind::Monotonic as i64 != 0;
+    let clock = if is_monotonic { ClockKind::Monotonic } else { ClockKind::Wall };
     Ok(DueTime { clock, ms: unsigned(row, at + 1)? })
 }
 

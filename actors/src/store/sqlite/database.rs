@@ -10,21 +10,21 @@ use std::time::Instant;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
-use meshwork_protocol::store::claims::ClaimTurns;
+use meshwork_protocol::store::claims::ClaimRotation;
 use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
 use rusqlite::{ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 
 use super::announcements;
-use super::clock::SteadyClock;
+use super::clock::MonotonicClock;
 use super::columns::{number, unsigned};
 use super::connection::Connection;
 use super::layout::Layout;
 use super::open::{self, OpenError, SqliteOptions};
-use super::place::Place;
-use super::remembered::Queues;
+use super::place::DatabaseFiles;
+use super::remembered::QueueCache;
 use super::statistics::remove_statistics;
-use super::turns::Turns;
+use super::turns::WriteLock;
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
 use crate::store::limits::{
@@ -33,7 +33,7 @@ use crate::store::limits::{
 use crate::store::notices::Notices;
 
 /// A queued request of any type.
-pub(super) trait Pending: Send {
+pub(super) trait PendingRequest: Send {
     /// Executes the request and saves its reply.
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()>;
     /// Returns whether the request has to wait for the rows of the inbox.
@@ -45,19 +45,19 @@ pub(super) trait Pending: Send {
 }
 
 /// The requests of one transaction.
-pub(super) type Batch = Vec<Box<dyn Pending>>;
+pub(super) type RequestBatch = Vec<Box<dyn PendingRequest>>;
 
 /// A connection to a validated database.
 pub(super) struct Database {
     connection: Connection,
-    turns: Turns,
-    place: Place,
+    write_lock: WriteLock,
+    location: DatabaseFiles,
     path: PathBuf,
-    clock: SteadyClock,
+    clock: MonotonicClock,
     crash_rule: CrashRule,
-    seqs: RefCell<Seqs>,
-    queues: RefCell<Queues>,
-    turns_of_tenants: RefCell<ClaimTurns>,
+    seqs: RefCell<SeqCache>,
+    queues: RefCell<QueueCache>,
+    rotation: RefCell<ClaimRotation>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
     /// The size to which SQLite truncates the write-ahead log when it restarts the log.
@@ -78,12 +78,12 @@ pub(super) struct Database {
 /// Caches the seqs of nodes and handlers by name. Node entries last for one transaction. A rollback
 /// clears the cache, because the transaction may have created some of the rows.
 #[derive(Default)]
-struct Seqs {
+struct SeqCache {
     nodes: HashMap<NodeId, i64>,
     handlers: HashMap<HandlerName, i64>,
 }
 
-impl Seqs {
+impl SeqCache {
     fn clear(&mut self) {
         self.nodes.clear();
         self.handlers.clear();
@@ -98,9 +98,9 @@ pub(super) struct Tx<'a> {
     pub(super) present: StoreTime,
     pub(super) crash_rule: CrashRule,
     /// The rotation that decides which tenant a claim serves next.
-    pub(super) turns: &'a RefCell<ClaimTurns>,
-    seqs: &'a RefCell<Seqs>,
-    pub(super) queues: &'a RefCell<Queues>,
+    pub(super) rotation: &'a RefCell<ClaimRotation>,
+    seqs: &'a RefCell<SeqCache>,
+    pub(super) queues: &'a RefCell<QueueCache>,
     last_start: &'a Cell<i64>,
     pub(super) has_shrunk: &'a Cell<bool>,
     notices: Option<&'a mpsc::Sender<Notice>>,
@@ -108,22 +108,22 @@ pub(super) struct Tx<'a> {
 
 impl Database {
     pub(super) fn open(path: &Path, options: &SqliteOptions) -> Result<Self, OpenError> {
-        let (connection, turns, place) = open::open(path, options)?;
-        let clock = SteadyClock::open(options.clock.clone(), &connection)
+        let (connection, turns, location) = open::open(path, options)?;
+        let clock = MonotonicClock::open(options.clock.clone(), &connection)
             .map_err(|e| open::explain(path, &e))?;
         let log_bytes_max = connection
             .query_row("PRAGMA journal_size_limit", [], |row| unsigned(row, 0))
             .map_err(|e| open::explain(path, &e))?;
         Ok(Self {
             connection,
-            turns,
-            place,
+            write_lock: turns,
+            location,
             path: path.to_owned(),
             clock,
             crash_rule: options.crash_rule,
             seqs: RefCell::default(),
             queues: RefCell::default(),
-            turns_of_tenants: RefCell::default(),
+            rotation: RefCell::default(),
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
             log_bytes_max,
@@ -155,7 +155,7 @@ impl Database {
 
     /// Returns the number of the newest row of the inbox, if it has any.
     pub(super) fn newest_in_inbox(&self) -> Result<Option<i64>, StoreError> {
-        self.turns.resume();
+        self.write_lock.resume();
         let error = |e| self.gone().unwrap_or_else(|| self.store_error(&e));
         let newest = self.connection.prepare_cached("SELECT max(seq) FROM meshwork_inbox");
         newest.and_then(|mut newest| newest.query_row([], |row| row.get(0))).map_err(error)
@@ -163,14 +163,14 @@ impl Database {
 
     /// Returns whether a query finds a row, outside any batch.
     pub(super) fn exists(&self, sql: &str) -> rusqlite::Result<bool> {
-        self.turns.resume();
+        self.write_lock.resume();
         self.connection.prepare_cached(sql)?.exists([])
     }
 
     /// Executes `batch` in one write transaction.
-    pub(super) fn write(&self, batch: &mut Batch) {
+    pub(super) fn write(&self, batch: &mut RequestBatch) {
         let begin = || {
-            self.turns.take(|| self.run("BEGIN IMMEDIATE"))?;
+            self.write_lock.take(|| self.run("BEGIN IMMEDIATE"))?;
             self.clock.record(&self.connection)?;
             if self.clock.is_taken_over() {
                 // This process would write rows for an outdated schema.
@@ -187,7 +187,7 @@ impl Database {
             }
             Ok(())
         };
-        if self.place.log_bytes() > self.log_bytes_max {
+        if self.location.log_bytes() > self.log_bytes_max {
             self.with_full_checkpoint(|| self.run_batch(begin, batch));
         } else {
             self.has_copied_log.set(false);
@@ -221,11 +221,12 @@ impl Database {
         let prepared = copied.and_then(|()| file.pragma_update(None, "wal_autocheckpoint", 0));
         let both = || {
             write();
-            self.turns.without_waiting(|| copy("FULL"))
+            self.write_lock.without_waiting(|| copy("FULL"))
         };
         // A reader may prevent the log from restarting for hours, and normal locking is fairer
         // meanwhile.
-        let moved = if self.has_copied_log.get() { self.turns.exclusively(both) } else { both() };
+        let moved =
+            if self.has_copied_log.get() { self.write_lock.exclusively(both) } else { both() };
         let enabled = file.pragma_update(None, "wal_autocheckpoint", LOG_PAGES_MAX);
         if let Err(error) = prepared.and(moved).and(enabled) {
             tracing::debug!(%error, "WAL checkpoint failed; will retry");
@@ -240,7 +241,7 @@ impl Database {
     fn checkpoint_if_idle(&self) {
         let due = self.last_checkpoint.get().is_none_or(|last| last.elapsed() >= CHECKPOINT_EVERY);
         if self.has_shrunk.take()
-            || due && (self.place.is_unmarked() || self.place.log_bytes() > LOG_BYTES_IDLE)
+            || due && (self.location.is_unmarked() || self.location.log_bytes() > LOG_BYTES_IDLE)
         {
             self.last_checkpoint.set(Some(Instant::now()));
             if let Err(error) = self.checkpoint() {
@@ -257,8 +258,8 @@ impl Database {
             self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
         // A busy log is left alone, because overwriting a file is cheaper than growing it.
         let is_light = (0..=number(LOG_BYTES_IDLE)).contains(&(logged * page_bytes));
-        if is_light && logged == moved && self.place.log_bytes() > LOG_BYTES_IDLE {
-            self.turns.without_waiting(|| self.copy_log("TRUNCATE"))?;
+        if is_light && logged == moved && self.location.log_bytes() > LOG_BYTES_IDLE {
+            self.write_lock.without_waiting(|| self.copy_log("TRUNCATE"))?;
         }
         Ok(())
     }
@@ -271,17 +272,17 @@ impl Database {
     }
 
     /// Executes `batch` on one snapshot of the database.
-    pub(super) fn read(&self, batch: &mut Batch) {
-        self.turns.resume();
+    pub(super) fn read(&self, batch: &mut RequestBatch) {
+        self.write_lock.resume();
         self.run_batch(|| self.run("BEGIN"), batch);
     }
 
     /// Runs `batch` in one transaction. If a single request fails, the batch is repeated with a
     /// savepoint per request, so that the others succeed. If the transaction fails, all requests
     /// fail.
-    fn run_batch(&self, begin: impl Fn() -> rusqlite::Result<()>, batch: &mut Batch) {
+    fn run_batch(&self, begin: impl Fn() -> rusqlite::Result<()>, batch: &mut RequestBatch) {
         let outcome = match self.transact(&begin, batch, Self::all_or_none) {
-            Err(e) if batch.len() > 1 && !is_everyones(&e) => {
+            Err(e) if batch.len() > 1 && !is_transaction_error(&e) => {
                 self.transact(&begin, batch, Self::each_in_a_savepoint)
             }
             outcome => outcome,
@@ -291,14 +292,14 @@ impl Database {
             // expects.
             batch.iter_mut().for_each(|request| request.fail(error.clone()));
         } else if let Err(e) = outcome {
-            self.tell_failure(batch.len(), &e);
+            self.log_failure(batch.len(), &e);
             let error = self.store_error(&e);
             batch.iter_mut().for_each(|request| request.fail(error.clone()));
         }
     }
 
     /// Logs a failed batch, at most once per second: a failing store fails every batch.
-    fn tell_failure(&self, requests: usize, error: &rusqlite::Error) {
+    fn log_failure(&self, requests: usize, error: &rusqlite::Error) {
         let Some(untold) = self.failures.admit(Clock.now()) else { return };
         let path = self.path.display();
         tracing::warn!(
@@ -325,7 +326,7 @@ impl Database {
                 self.path.display()
             )
         };
-        let trouble = self.place.trouble();
+        let trouble = self.location.problem();
         let trouble = trouble.or_else(|| self.clock.is_restored().then(restored));
         let trouble = trouble.or_else(|| self.clock.is_taken_over().then(taken_over));
         trouble.map(StoreError::Gone)
@@ -334,8 +335,8 @@ impl Database {
     fn transact(
         &self,
         begin: impl Fn() -> rusqlite::Result<()>,
-        batch: &mut Batch,
-        execute: impl FnOnce(&Self, &Tx<'_>, &mut Batch) -> rusqlite::Result<()>,
+        batch: &mut RequestBatch,
+        execute: impl FnOnce(&Self, &Tx<'_>, &mut RequestBatch) -> rusqlite::Result<()>,
     ) -> rusqlite::Result<()> {
         let outcome = begin().and_then(|()| {
             let now = self.clock.now();
@@ -344,7 +345,7 @@ impl Database {
                 now,
                 present: now,
                 crash_rule: self.crash_rule,
-                turns: &self.turns_of_tenants,
+                rotation: &self.rotation,
                 seqs: &self.seqs,
                 queues: &self.queues,
                 last_start: &self.last_start,
@@ -356,7 +357,7 @@ impl Database {
             self.run("COMMIT")
         });
         if outcome.is_err() {
-            self.forget();
+            self.clear_caches();
             // After some errors, SQLite has already rolled the transaction back.
             if !self.connection.is_autocommit() {
                 self.run("ROLLBACK")?;
@@ -365,11 +366,11 @@ impl Database {
         outcome
     }
 
-    fn all_or_none(&self, tx: &Tx<'_>, batch: &mut Batch) -> rusqlite::Result<()> {
+    fn all_or_none(&self, tx: &Tx<'_>, batch: &mut RequestBatch) -> rusqlite::Result<()> {
         batch.iter_mut().try_for_each(|request| request.execute(tx))
     }
 
-    fn each_in_a_savepoint(&self, tx: &Tx<'_>, batch: &mut Batch) -> rusqlite::Result<()> {
+    fn each_in_a_savepoint(&self, tx: &Tx<'_>, batch: &mut RequestBatch) -> rusqlite::Result<()> {
         for request in batch {
             if let Err(e) = tx.in_savepoint(|| request.execute(tx))? {
                 request.fail(self.store_error(&e));
@@ -379,7 +380,7 @@ impl Database {
     }
 
     /// Clears the caches, whose entries may have been rolled back.
-    fn forget(&self) {
+    fn clear_caches(&self) {
         self.seqs.borrow_mut().clear();
         self.queues.take();
     }
@@ -404,7 +405,7 @@ impl Database {
 }
 
 /// Returns whether an error affects the whole transaction rather than a single request.
-fn is_everyones(e: &rusqlite::Error) -> bool {
+fn is_transaction_error(e: &rusqlite::Error) -> bool {
     open::is_busy(e)
         || matches!(
             e.sqlite_error_code(),
@@ -431,7 +432,7 @@ impl Tx<'_> {
         let run = |sql| self.connection.prepare_cached(sql)?.execute([]);
         run("SAVEPOINT work")?;
         let outcome = match work() {
-            Err(e) if is_everyones(&e) || self.connection.is_autocommit() => return Err(e),
+            Err(e) if is_transaction_error(&e) || self.connection.is_autocommit() => return Err(e),
             outcome => outcome,
         };
         if outcome.is_err() {
@@ -445,9 +446,9 @@ impl Tx<'_> {
 
     /// Returns this transaction with both clocks turned back by `ms`.
     pub(super) fn earlier_by(&self, ms: u64) -> Self {
-        let [unix_ms, steady_ms] =
-            [self.now.unix_ms, self.now.steady_ms].map(|it| it.saturating_sub(ms));
-        Self { now: StoreTime { unix_ms, steady_ms }, ..*self }
+        let [unix_ms, monotonic_ms] =
+            [self.now.unix_ms, self.now.monotonic_ms].map(|it| it.saturating_sub(ms));
+        Self { now: StoreTime { unix_ms, monotonic_ms }, ..*self }
     }
 
     /// Empties the cache of nodes, whose rows any process may prune.
@@ -511,7 +512,7 @@ impl Tx<'_> {
     /// Returns an increasing number for the next start. It is based on the time, because the
     /// numbers that the previous process used are unknown.
     pub(super) fn next_start(&self) -> i64 {
-        let by_time = number(self.now.steady_ms.saturating_mul(1_000));
+        let by_time = number(self.now.monotonic_ms.saturating_mul(1_000));
         let next = by_time.max(self.last_start.get().saturating_add(1));
         self.last_start.set(next);
         next
@@ -581,12 +582,12 @@ mod tests {
     use meshwork_protocol::store::{Insert, Inserted, NewJob, StoreResult};
     use tokio::sync::oneshot::{self, Receiver};
 
-    use super::super::operation::Waiting;
+    use super::super::operation::QueuedOperation;
     use super::*;
 
     type Answers = Vec<Receiver<StoreResult<Vec<Inserted>>>>;
 
-    fn inserts(count: u64, argument_bytes: usize) -> (Batch, Answers) {
+    fn inserts(count: u64, argument_bytes: usize) -> (RequestBatch, Answers) {
         let node = NodeId::new("a").unwrap();
         let inserts = (0..count).map(|n| {
             let spec = JobSpec {
@@ -608,19 +609,19 @@ mod tests {
                 NewJob { spec: Arc::new(spec), affinity: node.clone(), claim: false, start: false };
             let owner = Owner { node: node.clone(), generation: Generation(1) };
             let (caller, answer) = oneshot::channel();
-            let insert = Waiting::new(Insert { owner, jobs: vec![job] }, Some(caller));
-            (Box::new(insert) as Box<dyn Pending>, answer)
+            let insert = QueuedOperation::new(Insert { owner, jobs: vec![job] }, Some(caller));
+            (Box::new(insert) as Box<dyn PendingRequest>, answer)
         });
         inserts.unzip()
     }
 
-    fn answers(batch: Batch, answers: Answers) -> Vec<StoreResult<Vec<Inserted>>> {
-        batch.into_iter().for_each(Pending::reply);
+    fn answers(batch: RequestBatch, answers: Answers) -> Vec<StoreResult<Vec<Inserted>>> {
+        batch.into_iter().for_each(PendingRequest::reply);
         answers.into_iter().map(|mut answer| answer.try_recv().unwrap()).collect()
     }
 
     #[test]
-    fn a_full_disk_fails_the_whole_batch_and_leaves_nothing_of_it() {
+    fn full_disk_fails_and_rolls_back_the_whole_batch() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let database = Database::open(&path, &SqliteOptions::default()).unwrap();

@@ -8,13 +8,13 @@ use std::collections::{HashMap, HashSet};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobSpec, JobState};
 use meshwork_protocol::store::ReadBursts;
-use meshwork_protocol::store::debounce::{Leader, yields};
+use meshwork_protocol::store::debounce::{BurstLeader, yields};
 use meshwork_protocol::store::limits::SHARE_MAX;
 use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::reads::state;
 
 const ANY: &str = sql!("
@@ -77,20 +77,20 @@ const REPLACE_DEAD: &str = sql!("
 const RELEASE: &str = "UPDATE job_states SET due_by = 1 WHERE seq = ?1 RETURNING priority";
 
 /// A burst, represented by its leader.
-struct Burst {
+struct BurstRow {
     seq: i64,
     number: i64,
-    leader: Leader,
+    leader: BurstLeader,
     is_behind: bool,
 }
 
 /// Returns the bursts of a key, the front one first.
-fn bursts(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Vec<Burst>> {
+fn bursts(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Vec<BurstRow>> {
     let mut leaders = tx.connection.prepare_cached(LEADERS)?;
     let bursts = leaders.query_map([key], |row| {
         let deadline_ms = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs);
-        let leader = Leader { state: state(row, 2)?, has_run: row.get(3)?, deadline_ms };
-        Ok(Burst { seq: row.get(0)?, number: row.get(1)?, leader, is_behind: row.get(5)? })
+        let leader = BurstLeader { state: state(row, 2)?, has_run: row.get(3)?, deadline_ms };
+        Ok(BurstRow { seq: row.get(0)?, number: row.get(1)?, leader, is_behind: row.get(5)? })
     })?;
     let mut bursts = bursts.collect::<rusqlite::Result<Vec<_>>>()?;
     bursts.sort_by_key(|burst| burst.is_behind);
@@ -112,7 +112,7 @@ pub(super) fn inserted(tx: &Tx<'_>, seq: i64, spec: &JobSpec) -> rusqlite::Resul
 }
 
 /// Adds manually retried jobs to their debounce keys, if they have any. `seqs` is oldest first.
-pub(super) fn replayed(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite::Result<()> {
+pub(super) fn retried(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite::Result<()> {
     let mut jobs = Vec::new();
     for seq in seqs {
         jobs.extend(key_of(tx, seq)?.map(|(key, was_replaced, _)| (was_replaced, seq, key)));
@@ -134,7 +134,8 @@ fn arrive(
     is_older: impl Fn(i64) -> bool,
 ) -> rusqlite::Result<()> {
     let bursts = bursts(tx, key)?;
-    let is_in_front = match bursts.last().filter(|it| it.leader.is_replaceable(tx.now.steady_ms)) {
+    let is_in_front = match bursts.last().filter(|it| it.leader.is_replaceable(tx.now.monotonic_ms))
+    {
         None => {
             lead(tx, seq, None, deadline_ms)?;
             bursts.is_empty()
@@ -144,7 +145,7 @@ fn arrive(
             false
         }
         Some(last) => {
-            succeed(tx, last, seq, deadline_ms)?;
+            replace_leader(tx, last, seq, deadline_ms)?;
             bursts.len() == 1
         }
     };
@@ -159,7 +160,12 @@ fn lead(tx: &Tx<'_>, seq: i64, burst: Option<i64>, until: Option<u64>) -> rusqli
 }
 
 /// Makes the job `seq` replace the leader of `burst`.
-fn succeed(tx: &Tx<'_>, burst: &Burst, seq: i64, deadline_ms: Option<u64>) -> rusqlite::Result<()> {
+fn replace_leader(
+    tx: &Tx<'_>,
+    burst: &BurstRow,
+    seq: i64,
+    deadline_ms: Option<u64>,
+) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(REPLACE)?.execute((burst.seq, seq, burst.number))?;
     lead(tx, seq, Some(burst.number), burst.leader.deadline_of_successor(deadline_ms))
 }
@@ -207,7 +213,7 @@ impl Operation for ReadBursts {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut all = with_bursts(tx, &self.jobs)?;
         // A long burst gets the outcome of its finished leader over several transactions.
         for job in &self.jobs {
@@ -270,7 +276,7 @@ pub(super) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
             [only] if only.is_behind => tx.released(release(tx, &key, only.seq)?),
             [front, next] if yields(front.leader.state) => {
                 tx.connection.prepare_cached(MOVE)?.execute((&key, next.number, front.number))?;
-                succeed(tx, front, next.seq, next.leader.deadline_ms)?;
+                replace_leader(tx, front, next.seq, next.leader.deadline_ms)?;
                 tx.released(release(tx, &key, next.seq)?);
             }
             _ => {}

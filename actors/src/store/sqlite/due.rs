@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_protocol::fair::HeldUp;
+use meshwork_protocol::fair::BlockedKinds;
 use meshwork_protocol::id::{HandlerName, NodeId, Tenant};
 use meshwork_protocol::store::ClaimDue;
-use meshwork_protocol::store::claims::{Affinity, DueJob, DueJobs};
+use meshwork_protocol::store::claims::{AffinityFilter, DueJob, DueJobs};
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use rusqlite::{OptionalExtension, Params};
 
@@ -13,7 +13,7 @@ use super::affinity::RESERVED_FOR;
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::ends::rows_may_have_ended;
-use super::remembered::InQueue;
+use super::remembered::LaneSeqs;
 use super::served::without_queues;
 
 /// Builds two queries over the due jobs of a lane: one for a given affinity, and one for any. Each
@@ -73,7 +73,7 @@ pub(super) fn select(
     handlers.retain(|(of, _)| !closed.contains(&of.seq));
     let max = request.max.min(CLAIM_MAX);
     // The rotation advances even if the transaction fails.
-    tx.turns.borrow_mut().take(&mut due, handlers, &request.except, max, tx.now.steady_ms)
+    tx.rotation.borrow_mut().take(&mut due, handlers, &request.except, max, tx.now.monotonic_ms)
 }
 
 /// One node's view of the due jobs.
@@ -89,7 +89,7 @@ pub(super) struct DueRows<'a> {
 
 impl<'a> DueRows<'a> {
     /// Creates a view of the jobs that `owner` may claim.
-    pub(super) fn new(tx: &'a Tx<'a>, owner: i64, except: &HeldUp) -> rusqlite::Result<Self> {
+    pub(super) fn new(tx: &'a Tx<'a>, owner: i64, except: &BlockedKinds) -> rusqlite::Result<Self> {
         let except = except.iter().map(|(tenant, name)| Ok((tenant.clone(), tx.handler(name)?)));
         Ok(Self {
             tx,
@@ -108,7 +108,7 @@ impl<'a> DueRows<'a> {
         &self,
         set: i64,
         except: &BTreeSet<HandlerName>,
-    ) -> rusqlite::Result<Vec<(InQueue, i16)>> {
+    ) -> rusqlite::Result<Vec<(LaneSeqs, i16)>> {
         let set = self.tx.set(set)?;
         let except = except.iter().map(|name| self.tx.handler(name));
         let except: BTreeSet<i64> = except.collect::<Result<_, _>>()?;
@@ -129,7 +129,7 @@ impl<'a> DueRows<'a> {
         Ok(due)
     }
 
-    fn leaves_out(&self, tenant: &Tenant, of: InQueue) -> bool {
+    fn excludes(&self, tenant: &Tenant, of: LaneSeqs) -> bool {
         !self.except.is_empty() && self.except.contains(&(tenant.clone(), of.handler))
     }
 
@@ -138,29 +138,29 @@ impl<'a> DueRows<'a> {
     }
 }
 
-fn by(affinity: Affinity, (own, any): ByAffinity) -> &'static str {
+fn by(affinity: AffinityFilter, (own, any): ByAffinity) -> &'static str {
     match affinity {
-        Affinity::Own => own,
-        Affinity::Any => any,
+        AffinityFilter::Own => own,
+        AffinityFilter::Any => any,
     }
 }
 
 impl DueJobs for DueRows<'_> {
-    type Handler = InQueue;
+    type Handler = LaneSeqs;
     type Error = rusqlite::Error;
 
-    fn level(&mut self, of: InQueue, below: i16) -> rusqlite::Result<Option<i16>> {
+    fn level(&mut self, of: LaneSeqs, below: i16) -> rusqlite::Result<Option<i16>> {
         self.number(LEVEL, (of.seq, self.owner, below))
     }
 
-    fn lowest(&mut self, of: InQueue, above: Option<i16>) -> rusqlite::Result<Option<i16>> {
+    fn lowest(&mut self, of: LaneSeqs, above: Option<i16>) -> rusqlite::Result<Option<i16>> {
         let above = above.map_or(i64::MIN, i64::from);
         self.number(LOWEST, (of.seq, self.owner, above))
     }
 
     fn head(
         &mut self,
-        of: InQueue,
+        of: LaneSeqs,
         level: i16,
         after: Option<&Tenant>,
     ) -> rusqlite::Result<Option<DueJob>> {
@@ -175,11 +175,11 @@ impl DueJobs for DueRows<'_> {
         loop {
             match head.query_row((of.seq, self.owner, level, &after), read).optional()? {
                 None => return Ok(None),
-                Some((Ok(job), _)) if self.leaves_out(&job.tenant, of) => {
+                Some((Ok(job), _)) if self.excludes(&job.tenant, of) => {
                     after = job.tenant.to_string();
                 }
                 Some((Ok(job), _)) => return Ok(Some(job)),
-                Some((Err(e), seq)) if is_of_the_row(&e) => set_aside(self.tx, seq, &e)?,
+                Some((Err(e), seq)) if is_invalid_row(&e) => set_aside(self.tx, seq, &e)?,
                 Some((Err(e), _)) => return Err(e),
             }
         }
@@ -187,13 +187,13 @@ impl DueJobs for DueRows<'_> {
 
     fn jobs(
         &mut self,
-        affinity: Affinity,
-        of: InQueue,
+        affinity: AffinityFilter,
+        of: LaneSeqs,
         level: i16,
         tenant: &Tenant,
         max: usize,
     ) -> rusqlite::Result<Vec<DueJob>> {
-        if self.leaves_out(tenant, of) {
+        if self.excludes(tenant, of) {
             return Ok(Vec::new());
         }
         let sql = if self.skips_suspects { UNSUSPECTED } else { OF_TENANT };
@@ -215,7 +215,7 @@ impl DueJobs for DueRows<'_> {
 
 /// Returns whether `e` means that a row holds an invalid value, which meshwork would not have
 /// written.
-pub(super) fn is_of_the_row(e: &rusqlite::Error) -> bool {
+pub(super) fn is_invalid_row(e: &rusqlite::Error) -> bool {
     use rusqlite::Error::{FromSqlConversionFailure, IntegralValueOutOfRange, InvalidColumnType};
     matches!(e, FromSqlConversionFailure(..) | IntegralValueOutOfRange(..) | InvalidColumnType(..))
 }

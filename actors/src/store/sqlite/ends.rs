@@ -67,7 +67,7 @@ pub(super) const EXPIRED: &str = sql!("
 const EXPIRE: &str = sql!("
     UPDATE job_states SET state = " CANCELLED ", cause = " EXPIRED ", owner = NULL, finished_ms = ?2
     WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ") AND expires_ms <= iif(expires_by = 0, ?2, ?3)");
-const UNTOLD: &str = "SELECT seq FROM untold LIMIT ?1";
+const UNSETTLED: &str = "SELECT seq FROM untold LIMIT ?1";
 
 /// Returns whether a job that is inserted now has to wait for its serial key.
 pub(super) fn is_behind(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<bool> {
@@ -142,7 +142,7 @@ pub(super) fn expire(tx: &Tx<'_>) -> rusqlite::Result<()> {
     }
     let untold: Vec<i64> = tx
         .connection
-        .prepare_cached(UNTOLD)?
+        .prepare_cached(UNSETTLED)?
         .query_map([SETTLE_MAX as i64], |row| row.get(0))?
         .collect::<rusqlite::Result<_>>()?;
     if rows.is_empty() && untold.is_empty() {
@@ -156,6 +156,6 @@ pub(super) fn expire(tx: &Tx<'_>) -> rusqlite::Result<()> {
 
 /// Cancels a job if it is past its expiry, and returns `true` if so. The caller has to settle it.
 pub(super) fn expire_if_late(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
-    let of = (seq, number(tx.present.unix_ms), number(tx.present.steady_ms));
+    let of = (seq, number(tx.present.unix_ms), number(tx.present.monotonic_ms));
     Ok(tx.connection.prepare_cached(EXPIRE)?.execute(of)? == 1)
 }

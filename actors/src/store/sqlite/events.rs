@@ -1,12 +1,12 @@
 //! Reads when the events of a flow happened.
 
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
-use meshwork_protocol::store::resume::{Events, ReadEvents};
+use meshwork_protocol::store::resume::{FlowEventTimes, ReadEvents};
 use rusqlite::OptionalExtension;
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 pub(super) const SIGNALS: &str = "
     SELECT ready_ms, seq FROM meshwork_mail INDEXED BY meshwork_mailboxes
@@ -24,8 +24,8 @@ impl Operation for ReadEvents {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let wall_ms = |ms| tx.now.wall_ms(DueTime { clock: ClockKind::Steady, ms });
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let wall_ms = |ms| tx.now.wall_ms(DueTime { clock: ClockKind::Monotonic, ms });
         let (job, mut arrivals, mut deadlines) = (self.job.as_bytes(), Vec::new(), Vec::new());
         for source in &self.sources {
             let sql = if source.signal_name().is_some() { SIGNALS } else { CHILDREN };
@@ -39,10 +39,10 @@ impl Operation for ReadEvents {
         let arrivals = arrivals.into_iter().map(|(ms, _, it)| (it.clone(), wall_ms(ms))).collect();
         let mut read = tx.connection.prepare_cached(DEADLINE)?;
         for name in &self.steps {
-            let step = (job, name, number(tx.now.steady_ms));
+            let step = (job, name, number(tx.now.monotonic_ms));
             let passed = read.query_row(step, |row| unsigned(row, 0)).optional()?;
             deadlines.extend(passed.map(|ms| (name.clone(), wall_ms(ms))));
         }
-        Ok(Ok(Events { arrivals, deadlines }))
+        Ok(Ok(FlowEventTimes { arrivals, deadlines }))
     }
 }

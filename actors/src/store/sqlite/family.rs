@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::store::mailbox::{Parting, Source, Tie, chain, outcome_json};
+use meshwork_protocol::store::mailbox::{ChildKind, CloseAction, MailSource, chain, outcome_json};
 use meshwork_protocol::store::{Insert, Inserted, NewJob, SaveStep};
 use rusqlite::{OptionalExtension, Row};
 
@@ -14,12 +14,13 @@ use super::database::Tx;
 use super::mailbox::{arrived, remove_entry};
 use super::operation::{Operation, infallible};
 use super::unwinding::{
-    Family, admit_undoer, advance, attached_children, await_unwindings, is_undoer, line_up,
+    CancelledFamily, admit_undoer, advance, attached_children, await_unwindings, is_undoer,
+    queue_compensation,
 };
 use super::{holds, reads};
 use crate::request::json::{JobJson, write_spec};
 
-const TIE: &str = "
+const ADD_CHILD_ENTRY: &str = "
     INSERT INTO meshwork_mail (job, source, id, child, is_attached, at_ms, payload)
     VALUES (?1, ?2, ?3, (SELECT seq FROM jobs WHERE id = ?4), ?5, ?6, ?7)";
 const ANY: &str = "
@@ -28,7 +29,7 @@ const ANY: &str = "
     UNION ALL SELECT 1 FROM meshwork_undoers";
 /// For each job of a JSON array: whether it has a serial key, and whether it may have a parent, a mailbox
 /// or a part in an unwinding.
-const TIES: &str = "
+const FAMILY_FLAGS: &str = "
     SELECT s.seq, s.serial_key IS NOT NULL, s.has_steps
         OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = s.seq AND ready_ms IS NULL)
         OR EXISTS (SELECT 1 FROM meshwork_undoers u WHERE u.seq = s.seq)
@@ -67,29 +68,30 @@ const TAKE_COMPENSATIONS: &str = "
     WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
 
 /// Adds the jobs of a new step to the mailbox of `parent`, and inserts them if they are children.
-pub(super) fn tie_jobs(
+pub(super) fn add_child_entries(
     tx: &Tx<'_>,
     parent: i64,
     step: &SaveStep,
 ) -> rusqlite::Result<Vec<Inserted>> {
     let mut children = Vec::new();
-    if step.tie != Tie::Undo {
+    if step.child_kind != ChildKind::Undo {
         children = insert_children(tx, step)?;
         if is_undoer(tx, parent)? {
             step.jobs.iter().try_for_each(|job| admit_undoer(tx, job.spec.id))?;
         }
     }
-    let (Source(source), at_ms) = (Source::of_step(&step.name, step.tie), number(tx.now.unix_ms));
+    let (MailSource(source), at_ms) =
+        (MailSource::of_step(&step.name, step.child_kind), number(tx.now.unix_ms));
     for NewJob { spec, affinity, .. } in &step.jobs {
-        if step.tie == Tie::Undo {
+        if step.child_kind == ChildKind::Undo {
             drop_same_compensation(tx, parent, &source, spec)?;
         }
-        let json = (step.tie == Tie::Undo).then(|| write_spec(spec)).transpose();
+        let json = (step.child_kind == ChildKind::Undo).then(|| write_spec(spec)).transpose();
         let payload = infallible(json)?
             .map(|json| serde_json::json!([spec.origin, affinity, json]).to_string());
-        let (id, is_attached) = (spec.id, step.tie == Tie::Attached);
+        let (id, is_attached) = (spec.id, step.child_kind == ChildKind::Attached);
         let entry = (parent, &source, id.to_string(), id.as_bytes(), is_attached, at_ms, payload);
-        tx.connection.prepare_cached(TIE)?.execute(entry)?;
+        tx.connection.prepare_cached(ADD_CHILD_ENTRY)?.execute(entry)?;
     }
     Ok(children)
 }
@@ -126,15 +128,15 @@ pub(super) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
         return Ok(());
     }
     // One statement for the batch keeps this cheap for plain jobs.
-    let mut read = tx.connection.prepare_cached(TIES)?;
-    let ties = read.query_map([serde_json::json!(jobs).to_string()], |row| row.try_into())?;
-    let ties: Vec<(i64, bool, bool)> = ties.collect::<Result<_, _>>()?;
+    let mut read = tx.connection.prepare_cached(FAMILY_FLAGS)?;
+    let flags = read.query_map([serde_json::json!(jobs).to_string()], |row| row.try_into())?;
+    let flags: Vec<(i64, bool, bool)> = flags.collect::<Result<_, _>>()?;
     let mut generation = Vec::new();
-    for (seq, is_serial, is_tied) in ties {
+    for (seq, is_serial, has_family) in flags {
         if is_serial {
             holds::follow(tx, seq)?;
         }
-        generation.extend(is_tied.then_some(seq));
+        generation.extend(has_family.then_some(seq));
     }
     while !generation.is_empty() {
         generation.sort_unstable();
@@ -150,14 +152,14 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
     let mut read = tx.connection.prepare_cached(FINISHED)?;
     let found = read.query_row([seq], |row| Ok((reads::job(row)?, row.get(7)?))).optional()?;
     let Some((job, is_abandoned)) = found else { return Ok(Vec::new()) };
-    let report = (seq, number(tx.now.steady_ms), job.recorded.as_ref().map(outcome_json));
+    let report = (seq, number(tx.now.monotonic_ms), job.recorded.as_ref().map(outcome_json));
     let entry = tx.connection.prepare_cached(REPORT)?.query_row(report, |row| row.try_into());
     if let Some((parent, source)) = entry.optional()? {
-        arrived(tx, parent, &Source(source))?;
+        arrived(tx, parent, &MailSource(source))?;
     }
-    let cancelled = match Parting::of(job.state, is_abandoned) {
-        Parting::Unwind => unwind(tx, seq, job.id)?,
-        Parting::Leave => {
+    let cancelled = match CloseAction::of(job.state, is_abandoned) {
+        CloseAction::Unwind => unwind(tx, seq, job.id)?,
+        CloseAction::Leave => {
             tx.connection.prepare_cached(DROP_COMPENSATIONS)?.execute([seq])?;
             await_unwindings(tx, seq, job.id)?;
             Vec::new()
@@ -174,14 +176,14 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
 /// finish immediately.
 fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
     let mut take = tx.connection.prepare_cached(TAKE_COMPENSATIONS)?;
-    let taken = take.query_map((seq, number(tx.now.steady_ms)), compensation)?;
+    let taken = take.query_map((seq, number(tx.now.monotonic_ms)), compensation)?;
     let compensations: BTreeMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
     let has_compensations = !compensations.is_empty();
-    let family = Family::cancel(tx, attached_children(tx, seq)?, has_compensations)?;
+    let family = CancelledFamily::cancel(tx, attached_children(tx, seq)?, has_compensations)?;
     family.add_waits(tx, flow, has_compensations)?;
     let jobs = chain(compensations.into_values().collect(), &family.running, tx.now.unix_ms);
     insert(tx, jobs.clone())?;
-    jobs.iter().try_for_each(|job| line_up(tx, flow, job.spec.id))?;
+    jobs.iter().try_for_each(|job| queue_compensation(tx, flow, job.spec.id))?;
     Ok(family.ended)
 }
 

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use meshwork_protocol::fair::{AtLimit, HeldUp};
+use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
 use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
 use meshwork_protocol::store::affinity::Claimed;
 use meshwork_protocol::store::gates::{
-    self, Admission, Bucket, Gate, GateRows, GatedJobs, Names, ON_PERMIT, Place, Rules, Starts,
-    WaitingJobs, Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT, Rules,
+    Starts, WaitingJobs, Wake, first_queued,
 };
 use meshwork_protocol::store::limits::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::mesh_limits::LimitScope;
@@ -20,8 +20,8 @@ use rusqlite::{OptionalExtension, Params, Row};
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
-use super::due::{DueRows, NEXT_HANDLER, is_of_the_row, select, set_aside};
-use super::remembered::InQueue;
+use super::due::{DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside};
+use super::remembered::LaneSeqs;
 use super::whole::{BY_SEQ, claimed_job};
 
 /// The `due_by` of a parked job. The statements use its literal value.
@@ -80,18 +80,18 @@ pub(super) fn parks(
     tx: &Tx<'_>,
     job: &JobSpec,
     handler: i64,
-    admission: Admission,
+    admission: InsertAdmission,
 ) -> rusqlite::Result<bool> {
     let Some(key) = &job.terms.limit else { return Ok(false) };
     let has_wake = tx.connection.prepare_cached(HAS_WAKE)?.exists((key, handler))?;
-    if !has_wake && admission == Admission::Parked {
+    if !has_wake && admission == InsertAdmission::Parked {
         tx.connection.prepare_cached(SET_WAKE)?.execute((
             key,
             handler,
-            number(tx.now.steady_ms),
+            number(tx.now.monotonic_ms),
         ))?;
     }
-    Ok(has_wake || admission == Admission::Parked)
+    Ok(has_wake || admission == InsertAdmission::Parked)
 }
 
 /// Takes a token from each rate limit of `jobs`, which have just started.
@@ -105,7 +105,7 @@ pub(super) fn debit(
 ) -> rusqlite::Result<()> {
     let Some(rules) = tx.limits().filter(|rules| rules.has_rates()) else { return Ok(()) };
     let (mut starts, mut read) = (Starts::default(), tx.connection.prepare_cached(NAMES)?);
-    let mut due_ms = tx.now.steady_ms;
+    let mut due_ms = tx.now.monotonic_ms;
     for job in jobs {
         read.query_row([job.as_bytes()], |row| {
             starts.add(&rules, names(row));
@@ -114,9 +114,11 @@ pub(super) fn debit(
         })?;
     }
     let since_ms = undone.map(|due_for| due_ms + micros(due_for) / 1_000);
-    for (gate, bucket) in starts.buckets(tx, tx.now.steady_ms, since_ms)? {
+    for (gate, bucket) in starts.buckets(tx, tx.now.monotonic_ms, since_ms)? {
         if let ((LimitScope::Key, key), Some(_)) = (&gate, undone) {
-            tx.connection.prepare_cached(MOVE_WAKES)?.execute((key, number(tx.now.steady_ms)))?;
+            tx.connection
+                .prepare_cached(MOVE_WAKES)?
+                .execute((key, number(tx.now.monotonic_ms)))?;
         }
         set_bucket(tx, &gate, bucket)?;
     }
@@ -135,13 +137,13 @@ pub(super) fn claim_gated(
     request: &ClaimDue,
     (owner, set): (i64, i64),
 ) -> rusqlite::Result<Claimed> {
-    let now_us = number(tx.now.steady_ms.saturating_mul(1_000));
+    let now_us = number(tx.now.monotonic_ms.saturating_mul(1_000));
     if tx.connection.prepare_cached(ANY_FULL_BUCKET)?.exists([now_us])? {
         let mut forget = tx.connection.prepare_cached(FORGET_BUCKETS)?;
         forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
     }
-    let mut claiming = Claiming { tx, request, owner, set };
-    let claimed = gates::claim(&mut claiming, rules, request, tx.now.steady_ms)?;
+    let mut claiming = ClaimTx { tx, request, owner, set };
+    let claimed = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;
     let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
     debit(tx, started.map(|job| job.spec.id), None)?;
     if rules.is_empty() {
@@ -173,14 +175,14 @@ impl GateRows for Tx<'_> {
 }
 
 /// A transaction during one claim.
-struct Claiming<'a> {
+struct ClaimTx<'a> {
     tx: &'a Tx<'a>,
     request: &'a ClaimDue,
     owner: i64,
     set: i64,
 }
 
-impl Claiming<'_> {
+impl ClaimTx<'_> {
     fn write(&self, sql: &str, of: impl Params) -> rusqlite::Result<()> {
         self.tx.connection.prepare_cached(sql)?.execute(of).map(drop)
     }
@@ -201,7 +203,7 @@ impl Claiming<'_> {
     }
 }
 
-impl GateRows for Claiming<'_> {
+impl GateRows for ClaimTx<'_> {
     type Error = rusqlite::Error;
 
     fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> rusqlite::Result<()> {
@@ -213,7 +215,7 @@ impl GateRows for Claiming<'_> {
     }
 }
 
-impl WaitingJobs for Claiming<'_> {
+impl WaitingJobs for ClaimTx<'_> {
     fn waiting_lanes(&self, key: Option<&str>) -> rusqlite::Result<Vec<(HandlerQueue, bool)>> {
         let mut seqs: Vec<i64> = Vec::new();
         if let Some(key) = key {
@@ -236,11 +238,16 @@ impl WaitingJobs for Claiming<'_> {
         Ok(lanes)
     }
 
-    fn parked(&self, lane: &HandlerQueue, key: &str, max: usize) -> rusqlite::Result<Vec<Place>> {
+    fn parked(
+        &self,
+        lane: &HandlerQueue,
+        key: &str,
+        max: usize,
+    ) -> rusqlite::Result<Vec<JobSortKey>> {
         let mut parked = self.tx.connection.prepare_cached(PARKED_JOBS)?;
-        let place =
+        let sort_key =
             |row: &Row<'_>| Ok((Reverse(row.get(0)?), unsigned(row, 1)?, unsigned(row, 2)?));
-        parked.query_map((self.seq(lane)?, key, max as i64), place)?.collect()
+        parked.query_map((self.seq(lane)?, key, max as i64), sort_key)?.collect()
     }
 
     fn queued(
@@ -248,13 +255,13 @@ impl WaitingJobs for Claiming<'_> {
         lane: &HandlerQueue,
         tenant: Option<&Tenant>,
         max: usize,
-    ) -> rusqlite::Result<Vec<Place>> {
-        let of = InQueue { seq: self.seq(lane)?, handler: self.tx.handler(&lane.handler)? };
-        first_queued(&mut DueRows::new(self.tx, self.owner, &HeldUp::new())?, of, tenant, max)
+    ) -> rusqlite::Result<Vec<JobSortKey>> {
+        let of = LaneSeqs { seq: self.seq(lane)?, handler: self.tx.handler(&lane.handler)? };
+        first_queued(&mut DueRows::new(self.tx, self.owner, &BlockedKinds::new())?, of, tenant, max)
     }
 }
 
-impl GatedJobs for Claiming<'_> {
+impl GatedJobs for ClaimTx<'_> {
     fn wakes(&self, max: usize) -> rusqlite::Result<Vec<Wake>> {
         let mut next = self.tx.connection.prepare_cached(NEXT_WAKING)?;
         let mut read = self.tx.connection.prepare_cached(WAKES)?;
@@ -266,7 +273,7 @@ impl GatedJobs for Claiming<'_> {
                 continue;
             }
             let lane = self.lane(seq)?;
-            for (from, to, max) in [on_permit, (0, number(self.tx.now.steady_ms), max as i64)] {
+            for (from, to, max) in [on_permit, (0, number(self.tx.now.monotonic_ms), max as i64)] {
                 let mut rows = read.query((seq, from, to, max))?;
                 while let Some(row) = rows.next()? {
                     let (key, at_ms) = (row.get(0)?, unsigned(row, 1)?);
@@ -299,7 +306,7 @@ impl GatedJobs for Claiming<'_> {
 
     fn unpark(&mut self, wake: &Wake, max: usize) -> rusqlite::Result<(usize, bool)> {
         let parked = self.parked(&wake.lane, &wake.key, max + 1)?;
-        let unpark = |(.., seq): &Place| self.write(UNPARK, (number(*seq), self.owner));
+        let unpark = |(.., seq): &JobSortKey| self.write(UNPARK, (number(*seq), self.owner));
         parked.iter().take(max).try_for_each(unpark)?;
         Ok((parked.len().min(max), parked.len() > max))
     }
@@ -312,7 +319,7 @@ impl GatedJobs for Claiming<'_> {
 
     fn select(
         &mut self,
-        except: &AtLimit,
+        except: &ClaimFilter,
         closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> rusqlite::Result<Vec<u64>> {
@@ -322,13 +329,17 @@ impl GatedJobs for Claiming<'_> {
     }
 
     fn resume_after(&mut self, job: &JobSpec) {
-        self.tx.turns.borrow_mut().resume_after(job.priority, &job.tenant, self.tx.now.steady_ms);
+        self.tx.rotation.borrow_mut().resume_after(
+            job.priority,
+            &job.tenant,
+            self.tx.now.monotonic_ms,
+        );
     }
 
     fn read(&mut self, seq: u64) -> rusqlite::Result<Option<ClaimedJob>> {
         let mut whole = self.tx.connection.prepare_cached(BY_SEQ)?;
         match whole.query_row([number(seq)], |row| claimed_job(self.tx, row)) {
-            Err(e) if is_of_the_row(&e) => set_aside(self.tx, number(seq), &e).map(|()| None),
+            Err(e) if is_invalid_row(&e) => set_aside(self.tx, number(seq), &e).map(|()| None),
             job => job.map(Some),
         }
     }

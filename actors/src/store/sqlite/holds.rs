@@ -2,7 +2,7 @@
 //! the rules.
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::unwinding::{Place, next_front};
+use meshwork_protocol::store::unwinding::{SerialPosition, next_front};
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
@@ -18,7 +18,7 @@ pub(super) const IS_HELD: &str =
 const KEY: &str =
     "SELECT tenant, serial_key FROM job_states WHERE seq = ?1 AND serial_key IS NOT NULL";
 /// The front job of a key if it has one, and then the oldest jobs behind it.
-pub(super) const PLACES: &str = sql!("
+pub(super) const POSITIONS: &str = sql!("
     SELECT seq, due_by >= " BLOCKED ", due_by & " BEHIND " FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL ORDER BY due_by & " BEHIND ", seq LIMIT 2");
 pub(super) const UNDOER: &str = sql!("
@@ -62,13 +62,13 @@ pub(super) fn follow(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<()> {
 
 /// Returns `true` if a job has moved to the front.
 fn follow_key(tx: &Tx<'_>, (tenant, key): &(String, String)) -> rusqlite::Result<bool> {
-    let place = |row: &Row<'_>| {
-        Ok((Place { seq: unsigned(row, 0)?, is_blocked: row.get(1)? }, row.get(2)?))
+    let position = |row: &Row<'_>| {
+        Ok((SerialPosition { seq: unsigned(row, 0)?, is_blocked: row.get(1)? }, row.get(2)?))
     };
-    let mut read = tx.connection.prepare_cached(PLACES)?;
-    let places: Vec<(Place, bool)> =
-        read.query_map((tenant, key), place)?.collect::<Result<_, _>>()?;
-    let (front, behind) = match places[..] {
+    let mut read = tx.connection.prepare_cached(POSITIONS)?;
+    let positions: Vec<(SerialPosition, bool)> =
+        read.query_map((tenant, key), position)?.collect::<Result<_, _>>()?;
+    let (front, behind) = match positions[..] {
         [(behind, true), ..] => (None, behind),
         [(front, false), (behind, true)] if front.is_blocked => (Some(front), behind),
         _ => return Ok(false),

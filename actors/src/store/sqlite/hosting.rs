@@ -3,31 +3,31 @@
 use std::sync::Arc;
 
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
-use meshwork_protocol::job::{Cause, ClaimedJob, JobSpec, JobState};
-use meshwork_protocol::store::actors::{Answer, CloseTurns, OpenTurns, timer_address};
+use meshwork_protocol::job::{ClaimedJob, FinalCause, JobSpec, JobState};
+use meshwork_protocol::store::actors::{CloseTurns, MessageOutcome, OpenTurns, timer_address};
 use meshwork_protocol::store::clock::{DueTime, StoreTime};
 use meshwork_protocol::store::hosting::{
-    ActorRows, Holder, Stored, Timer, close_turns, open_turns,
+    ActorRows, ClaimHolder, StoredMessage, StoredTimer, close_turns, open_turns,
 };
 use meshwork_protocol::store::mailbox::{PostSignal, Posted, Receiver};
 use meshwork_protocol::store::turns::{State, StateKey};
-use meshwork_protocol::store::{Insert, NewJob, Run};
+use meshwork_protocol::store::{AttemptDetails, Insert, NewJob};
 use rusqlite::{OptionalExtension, Params, Row};
 
 use super::claims::CLAIM_STARTED;
 use super::columns::{due_time, number, unsigned};
 use super::database::Tx;
-use super::due::is_of_the_row;
+use super::due::is_invalid_row;
 use super::ends::{BEHIND, rows_may_have_ended};
 use super::gates::PARKED;
 use super::jobs::{insert_spec, lost};
-use super::operation::{Operation, Precedence, Reply, infallible};
+use super::operation::{Operation, OperationResult, Precedence, infallible};
 use super::operator::remove;
 use super::prerequisites::AFTER;
 use super::whole::{BY_SEQ, claimed_job};
 use super::{holds, mailbox, reads, signals, states, timers};
 
-/// Selects the columns of a [`Stored`] from the jobs of the tenant `?1` and the serial key `?2`.
+/// Selects the columns of a [`StoredMessage`] from the jobs of the tenant `?1` and the serial key `?2`.
 macro_rules! stored {
     ($index:literal, $($where:tt)+) => {
         sql!("
@@ -84,8 +84,8 @@ impl Operation for OpenTurns {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let Some(mut rows) = Hosting::new(tx, &self.owner)? else { return Ok(lost(&self.owner)) };
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let Some(mut rows) = TurnTx::new(tx, &self.owner)? else { return Ok(lost(&self.owner)) };
         open_turns(&mut rows, self).map(Ok)
     }
 }
@@ -101,14 +101,14 @@ impl Operation for CloseTurns {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let Some(mut rows) = Hosting::new(tx, &self.owner)? else { return Ok(lost(&self.owner)) };
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let Some(mut rows) = TurnTx::new(tx, &self.owner)? else { return Ok(lost(&self.owner)) };
         close_turns(&mut rows, self).map(Ok)
     }
 }
 
 /// A transaction during one request.
-struct Hosting<'a> {
+struct TurnTx<'a> {
     tx: &'a Tx<'a>,
     owner: &'a Owner,
     /// The seq of the owner's row.
@@ -121,7 +121,7 @@ struct Hosting<'a> {
     ended: Vec<i64>,
 }
 
-impl<'a> Hosting<'a> {
+impl<'a> TurnTx<'a> {
     /// Returns `None` if the owner's lease is gone.
     fn new(tx: &'a Tx<'a>, owner: &'a Owner) -> rusqlite::Result<Option<Self>> {
         let Some(node) = tx.live(owner)? else { return Ok(None) };
@@ -138,25 +138,25 @@ impl<'a> Hosting<'a> {
         number(self.tx.now.unix_ms)
     }
 
-    fn stored(&self, row: &Row<'_>) -> rusqlite::Result<Stored> {
+    fn stored(&self, row: &Row<'_>) -> rusqlite::Result<StoredMessage> {
         let (state, due_by): (_, i8) = (reads::state(row, 1)?, row.get(4)?);
         let may_expire = row.get::<_, Option<i64>>(7)?.is_some();
-        Ok(Stored {
+        Ok(StoredMessage {
             seq: unsigned(row, 0)?,
             state,
             token: FencingToken(unsigned(row, 2)?),
-            holder: Holder::of(state, row.get::<_, Option<i64>>(3)? == Some(self.node)),
+            holder: ClaimHolder::of(state, row.get::<_, Option<i64>>(3)? == Some(self.node)),
             due: due_time(row, 4)?,
             is_behind: due_by.cast_unsigned() & BEHIND != 0,
             is_blocked: due_by.cast_unsigned() & AFTER != 0 || due_by == PARKED,
             is_expired: may_expire && self.tx.now.until(due_time(row, 6)?) == 0,
             has_error: row.get(8)?,
-            is_interrupted: row.get::<_, Option<i64>>(9)? == Some(Cause::Interrupted as i64),
+            is_interrupted: row.get::<_, Option<i64>>(9)? == Some(FinalCause::Interrupted as i64),
         })
     }
 }
 
-impl ActorRows for Hosting<'_> {
+impl ActorRows for TurnTx<'_> {
     type Error = rusqlite::Error;
 
     fn now(&self) -> StoreTime {
@@ -175,16 +175,16 @@ impl ActorRows for Hosting<'_> {
         states::read(self.tx, key, known)
     }
 
-    fn timers(&self, key: &StateKey) -> rusqlite::Result<Vec<Timer>> {
+    fn timers(&self, key: &StateKey) -> rusqlite::Result<Vec<StoredTimer>> {
         if self.has_timers { timers::timers_of(self.tx, key) } else { Ok(Vec::new()) }
     }
 
-    fn line(&self, key: &StateKey, max: usize) -> rusqlite::Result<Vec<Stored>> {
+    fn line(&self, key: &StateKey, max: usize) -> rusqlite::Result<Vec<StoredMessage>> {
         let mut read = self.tx.connection.prepare_cached(LINE)?;
         read.query_map((key.tenant.as_str(), &key.key), |row| self.stored(row))?.take(max).collect()
     }
 
-    fn find(&self, key: &StateKey, job: &JobId) -> rusqlite::Result<Option<Stored>> {
+    fn find(&self, key: &StateKey, job: &JobId) -> rusqlite::Result<Option<StoredMessage>> {
         let of = (key.tenant.as_str(), &key.key, job.as_bytes());
         self.tx.connection.prepare_cached(FIND)?.query_row(of, |row| self.stored(row)).optional()
     }
@@ -200,7 +200,7 @@ impl ActorRows for Hosting<'_> {
     fn job(&self, seq: u64) -> rusqlite::Result<Option<ClaimedJob>> {
         let mut read = self.tx.connection.prepare_cached(BY_SEQ)?;
         let job = match read.query_row([number(seq)], |row| claimed_job(self.tx, row)) {
-            Err(e) if is_of_the_row(&e) => return Ok(None),
+            Err(e) if is_invalid_row(&e) => return Ok(None),
             job => job?,
         };
         let permit = self.tx.limits().map(|rules| rules.kept_permit(&job.spec));
@@ -214,7 +214,7 @@ impl ActorRows for Hosting<'_> {
 
     fn claim(
         &mut self,
-        job: &Stored,
+        job: &StoredMessage,
         since: DueTime,
         starts: bool,
     ) -> rusqlite::Result<FencingToken> {
@@ -229,7 +229,12 @@ impl ActorRows for Hosting<'_> {
         Ok(job.token.next())
     }
 
-    fn postpone(&mut self, key: &StateKey, timer: &Timer, to: DueTime) -> rusqlite::Result<()> {
+    fn postpone(
+        &mut self,
+        key: &StateKey,
+        timer: &StoredTimer,
+        to: DueTime,
+    ) -> rusqlite::Result<()> {
         timers::postpone(self.tx, self.node, key, timer, to)
     }
 
@@ -237,12 +242,19 @@ impl ActorRows for Hosting<'_> {
         states::write(self.tx, key, state)
     }
 
-    fn succeed(&mut self, job: &Stored, Answer { result, ran }: &Answer) -> rusqlite::Result<()> {
+    fn succeed(
+        &mut self,
+        job: &StoredMessage,
+        MessageOutcome { result, ran }: &MessageOutcome,
+    ) -> rusqlite::Result<()> {
         self.ended.push(number(job.seq));
-        self.write(SUCCEED, (number(job.seq), self.node, result, self.unix_ms(), Run::millis(*ran)))
+        self.write(
+            SUCCEED,
+            (number(job.seq), self.node, result, self.unix_ms(), AttemptDetails::millis(*ran)),
+        )
     }
 
-    fn record(&mut self, call: &Arc<JobSpec>, answer: &Answer) -> rusqlite::Result<()> {
+    fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> rusqlite::Result<()> {
         let lane = match &call.terms.queue {
             Some(queue) => self.tx.row_in(&call.handler, queue)?,
             None => self.tx.handler(&call.handler)?,
@@ -253,9 +265,9 @@ impl ActorRows for Hosting<'_> {
             self.node,
             &answer.result,
             self.unix_ms(),
-            Run::millis(answer.ran),
+            AttemptDetails::millis(answer.ran),
             call.priority,
-            number(self.tx.now.steady_ms),
+            number(self.tx.now.monotonic_ms),
             lane,
             call.tenant.as_str(),
             &call.terms.serial,
@@ -269,13 +281,16 @@ impl ActorRows for Hosting<'_> {
         infallible(Insert { owner: self.owner.clone(), jobs }.execute(self.tx)?).map(drop)
     }
 
-    fn overtake(&mut self, job: &JobId, front: &Stored) -> rusqlite::Result<()> {
+    fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> rusqlite::Result<()> {
         self.ended.extend((front.state == JobState::Running).then_some(number(front.seq)));
-        self.write(TO_FRONT, (job.as_bytes(), number(self.tx.now.steady_ms)))?;
-        self.write(STEP_BACK, (number(front.seq), self.unix_ms(), front.holder != Holder::Nobody))
+        self.write(TO_FRONT, (job.as_bytes(), number(self.tx.now.monotonic_ms)))?;
+        self.write(
+            STEP_BACK,
+            (number(front.seq), self.unix_ms(), front.holder != ClaimHolder::Nobody),
+        )
     }
 
-    fn delete_timers(&mut self, timers: &[Timer]) -> rusqlite::Result<()> {
+    fn delete_timers(&mut self, timers: &[StoredTimer]) -> rusqlite::Result<()> {
         let mut cancel = self.tx.connection.prepare_cached(CANCEL_IF_AWAITED)?;
         let mut unneeded = Vec::new();
         for seq in timers.iter().map(|timer| number(timer.seq)) {

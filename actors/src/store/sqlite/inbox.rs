@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, ERROR_BYTES_MAX, INSERTS_MAX};
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
-use meshwork_protocol::options::{Kind, OPTIONS};
+use meshwork_protocol::options::{OPTIONS, OptionKind};
 use meshwork_protocol::store::{Insert, Inserted, Leases, NewJob, Request};
 use rusqlite::OptionalExtension;
 use serde::Deserialize;
@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use super::columns::number;
 use super::database::Tx;
 use super::duplicates::note_duplicate;
-use super::operation::{Operation, Precedence, Reply, infallible};
+use super::operation::{Operation, OperationResult, Precedence, infallible};
 use crate::request::enqueue::UntypedEnqueue;
 use crate::request::json::read_jobs;
 use crate::request::signal::{SignalError, read_signal};
@@ -35,7 +35,7 @@ const STEP_BYTES: usize = 128 << 10;
 const ROW_BYTES_MIN: usize = 128;
 
 const FIRST: &str = "SELECT seq, job, inserted_ms FROM meshwork_inbox ORDER BY seq LIMIT 1";
-const BURY: &str = sql!("
+const MARK_DEAD: &str = sql!("
     UPDATE job_states SET state = " DEAD ", error = ?2, finished_ms = ?3
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 
@@ -50,10 +50,10 @@ impl Request for Admit {
 impl Operation for Admit {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let origin = NodeId::new(ORIGIN).expect("visible text");
         let nodes = infallible(Leases.execute(tx)?)?.into_iter().map(|lease| lease.owner.node);
-        let mut inbox = Inbox { origin, nodes: nodes.collect(), ring: None };
+        let mut inbox = InboxImporter { origin, nodes: nodes.collect(), ring: None };
         let mut bytes = 0;
         loop {
             let first = tx.connection.prepare_cached(FIRST)?.query_row([], |row| {
@@ -82,7 +82,7 @@ impl Operation for Admit {
                 },
             };
             if let Err(error) = stored {
-                inbox.bury(tx, &text, &error)?;
+                inbox.store_as_dead(tx, &text, &error)?;
             }
             tx.connection
                 .prepare_cached("DELETE FROM meshwork_inbox WHERE seq = ?1")?
@@ -99,7 +99,7 @@ fn with_booleans(text: &[u8]) -> Vec<u8> {
     let mut words = BTreeMap::new();
     for item in items.unwrap_or_else(|_| vec![text]) {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(item).unwrap_or_default();
-        let switches = OPTIONS.iter().filter(|option| option.kind == Kind::Switch);
+        let switches = OPTIONS.iter().filter(|option| option.kind == OptionKind::Switch);
         for value in switches.filter_map(|option| fields.get(option.name)).map(|it| it.get()) {
             let word = match value {
                 "0" => "false",
@@ -120,7 +120,7 @@ fn with_booleans(text: &[u8]) -> Vec<u8> {
     replaced
 }
 
-struct Inbox {
+struct InboxImporter {
     origin: NodeId,
     /// The nodes that hold a lease.
     nodes: Vec<NodeId>,
@@ -128,7 +128,7 @@ struct Inbox {
     ring: Option<HashRing>,
 }
 
-impl Inbox {
+impl InboxImporter {
     fn insert(
         &mut self,
         tx: &Tx<'_>,
@@ -156,7 +156,7 @@ impl Inbox {
     }
 
     /// Stores a dead job for each item of an invalid row, with the item as its arguments.
-    fn bury(&mut self, tx: &Tx<'_>, text: &[u8], error: &str) -> rusqlite::Result<()> {
+    fn store_as_dead(&mut self, tx: &Tx<'_>, text: &[u8], error: &str) -> rusqlite::Result<()> {
         let error = format!("invalid job in meshwork_inbox: {error}");
         let error = &error[..error.floor_char_boundary(ERROR_BYTES_MAX)];
         tracing::warn!(
@@ -175,7 +175,7 @@ impl Inbox {
                 self.insert(tx, vec![job.clone()])?;
             }
             let of = (job.id.as_bytes(), error, number(tx.now.unix_ms));
-            tx.connection.prepare_cached(BURY)?.execute(of)?;
+            tx.connection.prepare_cached(MARK_DEAD)?.execute(of)?;
         }
         Ok(())
     }

@@ -9,15 +9,15 @@ use std::time::Duration;
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Overrides};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::attempts::Run;
-use meshwork_protocol::store::gates::{Admission, admit_insert};
+use meshwork_protocol::store::attempts::AttemptDetails;
+use meshwork_protocol::store::gates::{InsertAdmission, admit_insert};
 use meshwork_protocol::store::limits::{ATTEMPT_ERRORS_MAX, NUMBER_MAX};
 use meshwork_protocol::store::mailbox::Receiver;
 use meshwork_protocol::store::prerequisites::waiting;
 use meshwork_protocol::store::rules::insert_units;
 use meshwork_protocol::store::{
-    Cancel, Cancelled, Ended, Finish, Insert, Inserted, NewJob, NoteProgress, Readopt, Release,
-    Retake, Start, StoreError, Transfer, Transferred, Unstart,
+    Cancel, Cancelled, Finish, FinishedAttempt, Insert, Inserted, NewJob, NoteProgress, Readopt,
+    Release, Retake, Start, StoreError, Transfer, Transferred, Unstart,
 };
 use meshwork_protocol::time::micros;
 use meshwork_protocol::trace::TraceContext;
@@ -32,7 +32,7 @@ use super::duplicates::holder_of;
 use super::ends::{BEHIND, expire_if_late, is_behind, may_have_ended, rows_may_have_ended};
 use super::gates::{PARKED, debit, parks};
 use super::mailbox;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::prerequisites::wait_for;
 use super::timers;
 use super::whole::{BY_ID, claimed_job, due_columns, millis};
@@ -87,14 +87,14 @@ pub(super) const UNSTART: &str = concat!(
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2 AND owner = ?3")
 );
-pub(super) const HAND_ON: &str =
+pub(super) const MOVE_CLAIM: &str =
     concat!("UPDATE job_states SET owner = ?4, token = token + 1", unstarted!());
 pub(super) const RELEASE: &str = concat!(
     sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
     unstarted!()
 );
 /// Releases a claim if the job's queue is paused.
-pub(super) const HOLD_BACK: &str = concat!(
+pub(super) const RELEASE_IF_PAUSED: &str = concat!(
     sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
     unstarted!(),
     " AND EXISTS (
@@ -194,7 +194,7 @@ impl Operation for Insert {
         })
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let owner = if self.jobs.iter().any(|job| job.claim) {
             match tx.live(&self.owner)? {
                 Some(owner) => Some(owner),
@@ -206,7 +206,7 @@ impl Operation for Insert {
         let may_flood = self.jobs.iter().filter(|job| job.spec.terms.limit.is_some()).count() > 1;
         // Only the check of a lease refreshes the cached rules.
         let rules = if owner.is_none() && may_flood { tx.read_limits()? } else { tx.limits() };
-        let admitted = rules.map(|rules| admit_insert(&rules, tx, self, tx.now.steady_ms));
+        let admitted = rules.map(|rules| admit_insert(&rules, tx, self, tx.now.monotonic_ms));
         let mut admitted = admitted.transpose()?.into_iter().flatten();
         let inserted = self.jobs.iter().map(|job| {
             let admission = admitted.next().unwrap_or_default();
@@ -231,12 +231,12 @@ fn insert(
     tx: &Tx<'_>,
     owner: Option<i64>,
     job: &NewJob,
-    admission: Admission,
+    admission: InsertAdmission,
 ) -> rusqlite::Result<Inserted> {
     let spec = &*job.spec;
     let handler = tx.handler(&spec.handler)?;
     if let Some(key) = &spec.terms.unique
-        && let Some(inserted) = before(tx, spec, handler, key)?
+        && let Some(inserted) = unique_conflict(tx, spec, handler, key)?
     {
         return Ok(inserted);
     }
@@ -256,7 +256,7 @@ fn insert(
     let is_free = |_: &_| {
         is_due
             && !is_parked
-            && (admission == Admission::Granted
+            && (admission == InsertAdmission::Granted
                 || tx.limits().is_none_or(|rules| !rules.restricts(spec)))
             && !tx.is_paused(spec.terms.queue.as_ref())
     };
@@ -294,7 +294,9 @@ fn insert(
     timers::inserted(tx, seq, spec, due)?;
     debounce::inserted(tx, seq, spec)?;
     Ok(match owner {
-        Some(_) => Inserted::held(FencingToken(token), is_started, admission == Admission::Granted),
+        Some(_) => {
+            Inserted::held(FencingToken(token), is_started, admission == InsertAdmission::Granted)
+        }
         None => Inserted::Unclaimed,
     })
 }
@@ -332,7 +334,7 @@ pub(super) fn insert_spec(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<Optio
 
 /// Returns the conflict, if any, that prevents inserting a job with a unique key. The transaction
 /// is the only writer, so no conflict can appear between this check and the insert.
-fn before(
+fn unique_conflict(
     tx: &Tx<'_>,
     spec: &JobSpec,
     handler: i64,
@@ -358,18 +360,18 @@ impl Operation for Start {
         self.claims.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(owner) = tx.live(&self.owner)? else { return Ok(lost(&self.owner)) };
         let mut start = tx.connection.prepare_cached(START)?;
-        let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+        let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
         let is_any_paused = tx.is_any_paused();
         let started = self.claims.iter().map(|claim| {
             let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
             if is_any_paused {
-                tx.connection.prepare_cached(HOLD_BACK)?.execute((job, token, owner))?;
+                tx.connection.prepare_cached(RELEASE_IF_PAUSED)?.execute((job, token, owner))?;
             }
             let nth = tx.next_start();
-            Ok(start.execute((job, token, owner, nth, unix_ms, steady_ms))? == 1)
+            Ok(start.execute((job, token, owner, nth, unix_ms, monotonic_ms))? == 1)
         });
         let started: Vec<bool> = started.collect::<rusqlite::Result<_>>()?;
         let claims = self.claims.iter().zip(&started).filter(|(_, is_started)| **is_started);
@@ -385,7 +387,7 @@ impl Operation for Unstart {
         self.claims.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(owner) = tx.registered(&self.owner)? else { return Ok(Ok(0)) };
         let mut unstart = tx.connection.prepare_cached(UNSTART)?;
         let mut jobs = Vec::new();
@@ -413,53 +415,58 @@ impl Operation for Finish {
         units.sum()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let now_ms = number(tx.now.unix_ms);
         let due = |delay: &Duration| number(tx.now.after(micros(*delay).div_ceil(1_000)).ms);
         for (claim, node) in &self.reassigned {
             let of = (claim.job.as_bytes(), number(claim.token.0), tx.node(node)?);
             tx.connection.prepare_cached(REASSIGN)?.execute(of)?;
         }
-        let finished = self.ended.iter().enumerate().map(|(nth, Ended { claim, disposition })| {
-            let run = self.runs.get(nth);
-            let (ahead_ms, ran_ms) = (run.map_or(0, |it| it.ahead_ms), run.map(|it| it.ran_ms));
-            let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
-            let change = |sql, of: &[&dyn ToSql]| {
-                let of = [&[&job as &dyn ToSql, &token], of].concat();
-                tx.connection.prepare_cached(sql)?.execute(&of[..])
-            };
-            if !matches!(
-                disposition,
-                Disposition::Succeeded(_) | Disposition::Snoozed { .. } | Disposition::Cancelled
-            ) {
-                let mut running = tx.connection.prepare_cached(RUNNING)?;
-                let running = running.query_row((job, token), |row| row.get(0)).optional()?;
-                let Some(seq) = running else { return Ok(false) };
-                note_error(tx, seq, disposition.text(), run)?;
-            }
-            let changed = match disposition {
-                Disposition::Succeeded(result) => {
-                    change(SUCCEED, &[result, &now_ms, &ahead_ms, &ran_ms])
+        let finished =
+            self.ended.iter().enumerate().map(|(nth, FinishedAttempt { claim, disposition })| {
+                let run = self.runs.get(nth);
+                let (ahead_ms, ran_ms) = (run.map_or(0, |it| it.ahead_ms), run.map(|it| it.ran_ms));
+                let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
+                let change = |sql, of: &[&dyn ToSql]| {
+                    let of = [&[&job as &dyn ToSql, &token], of].concat();
+                    tx.connection.prepare_cached(sql)?.execute(&of[..])
+                };
+                if !matches!(
+                    disposition,
+                    Disposition::Succeeded(_)
+                        | Disposition::Snoozed { .. }
+                        | Disposition::Cancelled
+                ) {
+                    let mut running = tx.connection.prepare_cached(RUNNING)?;
+                    let running = running.query_row((job, token), |row| row.get(0)).optional()?;
+                    let Some(seq) = running else { return Ok(false) };
+                    note_error(tx, seq, disposition.text(), run)?;
                 }
-                Disposition::Dead(error) => change(DEAD_LETTER, &[error, &now_ms]),
-                Disposition::Interrupted(error) => change(INTERRUPT, &[error, &now_ms]),
-                Disposition::Cancelled => change(END_CANCELLED, &[&now_ms]),
-                Disposition::RetryAfter { delay, error } => {
-                    change(RETRY, &[error, &now_ms, &due(delay)])
-                }
-                Disposition::Snoozed { delay, reason } => {
-                    let changed = change(SNOOZE, &[reason, &now_ms, &due(delay)])?;
-                    if let Some((seq, ..)) = mailbox::find(tx, &Receiver::Job { job: claim.job })? {
-                        mailbox::wake(tx, seq, None)?;
+                let changed = match disposition {
+                    Disposition::Succeeded(result) => {
+                        change(SUCCEED, &[result, &now_ms, &ahead_ms, &ran_ms])
                     }
-                    Ok(changed)
-                }
-                Disposition::GivenUp { delay, error } => {
-                    change(GIVE_UP, &[error, &now_ms, &due(delay)])
-                }
-            };
-            Ok(changed? == 1)
-        });
+                    Disposition::Dead(error) => change(DEAD_LETTER, &[error, &now_ms]),
+                    Disposition::Interrupted(error) => change(INTERRUPT, &[error, &now_ms]),
+                    Disposition::Cancelled => change(END_CANCELLED, &[&now_ms]),
+                    Disposition::RetryAfter { delay, error } => {
+                        change(RETRY, &[error, &now_ms, &due(delay)])
+                    }
+                    Disposition::Snoozed { delay, reason } => {
+                        let changed = change(SNOOZE, &[reason, &now_ms, &due(delay)])?;
+                        if let Some((seq, ..)) =
+                            mailbox::find(tx, &Receiver::Job { job: claim.job })?
+                        {
+                            mailbox::wake(tx, seq, None)?;
+                        }
+                        Ok(changed)
+                    }
+                    Disposition::GivenUp { delay, error } => {
+                        change(GIVE_UP, &[error, &now_ms, &due(delay)])
+                    }
+                };
+                Ok(changed? == 1)
+            });
         let finished: Vec<bool> = finished.collect::<rusqlite::Result<_>>()?;
         // A repeated request must not cancel the children that were retried since the first one.
         let changed = self.ended.iter().zip(&finished).filter(|(_, is_changed)| **is_changed);
@@ -475,7 +482,7 @@ impl Operation for NoteProgress {
         self.progress.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut note = tx.connection.prepare_cached(NOTE_PROGRESS)?;
         let mut noted = 0;
         for (claim, progress) in &self.progress {
@@ -491,10 +498,10 @@ pub(super) fn note_error(
     tx: &Tx<'_>,
     seq: i64,
     error: &str,
-    run: Option<&Run>,
+    run: Option<&AttemptDetails>,
 ) -> rusqlite::Result<()> {
     let at_ms = number(tx.now.unix_ms);
-    let Run { ahead_ms, ran_ms, log } = run.cloned().unwrap_or_default();
+    let AttemptDetails { ahead_ms, ran_ms, log } = run.cloned().unwrap_or_default();
     tx.connection.prepare_cached(NOTE_ERROR)?.execute((
         seq,
         at_ms,
@@ -514,13 +521,14 @@ impl Operation for Transfer {
         self.claims.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(to) = tx.live(&self.to)? else { return Ok(lost(&self.to)) };
         let Some(from) = tx.registered(&self.from)? else { return Ok(Ok(Vec::new())) };
         let mut transferred = Vec::with_capacity(self.claims.len());
         for &Claim { job, token } in &self.claims {
-            if let Some(claim) = hand_on(tx, Claim { job, token }, from, to)? {
-                let job = if self.fetch.contains(&job) { Some(whole(tx, job)?) } else { None };
+            if let Some(claim) = move_claim(tx, Claim { job, token }, from, to)? {
+                let job =
+                    if self.fetch.contains(&job) { Some(read_claimed_job(tx, job)?) } else { None };
                 transferred.push(Transferred { claim, job });
             }
         }
@@ -535,11 +543,11 @@ impl Operation for Retake {
         self.claims.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(owner) = tx.live(&self.owner)? else { return Ok(lost(&self.owner)) };
         let mut retaken = Vec::with_capacity(self.claims.len());
         for &claim in &self.claims {
-            retaken.extend(hand_on(tx, claim, owner, owner)?);
+            retaken.extend(move_claim(tx, claim, owner, owner)?);
         }
         Ok(Ok(retaken))
     }
@@ -552,12 +560,12 @@ impl Operation for Readopt {
         self.claims.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(owner) = tx.live(&self.owner)? else { return Ok(lost(&self.owner)) };
         let mut adopted = Vec::with_capacity(self.claims.len());
         for &claim in &self.claims {
-            if let Some(claim) = hand_on(tx, claim, owner, owner)? {
-                adopted.push(whole(tx, claim.job)?);
+            if let Some(claim) = move_claim(tx, claim, owner, owner)? {
+                adopted.push(read_claimed_job(tx, claim.job)?);
             }
         }
         Ok(Ok(adopted))
@@ -566,8 +574,8 @@ impl Operation for Readopt {
 
 /// Moves an unstarted claim from node `from` to node `to`, with a new token. The nodes may be the
 /// same.
-fn hand_on(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result<Option<Claim>> {
-    let moved = tx.connection.prepare_cached(HAND_ON)?.execute((
+fn move_claim(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result<Option<Claim>> {
+    let moved = tx.connection.prepare_cached(MOVE_CLAIM)?.execute((
         claim.job.as_bytes(),
         number(claim.token.0),
         from,
@@ -577,7 +585,7 @@ fn hand_on(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result<Op
 }
 
 /// Reads a complete job, which must exist.
-pub(super) fn whole(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<ClaimedJob> {
+pub(super) fn read_claimed_job(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<ClaimedJob> {
     let mut read = tx.connection.prepare_cached(BY_ID)?;
     let job = read.query_row([job.as_bytes()], |row| claimed_job(tx, row))?;
     let permit = tx.limits().map(|rules| rules.kept_permit(&job.spec)).unwrap_or_default();
@@ -591,7 +599,7 @@ impl Operation for Release {
         self.claims.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(owner) = tx.registered(&self.owner)? else { return Ok(Ok(0)) };
         let mut release = tx.connection.prepare_cached(RELEASE)?;
         let mut released = 0;
@@ -613,7 +621,7 @@ impl Operation for Cancel {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut cancel = tx.connection.prepare_cached(CANCEL)?;
         let mut cancel_running = tx.connection.prepare_cached(CANCEL_RUNNING)?;
         let mut cancelled = Cancelled::default();

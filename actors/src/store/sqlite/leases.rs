@@ -4,7 +4,8 @@ use meshwork_protocol::id::{FencingToken, JobId, StoreId};
 use meshwork_protocol::job::{Claim, JobState};
 use meshwork_protocol::store::rules::{Charges, HeldJob, LeaseEnd, Orphaned, next_generation};
 use meshwork_protocol::store::{
-    Foretell, Identify, Reap, Reaped, Register, Registered, Renew, Renewal, Retire, StoreError,
+    DeclareLeaseEnd, Identify, Reap, Reaped, Register, Registered, Renew, Renewal, Retire,
+    StoreError,
 };
 use rusqlite::{OptionalExtension, params};
 
@@ -13,7 +14,7 @@ use super::database::Tx;
 use super::defaults::record_defaults;
 use super::ends::{expire, rows_may_have_ended};
 use super::jobs::note_error;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::served::record_queues;
 
 pub(super) const HELD: &str = sql!("
@@ -39,7 +40,7 @@ const RETIRE: &str =
 impl Operation for Identify {
     const PRECEDENCE: Precedence = Precedence::Lease;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         tx.connection
             .prepare_cached("UPDATE store SET mesh = ?1 WHERE mesh IS NULL")?
             .execute([&self.mesh])?;
@@ -54,7 +55,7 @@ impl Operation for Identify {
 impl Operation for Register {
     const PRECEDENCE: Precedence = Precedence::Lease;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let seq = tx.node(&self.node)?;
         let previous = tx
             .connection
@@ -70,7 +71,7 @@ impl Operation for Register {
             Ok(generation) => generation,
             Err(e) => return Ok(Err(e)),
         };
-        let end = LeaseEnd::of_silent(self.ended);
+        let end = LeaseEnd::undeclared(self.ended);
         let Reaped { buffered, interrupted, dead } = orphan(tx, seq, end)?;
         let handlers = number(self.handlers.digest().0);
         for name in self.handlers.names() {
@@ -115,7 +116,7 @@ self.term.map(|term| number(term.as_millis() as u64)),
 impl Operation for Renew {
     const PRECEDENCE: Precedence = Precedence::Lease;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (name, generation) = (self.owner.node.as_str(), number(self.owner.generation.0));
         let renewed: Option<(i64, bool)> = tx
             .connection
@@ -143,7 +144,7 @@ impl Operation for Renew {
 impl Operation for Reap {
     const PRECEDENCE: Precedence = Precedence::Lease;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let reaped = tx
             .connection
             .prepare_cached(
@@ -157,15 +158,15 @@ impl Operation for Reap {
             )
             .optional()?;
         let Some(seq) = reaped else { return Ok(Ok(None)) };
-        let end = LeaseEnd::of_silent(self.ended);
+        let end = LeaseEnd::undeclared(self.ended);
         Ok(Ok(Some(orphan(tx, seq, end)?)))
     }
 }
 
-impl Operation for Foretell {
+impl Operation for DeclareLeaseEnd {
     const PRECEDENCE: Precedence = Precedence::Lease;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         if let Some(seq) = tx.live(&self.owner)? {
             tx.connection
                 .prepare_cached("UPDATE nodes SET foretold = ?2 WHERE seq = ?1")?
@@ -179,7 +180,7 @@ impl Operation for Retire {
     // This request must not overtake the node's earlier writes.
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let Some(seq) = tx.live(&self.owner)? else { return Ok(Ok(0)) };
         tx.connection.prepare_cached(RETIRE)?.execute((seq, LeaseEnd::Stop as u8))?;
         let orphans = orphan(tx, seq, LeaseEnd::Stop)?;
@@ -197,7 +198,7 @@ fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
             let was_running = row.get::<_, u8>(1)? == JobState::Running.number();
             let started = was_running.then(|| unsigned(row, 4)).transpose()?;
             let charges = Charges { crashes: row.get(2)?, lapses: row.get(5)? };
-            let place = (row.get::<_, i64>(0)?, JobId::from_bytes(row.get(3)?));
+            let row_id = (row.get::<_, i64>(0)?, JobId::from_bytes(row.get(3)?));
             let (is_last, at_most_once, is_cancelled) = (row.get(6)?, row.get(7)?, row.get(8)?);
             let (is_message, is_suspect) = (row.get(9)?, row.get(10)?);
             let job = HeldJob {
@@ -209,19 +210,19 @@ fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
                 is_message,
                 is_suspect,
             };
-            Ok((place, job))
+            Ok((row_id, job))
         })?
         .collect::<Result<Vec<_>, _>>()?;
-    let (slots, foretold): (u32, u8) = tx
+    let (slots, declared): (u32, u8) = tx
         .connection
         .prepare_cached("SELECT slots, foretold FROM nodes WHERE seq = ?1")?
         .query_row([node], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    let end = LeaseEnd::from_number(foretold).unwrap_or(end);
-    let (places, held): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-    let seqs: Vec<i64> = places.iter().map(|(seq, _)| *seq).collect();
+    let end = LeaseEnd::from_number(declared).unwrap_or(end);
+    let (row_ids, held): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+    let seqs: Vec<i64> = row_ids.iter().map(|(seq, _)| *seq).collect();
     let mut reaped = Reaped::default();
     let mut requeue = tx.connection.prepare_cached(REQUEUE)?;
-    for ((seq, id), orphaned) in places.into_iter().zip(tx.crash_rule.orphan(end, slots, &held)) {
+    for ((seq, id), orphaned) in row_ids.into_iter().zip(tx.crash_rule.orphan(end, slots, &held)) {
         reaped.add(id, &orphaned);
         let cause = orphaned.cause().map_or(0, |cause| cause as u8);
         let Orphaned { state, had_begun, is_uncounted, charges, is_suspect, error } = orphaned;
@@ -229,7 +230,7 @@ fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
             note_error(tx, seq, error, None)?;
         }
         let finished_ms = state.is_final().then(|| number(tx.now.unix_ms));
-        let due_ms = (state == JobState::Failed).then(|| number(tx.now.after_lapse().ms));
+        let due_ms = (state == JobState::Failed).then(|| number(tx.now.after_lease_expiry().ms));
         let Charges { crashes, lapses } = charges;
         let state = state.number();
         requeue.execute(params![

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::limits::{CHECKED_SIGNALS_MAX, LISTED_MAIL_MAX};
 use meshwork_protocol::store::mailbox::{
-    Arrival, MailRecord, PeekSignals, ReadMailbox, Receiver, Source, answer_values, first_ready,
+    Arrival, MailRecord, MailSource, PeekSignals, ReadMailbox, Receiver, answer_values, first_ready,
 };
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::duplicates::or_holder;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 const NEWEST_UNREAD: &str = "
     SELECT payload FROM meshwork_mail WHERE seq IN (
@@ -58,9 +58,9 @@ pub(super) fn answer_to(
     job: i64,
     sources: &str,
     deadline_ms: Option<i64>,
-) -> rusqlite::Result<Option<Source>> {
+) -> rusqlite::Result<Option<MailSource>> {
     let (mut read, mut ready) = (tx.connection.prepare_cached(READY)?, Vec::new());
-    for source in sources.lines().map(|line| Source(line.into())) {
+    for source in sources.lines().map(|line| MailSource(line.into())) {
         let (first, last): (Option<i64>, Option<i64>) =
             read.query_row((job, &source.0), |row| row.try_into())?;
         let at_ms = if source.signal_name().is_some() { first } else { first.and(last) };
@@ -74,7 +74,7 @@ pub(super) fn answer_to(
 pub(super) fn take(
     tx: &Tx<'_>,
     job: i64,
-    source: &Source,
+    source: &MailSource,
     room: usize,
 ) -> rusqlite::Result<Option<(Arc<str>, Option<i64>)>> {
     let is_signal = source.signal_name().is_some();
@@ -95,7 +95,7 @@ pub(super) fn take(
 }
 
 /// Wakes or notifies a job, if a signal or an outcome has made `source` ready.
-pub(super) fn arrived(tx: &Tx<'_>, job: i64, source: &Source) -> rusqlite::Result<()> {
+pub(super) fn arrived(tx: &Tx<'_>, job: i64, source: &MailSource) -> rusqlite::Result<()> {
     if source.is_adopted() || answer_to(tx, job, &source.0, None)?.is_none() {
         return Ok(());
     }
@@ -108,8 +108,8 @@ pub(super) fn arrived(tx: &Tx<'_>, job: i64, source: &Source) -> rusqlite::Resul
 
 /// Makes a snoozed job due if one of its waits can be answered. With `only`, tests just the waits that
 /// list this source.
-pub(super) fn wake(tx: &Tx<'_>, job: i64, only: Option<&Source>) -> rusqlite::Result<()> {
-    let now = (job, number(tx.now.steady_ms));
+pub(super) fn wake(tx: &Tx<'_>, job: i64, only: Option<&MailSource>) -> rusqlite::Result<()> {
+    let now = (job, number(tx.now.monotonic_ms));
     let mut read = tx.connection.prepare_cached(OPEN_WAITS)?;
     for wait in read.query_map(now, |row| <(String, Option<i64>, i16)>::try_from(row))? {
         let (sources, deadline_ms, priority) = wait?;
@@ -143,7 +143,7 @@ pub(super) fn remove_entry(tx: &Tx<'_>, entry: i64) -> rusqlite::Result<()> {
 impl Operation for PeekSignals {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(NEWEST_UNREAD)?;
         let params = (self.job.as_bytes(), self.source.0.as_str(), CHECKED_SIGNALS_MAX as i64);
         let payloads = read.query_map(params, |row| row.get::<_, String>(0))?;
@@ -154,10 +154,10 @@ impl Operation for PeekSignals {
 impl Operation for ReadMailbox {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(LIST)?;
         let records = read.query_map((self.job.as_bytes(), LISTED_MAIL_MAX as i64), |row| {
-            let (source, at_ms) = (Source(row.get(0)?), unsigned(row, 2)?);
+            let (source, at_ms) = (MailSource(row.get(0)?), unsigned(row, 2)?);
             let (pending, undelivered) = (row.get(3)?, row.get(4)?);
             Ok(MailRecord { source, id: row.get(1)?, at_ms, pending, undelivered })
         })?;

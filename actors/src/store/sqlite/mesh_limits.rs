@@ -11,7 +11,7 @@ use rusqlite::Row;
 use super::columns::unsigned;
 use super::database::Tx;
 use super::gates::{HELD_NAMES, names, set_bucket};
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::queues::CHANGED;
 use super::whole::millis;
 
@@ -76,7 +76,7 @@ impl Tx<'_> {
 impl Operation for SetLimit {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut rules = Arc::unwrap_or_clone(tx.read_limits()?.unwrap_or_default());
         if !rules.set(self) {
             return Ok(Ok(false));
@@ -110,7 +110,7 @@ fn convert_buckets(tx: &Tx<'_>, rules: &Rules, changed: &LimitTarget) -> rusqlit
         let name = row.get_ref(0)?.as_str()?;
         let bucket = Bucket { full_at_us: unsigned(row, 1)?, interval_us: unsigned(row, 2)? };
         let limit = rules.changed_limit(changed, Names::only(changed.scope, name));
-        let bucket = limit.and_then(|limit| bucket.converted(limit, tx.now.steady_ms));
+        let bucket = limit.and_then(|limit| bucket.converted(limit, tx.now.monotonic_ms));
         converted.extend(bucket.map(|bucket| ((changed.scope, name.into()), bucket)));
     }
     converted.into_iter().try_for_each(|(gate, bucket)| set_bucket(tx, &gate, bucket))
@@ -131,7 +131,7 @@ fn revoke_claims(tx: &Tx<'_>, rules: &Rules, changed: &LimitTarget) -> rusqlite:
 impl Operation for ListLimits {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let rules = tx.read_limits()?.unwrap_or_default();
         let mut statuses = rules.statuses();
         let mut uses = tx.connection.prepare(USES)?;

@@ -84,13 +84,13 @@ use actix::prelude::*;
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::Request;
-use meshwork_protocol::store::batch::{Batch, Batcher, Effect, Input};
+use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
 use meshwork_protocol::time::Instant;
 
-use self::admission::Admission;
-use self::database::{Database, Pending};
+use self::admission::InboxAdmission;
+use self::database::{Database, PendingRequest};
 pub use self::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
-use self::operation::{Operation, Reply, Waiting};
+use self::operation::{Operation, OperationResult, QueuedOperation};
 use super::limits::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
@@ -101,21 +101,21 @@ pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
 /// A message to the store itself: commit the batcher's next batch.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Turn;
+struct Flush;
 
 /// A message to the store itself: admit the next rows of the inbox.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct InboxTurn;
+struct AdmitInbox;
 
-type Caller = Option<OneshotSender<()>>;
+type CloseCaller = Option<OneshotSender<()>>;
 
 /// The batcher is shared between the actor and its handlers' responses, because actix passes the
 /// reply channel only to a response. Both run on the actor's thread, so the lock is never
 /// contended.
-type SharedBatcher = Arc<Mutex<Batcher<Box<dyn Pending>, Caller>>>;
+type SharedBatcher = Arc<Mutex<Batcher<Box<dyn PendingRequest>, CloseCaller>>>;
 
-fn lock(batcher: &SharedBatcher) -> MutexGuard<'_, Batcher<Box<dyn Pending>, Caller>> {
+fn lock(batcher: &SharedBatcher) -> MutexGuard<'_, Batcher<Box<dyn PendingRequest>, CloseCaller>> {
     batcher.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -124,8 +124,8 @@ pub struct SqliteStore {
     /// `None` once the store is closed.
     database: Option<Database>,
     batcher: SharedBatcher,
-    admission: Admission,
-    is_inbox_turn_sent: bool,
+    admission: InboxAdmission,
+    is_admission_scheduled: bool,
 }
 
 impl SqliteStore {
@@ -149,8 +149,8 @@ impl SqliteStore {
         Ok(Self {
             database: Some(database),
             batcher: Arc::default(),
-            admission: Admission::default(),
-            is_inbox_turn_sent: false,
+            admission: InboxAdmission::default(),
+            is_admission_scheduled: false,
         })
     }
 
@@ -180,7 +180,11 @@ impl SqliteStore {
     }
 
     /// Passes `input` to the batcher and executes the resulting effects.
-    fn input(&mut self, input: Input<Box<dyn Pending>, Caller>, ctx: &mut FairContext<Self>) {
+    fn input(
+        &mut self,
+        input: Input<Box<dyn PendingRequest>, CloseCaller>,
+        ctx: &mut FairContext<Self>,
+    ) {
         lock(&self.batcher).handle(Instant::ZERO, input);
         loop {
             // The lock is not held while a batch is committed.
@@ -188,23 +192,23 @@ impl SqliteStore {
             match effect {
                 Some(Effect::Commit(mut batch)) => {
                     if let Some(database) = &self.database {
-                        self.admission.hold(database, &mut batch);
+                        self.admission.defer(database, &mut batch);
                     }
                     self.commit(batch);
-                    self.schedule_inbox_turn(ctx);
+                    self.schedule_admission(ctx);
                 }
                 Some(Effect::Closed(callers)) => self.close(callers, ctx),
-                Some(effect) => carry(effect, ctx),
+                Some(effect) => dispatch_effect(effect, ctx),
                 None => break,
             }
         }
     }
 
-    fn schedule_inbox_turn(&mut self, ctx: &mut FairContext<Self>) {
-        if self.admission.is_due() && !std::mem::replace(&mut self.is_inbox_turn_sent, true) {
+    fn schedule_admission(&mut self, ctx: &mut FairContext<Self>) {
+        if self.admission.is_due() && !std::mem::replace(&mut self.is_admission_scheduled, true) {
             // Sending from a spawned task lets waiting requests run first.
             let me = ctx.address();
-            actix_rt::spawn(async move { me.do_send(InboxTurn) });
+            actix_rt::spawn(async move { me.do_send(AdmitInbox) });
         }
     }
 
@@ -216,19 +220,19 @@ impl SqliteStore {
         self.commit(ready);
     }
 
-    fn commit(&self, Batch { mut writes, mut reads }: Batch<Box<dyn Pending>>) {
+    fn commit(&self, CommitBatch { mut writes, mut reads }: CommitBatch<Box<dyn PendingRequest>>) {
         let Some(database) = &self.database else { return };
         if !writes.is_empty() {
             database.write(&mut writes);
-            writes.into_iter().for_each(Pending::reply);
+            writes.into_iter().for_each(PendingRequest::reply);
         }
         if !reads.is_empty() {
             database.read(&mut reads);
-            reads.into_iter().for_each(Pending::reply);
+            reads.into_iter().for_each(PendingRequest::reply);
         }
     }
 
-    fn close(&mut self, callers: Vec<Caller>, ctx: &mut FairContext<Self>) {
+    fn close(&mut self, callers: Vec<CloseCaller>, ctx: &mut FairContext<Self>) {
         while self.database.is_some() && self.admission.has_requests() {
             self.admit();
         }
@@ -242,13 +246,16 @@ impl SqliteStore {
 }
 
 /// Executes an effect that does not need the database.
-fn carry(effect: Effect<Box<dyn Pending>, Caller>, ctx: &mut FairContext<SqliteStore>) {
+fn dispatch_effect(
+    effect: Effect<Box<dyn PendingRequest>, CloseCaller>,
+    ctx: &mut FairContext<SqliteStore>,
+) {
     match effect {
         Effect::Schedule => {
             // Send from a spawned task. A context that notifies itself would starve the arbiter's
             // other tasks for as long as requests arrive.
             let me = ctx.address();
-            actix_rt::spawn(async move { me.do_send(Turn) });
+            actix_rt::spawn(async move { me.do_send(Flush) });
         }
         Effect::Refuse(mut request, error) => {
             request.fail(error);
@@ -273,33 +280,33 @@ impl Actor for SqliteStore {
         ctx.run_interval(ANNOUNCE_EVERY, |it, ctx| {
             if let Some(database) = &mut it.database {
                 database.forward_announcements();
-                it.admission.look(database);
-                it.schedule_inbox_turn(ctx);
+                it.admission.check_inbox(database);
+                it.schedule_admission(ctx);
             }
         });
     }
 }
 
-impl Handler<Turn> for SqliteStore {
+impl Handler<Flush> for SqliteStore {
     type Result = ();
 
-    fn handle(&mut self, _: Turn, ctx: &mut Self::Context) {
-        self.input(Input::Turn, ctx);
+    fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
+        self.input(Input::Flush, ctx);
     }
 }
 
-impl Handler<InboxTurn> for SqliteStore {
+impl Handler<AdmitInbox> for SqliteStore {
     type Result = ();
 
-    fn handle(&mut self, _: InboxTurn, ctx: &mut Self::Context) {
-        self.is_inbox_turn_sent = false;
+    fn handle(&mut self, _: AdmitInbox, ctx: &mut Self::Context) {
+        self.is_admission_scheduled = false;
         self.admit();
-        self.schedule_inbox_turn(ctx);
+        self.schedule_admission(ctx);
     }
 }
 
 impl<O: Operation> Handler<Call<O>> for SqliteStore {
-    type Result = Parked<O>;
+    type Result = DeferredResponse<O>;
 
     fn handle(&mut self, Call(operation): Call<O>, ctx: &mut Self::Context) -> Self::Result {
         // The actix mailbox is drained before a scheduled flush runs, so lease requests behind a
@@ -307,7 +314,7 @@ impl<O: Operation> Handler<Call<O>> for SqliteStore {
         // requests.
         self.input(Input::Arriving, ctx);
         let idle_response = self.database.as_ref().and_then(|it| operation.idle_response(it));
-        Parked { operation, idle_response, batcher: self.batcher.clone() }
+        DeferredResponse { operation, idle_response, batcher: self.batcher.clone() }
     }
 }
 
@@ -320,14 +327,18 @@ impl Handler<Close> for SqliteStore {
 }
 
 /// A request that is answered once it has been committed.
-pub struct Parked<O: Request> {
+pub struct DeferredResponse<O: Request> {
     operation: O,
     idle_response: Option<O::Response>,
     batcher: SharedBatcher,
 }
 
-impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for Parked<O> {
-    fn handle(self, ctx: &mut FairContext<SqliteStore>, caller: Option<OneshotSender<Reply<O>>>) {
+impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for DeferredResponse<O> {
+    fn handle(
+        self,
+        ctx: &mut FairContext<SqliteStore>,
+        caller: Option<OneshotSender<OperationResult<O>>>,
+    ) {
         if let Some(response) = self.idle_response {
             if let Some(caller) = caller {
                 let _ = caller.send(Ok(response));
@@ -335,11 +346,12 @@ impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for Parked<O> {
             return;
         }
         let (precedence, units) = (O::PRECEDENCE, self.operation.units());
-        let request: Box<dyn Pending> = Box::new(Waiting::new(self.operation, caller));
+        let request: Box<dyn PendingRequest> =
+            Box::new(QueuedOperation::new(self.operation, caller));
         let mut batcher = lock(&self.batcher);
         batcher.handle(Instant::ZERO, Input::Arrived { precedence, units, request });
         while let Some(effect) = batcher.poll_effect() {
-            carry(effect, ctx);
+            dispatch_effect(effect, ctx);
         }
     }
 }
@@ -348,11 +360,11 @@ impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for Parked<O> {
 pub struct Closing(SharedBatcher);
 
 impl MessageResponse<SqliteStore, Close> for Closing {
-    fn handle(self, ctx: &mut FairContext<SqliteStore>, caller: Caller) {
+    fn handle(self, ctx: &mut FairContext<SqliteStore>, caller: CloseCaller) {
         let mut batcher = lock(&self.0);
         batcher.handle(Instant::ZERO, Input::Close(caller));
         while let Some(effect) = batcher.poll_effect() {
-            carry(effect, ctx);
+            dispatch_effect(effect, ctx);
         }
     }
 }

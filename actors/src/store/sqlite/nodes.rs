@@ -9,7 +9,7 @@ use meshwork_protocol::store::{ListNodes, NodeRow, RequestDrain, WriteReport};
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 const LIST: &str = "
     SELECT n.id, n.generation, n.slots, n.renewed_ms, n.must_drain, n.foretold, r.reported_ms, r.report
@@ -28,7 +28,7 @@ const FORGET: &str = "
 impl Operation for ForgetNodes {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let until_ms = number(tx.now.unix_ms) - number(DEPARTED_KEPT.as_secs() * 1_000);
         tx.forget_node_seqs();
         tx.connection.prepare_cached(FORGET)?.execute([until_ms]).map(Ok)
@@ -38,7 +38,7 @@ impl Operation for ForgetNodes {
 impl Operation for WriteReport {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         if let Some(node) = tx.live(&self.owner)? {
             tx.connection
                 .prepare_cached("REPLACE INTO node_reports VALUES (?1, ?2, ?3)")?
@@ -51,7 +51,7 @@ impl Operation for WriteReport {
 impl Operation for RequestDrain {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let sql = "UPDATE nodes SET must_drain = 1 WHERE id = ?1 AND reaped = 0";
         Ok(Ok(tx.connection.prepare_cached(sql)?.execute([self.node.as_str()])? > 0))
     }
@@ -62,7 +62,7 @@ impl Operation for RequestDrain {
 impl Operation for CheckWrites {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, _: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, _: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(Ok(()))
     }
 }
@@ -70,7 +70,7 @@ impl Operation for CheckWrites {
 impl Operation for ReadClock {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(Ok(tx.now.unix_ms))
     }
 }
@@ -78,7 +78,7 @@ impl Operation for ReadClock {
 impl Operation for ListNodes {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut list = tx.connection.prepare_cached(LIST)?;
         let nodes = list.query_map([], |row| {
             let (node, generation) = (name(row, 0, NodeId::new)?, Generation(unsigned(row, 1)?));
@@ -91,7 +91,7 @@ impl Operation for ListNodes {
                 slots: row.get(2)?,
                 renewed_ms: unsigned(row, 3)?,
                 is_drain_requested: row.get(4)?,
-                foretold: LeaseEnd::from_number(row.get(5)?),
+                declared_end: LeaseEnd::from_number(row.get(5)?),
                 report,
             };
             Ok(row.status(tx.now.unix_ms))
@@ -103,7 +103,7 @@ impl Operation for ListNodes {
 impl Operation for ListCrashed {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut list = tx.connection.prepare_cached(CRASHED)?;
         let recent = (LeaseEnd::Stop as u8, number(tx.now.unix_ms), number(CRASH_LISTED_MS));
         list.query_map(recent, |row| name(row, 0, NodeId::new))?.collect::<Result<_, _>>().map(Ok)

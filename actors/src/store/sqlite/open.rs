@@ -13,14 +13,14 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, TransactionBehavior};
 use super::dump::{FIRST_ROWS, lacks_rows, version_by_tables};
 use super::layout::{Layout, MARK_SHARED, is_marked_shared, prefixed};
 use super::pages::{can_shrink, used_bytes};
-use super::place::{Place, beside, log_of};
+use super::place::{DatabaseFiles, beside, log_of};
 use super::schema::{APPLICATION_ID, MIGRATIONS};
-use super::turns::{Turns, wait_in_short_pauses};
+use super::turns::{WriteLock, install_busy_handler};
 use crate::platform::files;
 use crate::store::StoreClock;
-use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT, LOG_PAGES_MAX, REWRITE_BYTES_MAX};
+use crate::store::limits::{BUSY_BACKOFF, BUSY_WAIT, LOG_PAGES_MAX, REWRITE_BYTES_MAX};
 
-type Opened = (super::connection::Connection, Turns, Place);
+type OpenedDatabase = (super::connection::Connection, WriteLock, DatabaseFiles);
 
 /// URI parsing is off, so that any path is taken literally. No mutex is needed, because only one
 /// thread uses the connection.
@@ -168,7 +168,7 @@ pub enum Rewrite {
 /// Returns an error if the file is not a store or cannot be rewritten, for example because the disk
 /// is full. The file is then unchanged.
 pub fn make_shrinkable(path: &Path, bytes_max: u64) -> Result<Rewrite, OpenError> {
-    let rewrite = || -> Result<Rewrite, Trouble> {
+    let rewrite = || -> Result<Rewrite, OpenFailure> {
         let connect = |busy_wait| {
             let connection = Connection::open_with_flags(path, FLAGS)?;
             connection.busy_timeout(busy_wait).map(|()| connection)
@@ -191,14 +191,14 @@ pub fn make_shrinkable(path: &Path, bytes_max: u64) -> Result<Rewrite, OpenError
     };
     match rewrite() {
         Ok(rewrite) => Ok(rewrite),
-        Err(Trouble::Sqlite(e)) if is_busy(&e) => Ok(Rewrite::InUse),
-        Err(Trouble::Sqlite(e)) => Err(explain(path, &e)),
-        Err(Trouble::Known(e)) => Err(e),
+        Err(OpenFailure::Sqlite(e)) if is_busy(&e) => Ok(Rewrite::InUse),
+        Err(OpenFailure::Sqlite(e)) => Err(explain(path, &e)),
+        Err(OpenFailure::Known(e)) => Err(e),
     }
 }
 
 /// Opens the database at `path`, after creating or upgrading it if necessary.
-pub(super) fn open(path: &Path, options: &SqliteOptions) -> Result<Opened, OpenError> {
+pub(super) fn open(path: &Path, options: &SqliteOptions) -> Result<OpenedDatabase, OpenError> {
     let open = || when_unlocked(path, options, || try_open(path, options));
     let opened = open()?;
     if !options.upgrade
@@ -232,7 +232,7 @@ pub(super) fn share(path: &Path, options: &SqliteOptions) -> Result<(), OpenErro
     when_unlocked(path, options, || {
         let _ = create_private(path);
         let mut file = Connection::open_with_flags(path, FLAGS)?;
-        wait_in_short_pauses(&mut file, options.busy_wait)?;
+        install_busy_handler(&mut file, options.busy_wait)?;
         if is_store(&file)? || version_by_tables(&file, Layout::Own)?.is_some() {
             return Ok(());
         }
@@ -255,12 +255,12 @@ pub(super) fn share(path: &Path, options: &SqliteOptions) -> Result<(), OpenErro
 fn when_unlocked<T>(
     path: &Path,
     options: &SqliteOptions,
-    attempt: impl Fn() -> Result<T, Trouble>,
+    attempt: impl Fn() -> Result<T, OpenFailure>,
 ) -> Result<T, OpenError> {
     let started = Instant::now();
     loop {
         match attempt() {
-            Err(Trouble::Sqlite(e)) if is_busy(&e) => {
+            Err(OpenFailure::Sqlite(e)) if is_busy(&e) => {
                 // Some operations, such as switching to WAL, take a lock without calling the busy
                 // handler.
                 if started.elapsed() >= options.busy_wait {
@@ -269,38 +269,38 @@ fn when_unlocked<T>(
                         waited: options.busy_wait,
                     });
                 }
-                thread::sleep(BUSY_PAUSE);
+                thread::sleep(BUSY_BACKOFF);
             }
-            Err(Trouble::Sqlite(e)) => return Err(explain(path, &e)),
-            Err(Trouble::Known(e)) => return Err(e),
+            Err(OpenFailure::Sqlite(e)) => return Err(explain(path, &e)),
+            Err(OpenFailure::Known(e)) => return Err(e),
             Ok(opened) => return Ok(opened),
         }
     }
 }
 
-enum Trouble {
+enum OpenFailure {
     Sqlite(rusqlite::Error),
     Known(OpenError),
 }
 
-impl From<rusqlite::Error> for Trouble {
+impl From<rusqlite::Error> for OpenFailure {
     fn from(e: rusqlite::Error) -> Self {
         Self::Sqlite(e)
     }
 }
 
-fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
+fn try_open(path: &Path, options: &SqliteOptions) -> Result<OpenedDatabase, OpenFailure> {
     // If this fails, SQLite finds no file, and `explain` reports the cause.
     let _ = create_private(path);
     let mut connection = Connection::open_with_flags(path, FLAGS)?;
-    wait_in_short_pauses(&mut connection, options.busy_wait)?;
+    install_busy_handler(&mut connection, options.busy_wait)?;
     let (layout, found) = check(path, &connection)?;
     let is_new = (layout, found) == (Layout::Own, 0);
     if !options.upgrade && is_incomplete(&connection, layout, found)? {
-        return Err(Trouble::Known(OpenError::Incomplete { path: path.to_owned(), found }));
+        return Err(OpenFailure::Known(OpenError::Incomplete { path: path.to_owned(), found }));
     }
     if connection.is_readonly(rusqlite::MAIN_DB)? {
-        return Err(Trouble::Known(OpenError::PermissionDenied(path.to_owned())));
+        return Err(OpenFailure::Known(OpenError::PermissionDenied(path.to_owned())));
     }
 
     // This applies only to a new database. Each commit of a single job writes three or four pages
@@ -316,7 +316,7 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
         let reason = format!(
             "its filesystem does not support a write-ahead log (the journal mode is {mode})"
         );
-        return Err(Trouble::Known(OpenError::Failed { path: path.to_owned(), reason }));
+        return Err(OpenFailure::Known(OpenError::Failed { path: path.to_owned(), reason }));
     }
     let synchronous = match options.durability {
         Durability::Full => "FULL",
@@ -347,19 +347,19 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
     let layout = migrate(path, &mut connection, options.upgrade)?;
     let log = open_log(path).map_err(|e| {
         let reason = format!("its write-ahead log (-wal) cannot be opened: {e}");
-        Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
+        OpenFailure::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
-    let place = Place::new(path, &log, layout).map_err(|e| {
+    let location = DatabaseFiles::new(path, &log, layout).map_err(|e| {
         let reason = format!("its file metadata cannot be read: {e}");
-        Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
+        OpenFailure::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
     let flag = if files::HAS_MANDATORY_LOCKS { open_flag(path) } else { Ok(log) };
     let flag = flag.map_err(|e| {
         let reason = format!("its lock file (-turn) cannot be opened: {e}");
-        Trouble::Known(OpenError::Failed { path: path.to_owned(), reason })
+        OpenFailure::Known(OpenError::Failed { path: path.to_owned(), reason })
     })?;
-    let turns = Turns::new(&mut connection, flag, options.busy_wait)?;
-    Ok((super::connection::Connection::new(connection, layout), turns, place))
+    let write_lock = WriteLock::new(&mut connection, flag, options.busy_wait)?;
+    Ok((super::connection::Connection::new(connection, layout), write_lock, location))
 }
 
 /// Creates an empty file with mode 0600, unless the file exists. SQLite would make it readable by
@@ -384,7 +384,7 @@ fn open_log(path: &Path) -> io::Result<File> {
     File::open(log_of(&path.canonicalize()?))
 }
 
-/// Opens an empty file for [`Turns`] to lock, on systems where locking the log would make SQLite's
+/// Opens an empty file for [`WriteLock`] to lock, on systems where locking the log would make SQLite's
 /// writes fail.
 pub(super) fn open_flag(path: &Path) -> io::Result<File> {
     let path = beside(&path.canonicalize()?, "-turn");
@@ -393,7 +393,7 @@ pub(super) fn open_flag(path: &Path) -> io::Result<File> {
 
 /// Checks that the file is a meshwork database that this version knows, or is empty. Returns its
 /// layout and its version, which is 0 if it has no tables of the store yet.
-fn check(path: &Path, connection: &Connection) -> Result<(Layout, u32), Trouble> {
+fn check(path: &Path, connection: &Connection) -> Result<(Layout, u32), OpenFailure> {
     // Read from one snapshot, because another process may be creating the tables.
     connection.execute_batch("SAVEPOINT look")?;
     let version = check_snapshot(path, connection)?;
@@ -410,7 +410,7 @@ fn is_incomplete(connection: &Connection, layout: Layout, version: u32) -> rusql
     Ok(version > 0 && (lacks_mark || lacks_rows(connection, layout, version)?))
 }
 
-fn check_snapshot(path: &Path, connection: &Connection) -> Result<(Layout, u32), Trouble> {
+fn check_snapshot(path: &Path, connection: &Connection) -> Result<(Layout, u32), OpenFailure> {
     let application = application_id(connection)?;
     let is_own = application == APPLICATION_ID;
     let is_shared = !is_own && is_marked_shared(connection)?;
@@ -426,11 +426,15 @@ fn check_snapshot(path: &Path, connection: &Connection) -> Result<(Layout, u32),
         let reason = "it is marked as a meshwork store, but its version is 0, so it is damaged or \
              another program wrote to it; restore it from a backup";
         let (path, reason) = (path.to_owned(), reason.to_owned());
-        return Err(Trouble::Known(OpenError::Failed { path, reason }));
+        return Err(OpenFailure::Known(OpenError::Failed { path, reason }));
     }
     if is_own || is_shared {
         if found > known {
-            return Err(Trouble::Known(OpenError::Newer { path: path.to_owned(), found, known }));
+            return Err(OpenFailure::Known(OpenError::Newer {
+                path: path.to_owned(),
+                found,
+                known,
+            }));
         }
         return Ok((layout, found));
     }
@@ -443,18 +447,18 @@ fn check_snapshot(path: &Path, connection: &Connection) -> Result<(Layout, u32),
         return Ok((layout, version));
     }
     if things > 0 || application != 0 || found != 0 {
-        return Err(Trouble::Known(OpenError::NotMeshwork(path.to_owned())));
+        return Err(OpenFailure::Known(OpenError::NotMeshwork(path.to_owned())));
     }
     Ok((layout, 0))
 }
 
-fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<Layout, Trouble> {
+fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<Layout, OpenFailure> {
     let ((layout, found), known) = (check(path, connection)?, MIGRATIONS.len() as u32);
     if found == known && !is_incomplete(connection, layout, found)? {
         return Ok(layout);
     }
     if !upgrade {
-        return Err(Trouble::Known(OpenError::Older { path: path.to_owned(), found, known }));
+        return Err(OpenFailure::Known(OpenError::Older { path: path.to_owned(), found, known }));
     }
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     // Check again under the lock, because another process may have migrated the file.

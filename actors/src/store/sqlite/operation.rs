@@ -4,7 +4,7 @@ use actix::dev::OneshotSender;
 pub(super) use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
 
-use super::database::{Database, Pending, Tx};
+use super::database::{Database, PendingRequest, Tx};
 
 /// A request to the database.
 pub(super) trait Operation: Request {
@@ -32,11 +32,11 @@ pub(super) trait Operation: Request {
     ///
     /// # Errors
     /// The outer error is a database failure. A rejection of the request is part of the reply.
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>>;
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>>;
 }
 
 /// An operation's response, or a store error.
-pub(super) type Reply<O> = StoreResult<<O as Request>::Response>;
+pub(super) type OperationResult<O> = StoreResult<<O as Request>::Response>;
 
 /// Converts an error that should be impossible into one that rolls the operation back.
 pub(super) fn infallible<T, E>(result: Result<T, E>) -> rusqlite::Result<T>
@@ -47,19 +47,19 @@ where
 }
 
 /// A queued operation and its reply channel.
-pub(super) struct Waiting<O: Operation> {
+pub(super) struct QueuedOperation<O: Operation> {
     operation: O,
-    answer: Option<Reply<O>>,
-    caller: Option<OneshotSender<Reply<O>>>,
+    answer: Option<OperationResult<O>>,
+    caller: Option<OneshotSender<OperationResult<O>>>,
 }
 
-impl<O: Operation> Waiting<O> {
-    pub(super) fn new(operation: O, caller: Option<OneshotSender<Reply<O>>>) -> Self {
+impl<O: Operation> QueuedOperation<O> {
+    pub(super) fn new(operation: O, caller: Option<OneshotSender<OperationResult<O>>>) -> Self {
         Self { operation, answer: None, caller }
     }
 }
 
-impl<O: Operation> Pending for Waiting<O> {
+impl<O: Operation> PendingRequest for QueuedOperation<O> {
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()> {
         self.answer = Some(self.operation.execute(tx)?);
         Ok(())

@@ -9,7 +9,7 @@ use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
 use meshwork_protocol::store::bulk::Delete;
 use meshwork_protocol::store::limits::PRUNE_MAX;
 use meshwork_protocol::store::retention_rules::{
-    EndedJob, ListEnded, PruneListed, keeps_message, message_age,
+    ListEnded, PruneCandidate, PruneListed, keeps_message, message_age,
 };
 use meshwork_protocol::store::rules::{Charges, failure};
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, Prune, ReadJob, ReadOptions};
@@ -20,8 +20,8 @@ use super::database::Tx;
 use super::debounce::remove_sharing;
 use super::duplicates::{forget_duplicates, holder_of};
 use super::family::hand_over;
-use super::jobs::whole;
-use super::operation::{Operation, Precedence, Reply};
+use super::jobs::read_claimed_job;
+use super::operation::{Operation, OperationResult, Precedence};
 use super::prerequisites::{forget_prerequisites, named_by};
 use super::reads::{progress, state};
 use super::timers::forget_timers;
@@ -111,7 +111,7 @@ impl Operation for ReadJob {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut record = tx.connection.prepare_cached(RECORD)?;
         let job = holder_of(tx, &self.job)?.unwrap_or(self.job);
         let mut rows = record.query([job.as_bytes()])?;
@@ -127,7 +127,7 @@ impl Operation for ReadJob {
             .collect::<rusqlite::Result<_>>()?;
         Ok(Ok(Some(JobRecord {
             summary: summary(tx, row)?,
-            spec: whole(tx, job)?.spec,
+            spec: read_claimed_job(tx, job)?.spec,
             affinity: name(row, 15, NodeId::new)?,
             charges: Charges { crashes: row.get(16)?, lapses: row.get(17)? },
             result: row.get(18)?,
@@ -145,7 +145,7 @@ impl Operation for ReadOptions {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(WITHOUT_ARGUMENTS)?;
         let options = |job: &JobId| {
             let decode = |row: &Row<'_>| {
@@ -163,7 +163,7 @@ impl Operation for ReadOptions {
 impl Operation for ReadAttempts {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let record = |row: &Row<'_>| {
             let times = [3, 4, 5].map(|column| unsigned(row, column).ok());
             Ok(AttemptRecord::new(
@@ -182,7 +182,7 @@ impl Operation for ReadAttempts {
 impl Operation for ListEnded {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (mut select, mut jobs) = (tx.connection.prepare_cached(ENDED)?, Vec::new());
         for times in tx.now.ended_from(self.from_ms, self.age) {
             let mut rows = select.query((
@@ -195,7 +195,7 @@ impl Operation for ListEnded {
             {
                 let (handler, queue) =
                     (name(row, 2, HandlerName::new)?, name(row, 3, QueueName::new)?);
-                jobs.push(EndedJob {
+                jobs.push(PruneCandidate {
                     finished_ms: unsigned(row, 0)?,
                     id: JobId::from_bytes(row.get(1)?),
                     handler,
@@ -214,7 +214,7 @@ impl Operation for PruneListed {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (mut is_old, mut jobs) = (tx.connection.prepare_cached(IS_OLD)?, Vec::new());
         let is_kept =
             |row: &Row<'_>| Ok(row.get(0)? && keeps_message(tx.now, self.state, unsigned(row, 1)?));
@@ -235,7 +235,7 @@ impl Operation for Prune {
         self.max.min(PRUNE_MAX)
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (mut select, mut old) = (tx.connection.prepare_cached(OLD)?, Vec::new());
         let (state, max) = (self.state.number(), self.max.min(PRUNE_MAX));
         for (is_message, age) in [(false, self.age), (true, message_age(self.state, self.age))] {

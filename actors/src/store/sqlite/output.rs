@@ -4,7 +4,7 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::limits::{PAGE_BYTES, PAGE_CHUNKS_MAX};
 use meshwork_protocol::store::output::{
-    AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
+    AppendOutput, Appended, OutputChunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
     revision_of,
 };
 use rusqlite::{OptionalExtension, Row};
@@ -12,7 +12,7 @@ use rusqlite::{OptionalExtension, Row};
 use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::duplicates::or_holder;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 const RUNNING: &str = sql!("
     SELECT s.seq, s.has_output IS NOT NULL FROM job_states s
@@ -33,7 +33,7 @@ const READ: &str = "
     SELECT next_offset, bytes, is_outline, body FROM meshwork_output
     WHERE job = ?1 AND next_offset > ?2 AND is_outline >= ?3 ORDER BY next_offset";
 
-fn append(tx: &Tx<'_>, claim: Claim, chunk: &Chunk) -> rusqlite::Result<Appended> {
+fn append(tx: &Tx<'_>, claim: Claim, chunk: &OutputChunk) -> rusqlite::Result<Appended> {
     let prepare = |sql| tx.connection.prepare_cached(sql);
     let held = (claim.job.as_bytes(), number(claim.token.0));
     let running: Option<(i64, bool)> =
@@ -63,8 +63,8 @@ fn end(tx: &Tx<'_>, job: &JobId) -> rusqlite::Result<Option<(i64, u64)>> {
     })
 }
 
-fn chunk(row: &Row<'_>) -> rusqlite::Result<Chunk> {
-    Ok(Chunk {
+fn chunk(row: &Row<'_>) -> rusqlite::Result<OutputChunk> {
+    Ok(OutputChunk {
         next: unsigned(row, 0)?,
         bytes: unsigned(row, 1)?,
         is_outline: row.get(2)?,
@@ -79,7 +79,7 @@ impl Operation for AppendOutput {
         self.chunks.iter().map(|it| 1 + it.1.body.len() / 1_024).sum()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let answers = self.chunks.iter().map(|(claim, chunk)| append(tx, *claim, chunk));
         answers.collect::<rusqlite::Result<_>>().map(Ok)
     }
@@ -88,8 +88,8 @@ impl Operation for AppendOutput {
 impl Operation for ReadOutput {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut page = Vec::<Chunk>::new();
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut page = Vec::<OutputChunk>::new();
         let Some((job, end)) = end(tx, &self.job)? else { return Ok(Ok(page)) };
         let (from, only_outline) = self.wanted.range().unwrap_or((end.saturating_sub(1), false));
         let mut read = tx.connection.prepare_cached(READ)?;
@@ -112,7 +112,7 @@ impl Operation for ReadOutputEnds {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let ends = self.jobs.iter().map(|job| end(tx, job).map(|found| found.map(|it| it.1)));
         ends.collect::<rusqlite::Result<_>>().map(Ok)
     }
@@ -133,7 +133,7 @@ impl Operation for ReadRevisions {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(REVISION)?;
         let mut jobs = Vec::with_capacity(self.jobs.len());
         for job in &self.jobs {

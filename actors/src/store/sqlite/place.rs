@@ -22,40 +22,40 @@ use crate::platform::files;
 
 /// How many times unexpected content is read before it counts as damage. Another process may be in
 /// the middle of writing that page.
-const LOOKS: usize = 5;
+const CHECKS: usize = 5;
 /// The delay between those reads. It is many times longer than a page write.
-const LOOK_PAUSE: Duration = Duration::from_millis(2);
+const RECHECK_DELAY: Duration = Duration::from_millis(2);
 
 /// The paths of a database, its write-ahead log and the log's index (which holds the writers'
 /// locks), and the identity that each file had when the database was opened.
 #[derive(Debug)]
-pub(super) struct Place {
-    files: [(PathBuf, Identity); 3],
+pub(super) struct DatabaseFiles {
+    files: [(PathBuf, FileIdentity); 3],
     log: File,
     layout: Layout,
-    seen: Cell<Content>,
+    seen: Cell<FileSnapshot>,
 }
 
 /// Distinguishes a file from all other files that exist at the same time.
-type Identity = Option<(u64, u64)>;
+type FileIdentity = Option<(u64, u64)>;
 
 /// The last observed state of the main database file, ignoring the log.
 #[derive(Clone, Copy, Debug, Default)]
-struct Content {
+struct FileSnapshot {
     bytes: u64,
     modified: Option<SystemTime>,
     /// The edition at the last checkpoint, or `None` before the first checkpoint.
     edition: Option<Edition>,
 }
 
-impl Place {
+impl DatabaseFiles {
     /// Records the files of the open database at `path`, whose write-ahead log is `log`.
     pub(super) fn new(path: &Path, log: &File, layout: Layout) -> io::Result<Self> {
         // Later changes to the working directory or to symlinks must not matter.
         let path = path.canonicalize()?;
         let file = path.metadata()?;
         let edition = Edition::in_file(&path, layout).after(None).flatten();
-        let seen = Content { bytes: file.len(), modified: file.modified().ok(), edition };
+        let seen = FileSnapshot { bytes: file.len(), modified: file.modified().ok(), edition };
         let logged = (log_of(&path), files::identity(&log.metadata()?));
         let index = beside(&path, "-shm");
         let index = (index.clone(), files::identity(&index.metadata()?));
@@ -78,37 +78,37 @@ impl Place {
     }
 
     /// Describes the problem if one of the files was removed, replaced or overwritten.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn problem(&self) -> Option<String> {
         let [database, log, index] = &self.files;
         let found = look_up(database).and_then(|file| Ok((file, look_up(log)?, look_up(index)?)));
         match found {
             Err(trouble) => Some(trouble),
-            Ok((_, found, _)) if found.len() > 0 && !begins_as_log(&self.log) => {
+            Ok((_, found, _)) if found.len() > 0 && !has_log_header(&self.log) => {
                 Some(format!("{} was overwritten", log.0.display()))
             }
-            Ok((found, ..)) => self.written_over(&found),
+            Ok((found, ..)) => self.overwritten(&found),
         }
     }
 
     /// Describes the problem if anything other than a checkpoint has changed the database's
     /// content.
-    fn written_over(&self, file: &Metadata) -> Option<String> {
+    fn overwritten(&self, file: &Metadata) -> Option<String> {
         let seen = self.seen.get();
         let (bytes, modified) = (file.len(), file.modified().ok());
         if (bytes, modified) == (seen.bytes, seen.modified) {
             return None;
         }
         let path = &self.files[0].0;
-        for look in 0..LOOKS {
-            if look > 0 {
-                thread::sleep(LOOK_PAUSE);
+        for check in 0..CHECKS {
+            if check > 0 {
+                thread::sleep(RECHECK_DELAY);
             }
             let mut found = Edition::in_file(path, self.layout);
             if self.layout == Layout::Shared {
                 found = found.despite_moved_pages(seen.edition);
             }
             if let Some(edition) = found.after(seen.edition) {
-                self.seen.set(Content { bytes, modified, edition });
+                self.seen.set(FileSnapshot { bytes, modified, edition });
                 return None;
             }
         }
@@ -120,7 +120,7 @@ impl Place {
 }
 
 /// Returns the metadata of `path`, or an error if the path no longer refers to the same file.
-fn look_up((path, identity): &(PathBuf, Identity)) -> Result<Metadata, String> {
+fn look_up((path, identity): &(PathBuf, FileIdentity)) -> Result<Metadata, String> {
     match path.metadata() {
         Ok(file) if files::identity(&file) == *identity => Ok(file),
         Ok(_) => Err(format!("{} was replaced by another file", path.display())),
@@ -130,7 +130,7 @@ fn look_up((path, identity): &(PathBuf, Identity)) -> Result<Metadata, String> {
 
 /// Returns whether a non-empty log has a valid header. Without one, SQLite cannot recover the log's
 /// content.
-fn begins_as_log(log: &File) -> bool {
+fn has_log_header(log: &File) -> bool {
     /// The log's first four bytes, without the last bit, which gives the byte order of the
     /// checksums.
     const MAGIC: u32 = 0x377f_0682;

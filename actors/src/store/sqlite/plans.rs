@@ -8,8 +8,8 @@ use super::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
 use super::ends::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
 use super::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};
 use super::jobs::{
-    DEAD_LETTER, GIVE_UP, HAND_ON, HOLD_BACK, HOLDER, RELEASE, RETRY, RUNNING, SNOOZE, START,
-    SUCCEED, UNSTART,
+    DEAD_LETTER, GIVE_UP, HOLDER, MOVE_CLAIM, RELEASE, RELEASE_IF_PAUSED, RETRY, RUNNING, SNOOZE,
+    START, SUCCEED, UNSTART,
 };
 use super::leases::{CANCELLING, HELD, REQUEUE};
 use super::open::{SqliteOptions, open};
@@ -17,7 +17,7 @@ use super::operator::{ENDED, OLD};
 use super::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::queues::OF_SET;
 use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
-use super::replay::{CANDIDATE, DEPENDANTS, LINKS};
+use super::replay::{CANDIDATE, DEPENDANTS, EDGES};
 use super::waits::WAITS;
 use super::whole::{BY_ID, BY_SEQ};
 use super::{events, family, holds, hosting, mailbox, roster, scan, signals, timers, unwinding};
@@ -30,7 +30,7 @@ fn plan(connection: &Connection, sql: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
+fn statements_use_their_index_and_avoid_unbounded_sorts() {
     let folder = tempfile::tempdir().unwrap();
     let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
     let by_id = [
@@ -109,7 +109,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
         (IS_BEHIND, vec!["SEARCH job_states USING INDEX serial_keys (tenant=? AND serial_key=?)"]),
         (START, by_id.to_vec()),
         (
-            HOLD_BACK,
+            RELEASE_IF_PAUSED,
             [
                 &by_id[..],
                 &[
@@ -191,7 +191,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
             HELD_NAMES,
             vec!["SCAN s USING INDEX held", "SEARCH h USING INTEGER PRIMARY KEY (rowid=?)"],
         ),
-        (HAND_ON, by_id.to_vec()),
+        (MOVE_CLAIM, by_id.to_vec()),
         (RELEASE, by_id.to_vec()),
         (HELD, vec![held, body]),
         (CANCELLING, vec!["SEARCH s USING INDEX cancelling (owner=?)", body]),
@@ -247,7 +247,7 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
     let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
     for (sql, scanned) in [
         (CANDIDATE, vec![]),
-        (LINKS, vec![]),
+        (EDGES, vec![]),
         (ENDED, vec![]),
         (hosting::LINE, vec![]),
         (hosting::FIND, vec![]),
@@ -276,7 +276,7 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
 }
 
 #[test]
-fn signals_polls_and_ends_do_not_read_the_history_of_a_flow() {
+fn signals_polls_and_completions_do_not_scan_flow_history() {
     let folder = tempfile::tempdir().unwrap();
     let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
     for (sql, search) in [
@@ -291,7 +291,7 @@ fn signals_polls_and_ends_do_not_read_the_history_of_a_flow() {
         (events::DEADLINE, "(job=? AND name=?)"),
         (family::REPORT, "(child=?)"),
         (holds::IS_HELD, "meshwork_held_keys (tenant=? AND serial_key=?)"),
-        (holds::PLACES, "serial_keys (tenant=? AND serial_key=?)"),
+        (holds::POSITIONS, "serial_keys (tenant=? AND serial_key=?)"),
         (holds::UNDOER, "meshwork_undoer_keys (tenant=? AND serial_key=?)"),
         (unwinding::FIRST_WAIT, "PRIMARY KEY (flow=?)"),
         (unwinding::END_WAITS, "meshwork_undo_awaited (job=?)"),

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Prerequisite};
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
-use meshwork_protocol::store::prerequisites::Waiting;
+use meshwork_protocol::store::prerequisites::NewDependant;
 use meshwork_protocol::store::{PrerequisitePage, ReadPrerequisites};
 use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
 use super::duplicates::or_holder;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::reads::{job, state};
 
 /// The flag in `due_by` of a job that waits for prerequisites. The statements below use its literal
@@ -52,10 +52,10 @@ pub(super) const MAKE_DUE: &str = sql!("
     WHERE seq = ?1 AND state = " SCHEDULED " AND due_by >= 4 AND NOT EXISTS (
         SELECT 1 FROM prerequisites INDEXED BY not_ended WHERE job = ?1 AND has_ended = 0
     ) RETURNING priority");
-pub(super) const CLOSE_LINKS: &str =
+pub(super) const CLOSE_EDGES: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
 /// Whether a job is a compensation that stays blocked until it is next in its unwinding.
-const IS_IN_LINE: &str = "SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs WHERE seq = ?1) AND nth > 0";
+const IS_QUEUED_COMPENSATION: &str = "SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs WHERE seq = ?1) AND nth > 0";
 const IS_AFTER: &str =
     sql!("SELECT 1 FROM job_states WHERE seq = ?1 AND state = " SCHEDULED " AND due_by >= 4");
 pub(super) const PREREQUISITES: &str = "
@@ -80,7 +80,7 @@ const FORGET: [&str; 2] =
 
 /// Records the prerequisites of a newly inserted job. If a required one has already failed, cancels
 /// the job and returns its seq.
-pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Option<i64>> {
+pub(super) fn wait_for(tx: &Tx<'_>, waiting: &NewDependant) -> rusqlite::Result<Option<i64>> {
     let mut find = tx.connection.prepare_cached(FIND)?;
     let mut note = tx.connection.prepare_cached(NOTE)?;
     let mut find = |id: &[u8; 16]| -> rusqlite::Result<Option<(i64, JobState)>> {
@@ -117,7 +117,7 @@ pub(super) fn settle(
     let mut awaited_by = tx.connection.prepare_cached(AWAITED_BY)?;
     let mut note_end = tx.connection.prepare_cached(NOTE_END)?;
     // Maps each updated dependant to whether it has to be cancelled.
-    let mut heard = BTreeMap::<i64, bool>::new();
+    let mut updated = BTreeMap::<i64, bool>::new();
     for seq in ended {
         let waits = awaited_by
             .query_map((seq, *room as i64), |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
@@ -132,21 +132,21 @@ pub(super) fn settle(
         }
         for (job, nth, fails) in waits {
             note_end.execute((job, nth))?;
-            *heard.entry(job).or_default() |= fails;
+            *updated.entry(job).or_default() |= fails;
         }
     }
-    let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+    let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
     let mut fail = tx.connection.prepare_cached(FAIL)?;
     let mut release = tx.connection.prepare_cached(MAKE_DUE)?;
     let mut is_after = tx.connection.prepare_cached(IS_AFTER)?;
     let mut failed = Vec::new();
-    let mut is_in_line = tx.connection.prepare_cached(IS_IN_LINE)?;
-    for (job, fails) in heard {
-        if has_flows && is_in_line.exists([job])? {
+    let mut is_queued_compensation = tx.connection.prepare_cached(IS_QUEUED_COMPENSATION)?;
+    for (job, fails) in updated {
+        if has_flows && is_queued_compensation.exists([job])? {
             continue;
         }
         if !fails {
-            let released = release.query_row((job, unix_ms, steady_ms), |row| row.get(0));
+            let released = release.query_row((job, unix_ms, monotonic_ms), |row| row.get(0));
             released.optional()?.into_iter().for_each(|priority| tx.released(priority));
         } else if is_after.exists([job])? {
             fail.execute((job, unix_ms))?;
@@ -158,8 +158,8 @@ pub(super) fn settle(
 
 /// Unblocks a job, regardless of its prerequisites.
 pub(super) fn unblock(tx: &Tx<'_>, job: i64) -> rusqlite::Result<()> {
-    tx.connection.prepare_cached(CLOSE_LINKS)?.execute([job])?;
-    let now = (job, number(tx.now.unix_ms), number(tx.now.steady_ms));
+    tx.connection.prepare_cached(CLOSE_EDGES)?.execute([job])?;
+    let now = (job, number(tx.now.unix_ms), number(tx.now.monotonic_ms));
     let released = tx.connection.prepare_cached(MAKE_DUE)?.query_row(now, |row| row.get(0));
     released.optional()?.into_iter().for_each(|priority| tx.released(priority));
     Ok(())
@@ -201,14 +201,14 @@ impl Operation for ReadPrerequisites {
         self.max.min(PREREQUISITES_PAGE_MAX)
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let max = self.max.clamp(1, PREREQUISITES_PAGE_MAX);
         let mut read = tx.connection.prepare_cached(PREREQUISITES)?;
         let of = (self.job.as_bytes(), self.from, max as i64);
         let rows = read.query_map(of, |row| Ok((job(row)?, row.get::<_, u32>(7)?)))?;
-        let (jobs, places): (Vec<_>, Vec<_>) =
+        let (jobs, positions): (Vec<_>, Vec<_>) =
             rows.collect::<rusqlite::Result<Vec<_>>>()?.into_iter().unzip();
-        let next = places.last().filter(|_| places.len() == max).map(|nth| nth + 1);
+        let next = positions.last().filter(|_| positions.len() == max).map(|nth| nth + 1);
         Ok(Ok(PrerequisitePage { jobs, next }))
     }
 }

@@ -12,8 +12,8 @@ use rusqlite::OptionalExtension;
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
-use super::remembered::InQueue;
+use super::operation::{Operation, OperationResult, Precedence};
+use super::remembered::LaneSeqs;
 use super::served::serves;
 
 pub(super) const OF_SET: &str = concat!(
@@ -66,14 +66,14 @@ impl Tx<'_> {
     }
 
     /// Returns the lanes from which a handler set may claim, in ascending order.
-    pub(super) fn set(&self, digest: i64) -> rusqlite::Result<Arc<[InQueue]>> {
+    pub(super) fn set(&self, digest: i64) -> rusqlite::Result<Arc<[LaneSeqs]>> {
         if let Some(set) = self.queues.borrow().sets.get(&digest) {
             return Ok(set.clone());
         }
-        let set: Arc<[InQueue]> = self
+        let set: Arc<[LaneSeqs]> = self
             .connection
             .prepare_cached(OF_SET)?
-            .query_map([digest], |row| Ok(InQueue { seq: row.get(0)?, handler: row.get(1)? }))?
+            .query_map([digest], |row| Ok(LaneSeqs { seq: row.get(0)?, handler: row.get(1)? }))?
             .collect::<rusqlite::Result<_>>()?;
         self.queues.borrow_mut().sets.insert(digest, set.clone());
         Ok(set)
@@ -113,7 +113,7 @@ impl Tx<'_> {
 impl Operation for SetPaused {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let queue = self.queue.as_str();
         let changed = if self.is_paused {
             tx.connection
@@ -139,7 +139,7 @@ impl Operation for WasQueueUsed {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         tx.connection.query_row(WAS_USED, [self.queue.as_str()], |row| row.get(0)).map(Ok)
     }
 }
@@ -151,7 +151,7 @@ impl Operation for ListQueues {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         tx.connection
             .prepare_cached(LIST)?
             .query_map([], |row| {

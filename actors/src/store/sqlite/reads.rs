@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
-use meshwork_protocol::job::{Cause, Claim, JobState};
+use meshwork_protocol::job::{Claim, FinalCause, JobState};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::gates::ON_PERMIT;
@@ -20,7 +20,7 @@ use rusqlite::{OptionalExtension, Row};
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 use super::duplicates::or_holder;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::served::{queues_of, serves};
 
 pub(super) const CLAIMS_OF: &str = sql!("
@@ -87,7 +87,7 @@ pub(super) const UNSERVED: &str = concat!(
 impl Operation for LeaseOf {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         tx.connection
             .prepare_cached(
                 "SELECT id, generation, renewals, reaped, gossip, process, handlers, term_ms FROM nodes
@@ -102,7 +102,7 @@ impl Operation for LeaseOf {
 impl Operation for Leases {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         tx.connection
             .prepare_cached(
                 "SELECT id, generation, renewals, reaped, gossip, process, handlers, term_ms FROM nodes
@@ -135,7 +135,7 @@ fn lease(row: &Row<'_>) -> rusqlite::Result<LeaseRow> {
 impl Operation for ClaimsOf {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut holdings = Holdings::default();
         let Some(owner) = tx.registered(&self.owner)? else { return Ok(Ok(holdings)) };
         let mut statement = tx.connection.prepare_cached(CLAIMS_OF)?;
@@ -159,7 +159,7 @@ impl Operation for Lookup {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut lookup = tx.connection.prepare_cached(LOOKUP)?;
         let mut found = Vec::with_capacity(self.jobs.len());
         for id in &self.jobs {
@@ -178,7 +178,8 @@ pub(super) fn job(row: &Row<'_>) -> rusqlite::Result<JobRow> {
     let attempts = row.get(2)?;
     let error: Option<String> = row.get(3)?;
     let last_error = failure(state, error.clone()).filter(|_| !state.is_final());
-    let recorded = outcome(state, Cause::from_number(row.get(5)?), attempts, error, row.get(4)?);
+    let recorded =
+        outcome(state, FinalCause::from_number(row.get(5)?), attempts, error, row.get(4)?);
     let (id, progress) = (JobId::from_bytes(row.get(0)?), progress(row, 6)?);
     Ok(JobRow { id, state, attempts, recorded, last_error, progress })
 }
@@ -200,7 +201,7 @@ impl Operation for CountJobs {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut counts = Counts::default();
         let mut statement = tx
             .connection
@@ -220,12 +221,12 @@ impl Operation for NextDue {
         self.is_thorough
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (at, after, highest, wake): (Option<i64>, Option<i64>, Option<i16>, Option<i64>) = tx
             .connection
             .prepare_cached(NEXT_DUE)?
             .query_row([self.node.as_str()], |row| row.try_into())?;
-        let wake = (ClockKind::Steady, wake.filter(|ms| *ms != number(ON_PERMIT)));
+        let wake = (ClockKind::Monotonic, wake.filter(|ms| *ms != number(ON_PERMIT)));
         let due = ClockKind::ALL.into_iter().zip([at, after]).chain([wake]);
         let waits = due.filter_map(|(clock, ms)| {
             let ms = u64::try_from(ms?).unwrap_or(0);
@@ -248,7 +249,7 @@ impl Operation for NextDue {
 impl Operation for HandlersOf {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let names = tx
             .connection
             .prepare_cached(
@@ -266,7 +267,7 @@ impl Operation for HandlersOf {
 impl Operation for Unserved {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let by: Vec<String> = self.by.iter().map(|digest| number(digest.0).to_string()).collect();
         let known: Vec<&str> = self.known.iter().map(HandlerName::as_str).collect();
         let known = serde_json::Value::from(known).to_string();

@@ -7,7 +7,7 @@ use rusqlite::Row;
 
 use super::columns::{name, number};
 use super::database::{Database, Tx};
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 const ANY: &str = "SELECT 1 FROM meshwork_parcels LIMIT 1";
 const EXPIRE: &str = "DELETE FROM meshwork_parcels WHERE abs(?1 - at_ms) >= ?2";
@@ -26,7 +26,7 @@ fn parcel(row: &Row<'_>) -> rusqlite::Result<StoredParcel> {
 impl Operation for SendHints {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, _: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, _: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(Ok(false))
     }
 }
@@ -42,8 +42,8 @@ impl Operation for SwapParcels {
         (self.outgoing.is_empty() && matches!(database.exists(ANY), Ok(false))).then(Vec::new)
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let (me, now_ms) = (self.node.as_str(), number(tx.now.steady_ms));
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let (me, now_ms) = (self.node.as_str(), number(tx.now.monotonic_ms));
         let prepare = |sql| tx.connection.prepare_cached(sql);
         prepare(EXPIRE)?.execute([now_ms, number(PARCEL_KEPT_MS)])?;
         for (nth, (to, payload)) in (self.first..).zip(&self.outgoing) {

@@ -8,18 +8,18 @@ use meshwork_protocol::store::gates::Rules;
 
 /// The seqs of a handler's row for one queue (`seq`) and for the default queue (`handler`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct InQueue {
+pub(super) struct LaneSeqs {
     pub(super) seq: i64,
     pub(super) handler: i64,
 }
 
 /// The cached queue data. A rollback clears it, because the transaction may have changed the data.
 #[derive(Default)]
-pub(super) struct Queues {
+pub(super) struct QueueCache {
     /// The handlers' rows for non-default queues. These rows are never removed.
     pub(super) rows: HashMap<HandlerQueue, i64>,
     /// The claimable lanes of each handler set, in ascending order.
-    pub(super) sets: HashMap<i64, Arc<[InQueue]>>,
+    pub(super) sets: HashMap<i64, Arc<[LaneSeqs]>>,
     pub(super) paused: HashSet<String>,
     /// The rules of mesh-wide limits, or `None` if claims can ignore limits.
     pub(super) limits: Option<Arc<Rules>>,

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::replay::{Candidate, Link, Plan, Revival, plan};
-use meshwork_protocol::store::{CancelledDependants, CheckReplay, Replay};
+use meshwork_protocol::store::replay::{
+    DependencyEdge, RequeuedJob, RetryCandidate, RetryPlan, plan,
+};
+use meshwork_protocol::store::{CancelledDependants, CheckRetry, RetryJobs};
 use rusqlite::OptionalExtension;
 
 use super::columns::{number, unsigned};
@@ -12,8 +14,8 @@ use super::database::Tx;
 use super::debounce;
 use super::ends::{BEHIND, STEP_BACK, expire, may_have_ended};
 use super::family::reopen_entry;
-use super::operation::{Operation, Precedence, Reply};
-use super::prerequisites::{AFTER, CLOSE_LINKS};
+use super::operation::{Operation, OperationResult, Precedence};
+use super::prerequisites::{AFTER, CLOSE_EDGES};
 use super::reads::state;
 
 /// Selects a candidate for a manual retry.
@@ -34,14 +36,14 @@ pub(super) const CANDIDATE: &str = sql!("
     s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *')
         OR s.undone IS NOT NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (" DEAD ", " CANCELLED ")");
-pub(super) const LINKS: &str = "
+pub(super) const EDGES: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p
     CROSS JOIN job_states s ON s.seq = p.awaited CROSS JOIN jobs j ON j.seq = p.awaited
     WHERE p.job = ?1 ORDER BY p.nth";
-const OPEN_LINK: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
+const OPEN_EDGE: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
 /// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites. A job that was
 /// cancelled because of its prerequisite keeps a start time that is still ahead.
-const REVIVE: &str = sql!("
+const REQUEUE: &str = sql!("
     UPDATE job_states SET
         (state, due_by, due_ms) = (
             SELECT serial_key IS NULL AND ?4 = 0 AND NOT is_early,
@@ -64,16 +66,16 @@ pub(super) const DEPENDANTS: &str = sql!("
     CROSS JOIN job_states s ON s.seq = p.job CROSS JOIN jobs d ON d.seq = p.job
     WHERE j.id = ?1 AND p.must_succeed AND s.state = " CANCELLED " AND s.cause = " PREREQUISITE_FAILED);
 
-fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<Candidate>> {
-    let mut links = tx.connection.prepare_cached(LINKS)?;
+fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<RetryCandidate>> {
+    let mut edges = tx.connection.prepare_cached(EDGES)?;
     let mut read = tx.connection.prepare_cached(CANDIDATE)?;
     let found = read.query_row([id.as_bytes()], |row| {
         let seq = unsigned(row, 0)?;
-        let after = links.query_map([number(seq)], |row| {
+        let after = edges.query_map([number(seq)], |row| {
             let (job, state) = (JobId::from_bytes(row.get(1)?), state(row, 2)?);
-            Ok(Link { nth: row.get(0)?, job, state, must_succeed: row.get(3)? })
+            Ok(DependencyEdge { nth: row.get(0)?, job, state, must_succeed: row.get(3)? })
         })?;
-        Ok(Candidate {
+        Ok(RetryCandidate {
             id,
             seq,
             unique: row.get(1)?,
@@ -89,57 +91,57 @@ fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<Candidate>> {
     found.optional()
 }
 
-fn plan_replay(tx: &Tx<'_>, jobs: &[JobId]) -> rusqlite::Result<Plan> {
+fn plan_retry(tx: &Tx<'_>, jobs: &[JobId]) -> rusqlite::Result<RetryPlan> {
     let jobs = debounce::with_bursts(tx, jobs)?;
     let candidates = jobs.iter().filter_map(|job| candidate(tx, *job).transpose());
     candidates.collect::<rusqlite::Result<_>>().map(plan)
 }
 
-impl Operation for Replay {
+impl Operation for RetryJobs {
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn units(&self) -> usize {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         expire(tx)?;
-        let plan = plan_replay(tx, &self.jobs)?;
+        let plan = plan_retry(tx, &self.jobs)?;
         for (job, by) in &plan.covered {
             tx.connection.prepare_cached(COVER)?.execute((job.as_bytes(), by.as_bytes()))?;
         }
-        let mut close_links = tx.connection.prepare_cached(CLOSE_LINKS)?;
-        let mut open_link = tx.connection.prepare_cached(OPEN_LINK)?;
-        let mut revive = tx.connection.prepare_cached(REVIVE)?;
+        let mut close_edges = tx.connection.prepare_cached(CLOSE_EDGES)?;
+        let mut open_edge = tx.connection.prepare_cached(OPEN_EDGE)?;
+        let mut requeue = tx.connection.prepare_cached(REQUEUE)?;
         let due_ms = number(tx.now.after(0).ms);
-        for Revival { id, seq, open } in &plan.revived {
+        for RequeuedJob { id, seq, open } in &plan.requeued {
             let seq = number(*seq);
-            close_links.execute([seq])?;
-            open.iter().try_for_each(|nth| open_link.execute((seq, nth)).map(drop))?;
+            close_edges.execute([seq])?;
+            open.iter().try_for_each(|nth| open_edge.execute((seq, nth)).map(drop))?;
             let after = if open.is_empty() { 0 } else { AFTER };
-            revive.execute((seq, due_ms, BEHIND, after, number(tx.now.unix_ms)))?;
+            requeue.execute((seq, due_ms, BEHIND, after, number(tx.now.unix_ms)))?;
             tx.connection.prepare_cached(STEP_BACK)?.execute([seq])?;
             reopen_entry(tx, seq, *id)?;
         }
-        debounce::replayed(tx, plan.revived.iter().map(|job| number(job.seq)))?;
+        debounce::retried(tx, plan.requeued.iter().map(|job| number(job.seq)))?;
         // This releases the first job of each serial key.
-        may_have_ended(tx, plan.revived.iter().map(|job| &job.id))?;
-        if !plan.revived.is_empty() {
+        may_have_ended(tx, plan.requeued.iter().map(|job| &job.id))?;
+        if !plan.requeued.is_empty() {
             tx.wake_nodes(i16::MIN)?;
         }
         Ok(Ok(plan.response(self)))
     }
 }
 
-impl Operation for CheckReplay {
+impl Operation for CheckRetry {
     const PRECEDENCE: Precedence = Precedence::Read;
 
     fn units(&self) -> usize {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        Ok(Ok(plan_replay(tx, &self.jobs)?.refusals(self)))
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        Ok(Ok(plan_retry(tx, &self.jobs)?.refusals(self)))
     }
 }
 
@@ -150,7 +152,7 @@ impl Operation for CancelledDependants {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(DEPENDANTS)?;
         let mut dependants = BTreeMap::new();
         for job in debounce::with_bursts(tx, &self.jobs)? {

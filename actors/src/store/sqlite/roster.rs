@@ -2,14 +2,16 @@
 
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::store::limits::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
-use meshwork_protocol::store::roster::{ActorRow, ListKeys, Position, ReadActors, TimerRow, after};
+use meshwork_protocol::store::roster::{
+    ActorRow, KeyPosition, ListKeys, ReadActors, TimerRow, after,
+};
 use meshwork_protocol::store::turns::StateKey;
 use rusqlite::types::FromSql;
 use rusqlite::{OptionalExtension, Params, Row};
 
 use super::columns::{name, number};
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::{states, timers};
 
 pub(super) const STATE_KEYS: &str = "
@@ -24,7 +26,7 @@ pub(super) const MESSAGES: &str = sql!("
     ORDER BY due_by & " BEHIND ", seq LIMIT ?3");
 const JOB: &str = "SELECT id, handler FROM jobs WHERE seq = ?1";
 
-fn keyed<T: FromSql>(row: &Row<'_>) -> rusqlite::Result<(Position, T)> {
+fn keyed<T: FromSql>(row: &Row<'_>) -> rusqlite::Result<(KeyPosition, T)> {
     Ok(((row.get(0)?, row.get(1)?), row.get(2)?))
 }
 
@@ -32,7 +34,7 @@ fn all<T: FromSql>(
     tx: &Tx<'_>,
     sql: &str,
     of: impl Params,
-) -> rusqlite::Result<Vec<(Position, T)>> {
+) -> rusqlite::Result<Vec<(KeyPosition, T)>> {
     tx.connection.prepare_cached(sql)?.query_map(of, keyed)?.collect()
 }
 
@@ -43,7 +45,7 @@ impl Operation for ListKeys {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut keys = all(tx, STATE_KEYS, (&self.from.0, &self.from.1, self.max as i64))?;
         let (mut next, mut from) = (tx.connection.prepare_cached(SERIAL_KEY)?, self.from.clone());
         for _ in 0..self.max {
@@ -89,7 +91,7 @@ impl Operation for ReadActors {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         self.respond(|key| actor(tx, key, self.messages_max)).map(Ok)
     }
 }

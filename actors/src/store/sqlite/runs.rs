@@ -3,20 +3,20 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::UNREAD_SIGNALS_MAX;
-use meshwork_protocol::store::mailbox::{Arrival, Source, Tie};
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::mailbox::{Arrival, ChildKind, MailSource};
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
-use meshwork_protocol::store::{CheckReplay, Replay};
+use meshwork_protocol::store::{CheckRetry, RetryJobs};
 use rusqlite::OptionalExtension;
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::ends::{expire, rows_may_have_ended};
-use super::operation::{Operation, Precedence, Reply, infallible};
+use super::operation::{Operation, OperationResult, Precedence, infallible};
 use super::reads::state;
 use super::steps::record;
-use super::unwinding::{Family, is_busy, member, members};
+use super::unwinding::{CancelledFamily, is_busy, member, members};
 
 const FLOW: &str = sql!("
     SELECT seq, state, token, priority, replaced_by, coalesce(run, 1), coalesce(fresh_run, 1), coalesce(version, 0),
@@ -66,7 +66,7 @@ const ADOPT: &str = "
     UPDATE meshwork_mail SET source = 'adopted', payload = NULL WHERE job = ?1 AND source IN (?2, ?3) RETURNING child, id";
 
 /// The row of a flow.
-struct Flow {
+struct FlowColumns {
     seq: i64,
     state: JobState,
     token: u64,
@@ -76,9 +76,9 @@ struct Flow {
     stored: StoredFlow,
 }
 
-fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<Flow>> {
+fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<FlowColumns>> {
     let flow = tx.connection.prepare_cached(FLOW)?.query_row([job.as_bytes()], |row| {
-        Ok(Flow {
+        Ok(FlowColumns {
             seq: row.get(0)?,
             state: state(row, 1)?,
             token: unsigned(row, 2)?,
@@ -101,7 +101,7 @@ fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<Flow>> {
 impl Operation for ReadFlow {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(ResumeFlow { job: self.job, known: None }.execute(tx)?.map(|changes| changes.flow))
     }
 }
@@ -109,11 +109,11 @@ impl Operation for ReadFlow {
 impl Operation for ResumeFlow {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let Some(Flow { seq, stored: mut flow, .. }) = read(tx, self.job)? else {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let Some(FlowColumns { seq, stored: mut flow, .. }) = read(tx, self.job)? else {
             return Ok(Ok(FlowChanges::default()));
         };
-        let (since, now_ms, mut quiet) = (self.since(flow.run), tx.now.steady_ms, Vec::new());
+        let (since, now_ms, mut quiet) = (self.since(flow.run), tx.now.monotonic_ms, Vec::new());
         let mut read = tx.connection.prepare_cached(CHANGED_STEPS)?;
         let mut rows = read.query((seq, number(now_ms), number(since.unwrap_or_default().0)))?;
         while let Some(row) = rows.next()? {
@@ -132,8 +132,9 @@ impl Operation for Continue {
         1 + self.arguments.len() / 1_024
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let Some(Flow { seq, state, token, priority, stored, .. }) = read(tx, self.claim.job)?
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let Some(FlowColumns { seq, state, token, priority, stored, .. }) =
+            read(tx, self.claim.job)?
         else {
             return Ok(Ok(Continued::NotOwner));
         };
@@ -141,7 +142,7 @@ impl Operation for Continue {
         if let Some(refusal) = self.refusal(stored.run, is_owner, stored.is_cancelled) {
             return Ok(Ok(refusal));
         }
-        tx.connection.prepare_cached(RESTART)?.execute((seq, number(tx.now.steady_ms), 0))?;
+        tx.connection.prepare_cached(RESTART)?.execute((seq, number(tx.now.monotonic_ms), 0))?;
         tx.connection.prepare_cached(SET_ARGUMENTS)?.execute((seq, &self.arguments))?;
         for sql in START_AFRESH {
             tx.connection.prepare_cached(sql)?.execute([seq])?;
@@ -156,7 +157,7 @@ impl Operation for Continue {
 impl Operation for Rewind {
     const PRECEDENCE: Precedence = Precedence::Write;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         expire(tx)?;
         let Some(flow) = read(tx, self.job)? else { return Ok(Ok(Rewound::Unknown)) };
         if let Some(refusal) = self.refusal(flow.stored.run, flow.state) {
@@ -166,19 +167,19 @@ impl Operation for Rewind {
         let first = step.query_row((flow.seq, &self.from), |row| row.get(0)).optional()?;
         let Some(first) = first else { return Ok(Ok(Rewound::NoSuchStep)) };
         if let Some(newer) = flow.replaced_by {
-            return Ok(Ok(Rewound::Refused(Refusal::Replaced(newer))));
+            return Ok(Ok(Rewound::Refused(RetryRefusal::Replaced(newer))));
         }
-        let mut refusals = infallible(CheckReplay { jobs: vec![self.job] }.execute(tx)?)?;
+        let mut refusals = infallible(CheckRetry { jobs: vec![self.job] }.execute(tx)?)?;
         if let Some((_, refusal)) = refusals.pop() {
             return Ok(Ok(Rewound::Refused(refusal)));
         }
         if let Some(job) = busy_descendant(tx, flow.seq, first)? {
-            return Ok(Ok(Rewound::Refused(Refusal::DescendantBusy(job))));
+            return Ok(Ok(Rewound::Refused(RetryRefusal::DescendantBusy(job))));
         }
         if flow.state.is_final() {
-            infallible(Replay { jobs: vec![self.job] }.execute(tx)?)?;
+            infallible(RetryJobs { jobs: vec![self.job] }.execute(tx)?)?;
         } else {
-            let restart = (flow.seq, number(tx.now.steady_ms), 1);
+            let restart = (flow.seq, number(tx.now.monotonic_ms), 1);
             tx.connection.prepare_cached(RESTART)?.execute(restart)?;
         }
         tx.connection.prepare_cached(NEXT_RUN)?.execute([flow.seq])?;
@@ -212,12 +213,12 @@ fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
         if let Some(payload) = result.as_deref().and_then(Arrival::payload) {
             tx.connection.prepare_cached(RESTORE)?.execute((received, payload))?;
         }
-        let children = Source::of_step(&name, Tie::Attached);
+        let children = MailSource::of_step(&name, ChildKind::Attached);
         tx.connection.prepare_cached(DROP_DETACHED)?.execute((flow, &children.0))?;
         let sources = (flow, children.adopted().0, children.0);
         for child in tx.connection.prepare_cached(ADOPT)?.query_map(sources, member)? {
             attached.push(child?);
         }
     }
-    rows_may_have_ended(tx, Family::cancel(tx, attached, true)?.ended)
+    rows_may_have_ended(tx, CancelledFamily::cancel(tx, attached, true)?.ended)
 }

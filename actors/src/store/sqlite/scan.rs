@@ -11,7 +11,8 @@ use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::SCAN_ROWS_MAX;
 use meshwork_protocol::store::search::{
-    Body, Head, Hit, Horizon, Life, Place, Scanner, Source, flow_version, preview, suspension,
+    Hit, Horizon, IndexPosition, JobLifecycle, ScanBody, ScanHead, Scanner, SearchIndex,
+    flow_version, preview, suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -20,9 +21,9 @@ use rusqlite::{OptionalExtension, Params, Row};
 
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
-use super::due::is_of_the_row;
+use super::due::is_invalid_row;
 use super::duplicates::or_holder;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::operator::summary;
 use super::reads::state;
 
@@ -140,7 +141,7 @@ fn due_until(tx: &Tx<'_>, due_by: i32) -> i64 {
     match due_by {
         ..0 => i64::MAX,
         0 => number(tx.now.unix_ms),
-        1 => number(tx.now.steady_ms),
+        1 => number(tx.now.monotonic_ms),
         2.. => -1,
     }
 }
@@ -160,7 +161,7 @@ fn text<'r>(row: &'r Row<'_>, at: usize) -> rusqlite::Result<Option<&'r str>> {
 /// Reads a row of [`BODY`].
 fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
     let due_by: i32 = row.get(8)?;
-    let clock = if due_by & 1 == 1 { ClockKind::Steady } else { ClockKind::TimeOfDay };
+    let clock = if due_by & 1 == 1 { ClockKind::Monotonic } else { ClockKind::Wall };
     let arguments = row.get_ref(17)?.as_bytes()?;
     Ok(Hit {
         summary: summary(tx, row)?,
@@ -174,41 +175,41 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
 }
 
 /// A scan in progress. The methods that read entries return `true` if they reached the end.
-struct Reader<'a> {
+struct IndexScan<'a> {
     tx: &'a Tx<'a>,
     scan: &'a Scan,
     scanner: Scanner<'a>,
     began: Instant,
 }
 
-impl Reader<'_> {
+impl IndexScan<'_> {
     fn source(&mut self) -> rusqlite::Result<bool> {
         let Scan { from, horizon, is_oldest_first, .. } = self.scan;
         let below = [from.seq.min(horizon.seq.saturating_add(1))];
         match from.source {
-            Source::Accepted | Source::Finished => self.entries(ACCEPTED, below),
-            Source::SetAside if *is_oldest_first => {
+            SearchIndex::Accepted | SearchIndex::Finished => self.entries(ACCEPTED, below),
+            SearchIndex::SetAside if *is_oldest_first => {
                 self.entries(SET_ASIDE_OLDEST_FIRST, [from.seq_ascending()])
             }
-            Source::SetAside => self.entries(SET_ASIDE, below),
-            Source::Held => self.entries(HELD, below),
-            Source::Later => self.lanes(Self::later),
-            Source::Queued => self.lanes(Self::queued),
-            Source::Keyed => self.keyed(),
+            SearchIndex::SetAside => self.entries(SET_ASIDE, below),
+            SearchIndex::Held => self.entries(HELD, below),
+            SearchIndex::Later => self.lanes(Self::later),
+            SearchIndex::Queued => self.lanes(Self::queued),
+            SearchIndex::Keyed => self.keyed(),
         }
     }
 
     fn keyed(&mut self) -> rusqlite::Result<bool> {
         let Scan { query, from, .. } = self.scan;
-        let mut place = from.clone();
+        let mut position = from.clone();
         let mut pairs = self.tx.connection.prepare_cached(NEXT_KEYS)?;
         while !self.scanner.is_spent() {
-            let next =
-                pairs.query_row((place.lane, &place.tenant), |row| <(i32, String)>::try_from(row));
+            let next = pairs
+                .query_row((position.lane, &position.tenant), |row| <(i32, String)>::try_from(row));
             let Some(next) = next.optional()? else { return Ok(true) };
-            (place.lane, place.tenant) = next;
-            self.entries(KEYED, (place.lane, &place.tenant, query.unique.as_deref()))?;
-            self.scanner.reach(place.clone(), 1);
+            (position.lane, position.tenant) = next;
+            self.entries(KEYED, (position.lane, &position.tenant, query.unique.as_deref()))?;
+            self.scanner.reach(position.clone(), 1);
             self.scanner.took(self.began.elapsed());
         }
         Ok(false)
@@ -216,25 +217,25 @@ impl Reader<'_> {
 
     fn lanes(
         &mut self,
-        read: fn(&mut Self, &Place) -> rusqlite::Result<bool>,
+        read: fn(&mut Self, &IndexPosition) -> rusqlite::Result<bool>,
     ) -> rusqlite::Result<bool> {
         let Scan { query, from, .. } = self.scan;
         let handler = query.handler.as_ref().map(HandlerName::as_str);
         let queue = query.queue.as_ref().map(QueueName::as_str);
         let mut lanes = self.tx.connection.prepare_cached(LANES)?;
         for lane in lanes.query_map((from.lane, handler, queue), |row| row.get(0))? {
-            let start = Place::start_of_lane(from.source, lane?);
+            let start = IndexPosition::start_of_lane(from.source, lane?);
             let from = if start.lane == from.lane { from } else { &start };
             if self.scanner.is_spent() || !read(self, from)? {
                 return Ok(false);
             }
-            self.scanner.reach(Place::start_of_lane(from.source, from.lane - 1), LANE_ROWS);
+            self.scanner.reach(IndexPosition::start_of_lane(from.source, from.lane - 1), LANE_ROWS);
         }
         Ok(true)
     }
 
     /// Reads only the ranges of due jobs or of scheduled ones, as the scan requires.
-    fn later(&mut self, from: &Place) -> rusqlite::Result<bool> {
+    fn later(&mut self, from: &IndexPosition) -> rusqlite::Result<bool> {
         for due_by in DUE_BYS.into_iter().filter(|due_by| *due_by <= from.rank) {
             let now_ms = due_until(self.tx, due_by);
             let after_ms = if self.scan.has_status(JobStatus::Due) { -1 } else { now_ms };
@@ -255,8 +256,8 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    fn queued(&mut self, from: &Place) -> rusqlite::Result<bool> {
-        let Place { lane, tenant, due_ms, seq, .. } = from;
+    fn queued(&mut self, from: &IndexPosition) -> rusqlite::Result<bool> {
+        let IndexPosition { lane, tenant, due_ms, seq, .. } = from;
         let priority = -i64::from(from.rank);
         Ok(self.entries(QUEUED[0], (lane, priority, tenant, due_ms, seq))?
             && self.entries(QUEUED[1], (lane, priority, tenant, due_ms))?
@@ -279,7 +280,7 @@ impl Reader<'_> {
             });
             match read {
                 // A scan only skips the row. A claim that reaches the job marks it as dead.
-                Err(e) if is_of_the_row(&e) => tracing::warn!(
+                Err(e) if is_invalid_row(&e) => tracing::warn!(
                     seq,
                     error = %e,
                     runbook = "docs/RUNBOOK.md#unreadable-job",
@@ -296,16 +297,22 @@ impl Reader<'_> {
     fn head(&mut self, row: &Row<'_>) -> rusqlite::Result<bool> {
         let (seq, due_by, due_ms) = (row.get(0)?, row.get(2)?, row.get(3)?);
         let (source, tenant) = (self.scan.from.source, row.get_ref(6)?.as_str()?);
-        let mut place =
-            Place { source, lane: row.get(5)?, rank: due_by, tenant: String::new(), due_ms, seq };
-        if source == Source::Queued {
-            (place.rank, place.tenant) = (-i32::from(row.get::<_, i16>(4)?), tenant.into());
-        } else if source == Source::Keyed {
-            place.tenant = tenant.into();
+        let mut position = IndexPosition {
+            source,
+            lane: row.get(5)?,
+            rank: due_by,
+            tenant: String::new(),
+            due_ms,
+            seq,
+        };
+        if source == SearchIndex::Queued {
+            (position.rank, position.tenant) = (-i32::from(row.get::<_, i16>(4)?), tenant.into());
+        } else if source == SearchIndex::Keyed {
+            position.tenant = tenant.into();
         }
-        self.scanner.reach(place, 1);
+        self.scanner.reach(position, 1);
         let due_in_ms = due_ms.saturating_sub(due_until(self.tx, due_by));
-        Ok(self.scanner.matches_head(&Head {
+        Ok(self.scanner.matches_head(&ScanHead {
             seq,
             state: state(row, 1)?,
             readiness: readiness(self.tx, due_by, due_ms),
@@ -321,8 +328,8 @@ impl Reader<'_> {
         let metadata = text(row, 19)?.filter(|_| self.scan.query.metadata.is_some());
         let (metadata, awaits) =
             (metadata.and_then(Metadata::from_json), self.awaits(row.get(0)?)?);
-        let life = self.scan.query.during.as_ref().map(|_| self.life(row)).transpose()?;
-        let body = Body {
+        let lifecycle = self.scan.query.during.as_ref().map(|_| self.lifecycle(row)).transpose()?;
+        let body = ScanBody {
             key: text(row, 13)?,
             accepted_ms: unsigned(row, 7)?,
             owner: text(row, 11)?,
@@ -332,7 +339,7 @@ impl Reader<'_> {
             unique: text(row, 18)?,
             metadata: metadata.as_ref(),
             awaits: &awaits,
-            life: life.as_ref(),
+            lifecycle: lifecycle.as_ref(),
         };
         if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
@@ -341,11 +348,11 @@ impl Reader<'_> {
     }
 
     /// Reads a row of [`BODY`], and the job's failures.
-    fn life(&self, row: &Row<'_>) -> rusqlite::Result<Life> {
+    fn lifecycle(&self, row: &Row<'_>) -> rusqlite::Result<JobLifecycle> {
         let (state, readiness) = (state(row, 4)?, readiness(self.tx, row.get(8)?, row.get(9)?));
         let mut failures = self.tx.connection.prepare_cached(FAILURES)?;
         let failed_ms = failures.query_map([row.get::<_, i64>(0)?], |row| unsigned(row, 0))?;
-        Ok(Life {
+        Ok(JobLifecycle {
             state,
             is_scheduled: JobStatus::of(state, readiness) == JobStatus::Scheduled,
             finished_ms: row.get::<_, Option<i64>>(10)?.map(i64::cast_unsigned),
@@ -391,9 +398,13 @@ impl Operation for Scan {
         self.rows.min(SCAN_ROWS_MAX).div_ceil(2) as usize
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut reader =
-            Reader { tx, scan: self, scanner: Scanner::new(self, tx.now), began: Instant::now() };
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut reader = IndexScan {
+            tx,
+            scan: self,
+            scanner: Scanner::new(self, tx.now),
+            began: Instant::now(),
+        };
         let is_at_end = reader.source()?;
         Ok(Ok(reader.scanner.finish(is_at_end)))
     }
@@ -406,7 +417,7 @@ impl Operation for ListJobs {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         Ok(Scan::from(self).execute(tx)?.map(JobPage::from))
     }
 }
@@ -418,7 +429,7 @@ impl Operation for ReadHorizon {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut newest = tx.connection.prepare_cached(NEWEST)?;
         let seq = newest.query_row([], |row| row.get(0)).optional()?.unwrap_or_default();
         let at_ms = number(tx.now.unix_ms);
@@ -439,7 +450,7 @@ impl Operation for Describe {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let seqs = match self {
             Self::Jobs(jobs) => {
                 let seq = |job: &JobId| related(tx, SEQ, job, 1).map(|mut seqs| seqs.pop());

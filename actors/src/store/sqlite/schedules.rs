@@ -6,7 +6,7 @@ use meshwork_protocol::store::{
 use rusqlite::{OptionalExtension, Row};
 
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 const ALL: &str = "SELECT key, version, record FROM schedules";
 const ONE: &str = "SELECT key, version, record FROM schedules WHERE key = ?1";
@@ -22,7 +22,7 @@ fn find(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Option<ScheduleRow>> {
 impl Operation for ReadSchedules {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let sql = "SELECT edition FROM schedule_edition";
         let edition = tx.connection.prepare_cached(sql)?.query_row([], |row| row.get(0))?;
         let rows: rusqlite::Result<_> = if self.known == Some(edition) {
@@ -45,7 +45,7 @@ impl Operation for SwapSchedule {
         self.insert.as_ref().is_some_and(Operation::follows_inbox)
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let stored = find(tx, &self.key)?.map(|row| row.version);
         if stored != self.expected || stored.is_none() && self.record.is_none() {
             return Ok(Ok(Swapped::of_mismatch(stored == Some(self.version))));

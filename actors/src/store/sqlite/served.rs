@@ -7,7 +7,7 @@ use rusqlite::OptionalExtension;
 
 use super::columns::{name, number};
 use super::database::Tx;
-use super::remembered::InQueue;
+use super::remembered::LaneSeqs;
 
 /// Expands to a SQL condition: the handler set `$digest` serves `$queue`.
 macro_rules! serves {
@@ -42,9 +42,9 @@ pub(super) fn queues_of(tx: &Tx<'_>, digest: HandlersDigest) -> rusqlite::Result
 /// Removes the rows of the `closed` queues.
 pub(super) fn without_queues(
     tx: &Tx<'_>,
-    rows: Vec<(InQueue, i16)>,
+    rows: Vec<(LaneSeqs, i16)>,
     closed: &QueueSet,
-) -> rusqlite::Result<Vec<(InQueue, i16)>> {
+) -> rusqlite::Result<Vec<(LaneSeqs, i16)>> {
     if closed.is_empty() {
         return Ok(rows);
     }

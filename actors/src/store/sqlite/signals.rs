@@ -3,7 +3,7 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::UNREAD_SIGNALS_MAX;
-use meshwork_protocol::store::mailbox::{PostSignal, Posted, Receiver, Source};
+use meshwork_protocol::store::mailbox::{MailSource, PostSignal, Posted, Receiver};
 use meshwork_protocol::store::rules::insert_units;
 use rusqlite::OptionalExtension;
 
@@ -11,7 +11,7 @@ use super::columns::number;
 use super::database::Tx;
 use super::family::insert;
 use super::mailbox::{arrived, find, remove_entry};
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 /// The entry and receiver of a signal to a unique key, and whether it has been received.
 pub(super) const SENT: &str = "
@@ -41,7 +41,7 @@ impl Operation for PostSignal {
         true
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         post_signal(tx, self, UNREAD_SIGNALS_MAX).map(Ok)
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn count_unread(tx: &Tx<'_>, job: i64) -> rusqlite::Result<usize> {
 fn live_receiver(tx: &Tx<'_>, to: &Receiver) -> rusqlite::Result<Option<(i64, JobId, bool)>> {
     let found = find(tx, to)?;
     let (Some((seq, ..)), Receiver::Holder { .. }) = (found, to) else { return Ok(found) };
-    let holder = (seq, number(tx.present.unix_ms), number(tx.present.steady_ms));
+    let holder = (seq, number(tx.present.unix_ms), number(tx.present.monotonic_ms));
     let is_expired = tx.connection.prepare_cached(IS_EXPIRED)?.exists(holder)?;
     Ok(found.filter(|_| !is_expired))
 }
@@ -96,7 +96,7 @@ fn post(
     (seq, job, has_finished): (i64, JobId, bool),
     unread_max: usize,
 ) -> rusqlite::Result<Posted> {
-    let source = Source::signal(&signal.signal);
+    let source = MailSource::signal(&signal.signal);
     let mut read = tx.connection.prepare_cached(IS_READ)?;
     let is_read = read.query_row((seq, &source.0, &signal.id), |row| row.get(0)).optional()?;
     if is_read.is_some_and(|is_read: bool| is_read || !has_finished) {
@@ -108,7 +108,7 @@ fn post(
     if count_unread(tx, seq)? >= unread_max {
         return Ok(Posted::Full(job));
     }
-    let (at_ms, ready_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
+    let (at_ms, ready_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
     let entry = (seq, &source.0, &signal.id, at_ms, ready_ms, &signal.payload, signal.address());
     tx.connection.prepare_cached(POST)?.execute(entry)?;
     tx.connection.prepare_cached(MARK)?.execute([seq])?;

@@ -3,7 +3,7 @@
 use meshwork_protocol::store::Shrink;
 
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::pages::{can_shrink, has_spare_pages};
 use crate::store::limits::SHRINK_PAGES;
 
@@ -14,7 +14,7 @@ impl Operation for Shrink {
         SHRINK_PAGES as usize
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let file = tx.connection.file();
         if !can_shrink(file)? || !has_spare_pages(file)? {
             return Ok(Ok(false));

@@ -4,14 +4,16 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::CHUNK_BYTES_MAX;
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use meshwork_protocol::store::turns::{
+    CommitSerialChunk, Committed, ReadSerialChunk, State, StateKey,
+};
 use rusqlite::OptionalExtension;
 
 use super::columns::number;
 use super::database::Tx;
 use super::ends::may_have_ended;
 use super::holds::is_held;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::reads::state;
 use super::whole::{BY_SEQ, claimed_job};
 
@@ -24,14 +26,14 @@ const DELETE: &str = "DELETE FROM meshwork_states WHERE tenant = ?1 AND key = ?2
 const BEHIND: &str = "
     SELECT seq, due_by < 4 AND due_ms <= iif(due_by & 1, ?4, ?3) FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL AND due_by & 2 = 2 ORDER BY seq";
-const STANDING: &str = "SELECT state, token, owner, started_ms FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+const CLAIM_STATUS: &str = "SELECT state, token, owner, started_ms FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
 const SUCCEED: &str = sql!("
     UPDATE job_states SET state = " SUCCEEDED ", result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4,
         started_ms = ?5
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 
 /// A job's state, its token, and its owner and start time.
-type Standing = (JobState, i64, [Option<i64>; 2]);
+type StatusRow = (JobState, i64, [Option<i64>; 2]);
 
 /// Reads a state, without its record if it has the `known` version.
 pub(super) fn read(
@@ -54,12 +56,12 @@ pub(super) fn write(tx: &Tx<'_>, key: &StateKey, state: &State) -> rusqlite::Res
     Ok(())
 }
 
-impl Operation for ReadTurn {
+impl Operation for ReadSerialChunk {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (StateKey { tenant, key }, rules) = (&self.key, tx.read_limits()?);
-        let of = (tenant.as_str(), key, number(tx.now.unix_ms), number(tx.now.steady_ms));
+        let of = (tenant.as_str(), key, number(tx.now.unix_ms), number(tx.now.monotonic_ms));
         let (mut behind, mut followers, mut bytes) =
             (tx.connection.prepare_cached(BEHIND)?, Vec::new(), 0);
         let max = if self.max > 0 && is_held(tx, tenant.as_str(), key)? { 0 } else { self.max };
@@ -79,7 +81,7 @@ impl Operation for ReadTurn {
     }
 }
 
-impl Operation for CommitTurn {
+impl Operation for CommitSerialChunk {
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn units(&self) -> usize {
@@ -87,9 +89,9 @@ impl Operation for CommitTurn {
         1 + self.followers.len() + record.map_or(0, str::len) / 1_024
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let standing = |job: &JobId| -> rusqlite::Result<Option<Standing>> {
-            let mut read = tx.connection.prepare_cached(STANDING)?;
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let status = |job: &JobId| -> rusqlite::Result<Option<StatusRow>> {
+            let mut read = tx.connection.prepare_cached(CLAIM_STATUS)?;
             read.query_row([job.as_bytes()], |row| {
                 Ok((state(row, 0)?, row.get(1)?, [row.get(2)?, row.get(3)?]))
             })
@@ -97,12 +99,12 @@ impl Operation for CommitTurn {
         };
         let not_in = |state| -> rusqlite::Result<Vec<JobId>> {
             let other =
-                |job: &JobId| Ok(standing(job)?.is_none_or(|it| it.0 != state).then_some(*job));
+                |job: &JobId| Ok(status(job)?.is_none_or(|it| it.0 != state).then_some(*job));
             self.followers.iter().filter_map(|(job, _)| other(job).transpose()).collect()
         };
         let [mut owner, mut started_ms] = [None; 2];
         if let Some((claim, _)) = &self.leader {
-            match standing(&claim.job)?.filter(|it| it.1 == number(claim.token.0)) {
+            match status(&claim.job)?.filter(|it| it.1 == number(claim.token.0)) {
                 Some((JobState::Running, _, attempt)) => [owner, started_ms] = attempt,
                 Some((JobState::Succeeded, ..)) => {
                     return Ok(Ok(Committed::Done { skipped: not_in(JobState::Succeeded)? }));

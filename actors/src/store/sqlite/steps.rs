@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::store::mailbox::{Arrival, Source, TIMED_OUT};
+use meshwork_protocol::store::mailbox::{Arrival, MailSource, TIMED_OUT};
 use meshwork_protocol::store::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
-use super::family::tie_jobs;
+use super::family::add_child_entries;
 use super::holds;
 use super::mailbox::{answer_to, take};
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 const RUNNING: &str = sql!("
     SELECT s.seq, s.attempts, s.cancelled, s.has_steps, s.serial_key IS NOT NULL,
@@ -48,7 +48,7 @@ impl Operation for SaveStep {
         matches!(self.value, StepValue::Wait { .. })
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let claim = (self.claim.job.as_bytes(), number(self.claim.token.0), &self.name);
         let columns = |row: &Row<'_>| <(i64, i64, bool, bool, bool, bool)>::try_from(row);
         let running =
@@ -63,7 +63,7 @@ impl Operation for SaveStep {
             holds::take(tx, job, self.claim.job)?;
         }
         let has_new_jobs = is_new && !self.jobs.is_empty();
-        let children = if has_new_jobs { tie_jobs(tx, job, self)? } else { Vec::new() };
+        let children = if has_new_jobs { add_child_entries(tx, job, self)? } else { Vec::new() };
         if is_new {
             for name in &self.forgets {
                 forget(tx, job, name, &self.name)?;
@@ -109,17 +109,17 @@ fn poll(
     tx: &Tx<'_>,
     job: i64,
     step: &SaveStep,
-    sources: &[Source],
+    sources: &[MailSource],
     room: usize,
 ) -> rusqlite::Result<Saved> {
-    let sources = Source::join(sources);
+    let sources = MailSource::join(sources);
     let wait = (job, &step.name, &sources, number(step.claim.token.0));
     let (seq, result, deadline_ms): (i64, Option<Arc<str>>, Option<i64>) =
         tx.connection.prepare_cached(POLL)?.query_row(wait, |row| row.try_into())?;
     if let Some(result) = result {
         return Ok(Saved::Answered(result));
     }
-    let left_ms = deadline_ms.map(|ms| ms.unsigned_abs().saturating_sub(tx.now.steady_ms));
+    let left_ms = deadline_ms.map(|ms| ms.unsigned_abs().saturating_sub(tx.now.monotonic_ms));
     let result = match answer_to(tx, job, &sources, deadline_ms)? {
         Some(source) => take(tx, job, &source, room)?,
         None if left_ms == Some(0) => Some((TIMED_OUT.into(), None)),
@@ -141,9 +141,9 @@ fn poll(
 impl Operation for ReadSteps {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(READ)?;
-        let wanted = (self.job.as_bytes(), number(tx.now.steady_ms), self.only.as_deref());
+        let wanted = (self.job.as_bytes(), number(tx.now.monotonic_ms), self.only.as_deref());
         let steps = read.query_map(wanted, record)?;
         steps.collect::<rusqlite::Result<_>>().map(Ok)
     }

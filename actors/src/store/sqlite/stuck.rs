@@ -2,12 +2,12 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::census::distant_ms;
-use meshwork_protocol::store::stuck::{FindStuck, Stop, Suspect};
+use meshwork_protocol::store::stuck::{FindStuck, StuckCandidate, StuckReason};
 use rusqlite::{Params, Row};
 
 use super::columns::number;
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 
 /// Reads the first `?2` rows of an index, and selects those that meet a condition. A job's error is
 /// returned only if it contains `?1`.
@@ -43,9 +43,9 @@ const DEAD_COMPENSATIONS: &str = sql!("
     FROM (SELECT seq FROM meshwork_dead_undos ORDER BY seq DESC LIMIT ?2) d
     CROSS JOIN job_states s ON s.seq = d.seq WHERE s.state = " DEAD);
 
-fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<Suspect> {
+fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<StuckCandidate> {
     let text = |at: usize| row.get::<_, Option<String>>(at);
-    Ok(Suspect {
+    Ok(StuckCandidate {
         job: JobId::from_bytes(row.get(0)?),
         lane: row.get(1)?,
         attempts: row.get(2)?,
@@ -58,7 +58,12 @@ fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<Suspect> {
 }
 
 /// Returns the suspects that `sql` selects, skipping damaged rows.
-fn all(tx: &Tx<'_>, sql: &str, of: impl Params, is_behind: bool) -> rusqlite::Result<Vec<Suspect>> {
+fn all(
+    tx: &Tx<'_>,
+    sql: &str,
+    of: impl Params,
+    is_behind: bool,
+) -> rusqlite::Result<Vec<StuckCandidate>> {
     let mut read = tx.connection.prepare_cached(sql)?;
     let rows = read.query_map(of, |row| Ok(suspect(row, is_behind).ok()))?;
     rows.filter_map(Result::transpose).collect()
@@ -67,25 +72,30 @@ fn all(tx: &Tx<'_>, sql: &str, of: impl Params, is_behind: bool) -> rusqlite::Re
 impl Operation for FindStuck {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let (text, depth, halted_ms) = (self.text, self.depth as i64, number(distant_ms(tx.now)));
         let mut found = all(tx, IN_HELD, (text, self.held_max as i64), false)?;
         found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, halted_ms), false)?);
         let dead = all(tx, DEAD_COMPENSATIONS, (text, self.compensations_max as i64), false)?;
         found.extend(
-            dead.into_iter().map(|it| Suspect { stop: Some(Stop::DeadCompensation), ..it }),
+            dead.into_iter()
+                .map(|it| StuckCandidate { stop: Some(StuckReason::DeadCompensation), ..it }),
         );
         for lane in &self.lanes {
             let halted = all(tx, HALTED, (text, depth, lane.id, halted_ms), false)?;
-            found.extend(halted.into_iter().map(|it| Suspect { stop: Some(Stop::Halted), ..it }));
+            found.extend(
+                halted
+                    .into_iter()
+                    .map(|it| StuckCandidate { stop: Some(StuckReason::Halted), ..it }),
+            );
             found.extend(all(tx, IN_QUEUED, (text, depth, lane.id), false)?);
             found.extend(all(tx, IN_LATER, (text, depth, lane.id, halted_ms), false)?);
-            for (now_ms, is_steady) in [(tx.now.steady_ms, true), (tx.now.unix_ms, false)] {
+            for (now_ms, is_monotonic) in [(tx.now.monotonic_ms, true), (tx.now.unix_ms, false)] {
                 let until_ms = number(now_ms) - self.behind_for.as_millis() as i64;
                 found.extend(all(
                     tx,
                     IN_BEHIND,
-                    (text, depth, lane.id, until_ms, is_steady),
+                    (text, depth, lane.id, until_ms, is_monotonic),
                     true,
                 )?);
             }

@@ -7,7 +7,7 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::store::actors::timer_address;
 use meshwork_protocol::store::clock::DueTime;
-use meshwork_protocol::store::hosting::Timer;
+use meshwork_protocol::store::hosting::StoredTimer;
 use meshwork_protocol::store::turns::StateKey;
 use rusqlite::Row;
 
@@ -44,9 +44,9 @@ pub(super) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
 }
 
 /// Returns the timers of an actor, newest first.
-pub(super) fn timers_of(tx: &Tx<'_>, key: &StateKey) -> rusqlite::Result<Vec<Timer>> {
+pub(super) fn timers_of(tx: &Tx<'_>, key: &StateKey) -> rusqlite::Result<Vec<StoredTimer>> {
     let timer = |row: &Row<'_>| {
-        Ok(Timer {
+        Ok(StoredTimer {
             seq: unsigned(row, 0)?,
             id: JobId::from_bytes(row.get(1)?),
             due: tx.now.earlier(due_time(row, 2)?, due_time(row, 4)?),
@@ -64,7 +64,7 @@ pub(super) fn postpone(
     tx: &Tx<'_>,
     owner: i64,
     key: &StateKey,
-    timer: &Timer,
+    timer: &StoredTimer,
     to: DueTime,
 ) -> rusqlite::Result<()> {
     let (mut postpone, seq) = (tx.connection.prepare_cached(POSTPONE)?, number(timer.seq));

@@ -6,21 +6,22 @@ use std::sync::Arc;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
-use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::mailbox::MailSource;
 use meshwork_protocol::store::trace::{
-    FindBusySteps, FindCompensated, ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome,
+    ChildEntry, FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes, StepTimes,
+    state_of_outcome,
 };
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::reads::state;
 use super::unwinding::{is_busy, member};
 
 const TIMES: &str = "
     SELECT name, ran_ms, answered_ms, wake_ms, has_undo IS 1 FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1)";
-const TIES: &str = sql!("
+const CHILD_ENTRIES: &str = sql!("
     SELECT m.source, m.id, m.at_ms, m.ready_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL, s.state,
         iif(s.seq IS NULL AND m.source GLOB 'children *', substr(m.payload, 1, 3), NULL),
         s.state IS " FAILED " AND s.due_ms > ?2
@@ -45,13 +46,13 @@ fn optional(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<u64>> {
 
 /// Reads a time of the monotonic clock as a wall-clock time.
 fn wall_ms(tx: &Tx<'_>, row: &Row<'_>, at: usize) -> rusqlite::Result<Option<u64>> {
-    Ok(optional(row, at)?.map(|ms| tx.now.wall_ms(DueTime { clock: ClockKind::Steady, ms })))
+    Ok(optional(row, at)?.map(|ms| tx.now.wall_ms(DueTime { clock: ClockKind::Monotonic, ms })))
 }
 
 impl Operation for ReadStepTimes {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(TIMES)?;
         let times = read.query_map([self.job.as_bytes()], |row| {
             let (ran_ms, answered_ms) = (optional(row, 1)?, optional(row, 2)?);
@@ -69,16 +70,16 @@ impl Operation for ReadStepTimes {
     }
 }
 
-impl Operation for ReadTies {
+impl Operation for ReadChildEntries {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut read = tx.connection.prepare_cached(TIES)?;
-        let halted_ms = number(tx.now.steady_ms).saturating_add(HALT_HORIZON.as_millis() as i64);
-        let ties =
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut read = tx.connection.prepare_cached(CHILD_ENTRIES)?;
+        let halted_ms = number(tx.now.monotonic_ms).saturating_add(HALT_HORIZON.as_millis() as i64);
+        let entries =
             read.query_map((self.job.as_bytes(), halted_ms, TRACED_MAIL_MAX as i64), |row| {
-                Ok(Tied {
-                    source: Source(row.get(0)?),
+                Ok(ChildEntry {
+                    source: MailSource(row.get(0)?),
                     id: row.get(1)?,
                     at_ms: unsigned(row, 2)?,
                     ready_ms: wall_ms(tx, row, 3)?,
@@ -91,20 +92,20 @@ impl Operation for ReadTies {
                     is_halted: row.get(8)?,
                 })
             })?;
-        ties.collect::<rusqlite::Result<_>>().map(Ok)
+        entries.collect::<rusqlite::Result<_>>().map(Ok)
     }
 }
 
 impl Operation for FindBusySteps {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(DESCENDANTS)?;
         let mut rows = read.query((self.job.as_bytes(), TRACED_DESCENDANTS_MAX as i64))?;
         let mut busy = BTreeSet::new();
         while let Some(row) = rows.next()? {
             if is_busy(tx, &member(row)?)? {
-                busy.insert(Source(row.get(2)?));
+                busy.insert(MailSource(row.get(2)?));
             }
         }
         Ok(Ok(busy))
@@ -114,7 +115,7 @@ impl Operation for FindBusySteps {
 impl Operation for FindCompensated {
     const PRECEDENCE: Precedence = Precedence::Read;
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let [low, high] = self.bounds();
         let values =
             (low.as_bytes(), high.as_bytes(), self.job.to_string(), TRACED_MAIL_MAX as i64);

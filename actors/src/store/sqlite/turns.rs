@@ -31,11 +31,11 @@ use std::time::{Duration, Instant};
 use rusqlite::Connection;
 
 use crate::store::limits::{
-    BUSY_FAIR, BUSY_PAUSE, BUSY_PAUSE_MAX, BUSY_WAIT, COURTESY_PART, OVERDUE, OVERDUE_PAUSE,
+    BUSY_BACKOFF, BUSY_BACKOFF_MAX, BUSY_FAIR, BUSY_WAIT, OVERDUE, OVERDUE_BACKOFF, YIELD_DIVISOR,
 };
 
 /// Installs a busy handler that retries for up to `busy_wait`. It does not use the flag yet.
-pub(super) fn wait_in_short_pauses(
+pub(super) fn install_busy_handler(
     connection: &mut Connection,
     busy_wait: Duration,
 ) -> rusqlite::Result<()> {
@@ -44,20 +44,20 @@ pub(super) fn wait_in_short_pauses(
 }
 
 /// One connection's fair access to the database's write lock.
-pub(super) struct Turns {
-    flag: Arc<Flag>,
+pub(super) struct WriteLock {
+    flag: Arc<OverdueFlag>,
     busy_wait: Duration,
     /// How long the connection yields to an overdue process.
-    courtesy: Duration,
+    yield_timeout: Duration,
     /// Whether another process's flag is ignored until it is seen down. This is set if the flag
-    /// outlasted `courtesy` while SQLite's lock was free, which means that the process is
+    /// outlasted `yield_timeout` while SQLite's lock was free, which means that the process is
     /// suspended.
     is_ignored: Cell<bool>,
     /// Whether [`exclusively`](Self::exclusively) is running.
     is_exclusive: Cell<bool>,
 }
 
-impl Turns {
+impl WriteLock {
     /// Creates the lock for `connection`, using `file` as the flag. The connection raises the flag
     /// once it is overdue, and waits up to `busy_wait` in total.
     pub(super) fn new(
@@ -65,14 +65,17 @@ impl Turns {
         file: File,
         busy_wait: Duration,
     ) -> rusqlite::Result<Self> {
-        let flag =
-            Arc::new(Flag { file, asking: Mutex::default(), is_hasty: AtomicBool::new(false) });
-        wait_in_short_pauses(connection, busy_wait)?;
-        let courtesy = busy_wait / COURTESY_PART;
+        let flag = Arc::new(OverdueFlag {
+            file,
+            asking: Mutex::default(),
+            is_nonblocking: AtomicBool::new(false),
+        });
+        install_busy_handler(connection, busy_wait)?;
+        let yield_timeout = busy_wait / YIELD_DIVISOR;
         Ok(Self {
             flag,
             busy_wait,
-            courtesy,
+            yield_timeout,
             is_ignored: Cell::new(false),
             is_exclusive: Cell::new(false),
         })
@@ -91,10 +94,10 @@ impl Turns {
         self.flag.lower();
         let since = Instant::now();
         self.flag.ask(since);
-        let _asking = (!self.is_exclusive.get()).then(|| Asking(&self.flag));
-        let is_passed_over = !self.others_went_first(since);
+        let _asking = (!self.is_exclusive.get()).then(|| FlagGuard(&self.flag));
+        let is_passed_over = !self.yield_to_overdue(since);
         let outcome = begin();
-        if is_passed_over && outcome.is_ok() && !self.flag.has_paused() {
+        if is_passed_over && outcome.is_ok() && !self.flag.has_backed_off() {
             self.is_ignored.set(true);
         }
         outcome
@@ -103,7 +106,7 @@ impl Turns {
     /// Runs `work` so that [`take`](Self::take) raises the flag at once, and leaves it up until `work` ends.
     /// Other processes then hold back after the commit too.
     pub(super) fn exclusively<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _asking = Asking(&self.flag);
+        let _asking = FlagGuard(&self.flag);
         self.is_exclusive.set(true);
         let outcome = work();
         self.is_exclusive.set(false);
@@ -113,22 +116,25 @@ impl Turns {
     /// Runs `work` so that SQLite reports a lock as busy instead of waiting for it.
     pub(super) fn without_waiting<T>(&self, work: impl FnOnce() -> T) -> T {
         self.resume();
-        self.flag.is_hasty.store(true, Ordering::Relaxed);
+        self.flag.is_nonblocking.store(true, Ordering::Relaxed);
         let outcome = work();
-        self.flag.is_hasty.store(false, Ordering::Relaxed);
+        self.flag.is_nonblocking.store(false, Ordering::Relaxed);
         outcome
     }
 
     /// Yields to overdue processes. Returns `false` if another connection still has the flag up.
-    fn others_went_first(&self, since: Instant) -> bool {
-        let must_wait =
-            if self.is_exclusive.get() { Flag::fails_to_rise } else { Flag::is_up_elsewhere };
+    fn yield_to_overdue(&self, since: Instant) -> bool {
+        let must_wait = if self.is_exclusive.get() {
+            OverdueFlag::fails_to_rise
+        } else {
+            OverdueFlag::is_up_elsewhere
+        };
         while must_wait(&self.flag) {
             let waited = since.elapsed();
-            if self.is_ignored.get() || waited >= self.courtesy {
+            if self.is_ignored.get() || waited >= self.yield_timeout {
                 return false;
             }
-            thread::sleep(pause_after(waited));
+            thread::sleep(backoff_after(waited));
         }
         self.is_ignored.set(false);
         true
@@ -136,27 +142,27 @@ impl Turns {
 }
 
 /// One connection's handle to the flag.
-struct Flag {
+struct OverdueFlag {
     file: File,
     /// The pending request for the write lock, if any. SQLite also waits for other locks, and a
     /// flag raised during those waits would never be lowered.
     ///
     /// Only one thread uses this. The mutex exists because SQLite's busy handler must be `Send`.
-    asking: Mutex<Option<Request>>,
+    asking: Mutex<Option<LockRequest>>,
     /// Whether the connection fails immediately if a lock is busy.
-    is_hasty: AtomicBool,
+    is_nonblocking: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
-struct Request {
+struct LockRequest {
     since: Instant,
     /// Whether the request has backed off because another connection held SQLite's lock.
-    has_paused: bool,
+    has_backed_off: bool,
     is_up: bool,
 }
 
-impl Flag {
-    fn asking(&self) -> MutexGuard<'_, Option<Request>> {
+impl OverdueFlag {
+    fn asking(&self) -> MutexGuard<'_, Option<LockRequest>> {
         self.asking.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -180,28 +186,28 @@ impl Flag {
         })
     }
 
-    fn has_paused(&self) -> bool {
-        self.asking().is_some_and(|asked| asked.has_paused)
+    fn has_backed_off(&self) -> bool {
+        self.asking().is_some_and(|asked| asked.has_backed_off)
     }
 
     /// Starts a lock request. The flag may be raised from now until `lower` is called.
     fn ask(&self, since: Instant) {
-        *self.asking() = Some(Request { since, has_paused: false, is_up: false });
+        *self.asking() = Some(LockRequest { since, has_backed_off: false, is_up: false });
     }
 
     /// Plans the next backoff after SQLite has waited for `waited`, and tries to raise the flag if
     /// the request is overdue. Only one connection can hold the flag, so the others try again
     /// later.
-    fn pauses(&self, waited: Duration) -> Wait {
-        if self.is_hasty.load(Ordering::Relaxed) {
-            return Wait { waited: Duration::MAX, goes_first: false };
+    fn next_wait(&self, waited: Duration) -> BusyWait {
+        if self.is_nonblocking.load(Ordering::Relaxed) {
+            return BusyWait { waited: Duration::MAX, goes_first: false };
         }
         let mut asking = self.asking();
-        let Some(asked) = &mut *asking else { return Wait { waited, goes_first: false } };
-        asked.has_paused = true;
+        let Some(asked) = &mut *asking else { return BusyWait { waited, goes_first: false } };
+        asked.has_backed_off = true;
         let waited = asked.since.elapsed();
         asked.is_up = asked.is_up || waited >= OVERDUE && self.file.try_lock().is_ok();
-        Wait { waited, goes_first: asked.is_up }
+        BusyWait { waited, goes_first: asked.is_up }
     }
 
     fn lower(&self) {
@@ -212,16 +218,16 @@ impl Flag {
 }
 
 /// Lowers the flag when dropped.
-struct Asking<'a>(&'a Flag);
+struct FlagGuard<'a>(&'a OverdueFlag);
 
-impl Drop for Asking<'_> {
+impl Drop for FlagGuard<'_> {
     fn drop(&mut self) {
         self.0.lower();
     }
 }
 
 /// The state of a wait between two attempts to take a lock.
-struct Wait {
+struct BusyWait {
     /// The total time waited so far.
     waited: Duration,
     /// Whether this connection has raised the flag, so that others yield to it.
@@ -231,7 +237,7 @@ struct Wait {
 thread_local! {
     /// The time limit and the flag of the connection that this thread is using. Before rusqlite 0.41,
     /// a busy handler is a plain function without state.
-    static WAITER: RefCell<(Duration, Weak<Flag>)> = const { RefCell::new((BUSY_WAIT, Weak::new())) };
+    static WAITER: RefCell<(Duration, Weak<OverdueFlag>)> = const { RefCell::new((BUSY_WAIT, Weak::new())) };
     /// When the current wait began.
     static SINCE: Cell<Instant> = Cell::new(Instant::now());
 }
@@ -243,13 +249,13 @@ fn on_busy(tries: i32) -> bool {
     }
     let (busy_wait, flag) = WAITER.with_borrow(|(busy_wait, flag)| (*busy_wait, flag.upgrade()));
     let waited = SINCE.get().elapsed();
-    let Wait { waited, goes_first } =
-        flag.map_or(Wait { waited, goes_first: false }, |flag| flag.pauses(waited));
-    let is_patient = waited < busy_wait;
-    if is_patient {
-        thread::sleep(if goes_first { OVERDUE_PAUSE } else { pause_after(waited) });
+    let BusyWait { waited, goes_first } =
+        flag.map_or(BusyWait { waited, goes_first: false }, |flag| flag.next_wait(waited));
+    let has_time_left = waited < busy_wait;
+    if has_time_left {
+        thread::sleep(if goes_first { OVERDUE_BACKOFF } else { backoff_after(waited) });
     }
-    is_patient
+    has_time_left
 }
 
 /// Returns the backoff of a process that has already waited for `waited`.
@@ -257,8 +263,8 @@ fn on_busy(tries: i32) -> bool {
 /// The backoff is constant for as long as a wait among a few processes usually takes, because a
 /// process that sleeps longer gets the lock less often. It then grows, so that many polling
 /// processes do not take all CPU time from the lock's holder.
-fn pause_after(waited: Duration) -> Duration {
-    (waited.saturating_sub(BUSY_FAIR) / 8).clamp(BUSY_PAUSE, BUSY_PAUSE_MAX)
+fn backoff_after(waited: Duration) -> Duration {
+    (waited.saturating_sub(BUSY_FAIR) / 8).clamp(BUSY_BACKOFF, BUSY_BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -268,39 +274,39 @@ mod tests {
     use super::*;
     use crate::store::sqlite::open::{SqliteOptions, open, open_flag};
 
-    type Store = (crate::store::sqlite::connection::Connection, Turns);
+    type Store = (crate::store::sqlite::connection::Connection, WriteLock);
 
     fn opened(path: &Path, busy_wait: Duration) -> Store {
         let options = SqliteOptions { busy_wait, ..SqliteOptions::default() };
-        let (connection, turns, _) = open(path, &options).unwrap();
-        (connection, turns)
+        let (connection, write_lock, _) = open(path, &options).unwrap();
+        (connection, write_lock)
     }
 
-    fn begin((connection, turns): &Store) {
-        turns.take(|| connection.file().execute_batch("BEGIN IMMEDIATE")).unwrap();
+    fn begin((connection, write_lock): &Store) {
+        write_lock.take(|| connection.file().execute_batch("BEGIN IMMEDIATE")).unwrap();
     }
 
     fn commit((connection, _): &Store) {
         connection.file().execute_batch("COMMIT").unwrap();
     }
 
-    impl Flag {
+    impl OverdueFlag {
         fn is_up(&self) -> bool {
             self.asking().is_some_and(|asked| asked.is_up)
         }
 
         /// Raises the flag as an overdue connection would.
-        fn raise(&self) -> Asking<'_> {
+        fn raise(&self) -> FlagGuard<'_> {
             self.ask(Instant::now() - OVERDUE);
-            assert!(self.pauses(Duration::ZERO).goes_first);
-            Asking(self)
+            assert!(self.next_wait(Duration::ZERO).goes_first);
+            FlagGuard(self)
         }
     }
 
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_process_that_is_overdue_raises_the_flag_until_its_turn_comes() {
+    fn overdue_process_raises_the_flag_until_it_gets_the_lock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [writer, overdue] = [(); 2].map(|()| opened(&path, LONG));
@@ -322,14 +328,14 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_waits_while_a_flag_is_up() {
+    fn new_writer_waits_while_a_flag_is_up() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [newcomer, overdue] = [(); 2].map(|()| opened(&path, Duration::from_millis(500)));
         let up = overdue.1.flag.raise();
         let since = Instant::now();
         begin(&newcomer);
-        assert!(since.elapsed() >= newcomer.1.courtesy);
+        assert!(since.elapsed() >= newcomer.1.yield_timeout);
         commit(&newcomer);
         drop(up);
         let [newcomer, overdue] = [(); 2].map(|()| opened(&path, LONG));
@@ -344,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_of_one_that_does_not_take_its_turn_is_waited_for_once() {
+    fn flag_of_a_stopped_process_is_awaited_only_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, stopped] = [(); 2].map(|()| opened(&path, Duration::from_millis(10)));
@@ -363,11 +369,11 @@ mod tests {
     /// With many waiting processes, one of them always has the flag up. It must not be ignored
     /// then.
     #[test]
-    fn a_flag_that_is_up_while_others_write_is_heeded() {
+    fn flag_is_not_ignored_while_others_write() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let own = opened(&path, Duration::from_secs(10));
-        let own = (own.0, Turns { courtesy: Duration::ZERO, ..own.1 });
+        let own = (own.0, WriteLock { yield_timeout: Duration::ZERO, ..own.1 });
         let [writer, overdue] = [(); 2].map(|()| opened(&path, LONG));
         begin(&writer);
         let up = overdue.1.flag.raise();
@@ -376,7 +382,7 @@ mod tests {
             begin(&own);
             own
         });
-        while !flag.has_paused() {
+        while !flag.has_backed_off() {
             assert!(!waiting.is_finished());
             thread::yield_now();
         }
@@ -387,19 +393,19 @@ mod tests {
     }
 
     #[test]
-    fn the_flag_is_raised_for_a_turn_and_for_nothing_else() {
+    fn flag_is_raised_only_while_requesting_the_write_lock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| opened(&path, LONG));
-        let pauses = || own.1.flag.pauses(LONG).goes_first;
-        assert!(!pauses());
+        let next_wait = || own.1.flag.next_wait(LONG).goes_first;
+        assert!(!next_wait());
         own.1.flag.ask(Instant::now() - OVERDUE);
-        assert!(pauses() && pauses() && other.1.flag.is_up_elsewhere());
+        assert!(next_wait() && next_wait() && other.1.flag.is_up_elsewhere());
         own.1.flag.lower();
-        assert!(!pauses() && !other.1.flag.is_up_elsewhere());
+        assert!(!next_wait() && !other.1.flag.is_up_elsewhere());
         let failed = own.1.take(|| {
             own.1.flag.asking().as_mut().unwrap().since -= OVERDUE;
-            assert!(pauses());
+            assert!(next_wait());
             Err("no turn")
         });
         assert_eq!(failed, Err("no turn"));
@@ -407,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exclusive_turn_keeps_the_flag_up_after_a_commit() {
+    fn exclusive_section_keeps_the_flag_up_after_a_commit() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| opened(&path, LONG));
@@ -422,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exclusive_turn_proceeds_despite_the_flag_of_a_stopped_process() {
+    fn exclusive_section_proceeds_despite_a_stopped_process() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, stopped] = [(); 2].map(|()| opened(&path, Duration::from_millis(10)));
@@ -436,13 +442,13 @@ mod tests {
 
     /// The time spent yielding to another flag counts towards the total.
     #[test]
-    fn the_wait_for_a_turn_is_counted_from_its_beginning() {
+    fn wait_time_counts_from_the_start_of_the_lock_request() {
         let folder = tempfile::tempdir().unwrap();
         let own = opened(&folder.path().join("jobs.db"), LONG);
         own.1.flag.ask(Instant::now() - LONG);
-        assert!(own.1.flag.pauses(Duration::ZERO).waited >= LONG);
+        assert!(own.1.flag.next_wait(Duration::ZERO).waited >= LONG);
         own.1.flag.lower();
-        assert_eq!(own.1.flag.pauses(OVERDUE).waited, OVERDUE);
+        assert_eq!(own.1.flag.next_wait(OVERDUE).waited, OVERDUE);
     }
 
     #[test]
@@ -451,7 +457,7 @@ mod tests {
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| {
             let mut connection = Connection::open(&path).unwrap();
-            Turns::new(&mut connection, open_flag(&path).unwrap(), LONG).unwrap()
+            WriteLock::new(&mut connection, open_flag(&path).unwrap(), LONG).unwrap()
         });
         let up = own.flag.raise();
         assert!(other.flag.is_up_elsewhere());
@@ -462,7 +468,7 @@ mod tests {
     // The filesystems of macOS and Windows reject this name.
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_log_is_found_by_whatever_name_the_file_has() {
+    fn log_is_found_through_symlinks_and_non_utf8_names() {
         use std::os::unix::ffi::OsStrExt;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(std::ffi::OsStr::from_bytes(b"not \xff utf-8.db"));
@@ -475,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_look_at_the_flag_do_not_see_each_other() {
+    fn checking_the_flag_does_not_appear_to_raise_it() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| opened(&path, LONG));
@@ -484,8 +490,8 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_only_after_several_turns() {
-        let at = |ms| pause_after(Duration::from_millis(ms));
-        assert_eq!([at(0), at(50), at(10_000)], [BUSY_PAUSE, BUSY_PAUSE, BUSY_PAUSE_MAX]);
+    fn backoff_grows_only_after_a_long_wait() {
+        let at = |ms| backoff_after(Duration::from_millis(ms));
+        assert_eq!([at(0), at(50), at(10_000)], [BUSY_BACKOFF, BUSY_BACKOFF, BUSY_BACKOFF_MAX]);
     }
 }

@@ -51,22 +51,22 @@ const ADD_UNDOER: &str = "
 const REMOVE_UNDOER: &str = "DELETE FROM meshwork_undoers WHERE seq = ?1";
 
 /// An attached descendant: its seq, or `None` if it was deleted, and its id.
-pub(super) type Member = (Option<i64>, JobId);
+pub(super) type Descendant = (Option<i64>, JobId);
 
 /// Reads the columns `child` and `id` of an entry.
-pub(super) fn member(row: &Row<'_>) -> rusqlite::Result<Member> {
+pub(super) fn member(row: &Row<'_>) -> rusqlite::Result<Descendant> {
     Ok((row.get(0)?, name(row, 1, str::parse)?))
 }
 
-pub(super) fn attached_children(tx: &Tx<'_>, parent: i64) -> rusqlite::Result<Vec<Member>> {
+pub(super) fn attached_children(tx: &Tx<'_>, parent: i64) -> rusqlite::Result<Vec<Descendant>> {
     tx.connection.prepare_cached(CHILDREN)?.query_map([parent], member)?.collect()
 }
 
 /// Returns `children` and their attached descendants.
 pub(super) fn members(
     tx: &Tx<'_>,
-    mut children: Vec<Member>,
-) -> rusqlite::Result<BTreeSet<Member>> {
+    mut children: Vec<Descendant>,
+) -> rusqlite::Result<BTreeSet<Descendant>> {
     let mut members = BTreeSet::new();
     while let Some(member) = children.pop() {
         if let (true, Some(seq)) = (members.insert(member), member.0) {
@@ -77,7 +77,7 @@ pub(super) fn members(
 }
 
 /// Returns `true` if a descendant runs, or has compensations to enqueue or to wait for.
-pub(super) fn is_busy(tx: &Tx<'_>, (seq, id): &Member) -> rusqlite::Result<bool> {
+pub(super) fn is_busy(tx: &Tx<'_>, (seq, id): &Descendant) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(IS_BUSY)?.exists((seq, id.as_bytes()))
 }
 
@@ -99,18 +99,18 @@ pub(super) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::
 
 /// Jobs that have been cancelled together. The lists are oldest first.
 #[derive(Default)]
-pub(super) struct Family {
-    members: BTreeSet<Member>,
+pub(super) struct CancelledFamily {
+    members: BTreeSet<Descendant>,
     pub(super) running: Vec<JobId>,
     /// The members that the cancellation has finished. The caller has to settle them.
     pub(super) ended: Vec<i64>,
 }
 
-impl Family {
+impl CancelledFamily {
     /// Cancels `children` and their attached descendants.
     pub(super) fn cancel(
         tx: &Tx<'_>,
-        children: Vec<Member>,
+        children: Vec<Descendant>,
         is_undone: bool,
     ) -> rusqlite::Result<Self> {
         let mut family = Self { members: members(tx, children)?, ..Self::default() };
@@ -152,7 +152,7 @@ impl Family {
 }
 
 /// Adds a compensation to the undo waits of its flow, and blocks it unless it is the first.
-pub(super) fn line_up(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqlite::Result<()> {
+pub(super) fn queue_compensation(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqlite::Result<()> {
     for sql in [BLOCK, AWAIT_COMPENSATION] {
         tx.connection.prepare_cached(sql)?.execute((flow.as_bytes(), job.as_bytes()))?;
     }

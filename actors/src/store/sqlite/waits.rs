@@ -4,13 +4,13 @@ use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::store::ReadWaits;
 use meshwork_protocol::store::gates::closed_gate;
 use meshwork_protocol::store::mesh_limits::LimitScope;
-use meshwork_protocol::store::waits::Waits;
+use meshwork_protocol::store::waits::WaitReasons;
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::name;
 use super::database::Tx;
 use super::gates::{NAMES, names};
-use super::operation::{Operation, Precedence, Reply};
+use super::operation::{Operation, OperationResult, Precedence};
 use super::served::serves;
 
 pub(super) const WAITS: &str = concat!(
@@ -42,10 +42,10 @@ pub(super) const WAITS: &str = concat!(
     WHERE j.id = ?1 AND s.state IN (" SCHEDULED ", " QUEUED ", " FAILED ")")
 );
 
-fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
+fn waits(row: &Row<'_>) -> rusqlite::Result<WaitReasons> {
     let job = |at| row.get::<_, Option<_>>(at).map(|id| id.map(JobId::from_bytes));
     let lacks_only_queue = row.get("is_unserved")? && !row.get::<_, bool>(6)?;
-    Ok(Waits {
+    Ok(WaitReasons {
         unserved_queue: lacks_only_queue.then(|| name(row, 3, QueueName::new)).transpose()?,
         prerequisite: job(0)?,
         serial_key: job(1)?,
@@ -68,11 +68,11 @@ impl Operation for ReadWaits {
         self.jobs.len()
     }
 
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(WAITS)?;
         let mut read_names = tx.connection.prepare_cached(NAMES)?;
         let rules = tx.read_limits()?.unwrap_or_default();
-        let mut closed_gate = closed_gate(&rules, tx, tx.now.steady_ms);
+        let mut closed_gate = closed_gate(&rules, tx, tx.now.monotonic_ms);
         let mut limit = |row: &Row<'_>| match (row.get(4)?, row.get(5)?) {
             (_, true) => Ok(Some((LimitScope::Key, row.get(0)?))),
             (true, _) => closed_gate(names(row)),
@@ -82,7 +82,7 @@ impl Operation for ReadWaits {
         for job in &self.jobs {
             let Some(waits) = read.query_row([job.as_bytes()], waits).optional()? else { continue };
             let limit = read_names.query_row([job.as_bytes()], &mut limit)?;
-            found.extend(Waits { limit, ..waits }.entry(*job));
+            found.extend(WaitReasons { limit, ..waits }.entry(*job));
         }
         Ok(Ok(found))
     }

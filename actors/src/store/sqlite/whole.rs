@@ -65,7 +65,7 @@ pub(super) fn claimed_job(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Claime
         spec: spec.into(),
         token: FencingToken(unsigned(row, 0)?),
         attempt: attempts.saturating_add(1),
-        due_for: Duration::from_millis(tx.now.steady_ms.saturating_sub(due_ms)),
+        due_for: Duration::from_millis(tx.now.monotonic_ms.saturating_sub(due_ms)),
         started_in: None,
         is_suspect: row.get(23)?,
         permit: Permit::None,

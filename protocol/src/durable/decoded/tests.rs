@@ -72,7 +72,7 @@ fn unchanged_state_is_neither_written_nor_created() {
 }
 
 #[test]
-fn unknown_field_leaves_the_state_and_returns_within_a_week() {
+fn unknown_field_is_shelved_and_restorable_for_a_week() {
     let record = change(stored(r#"{"id":1,"count":0,"points":3}"#), 1, |it: &mut Old| it.count = 1);
     assert!(record.as_ref().unwrap().contains(r#""state":{"id":1,"count":1}"#));
     let record = change(record, 7, |it: &mut Old| it.count = 2);
@@ -142,7 +142,7 @@ fn field_does_not_move_to_an_object_with_another_id() {
 }
 
 #[test]
-fn field_that_no_longer_decodes_costs_no_other_field() {
+fn undecodable_shelved_field_does_not_block_restoring_others() {
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
     struct Third {
@@ -176,9 +176,10 @@ fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
             RawValue::from_string(format!("[{}]", Vec::from_iter(items).join(","))).unwrap()
         };
         let field = |at: usize| format!(r#"{{"path":["{at}"],"name":"off","value":{}}}"#, at + 1);
-        let shelved: Vec<Field> =
+        let shelved: Vec<StateField> =
             (0..old.len()).map(|at| serde_json::from_str(&field(at)).unwrap()).collect();
-        let state = fields::restore(&json(new), &fields::carry(&json(old), &shelved, &json(new)));
+        let state =
+            fields::restore(&json(new), &fields::relocate(&json(old), &shelved, &json(new)));
         let items: Vec<serde_json::Value> = serde_json::from_str(state.get()).unwrap();
         let found: Vec<u64> = items.iter().map(|it| it["off"].as_u64().unwrap_or(0)).collect();
         assert_eq!(found, expected, "{label}: {old:?} to {new:?}");
@@ -261,12 +262,12 @@ fn values_under_both_names_of_a_field_are_kept_and_reported() {
 }
 
 #[test]
-fn state_of_0_1_2_opens_although_a_field_seems_renamed() {
+fn state_from_version_0_1_2_skips_the_rename_check() {
     let text = r#"{"format":0,"state":{"visits":3}}"#;
     let record: Stored = Some(text.into());
     assert_eq!(change(record.clone(), 0, |_: &mut Cents| ()), record);
     // A timer that fires writes the record without decoding its state.
-    assert_eq!(&*serde_json::from_str::<Record>(text).unwrap().to_json(), text);
+    assert_eq!(&*serde_json::from_str::<StoredActor>(text).unwrap().to_json(), text);
     let record = change(record, 0, |it: &mut Cents| it.cents += 1);
     assert_eq!(read::<Cents>(&record), r#"{"cents":1}"#);
     assert_eq!(read::<BTreeMap<String, u32>>(&record), r#"{"cents":1,"visits":3}"#);

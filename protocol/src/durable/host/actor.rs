@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::durable::seats::Lane;
-use crate::durable::turn::Ran;
+use crate::durable::seats::TurnLane;
+use crate::durable::turn::TurnOutcome;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::store::limits::TURN_MESSAGES_MAX;
@@ -19,7 +19,7 @@ pub(super) const MUST_LEAD: Due = Due::After { ms: 0 };
 
 /// A message that is not stored, and whose caller waits.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct ActorCall {
     /// The caller's node (`None` for this node), and the call's number on that node.
     pub(super) caller: (Option<NodeId>, u64),
     pub(super) key: StateKey,
@@ -36,7 +36,7 @@ pub(super) struct Call {
 /// The data about an actor that the host caches between turns. It may be stale, so commits validate
 /// it.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct CachedActor {
     pub(super) state: State,
     pub(super) timers: Vec<JobId>,
     /// Whether the store had nothing for the actor to do, so that a call can run without a read.
@@ -45,7 +45,7 @@ pub(super) struct Known {
     /// may fail a shared turn or crash the node.
     pub(super) alone: usize,
     /// The hash that identifies the state's unknown fields.
-    pub(super) symptom: Option<u64>,
+    pub(super) mismatch_hash: Option<u64>,
     /// The last stored message that was handed to a peer because of a state mismatch.
     pub(super) passed: Option<JobId>,
     /// The arrival times of calls that were later stored, oldest first. The store knows only their
@@ -53,7 +53,7 @@ pub(super) struct Known {
     pub(super) arrivals: Vec<(JobId, Instant)>,
 }
 
-impl Known {
+impl CachedActor {
     /// Returns the ages of the stored calls that can be in the next turn.
     pub(super) fn ages_ms(&self, now: Instant) -> Vec<(JobId, u64)> {
         let arrivals = self.arrivals.iter().take(TURN_MESSAGES_MAX);
@@ -81,18 +81,18 @@ pub(super) fn elapsed_ms(since: Instant, now: Instant) -> u64 {
 
 /// Whether the actor should read the store for new work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stirred {
+pub(super) enum ReadNeed {
     #[default]
     No,
     /// The store may have a message. A busy host skips the read, and lets a claim find the message.
     Hinted,
     /// A read is required: this node has claimed a timer, or must learn the outcome of a request.
-    Surely,
+    Required,
 }
 
 /// The messages that may follow the leader, according to the last read.
 #[derive(Debug)]
-pub(super) struct View {
+pub(super) struct TurnView {
     pub(super) followers: Vec<Arc<JobSpec>>,
     /// The calls below this number were waiting before the read, and so may come right after the followers.
     pub(super) calls_below: u64,
@@ -100,7 +100,7 @@ pub(super) struct View {
 
 /// The messages of a turn: the leader, if there is one, its followers, and then calls.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cast {
+pub(super) struct TurnBatch {
     pub(super) messages: Vec<Arc<ClaimedJob>>,
     /// How many of the messages are stored.
     pub(super) stored: usize,
@@ -111,20 +111,20 @@ pub(super) struct Cast {
 /// The outcome of a turn whose calls must be stored first. It is reused if the next turn starts
 /// with the same messages and the same state.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct DeferredOutcome {
     pub(super) basis: (i64, Vec<JobId>),
     pub(super) messages: Vec<JobId>,
-    pub(super) ran: Ran,
+    pub(super) ran: TurnOutcome,
 }
 
 /// The phase of a busy actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum ActorPhase {
     /// Ready to advance.
     #[default]
     Ready,
     /// Waiting for a turn slot.
-    Queued(Lane),
+    Queued(TurnLane),
     /// Waiting for a read, which was requested before the call with this number arrived.
     Opening(u64),
     /// Waiting for a write to the store.
@@ -136,19 +136,19 @@ pub(super) enum Phase {
     /// Waiting for peers to answer whether they can read the actor's state.
     Asking,
     /// Waiting for the next sweep, after repeated failures.
-    Resting,
+    BackingOff,
 }
 
 /// The actor's first stored message, which this node has claimed.
 #[derive(Debug)]
-pub(super) struct Leader {
+pub(super) struct TurnLeader {
     pub(super) job: Arc<ClaimedJob>,
     pub(super) is_started: bool,
     /// Whether the attempt's start has been reported.
     pub(super) has_begun: bool,
 }
 
-impl From<ClaimedJob> for Leader {
+impl From<ClaimedJob> for TurnLeader {
     fn from(job: ClaimedJob) -> Self {
         Self { is_started: job.started_in.is_some(), job: job.into(), has_begun: false }
     }
@@ -160,52 +160,52 @@ pub(super) struct Actor {
     pub(super) key: StateKey,
     /// The name of the actor's type, or empty if this node has no such type.
     pub(super) kind: Arc<str>,
-    pub(super) known: Known,
-    pub(super) phase: Phase,
-    pub(super) seat: Option<Lane>,
-    pub(super) mailbox: VecDeque<Call>,
+    pub(super) known: CachedActor,
+    pub(super) phase: ActorPhase,
+    pub(super) turn_slot: Option<TurnLane>,
+    pub(super) mailbox: VecDeque<ActorCall>,
     /// Whether calls from the mailbox are being stored. No turn begins meanwhile.
     pub(super) is_storing: bool,
     /// The earliest arrival time among the calls stored since the last read was requested.
     pub(super) unreported: Option<Instant>,
-    pub(super) stirred: Stirred,
-    pub(super) leader: Option<Leader>,
+    pub(super) read_need: ReadNeed,
+    pub(super) leader: Option<TurnLeader>,
     /// A claim that has arrived during a turn. The next read shows whether it still holds.
     pub(super) arrived: Option<ClaimedJob>,
     pub(super) cancelled: Option<Claim>,
-    pub(super) view: Option<View>,
-    pub(super) cast: Cast,
-    pub(super) kept: Option<Kept>,
+    pub(super) view: Option<TurnView>,
+    pub(super) batch: TurnBatch,
+    pub(super) deferred: Option<DeferredOutcome>,
     pub(super) conflicts: u8,
     /// How long the leader of the latest turn had waited in the store, or zero if it had no leader.
     pub(super) waited: Duration,
 }
 
 impl Actor {
-    pub(super) fn new(key: StateKey, kind: Arc<str>, known: Known) -> Self {
+    pub(super) fn new(key: StateKey, kind: Arc<str>, known: CachedActor) -> Self {
         Self {
             key,
             kind,
             known,
-            phase: Phase::Ready,
-            seat: None,
+            phase: ActorPhase::Ready,
+            turn_slot: None,
             mailbox: VecDeque::new(),
             is_storing: false,
             unreported: None,
-            stirred: Stirred::No,
+            read_need: ReadNeed::No,
             leader: None,
             arrived: None,
             cancelled: None,
             view: None,
-            cast: Cast::default(),
-            kept: None,
+            batch: TurnBatch::default(),
+            deferred: None,
             conflicts: 0,
             waited: Duration::ZERO,
         }
     }
 
-    pub(super) fn stir(&mut self, stirred: Stirred) {
-        (self.stirred, self.known.is_clear) = (self.stirred.max(stirred), false);
+    pub(super) fn request_read(&mut self, read_need: ReadNeed) {
+        (self.read_need, self.known.is_clear) = (self.read_need.max(read_need), false);
     }
 
     /// Returns the next message, if the host knows of one.
@@ -224,6 +224,6 @@ impl Actor {
 
     /// Returns `true` if the calls of the turn are still in the mailbox.
     pub(super) fn has_calls_of_turn(&self) -> bool {
-        self.mailbox.front().is_some_and(|call| Some(call.number) == self.cast.first_call)
+        self.mailbox.front().is_some_and(|call| Some(call.number) == self.batch.first_call)
     }
 }

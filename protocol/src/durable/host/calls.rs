@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use super::actor::{Actor, Call, MUST_LEAD, Phase, Stirred};
-use super::effect::{Effect, Event, Request};
-use crate::durable::frame::{Frame, Message, Reply};
+use super::actor::{Actor, ActorCall, ActorPhase, MUST_LEAD, ReadNeed};
+use super::effect::{Effect, Event, HostRequest};
+use crate::durable::frame::{HostFrame, Reply, WireMessage};
 use crate::durable::limits::{
-    ARRIVALS_MAX, CALL_PATIENCE, CALL_UNITS_MAX, CLEARANCE, NEW_CALL_AGE, PEER_PAUSE,
-    RELAY_PATIENCE, REPEATS_SUSPECTED_FOR, VERDICTS_MAX,
+    ARRIVALS_MAX, CALL_UNITS_MAX, CLEARANCE_TTL, NEW_CALL_AGE, PEER_BACKOFF, RELAYED_CALL_TIMEOUT,
+    REPEATS_SUSPECTED_FOR, STORE_CALL_AFTER, VERDICTS_MAX,
 };
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
@@ -44,33 +44,33 @@ impl Host {
         }
     }
 
-    pub(super) fn receive(&mut self, from: NodeId, frame: Frame) {
+    pub(super) fn receive(&mut self, from: NodeId, frame: HostFrame) {
         match frame {
-            Frame::Call { number, hops, is_new, message } => {
+            HostFrame::Call { number, hops, is_new, message } => {
                 let job = Some(message.into_spec()).filter(|job| self.is_open() && self.hosts(job));
                 if let Some(call) = self.admit((Some(from), number), job, hops, is_new) {
                     self.deliver(call);
                 }
             }
-            Frame::Reply(number, reply) => match (self.relayed.remove(&number), reply) {
+            HostFrame::Reply(number, reply) => match (self.relayed.remove(&number), reply) {
                 (Some((node, call)), Reply::Declined) => {
-                    self.readers.doubt(self.now, &node);
-                    self.unlinked.insert(node, self.now + PEER_PAUSE);
+                    self.readers.invalidate_peer(self.now, &node);
+                    self.unlinked.insert(node, self.now + PEER_BACKOFF);
                     self.take_back(call);
                 }
                 (Some((_, call)), reply) => self.reply(call, reply),
                 (None, _) => {}
             },
-            Frame::Stored(tenant, key) => self.stir(&StateKey { tenant, key }),
-            Frame::Inspect { question, actor, record }
+            HostFrame::Stored(tenant, key) => self.wake(&StateKey { tenant, key }),
+            HostFrame::Inspect { question, actor, record }
                 if self.is_open() && self.kinds.contains(&actor) =>
             {
                 self.effects.push_back(Effect::Inspect { peer: from, question, actor, record });
             }
-            Frame::Inspect { question, .. } => {
-                self.effects.push_back(Effect::Send(from, Frame::Inspected(question, false)));
+            HostFrame::Inspect { question, .. } => {
+                self.effects.push_back(Effect::Send(from, HostFrame::Inspected(question, false)));
             }
-            Frame::Inspected(question, can_read) => {
+            HostFrame::Inspected(question, can_read) => {
                 self.readers.answered(question, from, can_read);
                 self.resume_settled();
             }
@@ -84,14 +84,14 @@ impl Host {
         job: Option<JobSpec>,
         hops: u8,
         is_new: bool,
-    ) -> Option<Call> {
+    ) -> Option<ActorCall> {
         let (all, by_tenant) = &mut self.call_units;
         let has_room = |job: &JobSpec| {
             *all < CALL_UNITS_MAX
                 && by_tenant.get(&job.tenant).is_none_or(|it| *it < CALL_UNITS_MAX / 2)
         };
         let job =
-            job.filter(Message::is_direct).filter(has_room).and_then(|job| check_job(job).ok());
+            job.filter(WireMessage::is_direct).filter(has_room).and_then(|job| check_job(job).ok());
         let Some((key, job)) = job.as_ref().and_then(StateKey::of).zip(job) else {
             self.send_reply(caller, Reply::Declined);
             return None;
@@ -104,10 +104,10 @@ impl Host {
         }
         *all += insert_units(&job);
         *by_tenant.entry(job.tenant.clone()).or_default() += insert_units(&job);
-        Some(Call { caller, key, job: job.into(), number: 0, since: self.now, hops, is_new })
+        Some(ActorCall { caller, key, job: job.into(), number: 0, since: self.now, hops, is_new })
     }
 
-    pub(super) fn reply(&mut self, Call { caller, job, .. }: Call, reply: Reply) {
+    pub(super) fn reply(&mut self, ActorCall { caller, job, .. }: ActorCall, reply: Reply) {
         let (all, by_tenant) = &mut self.call_units;
         *all -= insert_units(&job);
         if *by_tenant
@@ -132,14 +132,14 @@ impl Host {
         self.effects.push_back(match (node, reply) {
             (None, reply) => Effect::Reply(number, reply),
             (Some(node), Reply::Failed(_)) => {
-                Effect::Send(node, Frame::Reply(number, Reply::Declined))
+                Effect::Send(node, HostFrame::Reply(number, Reply::Declined))
             }
-            (Some(node), reply) => Effect::Send(node, Frame::Reply(number, reply)),
+            (Some(node), reply) => Effect::Send(node, HostFrame::Reply(number, reply)),
         });
     }
 
-    fn deliver(&mut self, call: Call) {
-        let call = Call { number: self.number(), since: self.now, ..call };
+    fn deliver(&mut self, call: ActorCall) {
+        let call = ActorCall { number: self.number(), since: self.now, ..call };
         self.with(&call.key.clone(), |_, actor| actor.mailbox.push_back(call));
     }
 
@@ -176,10 +176,11 @@ impl Host {
         node.unwrap_or(preferred).clone()
     }
 
-    pub(super) fn relay(&mut self, call: Call, node: NodeId) {
-        let (number, call) = (self.number(), Call { since: self.now, hops: call.hops + 1, ..call });
-        let message = Message::new(call.job.clone());
-        let frame = Frame::Call { number, hops: call.hops, is_new: call.is_new, message };
+    pub(super) fn relay(&mut self, call: ActorCall, node: NodeId) {
+        let (number, call) =
+            (self.number(), ActorCall { since: self.now, hops: call.hops + 1, ..call });
+        let message = WireMessage::new(call.job.clone());
+        let frame = HostFrame::Call { number, hops: call.hops, is_new: call.is_new, message };
         self.effects.push_back(Effect::Send(node.clone(), frame));
         self.relayed.insert(number, (node, call));
     }
@@ -188,20 +189,20 @@ impl Host {
     pub(super) fn unlink(&mut self, node: &NodeId) {
         self.suspects_repeats_until = self.now + REPEATS_SUSPECTED_FOR;
         self.unlinked.retain(|_, until| self.now < *until);
-        if self.unlinked.insert(node.clone(), self.now + PEER_PAUSE).is_none() {
+        if self.unlinked.insert(node.clone(), self.now + PEER_BACKOFF).is_none() {
             // The nudge replaces any announcements that the peer has missed.
             self.effects.push_back(Effect::Nudge(node.clone(), Nudge::now(0)));
         }
         let calls: Vec<_> = self.relayed.extract_if(.., |_, (to, _)| to == node).collect();
         calls.into_iter().for_each(|(_, (_, call))| self.take_back(call));
-        self.readers.doubt(self.now, node);
+        self.readers.invalidate_peer(self.now, node);
         self.resume_settled();
     }
 
     /// Stores a forwarded call that the peer has not answered. The call may have been handled
     /// there, or may have crashed the peer.
-    fn take_back(&mut self, call: Call) {
-        let call = Call { is_new: false, ..call };
+    fn take_back(&mut self, call: ActorCall) {
+        let call = ActorCall { is_new: false, ..call };
         if self.hosts(&call.job) {
             self.deliver(call);
         } else {
@@ -219,10 +220,10 @@ impl Host {
         });
         let key = StateKey::of(job).filter(|_| job.is_message() && due_in.is_zero());
         match (key, node == self.owner.node) {
-            (Some(key), true) if self.hosts(job) => self.stirred.push(key),
+            (Some(key), true) if self.hosts(job) => self.to_wake.push(key),
             (_, true) if self.accepts.runs(job) => self.intake.expect(self.now, due_in),
             (Some(StateKey { tenant, key }), false) if self.is_linked(&node) => {
-                self.effects.push_back(Effect::Send(node, Frame::Stored(tenant, key)));
+                self.effects.push_back(Effect::Send(node, HostFrame::Stored(tenant, key)));
             }
             _ => self
                 .effects
@@ -245,7 +246,7 @@ impl Host {
         }
         let kind = (job.tenant.clone(), HandlerQueue::of(job));
         match is_free {
-            Some(is_free) => self.clearances.insert(kind, (is_free, self.now + CLEARANCE)),
+            Some(is_free) => self.clearances.insert(kind, (is_free, self.now + CLEARANCE_TTL)),
             None => self.clearances.remove(&kind),
         };
     }
@@ -253,12 +254,13 @@ impl Host {
     pub(super) fn sweep_calls(&mut self) {
         let now = self.now;
         while let Some((node, _)) =
-            self.relayed.values().next().filter(|it| it.1.since + RELAY_PATIENCE <= now)
+            self.relayed.values().next().filter(|it| it.1.since + RELAYED_CALL_TIMEOUT <= now)
         {
             self.unlink(&node.clone());
         }
-        let is_late =
-            |it: &Actor| it.mailbox.front().is_some_and(|call| call.since + CALL_PATIENCE <= now);
+        let is_late = |it: &Actor| {
+            it.mailbox.front().is_some_and(|call| call.since + STORE_CALL_AFTER <= now)
+        };
         self.with_each(is_late, Self::store_mailbox);
     }
 
@@ -268,12 +270,12 @@ impl Host {
         if actor.mailbox.is_empty() || std::mem::replace(&mut actor.is_storing, true) {
             return;
         }
-        if matches!(actor.phase, Phase::Queued(_)) && actor.leader.is_none() {
-            self.leave_seat(actor);
+        if matches!(actor.phase, ActorPhase::Queued(_)) && actor.leader.is_none() {
+            self.release_turn_slot(actor);
         }
-        let has_begun = matches!(actor.phase, Phase::Running(_)) || actor.kept.is_some();
-        let lane = self.seats.lane(&actor.key.tenant, &actor.kind, None);
-        let may_lead = has_begun || (self.may_claim(actor) && self.seats.is_quiet(&lane));
+        let has_begun = matches!(actor.phase, ActorPhase::Running(_)) || actor.deferred.is_some();
+        let lane = self.turn_slots.lane(&actor.key.tenant, &actor.kind, None);
+        let may_lead = has_begun || (self.may_claim(actor) && self.turn_slots.is_quiet(&lane));
         let room = ARRIVALS_MAX - actor.known.arrivals.len();
         actor
             .known
@@ -283,9 +285,9 @@ impl Host {
         self.insert(actor.mailbox.drain(..).collect(), true, may_lead && actor.leader.is_none());
     }
 
-    fn insert(&mut self, calls: Vec<Call>, is_of_mailbox: bool, may_lead: bool) {
+    fn insert(&mut self, calls: Vec<ActorCall>, is_of_mailbox: bool, may_lead: bool) {
         let (number, me) = (self.number(), &self.owner.node);
-        let jobs = calls.iter().enumerate().map(|(nth, Call { job, is_new, .. })| {
+        let jobs = calls.iter().enumerate().map(|(nth, ActorCall { job, is_new, .. })| {
             let leads = may_lead && nth == 0;
             let affinity = self.host_of(job).unwrap_or_else(|| self.place(job, me));
             let mut spec = job.clone();
@@ -295,7 +297,7 @@ impl Host {
             NewJob { spec, affinity, claim: leads, start: leads }
         });
         let insert = Insert { owner: self.owner.clone(), jobs: jobs.collect() };
-        self.effects.push_back(Effect::Store(Request::Insert(number, insert)));
+        self.effects.push_back(Effect::Store(HostRequest::Insert(number, insert)));
         self.storing.insert(number, (calls, is_of_mailbox));
     }
 
@@ -332,7 +334,7 @@ impl Host {
         self.with(&key, |_, actor| {
             actor.is_storing = false;
             actor.arrived = leader.or(actor.arrived.take());
-            actor.stir(Stirred::Hinted);
+            actor.request_read(ReadNeed::Hinted);
         });
     }
 

@@ -7,57 +7,65 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::actor::{Actor, Kept, Phase, Stirred, View, elapsed_ms};
+use super::actor::{Actor, ActorPhase, DeferredOutcome, ReadNeed, TurnView, elapsed_ms};
 use super::effect::{Effect, Event};
-use super::{Ending, Host};
-use crate::durable::frame::{Frame, Reply};
+use super::{Host, PendingFinish};
+use crate::durable::frame::{HostFrame, Reply};
 use crate::durable::limits::MESSAGE_WAIT;
-use crate::durable::record::{Record, message_of_timer};
-use crate::durable::turn::{Failure, Outcome, Ran};
+use crate::durable::record::{StoredActor, message_of_timer};
+use crate::durable::turn::{MessageFailure, TurnEffects, TurnOutcome};
 use crate::id::NodeId;
 use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit, fired_origin};
 use crate::jobs::executor::replace_text;
 use crate::jobs::nudge::Nudge;
-use crate::limits::LAPSE_PAUSE;
-use crate::store::actors::{CloseTurn, Closed};
+use crate::limits::LEASE_EXPIRY_DELAY;
+use crate::store::actors::{CloseOutcome, CloseTurn};
 use crate::store::limits::UNREAD_SIGNALS_MAX;
-use crate::store::{Ended, NewJob, Run, StoreResult};
+use crate::store::{AttemptDetails, FinishedAttempt, NewJob, StoreResult};
 use crate::time::Instant;
 
 impl Host {
-    pub(super) fn ran(&mut self, actor: &mut Actor, ran: Ran) {
-        actor.phase = Phase::Ready;
+    pub(super) fn ran(&mut self, actor: &mut Actor, ran: TurnOutcome) {
+        actor.phase = ActorPhase::Ready;
         match ran {
-            Ran::Done(it) if it.answers.len() <= actor.cast.stored || actor.has_calls_of_turn() => {
+            TurnOutcome::Done(it)
+                if it.answers.len() <= actor.batch.stored || actor.has_calls_of_turn() =>
+            {
                 self.commit(actor, it);
             }
-            Ran::Done(it) => self.keep(actor, it.answers.len(), Ran::Done(it)),
-            Ran::Failed(failure) if actor.cast.stored > 0 => self.fail(actor, failure),
+            TurnOutcome::Done(it) => {
+                self.defer_outcome(actor, it.answers.len(), TurnOutcome::Done(it))
+            }
+            TurnOutcome::Failed(failure) if actor.batch.stored > 0 => self.fail(actor, failure),
             // Store the call, because the period in which other nodes may try to decode it starts
             // with a stored attempt.
-            Ran::Failed(Failure { end: AttemptEnd::NotStarted { .. }, .. }) => {
-                self.give_up_calls(actor);
+            TurnOutcome::Failed(MessageFailure { end: AttemptEnd::NotStarted { .. }, .. }) => {
+                self.store_turn_calls(actor);
             }
-            Ran::Failed(_) => self.keep(actor, 1, ran),
-            Ran::Split(messages) => actor.known.alone = messages,
-            Ran::Unfit { symptom, error } => self.misfit(actor, symptom, error),
-            Ran::CutOff => self.abort(actor, "aborted because its node's lease expired"),
+            TurnOutcome::Failed(_) => self.defer_outcome(actor, 1, ran),
+            TurnOutcome::Split(messages) => actor.known.alone = messages,
+            TurnOutcome::StateMismatch { mismatch_hash: symptom, error } => {
+                self.handle_state_mismatch(actor, symptom, error)
+            }
+            TurnOutcome::LeaseExpired => {
+                self.abort(actor, "aborted because its node's lease expired")
+            }
         }
     }
 
     /// Keeps the outcome of a turn of `len` messages until its calls are stored.
-    fn keep(&mut self, actor: &mut Actor, len: usize, ran: Ran) {
-        let messages = actor.cast.messages[..len].iter().map(|job| job.spec.id).collect();
-        actor.kept = Some(Kept {
+    fn defer_outcome(&mut self, actor: &mut Actor, len: usize, ran: TurnOutcome) {
+        let messages = actor.batch.messages[..len].iter().map(|job| job.spec.id).collect();
+        actor.deferred = Some(DeferredOutcome {
             basis: (actor.known.state.version, actor.known.timers.clone()),
             messages,
             ran,
         });
-        self.give_up_calls(actor);
+        self.store_turn_calls(actor);
     }
 
     /// Stores the turn's calls, and makes the actor read the store again.
-    pub(super) fn give_up_calls(&mut self, actor: &mut Actor) {
+    pub(super) fn store_turn_calls(&mut self, actor: &mut Actor) {
         if actor.has_calls_of_turn() {
             self.store_mailbox(actor);
         }
@@ -65,16 +73,17 @@ impl Host {
     }
 
     fn abort(&mut self, actor: &mut Actor, error: &str) {
-        match actor.leader.as_ref().map(|it| it.job.spec.cut_off(error.into(), LAPSE_PAUSE)) {
-            Some(disposition) => self.finish(actor, disposition, Run::default(), None),
-            None => self.give_up_calls(actor),
+        match actor.leader.as_ref().map(|it| it.job.spec.cut_off(error.into(), LEASE_EXPIRY_DELAY))
+        {
+            Some(disposition) => self.finish(actor, disposition, AttemptDetails::default(), None),
+            None => self.store_turn_calls(actor),
         }
     }
 
     // Successes.
 
-    fn commit(&mut self, actor: &mut Actor, outcome: Outcome) {
-        let (Outcome { answers, record, timers, mut jobs, signals }, known) =
+    fn commit(&mut self, actor: &mut Actor, outcome: TurnEffects) {
+        let (TurnEffects { answers, record, timers, mut jobs, signals }, known) =
             (outcome, &actor.known);
         jobs.retain(|job| !job.spec.is_timer() || timers.has(job.spec.id));
         jobs.iter_mut().for_each(|job| job.affinity = self.place(&job.spec, &job.affinity));
@@ -82,15 +91,15 @@ impl Host {
         let mut turn = CloseTurn {
             state: (state.version != known.state.version).then_some(state),
             unread: actor.view.is_none().then_some(known.timers.len()),
-            voids: known.timers.iter().copied().filter(|job| !timers.has(*job)).collect(),
+            deleted_timers: known.timers.iter().copied().filter(|job| !timers.has(*job)).collect(),
             jobs,
             signals,
             ..CloseTurn::new(actor.key.clone(), known.state.version)
         };
-        actor.cast.messages.truncate(answers.len());
-        for (nth, (job, answer)) in actor.cast.messages.iter().zip(answers).enumerate() {
+        actor.batch.messages.truncate(answers.len());
+        for (nth, (job, answer)) in actor.batch.messages.iter().zip(answers).enumerate() {
             match nth {
-                _ if nth >= actor.cast.stored => turn.calls.push((job.spec.clone(), answer)),
+                _ if nth >= actor.batch.stored => turn.calls.push((job.spec.clone(), answer)),
                 0 => turn.leader = Some((job.claim(), answer)),
                 _ => turn.followers.push((job.spec.id, answer)),
             }
@@ -103,7 +112,7 @@ impl Host {
     /// Fires the timer that a read has found, unless calls arrived before it was due.
     ///
     /// `calls_below` is set if the actor has no stored message. It has the same meaning as in
-    /// [`View`].
+    /// [`TurnView`].
     pub(super) fn timer_is_next(
         &mut self,
         actor: &mut Actor,
@@ -114,7 +123,7 @@ impl Host {
         let read_at = self.opens.sent_at();
         let is_earlier = |since: Instant| u128::from(elapsed_ms(since, read_at)) > late.as_millis();
         if actor.unreported.is_some_and(is_earlier) {
-            return actor.stir(Stirred::Surely);
+            return actor.request_read(ReadNeed::Required);
         }
         let calls_below = calls_below.and_then(|below| {
             actor.leader = None;
@@ -123,8 +132,8 @@ impl Host {
             calls.last().map(|call| call.number + 1)
         });
         let Some(calls_below) = calls_below else { return self.fire(actor, timer, late) };
-        actor.view = Some(View { followers: Vec::new(), calls_below });
-        actor.stir(Stirred::Surely);
+        actor.view = Some(TurnView { followers: Vec::new(), calls_below });
+        actor.request_read(ReadNeed::Required);
     }
 
     /// Replaces a due timer's job with its message. If the record no longer lists the timer,
@@ -137,7 +146,7 @@ impl Host {
             JobSpec { id, due: Due::AtOnce, origin: fired_origin(), enqueued_ms, ..timer.clone() };
         message.terms.serial = Some(actor.key.key.clone());
         let affinity = self.place(&message, &self.owner.node);
-        match known.state.record.as_deref().map(serde_json::from_str::<Record>).transpose() {
+        match known.state.record.as_deref().map(serde_json::from_str::<StoredActor>).transpose() {
             Ok(Some(mut record)) if record.timers.has(timer.id) => {
                 turn.previous = record.timers.previous(id);
                 turn.jobs.extend(record.timers.fire(&message, late, &affinity));
@@ -150,15 +159,15 @@ impl Host {
                     .iter()
                     .copied()
                     .filter(|job| *job != timer.id && !timers.has(*job));
-                turn.voids = others.chain([timer.id]).collect();
+                turn.deleted_timers = others.chain([timer.id]).collect();
             }
             // A newer version wrote the record. It leaves no jobs of removed timers behind, so the
             // timer fires.
             Err(_) => {}
         }
         let message = NewJob { spec: message.into(), affinity, claim: false, start: false };
-        turn.fires = turn.voids.is_empty().then_some((timer.id, message));
-        actor.cast.messages.clear();
+        turn.fires = turn.deleted_timers.is_empty().then_some((timer.id, message));
+        actor.batch.messages.clear();
         self.close(actor, turn);
     }
 
@@ -166,12 +175,12 @@ impl Host {
     /// tick would get a fresh crash budget.
     fn delay_timer(&mut self, actor: &Actor, refused: &CloseTurn) -> Option<CloseTurn> {
         let ((timer, message), state) = (refused.fires.as_ref()?, &actor.known.state);
-        let mut record: Record = serde_json::from_str(state.record.as_deref()?).ok()?;
+        let mut record: StoredActor = serde_json::from_str(state.record.as_deref()?).ok()?;
         let (job, delay) = record.timers.delay(&message.spec, &message.affinity)?;
         self.effects.push_back(Effect::Event(Event::TimerDelayed(job.spec.clone(), delay)));
         Some(CloseTurn {
             state: Some(state.with(Some(record.to_json()), self.rng.i64(..))),
-            voids: vec![*timer],
+            deleted_timers: vec![*timer],
             jobs: vec![job],
             ..CloseTurn::new(actor.key.clone(), state.version)
         })
@@ -179,7 +188,7 @@ impl Host {
 
     fn close(&mut self, actor: &mut Actor, turn: CloseTurn) {
         let units = turn.units();
-        actor.phase = Phase::Writing;
+        actor.phase = ActorPhase::Writing;
         self.closes.push(&actor.key, Arc::new(turn), units);
     }
 
@@ -187,11 +196,11 @@ impl Host {
         &mut self,
         actor: &mut Actor,
         turn: &CloseTurn,
-        response: StoreResult<Closed>,
+        response: StoreResult<CloseOutcome>,
     ) {
-        actor.phase = Phase::Ready;
+        actor.phase = ActorPhase::Ready;
         let error = match response {
-            Ok(Closed::Done { has_more, undelivered }) => {
+            Ok(CloseOutcome::Done { has_more, undelivered }) => {
                 let signals =
                     undelivered.into_iter().filter_map(|at| turn.signals.get(at).cloned());
                 self.effects.extend(
@@ -199,37 +208,39 @@ impl Host {
                 );
                 return self.committed(actor, turn, has_more);
             }
-            Ok(Closed::Declined) => {
+            Ok(CloseOutcome::Declined) => {
                 turn.calls.iter().for_each(|(job, _)| self.set_clearance(job, None));
-                return self.give_up_calls(actor);
+                return self.store_turn_calls(actor);
             }
-            Ok(Closed::Conflict)
-                if actor.cast.messages.iter().any(|it| it.spec.terms.at_most_once) =>
+            Ok(CloseOutcome::Conflict)
+                if actor.batch.messages.iter().any(|it| it.spec.terms.at_most_once) =>
             {
                 return self.abort(actor, "the actor's state was changed while the message ran");
             }
-            Ok(Closed::Conflict) => return self.start_over(actor),
-            Ok(Closed::Interrupted) => {
+            Ok(CloseOutcome::Conflict) => return self.start_over(actor),
+            Ok(CloseOutcome::Interrupted) => {
                 return match self.delay_timer(actor, turn) {
                     Some(turn) => self.close(actor, turn),
                     None => self.start_over(actor),
                 };
             }
-            Ok(Closed::Full(job)) => format!("job {job} has {UNREAD_SIGNALS_MAX} unread signals"),
+            Ok(CloseOutcome::Full(job)) => {
+                format!("job {job} has {UNREAD_SIGNALS_MAX} unread signals")
+            }
             Err(error) => error.to_string(),
         };
         let end = AttemptEnd::Retry { error: format!("failed to commit: {error}"), after: None };
-        match actor.cast.messages.len() {
+        match actor.batch.messages.len() {
             0 => self.start_over(actor),
-            1 => self.ran(actor, Ran::Failed(end.into())),
-            len => self.ran(actor, Ran::Split(len)),
+            1 => self.ran(actor, TurnOutcome::Failed(end.into())),
+            len => self.ran(actor, TurnOutcome::Split(len)),
         }
     }
 
     fn committed(&mut self, actor: &mut Actor, turn: &CloseTurn, has_more: bool) {
         let known = &mut actor.known;
         turn.state.iter().for_each(|state| known.state.clone_from(state));
-        known.timers.retain(|job| !turn.voids.contains(job));
+        known.timers.retain(|job| !turn.deleted_timers.contains(job));
         for NewJob { spec, affinity, .. } in &turn.jobs {
             if spec.is_timer() {
                 known.timers.insert(0, spec.id);
@@ -237,15 +248,15 @@ impl Host {
             self.announce(spec, affinity.clone());
         }
         actor.conflicts = 0;
-        let Some(first) = actor.cast.messages.first().cloned() else {
+        let Some(first) = actor.batch.messages.first().cloned() else {
             // A timer has fired, and its message may now be ahead of the leader.
-            return actor.stir(Stirred::Surely);
+            return actor.request_read(ReadNeed::Required);
         };
-        actor.cast.messages.iter().rev().for_each(|job| known.forget_arrivals(job.spec.id));
+        actor.batch.messages.iter().rev().for_each(|job| known.forget_arrivals(job.spec.id));
         known.alone = known.alone.saturating_sub(1);
-        known.is_clear = !has_more && actor.stirred == Stirred::No;
+        known.is_clear = !has_more && actor.read_need == ReadNeed::No;
         self.answer(actor, turn);
-        self.free_place(actor);
+        self.wake_permit_waiters(actor);
         self.end_turn(actor);
         // Stay on this node while messages must run alone, because the key's owner would not know
         // that they must.
@@ -256,11 +267,11 @@ impl Host {
             Some(Some(owner)) if owner != self.owner.node && may_move => {
                 self.effects.push_back(Effect::Send(
                     owner,
-                    Frame::Stored(turn.key.tenant.clone(), turn.key.key.clone()),
+                    HostFrame::Stored(turn.key.tenant.clone(), turn.key.key.clone()),
                 ));
                 self.intake.expect(self.now, MESSAGE_WAIT);
             }
-            Some(_) => actor.stir(Stirred::Hinted),
+            Some(_) => actor.request_read(ReadNeed::Hinted),
             None => {}
         }
     }
@@ -271,8 +282,8 @@ impl Host {
         let answers =
             turn.leader.iter().map(|it| &it.1).chain(turn.followers.iter().map(|it| &it.1));
         let answers = answers.chain(turn.calls.iter().map(|it| &it.1));
-        for (nth, (job, answer)) in actor.cast.messages.drain(..).zip(answers).enumerate() {
-            let is_call = nth >= actor.cast.stored;
+        for (nth, (job, answer)) in actor.batch.messages.drain(..).zip(answers).enumerate() {
+            let is_call = nth >= actor.batch.stored;
             if is_call {
                 self.set_clearance(&job.spec, Some(true));
                 self.effects.push_back(Effect::Event(Event::Accepted(job.spec.clone())));
@@ -295,7 +306,7 @@ impl Host {
     }
 
     /// Wakes the messages and jobs that may be waiting for the leader's permit.
-    fn free_place(&mut self, actor: &Actor) {
+    fn wake_permit_waiters(&mut self, actor: &Actor) {
         if let Some(leader) = actor.leader.as_ref().filter(|it| it.job.permit != Permit::None) {
             self.leave_to_claims();
             self.effects.push_back(Effect::Nudge(
@@ -307,9 +318,9 @@ impl Host {
 
     // Failures.
 
-    fn fail(&mut self, actor: &mut Actor, Failure { end, ran, log }: Failure) {
-        let job = actor.cast.messages[0].clone();
-        let heir =
+    fn fail(&mut self, actor: &mut Actor, MessageFailure { end, ran, log }: MessageFailure) {
+        let job = actor.batch.messages[0].clone();
+        let next_node =
             self.successor(&job.spec).filter(|_| matches!(end, AttemptEnd::NotStarted { .. }));
         let policy = self.config.policies.get(&job.spec.handler).copied().unwrap_or_default();
         let disposition = if actor.is_cancelled() {
@@ -317,7 +328,12 @@ impl Host {
         } else {
             job.disposition(policy, end)
         };
-        self.finish(actor, disposition, Run { ahead_ms: 0, ran_ms: Run::millis(ran), log }, heir);
+        self.finish(
+            actor,
+            disposition,
+            AttemptDetails { ahead_ms: 0, ran_ms: AttemptDetails::millis(ran), log },
+            next_node,
+        );
     }
 
     /// Returns the next node that should try a message. Ignores pinning, which for messages only
@@ -332,20 +348,20 @@ impl Host {
         &mut self,
         actor: &mut Actor,
         disposition: Disposition,
-        run: Run,
-        heir: Option<NodeId>,
+        run: AttemptDetails,
+        next_node: Option<NodeId>,
     ) {
         let Some(leader) = &actor.leader else { return };
         actor.known.forget_arrivals(leader.job.spec.id);
-        let ended = Ended { claim: leader.job.claim(), disposition };
-        actor.phase = Phase::Writing;
-        self.ends.push(&actor.key, Ending { ended, run, heir, is_replaced: false }, 16);
+        let ended = FinishedAttempt { claim: leader.job.claim(), disposition };
+        actor.phase = ActorPhase::Writing;
+        self.ends.push(&actor.key, PendingFinish { ended, run, next_node, is_replaced: false }, 16);
     }
 
     pub(super) fn finished(
         &mut self,
         actor: &mut Actor,
-        mut ending: Ending,
+        mut ending: PendingFinish,
         is_recorded: &StoreResult<bool>,
     ) {
         if let (Err(error), false) = (is_recorded, ending.is_replaced) {
@@ -354,8 +370,9 @@ impl Host {
             return self.ends.push(&actor.key, ending, 1);
         }
         let Some(job) = actor.leader.as_ref().map(|leader| leader.job.clone()) else { return };
-        let Ending { ended: Ended { disposition, .. }, run, heir, .. } = ending;
-        self.free_place(actor);
+        let PendingFinish { ended: FinishedAttempt { disposition, .. }, run, next_node, .. } =
+            ending;
+        self.wake_permit_waiters(actor);
         self.end_turn(actor);
         (actor.known.is_clear, actor.conflicts) = (false, 0);
         match disposition.delay() {
@@ -364,9 +381,9 @@ impl Host {
             Some(delay) => {
                 let ms = u64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
                 let retry = JobSpec { due: Due::After { ms }, ..JobSpec::clone(&job.spec) };
-                self.announce(&retry, heir.unwrap_or_else(|| self.owner.node.clone()));
+                self.announce(&retry, next_node.unwrap_or_else(|| self.owner.node.clone()));
             }
-            None => actor.stir(Stirred::Hinted),
+            None => actor.request_read(ReadNeed::Hinted),
         }
         if *is_recorded == Ok(true) {
             let ran = Duration::from_millis(run.ran_ms.into());

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::durable::frame::{Frame, Reply};
-use crate::durable::turn::{Ran, Task};
+use crate::durable::frame::{HostFrame, Reply};
+use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
-use crate::jobs::tidings::Tidings;
-use crate::store::actors::{CloseTurns, Closed, OpenTurns, Opened};
+use crate::jobs::tidings::HostEvent;
+use crate::store::actors::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
 use crate::store::affinity::{Claimed, Route, Routed};
 use crate::store::mailbox::PostSignal;
 use crate::store::turns::StateKey;
@@ -35,15 +35,15 @@ pub enum Input {
     /// caller except [`Reply::Done`].
     HandlerLeft(u64),
     /// Another node has sent a frame.
-    Frame(NodeId, Frame),
+    Frame(NodeId, HostFrame),
     /// Frames to or from this node may have been lost.
     LinkLost(NodeId),
     /// The dispatcher has sent an event.
-    Tidings(Tidings),
+    HostEvent(HostEvent),
     /// The store has responded.
     Response(Response),
     /// The task with this number has ended.
-    Ran(u64, Ran),
+    Ran(u64, TurnOutcome),
     /// This node holds a claim on a message or a timer.
     Claimed(ClaimedJob),
     /// The running jobs of these claims are cancelled.
@@ -61,7 +61,7 @@ pub enum Input {
 /// A request to the store. Each gets the [`Response`] of the same name.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "each has the name of its request")]
-pub enum Request {
+pub enum HostRequest {
     Open(OpenTurns),
     Close(CloseTurns),
     Start(Start),
@@ -70,22 +70,22 @@ pub enum Request {
     /// An insert, numbered because several can be in flight.
     Insert(u64, Insert),
     Claim(ClaimDue),
-    Look(NextDue),
+    NextDue(NextDue),
     Route(Route),
 }
 
-/// The response to a [`Request`].
+/// The response to a [`HostRequest`].
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "each has the name of its request")]
 pub enum Response {
-    Open(StoreResult<Vec<Opened>>),
-    Close(StoreResult<Vec<Closed>>),
+    Open(StoreResult<Vec<OpenedTurn>>),
+    Close(StoreResult<Vec<CloseOutcome>>),
     Start(StoreResult<Vec<bool>>),
     Finish(StoreResult<Vec<bool>>),
     Release(StoreResult<usize>),
     Insert(u64, StoreResult<Vec<Inserted>>),
     Claim(StoreResult<Claimed>),
-    Look(StoreResult<Upcoming>),
+    NextDue(StoreResult<Upcoming>),
     Route(StoreResult<Routed>),
 }
 
@@ -99,7 +99,7 @@ impl Response {
             Self::Release(it) => it.as_ref().err(),
             Self::Insert(_, it) => it.as_ref().err(),
             Self::Claim(it) => it.as_ref().err(),
-            Self::Look(it) => it.as_ref().err(),
+            Self::NextDue(it) => it.as_ref().err(),
             Self::Route(it) => it.as_ref().err(),
         }
     }
@@ -109,9 +109,9 @@ impl Response {
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Send a request to the store.
-    Store(Request),
+    Store(HostRequest),
     /// Run a [turn](crate::durable::Turn), and answer with [`Input::Ran`].
-    Run(Task),
+    Run(TurnTask),
     /// Notify the first message of the task with this number that it is cancelled.
     Cancel(u64),
     /// Drop the task with this number. It needs no answer.
@@ -128,7 +128,7 @@ pub enum Effect {
         record: Arc<str>,
     },
     /// Send a frame to another node.
-    Send(NodeId, Frame),
+    Send(NodeId, HostFrame),
     /// Let the dispatcher nudge a node, which may be this one.
     Nudge(NodeId, Nudge),
     /// Make the dispatcher reject new messages of exactly these tenants. Each value is the waiting

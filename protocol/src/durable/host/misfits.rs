@@ -11,15 +11,15 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Host;
-use super::actor::{Actor, Call, Phase};
+use super::actor::{Actor, ActorCall, ActorPhase};
 use super::effect::{Effect, Event};
-use crate::durable::frame::Frame;
+use crate::durable::frame::HostFrame;
 use crate::durable::limits::{HOPS_MAX, READERS_ASKED_MAX};
 use crate::durable::record::{HANDED_OVER, UNREADABLE};
 use crate::id::NodeId;
-use crate::job::{Disposition, JobSpec, cut};
+use crate::job::{Disposition, JobSpec, truncate_error};
 use crate::queue::{HandlerQueue, queue_name};
-use crate::store::Run;
+use crate::store::AttemptDetails;
 use crate::store::limits::UNREADABLE_STATE_DELAY;
 use crate::store::turns::StateKey;
 
@@ -28,11 +28,12 @@ use crate::store::turns::StateKey;
 ///
 /// If a peer has handed the message back, its cached answer was about a different state. The id
 /// then also covers this state's version, which forces a new question.
-fn question(Actor { known, .. }: &Actor, symptom: u64, job: &JobSpec) -> u64 {
+fn question(Actor { known, .. }: &Actor, mismatch_hash: u64, job: &JobSpec) -> u64 {
     let is_returned = known.passed == Some(job.id);
-    let symptom = symptom ^ if is_returned { known.state.version.cast_unsigned() } else { 0 };
+    let mismatch_hash =
+        mismatch_hash ^ if is_returned { known.state.version.cast_unsigned() } else { 0 };
     let kind = format!("{} {}", job.handler, queue_name(job.terms.queue.as_ref()));
-    xxh3_64_with_seed(kind.as_bytes(), symptom)
+    xxh3_64_with_seed(kind.as_bytes(), mismatch_hash)
 }
 
 impl Host {
@@ -41,13 +42,13 @@ impl Host {
     pub(super) fn reader(
         &self,
         actor: &Actor,
-        symptom: u64,
+        mismatch_hash: u64,
         job: &JobSpec,
     ) -> Option<Option<NodeId>> {
         if self.peers_for(job).next().is_none() {
             return Some(None);
         }
-        let readers = self.readers.of(self.now, question(actor, symptom, job))?;
+        let readers = self.readers.of(self.now, question(actor, mismatch_hash, job))?;
         let is_able = |node: &NodeId| readers.contains(node);
         Some(self.mesh.router.ring().owner_among(&actor.key.key, is_able).cloned())
     }
@@ -56,20 +57,26 @@ impl Host {
         self.mesh.router.peers().serving(HandlerQueue::of(job))
     }
 
-    pub(super) fn misfit(&mut self, actor: &mut Actor, symptom: u64, error: Option<String>) {
-        let (job, address) = (actor.cast.messages[0].spec.clone(), actor.key.key.clone());
-        actor.known.symptom = Some(symptom);
-        let Some(reader) = self.reader(actor, symptom, &job) else {
-            return self.ask_peers(actor, symptom, &job);
+    pub(super) fn handle_state_mismatch(
+        &mut self,
+        actor: &mut Actor,
+        mismatch_hash: u64,
+        error: Option<String>,
+    ) {
+        let (job, address) = (actor.batch.messages[0].spec.clone(), actor.key.key.clone());
+        actor.known.mismatch_hash = Some(mismatch_hash);
+        let Some(reader) = self.reader(actor, mismatch_hash, &job) else {
+            return self.ask_peers(actor, mismatch_hash, &job);
         };
         match (reader, error, actor.leader.is_some()) {
             (None, None, _) => {}
-            (None, Some(_), false) => self.give_up_calls(actor),
+            (None, Some(_), false) => self.store_turn_calls(actor),
             (None, Some(error), true) => {
-                let error = cut(format!("the state of `{address}` {UNREADABLE}: {error}"));
+                let error =
+                    truncate_error(format!("the state of `{address}` {UNREADABLE}: {error}"));
                 let waits = Disposition::GivenUp { delay: UNREADABLE_STATE_DELAY, error };
                 self.effects.push_back(Effect::Event(Event::Unreadable(actor.key.clone())));
-                self.finish(actor, waits, Run::default(), self.successor(&job));
+                self.finish(actor, waits, AttemptDetails::default(), self.successor(&job));
             }
             (Some(reader), _, true) => {
                 let error =
@@ -79,7 +86,7 @@ impl Host {
                 self.finish(
                     actor,
                     Disposition::GivenUp { delay: Duration::ZERO, error },
-                    Run::default(),
+                    AttemptDetails::default(),
                     Some(reader),
                 );
             }
@@ -92,8 +99,9 @@ impl Host {
 
     fn pass_calls(&mut self, actor: &mut Actor, reader: &NodeId) {
         let peers = self.mesh.router.peers();
-        let may_pass =
-            |call: &Call| call.hops < HOPS_MAX && peers.runs(reader, &HandlerQueue::of(&call.job));
+        let may_pass = |call: &ActorCall| {
+            call.hops < HOPS_MAX && peers.runs(reader, &HandlerQueue::of(&call.job))
+        };
         let is_direct = !self.mesh.roles.unlinked().contains(reader);
         if is_direct && !actor.is_storing && actor.mailbox.iter().all(may_pass) {
             actor.mailbox.drain(..).for_each(|call| self.relay(call, reader.clone()));
@@ -101,15 +109,17 @@ impl Host {
         self.store_mailbox(actor);
     }
 
-    fn ask_peers(&mut self, actor: &mut Actor, symptom: u64, job: &JobSpec) {
+    fn ask_peers(&mut self, actor: &mut Actor, mismatch_hash: u64, job: &JobSpec) {
         let mut peers: Vec<_> = self.peers_for(job).cloned().collect();
         self.rng.shuffle(&mut peers);
         peers.truncate(READERS_ASKED_MAX);
-        let (question, record) =
-            (question(actor, symptom, job), actor.known.state.record.clone().unwrap_or_default());
-        actor.phase = Phase::Asking;
+        let (question, record) = (
+            question(actor, mismatch_hash, job),
+            actor.known.state.record.clone().unwrap_or_default(),
+        );
+        actor.phase = ActorPhase::Asking;
         let peers = self.readers.ask(self.now, question, &actor.key, peers);
-        let frame = Frame::Inspect { question, actor: actor.kind.clone(), record };
+        let frame = HostFrame::Inspect { question, actor: actor.kind.clone(), record };
         self.effects.extend(peers.into_iter().map(|peer| Effect::Send(peer, frame.clone())));
     }
 
@@ -120,6 +130,6 @@ impl Host {
 
     /// Resumes the actors that were waiting for the peers' answers.
     pub(super) fn resume(&mut self, waiting: &[StateKey]) {
-        waiting.iter().for_each(|key| self.with(key, |_, actor| actor.phase = Phase::Ready));
+        waiting.iter().for_each(|key| self.with(key, |_, actor| actor.phase = ActorPhase::Ready));
     }
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use super::actor::{Actor, Cast, MUST_LEAD, Phase, Stirred, View};
-use super::effect::{Effect, Event, Request};
+use super::actor::{Actor, ActorPhase, MUST_LEAD, ReadNeed, TurnBatch, TurnView};
+use super::effect::{Effect, Event, HostRequest};
 use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
-use crate::durable::turn::{Ran, Task};
+use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
 use crate::jobs::nudge::Nudge;
-use crate::limits::{SOLITUDE_MAX, SOLITUDE_TOTAL_MAX};
-use crate::store::actors::{Next, OpenTurn, Opened};
+use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
+use crate::store::actors::{NextWork, OpenTurn, OpenedTurn};
 use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
 use crate::store::turns::{StateKey, may_follow};
 use crate::store::{Release, StoreResult};
@@ -26,12 +26,13 @@ const READ_UNITS: usize = BATCH_UNITS_MAX / 128;
 
 impl Host {
     /// Advances an actor until it has to wait. An actor with nothing to do returns to the cache.
-    pub(super) fn step(&mut self, key: StateKey) {
+    pub(super) fn advance_actor(&mut self, key: StateKey) {
         let Some(mut actor) = self.busy.remove(&key) else { return };
-        while actor.phase == Phase::Ready && !actor.is_storing {
+        while actor.phase == ActorPhase::Ready && !actor.is_storing {
             self.review(&mut actor);
-            if actor.first().is_none() && actor.arrived.is_none() && actor.stirred == Stirred::No {
-                self.leave_seat(&mut actor);
+            if actor.first().is_none() && actor.arrived.is_none() && actor.read_need == ReadNeed::No
+            {
+                self.release_turn_slot(&mut actor);
                 let bytes = actor.known.bytes();
                 return self.idle.put(self.now, key, actor.known, bytes);
             }
@@ -43,7 +44,7 @@ impl Host {
     /// Drops the claims, hints and reads that the actor will not act on.
     fn review(&mut self, actor: &mut Actor) {
         if !self.is_leased {
-            (actor.leader, actor.arrived, actor.stirred) = (None, None, Stirred::No);
+            (actor.leader, actor.arrived, actor.read_need) = (None, None, ReadNeed::No);
         }
         loop {
             if let Some(job) = actor.arrived.take_if(|_| actor.leader.is_none()) {
@@ -53,7 +54,7 @@ impl Host {
                 break;
             };
             let release = Release { owner: self.owner.clone(), claims: vec![leader.job.claim()] };
-            self.effects.push_back(Effect::Store(Request::Release(release)));
+            self.effects.push_back(Effect::Store(HostRequest::Release(release)));
             (actor.view, actor.known.is_clear) = (None, false);
             actor.mailbox.iter_mut().for_each(|call| call.is_new = false);
         }
@@ -62,12 +63,12 @@ impl Host {
         }
         let first = actor.mailbox.front().filter(|call| self.clearance(&call.job).is_some());
         actor.view.take_if(|view| first.is_none_or(|call| call.number >= view.calls_below));
-        if actor.mailbox.is_empty() && actor.stirred == Stirred::Hinted {
-            let lane = self.seats.lane(&actor.key.tenant, &actor.kind, None);
+        if actor.mailbox.is_empty() && actor.read_need == ReadNeed::Hinted {
+            let lane = self.turn_slots.lane(&actor.key.tenant, &actor.kind, None);
             let may_find =
                 self.may_claim(actor) || (self.is_open() && !actor.known.timers.is_empty());
-            if !may_find || !self.seats.is_quiet(&lane) {
-                actor.stirred = Stirred::No;
+            if !may_find || !self.turn_slots.is_quiet(&lane) {
+                actor.read_need = ReadNeed::No;
                 self.leave_to_claims();
             }
         }
@@ -83,14 +84,15 @@ impl Host {
         {
             return self.store_mailbox(actor);
         }
-        let lane = self.seats.lane(&actor.key.tenant, &actor.kind, actor.first().map(|job| &**job));
-        if actor.seat.as_ref() != Some(&lane) {
-            self.leave_seat(actor);
-            if !self.seats.request(self.now, &lane, &actor.key, actor.leader.is_some()) {
-                (actor.phase, actor.view) = (Phase::Queued(lane), None);
+        let lane =
+            self.turn_slots.lane(&actor.key.tenant, &actor.kind, actor.first().map(|job| &**job));
+        if actor.turn_slot.as_ref() != Some(&lane) {
+            self.release_turn_slot(actor);
+            if !self.turn_slots.request(self.now, &lane, &actor.key, actor.leader.is_some()) {
+                (actor.phase, actor.view) = (ActorPhase::Queued(lane), None);
                 return;
             }
-            actor.seat = Some(lane);
+            actor.turn_slot = Some(lane);
         }
         let needs_read = match &actor.leader {
             Some(leader) => leader.job.spec.terms.serial.is_some(),
@@ -100,7 +102,7 @@ impl Host {
             _ if needs_read && actor.view.is_none() => self.open(actor),
             Some(leader) if !leader.is_started && leader.job.is_suspect => {
                 // Any message of the interrupted turn may have caused the crash.
-                (actor.phase, actor.known.alone) = (Phase::Suspect, TURN_MESSAGES_MAX);
+                (actor.phase, actor.known.alone) = (ActorPhase::Suspect, TURN_MESSAGES_MAX);
                 self.suspects.push_back((actor.key.clone(), self.now));
             }
             Some(leader) if !leader.is_started => self.start(actor),
@@ -108,28 +110,32 @@ impl Host {
         }
     }
 
-    pub(super) fn leave_seat(&mut self, actor: &mut Actor) {
-        if let Phase::Queued(lane) = std::mem::take(&mut actor.phase) {
-            self.seats.withdraw(&lane, &actor.key);
+    pub(super) fn release_turn_slot(&mut self, actor: &mut Actor) {
+        if let ActorPhase::Queued(lane) = std::mem::take(&mut actor.phase) {
+            self.turn_slots.withdraw(&lane, &actor.key);
         }
-        if let Some(lane) = actor.seat.take() {
-            self.seats.leave(self.now, &lane);
+        if let Some(lane) = actor.turn_slot.take() {
+            self.turn_slots.leave(self.now, &lane);
         }
     }
 
     /// Forgets everything about the actor's turn.
     pub(super) fn end_turn(&mut self, actor: &mut Actor) {
-        self.leave_seat(actor);
+        self.release_turn_slot(actor);
         let claim = actor.leader.take().map(|leader| leader.job.claim());
         actor.arrived.take_if(|job| Some(job.claim()) == claim);
-        (actor.view, actor.kept, actor.cast) = (None, None, Cast::default());
+        (actor.view, actor.deferred, actor.batch) = (None, None, TurnBatch::default());
     }
 
     /// Makes the actor read the store again after a conflict.
     pub(super) fn start_over(&mut self, actor: &mut Actor) {
-        actor.stir(Stirred::Surely);
+        actor.request_read(ReadNeed::Required);
         (actor.view, actor.conflicts) = (None, actor.conflicts.saturating_add(1));
-        actor.phase = if actor.conflicts > CONFLICTS_MAX { Phase::Resting } else { Phase::Ready };
+        actor.phase = if actor.conflicts > CONFLICTS_MAX {
+            ActorPhase::BackingOff
+        } else {
+            ActorPhase::Ready
+        };
     }
 
     // Reads.
@@ -139,7 +145,7 @@ impl Host {
     pub(super) fn may_claim(&self, Actor { key, kind, .. }: &Actor) -> bool {
         let mut limited = self.config.sharing.handlers.keys();
         self.is_open()
-            && !self.seats.gates().has_limits_for(&key.tenant)
+            && !self.turn_slots.gates().has_limits_for(&key.tenant)
             && limited.all(|handler| self.config.types.get(handler) != Some(kind))
     }
 
@@ -155,7 +161,7 @@ impl Host {
             arrivals: Vec::new(),
         };
         actor.unreported = None;
-        (actor.phase, actor.stirred) = (Phase::Opening(self.number()), Stirred::No);
+        (actor.phase, actor.read_need) = (ActorPhase::Opening(self.number()), ReadNeed::No);
         self.opens.push(&actor.key, request, READ_UNITS);
     }
 
@@ -163,10 +169,11 @@ impl Host {
         &mut self,
         actor: &mut Actor,
         request: &OpenTurn,
-        response: StoreResult<Opened>,
+        response: StoreResult<OpenedTurn>,
     ) {
-        let Phase::Opening(calls_below) = std::mem::take(&mut actor.phase) else { return };
-        let Ok(Opened { state, timers, next, followers, is_complete, is_restricted }) = response
+        let ActorPhase::Opening(calls_below) = std::mem::take(&mut actor.phase) else { return };
+        let Ok(OpenedTurn { state, timers, next, followers, is_complete, is_restricted }) =
+            response
         else {
             // The insert reports the error to the callers.
             self.store_mailbox(actor);
@@ -183,28 +190,28 @@ impl Host {
         }
         request.probe.iter().for_each(|job| self.set_clearance(job, Some(!is_restricted)));
         actor.known.timers = timers;
-        actor.known.is_clear = next == Next::Nothing && actor.stirred == Stirred::No;
-        if next == Next::Nothing && actor.unreported.is_none() {
+        actor.known.is_clear = next == NextWork::Nothing && actor.read_need == ReadNeed::No;
+        if next == NextWork::Nothing && actor.unreported.is_none() {
             actor.known.arrivals = Vec::new();
         }
         let claim = match &next {
-            Next::Message(job) => Some(job.claim()),
-            Next::Held => request.held,
+            NextWork::Message(job) => Some(job.claim()),
+            NextWork::Held => request.held,
             _ => None,
         };
         let is_given_up = claim.is_some_and(|claim| self.stranded.is_given_up(claim));
-        match if is_given_up { Next::Blocked } else { next } {
-            Next::Nothing => actor.leader = None,
-            Next::Held => {}
-            Next::Message(job) => {
+        match if is_given_up { NextWork::Blocked } else { next } {
+            NextWork::Nothing => actor.leader = None,
+            NextWork::Held => {}
+            NextWork::Message(job) => {
                 let same = actor.arrived.take_if(|it| it.claim() == job.claim());
                 let permit = same.map_or(job.permit, |it| it.permit);
                 actor.leader = Some(ClaimedJob { permit, ..job }.into());
             }
-            Next::Timer { spec, late, is_alone } => {
+            NextWork::Timer { spec, late, is_alone } => {
                 return self.timer_is_next(actor, &spec, late, is_alone.then_some(calls_below));
             }
-            Next::Blocked => {
+            NextWork::Blocked => {
                 self.end_turn(actor);
                 self.store_mailbox(actor);
                 // An ordinary job can have the same serial key.
@@ -213,14 +220,14 @@ impl Host {
             }
         }
         let calls_below = if is_complete { calls_below } else { 0 };
-        actor.view = Some(View { followers, calls_below });
+        actor.view = Some(TurnView { followers, calls_below });
     }
 
     // Starts.
 
     fn start(&mut self, actor: &mut Actor) {
         if let Some(leader) = &actor.leader {
-            actor.phase = Phase::Writing;
+            actor.phase = ActorPhase::Writing;
             self.starts.push(&actor.key, leader.job.claim(), 1);
         }
     }
@@ -232,10 +239,10 @@ impl Host {
             let last = self
                 .last_suspect
                 .as_ref()
-                .filter(|(last, at)| now < *at + SOLITUDE_MAX && *last != key);
+                .filter(|(last, at)| now < *at + EXCLUSIVE_RUN_MAX && *last != key);
             let leader = last.and_then(|(key, _)| self.busy.get(key)?.leader.as_ref());
-            let is_taken =
-                leader.is_some_and(|it| it.job.is_suspect) && now < since + SOLITUDE_TOTAL_MAX;
+            let is_taken = leader.is_some_and(|it| it.job.is_suspect)
+                && now < since + EXCLUSIVE_RUNS_TOTAL_MAX;
             if is_taken || now < since + SUSPECT_DELAY {
                 return;
             }
@@ -247,7 +254,7 @@ impl Host {
 
     pub(super) fn started(&mut self, actor: &mut Actor, may_run: bool) {
         match &mut actor.leader {
-            Some(leader) if may_run => (leader.is_started, actor.phase) = (true, Phase::Ready),
+            Some(leader) if may_run => (leader.is_started, actor.phase) = (true, ActorPhase::Ready),
             // The claim is gone, or an earlier copy of the request has started it.
             _ => {
                 actor.leader = None;
@@ -259,7 +266,7 @@ impl Host {
     // Tasks.
 
     /// Chooses the messages of the actor's next turn.
-    fn cast(&self, actor: &Actor, first: &JobSpec) -> Cast {
+    fn choose_batch(&self, actor: &Actor, first: &JobSpec) -> TurnBatch {
         let max =
             if actor.known.alone > 0 || first.terms.at_most_once { 1 } else { TURN_MESSAGES_MAX };
         let may_join = |job: &JobSpec, len: usize| {
@@ -267,7 +274,7 @@ impl Host {
                 || (len < max
                     && may_follow(first, job)
                     && self.hosts(job)
-                    && self.seats.may_share(job))
+                    && self.turn_slots.may_share(job))
         };
         let mut messages: Vec<_> = actor.leader.iter().map(|leader| leader.job.clone()).collect();
         let mut calls_below = actor.view.as_ref().map_or(u64::MAX, |view| view.calls_below);
@@ -291,27 +298,27 @@ impl Host {
             messages
                 .push(Arc::new(ClaimedJob { due_for, ..ClaimedJob::unclaimed(call.job.clone()) }));
         }
-        Cast { messages, stored, first_call: actor.mailbox.front().map(|call| call.number) }
+        TurnBatch { messages, stored, first_call: actor.mailbox.front().map(|call| call.number) }
     }
 
     fn run(&mut self, actor: &mut Actor) {
         let first = actor.first().expect("an actor without a message reads").clone();
-        actor.cast = self.cast(actor, &first);
+        actor.batch = self.choose_batch(actor, &first);
         actor.waited = actor.leader.as_ref().map_or(Duration::ZERO, |it| it.job.due_for);
         if let Some(leader) = actor.leader.as_mut().filter(|it| !it.has_begun) {
             leader.has_begun = true;
             self.overload.observe(self.now, &actor.key.tenant, actor.waited);
             self.effects.push_back(Effect::Event(Event::Began(leader.job.clone())));
         }
-        let (known, ids) = (&actor.known, actor.cast.messages.iter().map(|it| &it.spec.id));
-        if let Some(kept) = actor.kept.take()
+        let (known, ids) = (&actor.known, actor.batch.messages.iter().map(|it| &it.spec.id));
+        if let Some(kept) = actor.deferred.take()
             && (kept.basis.0, &kept.basis.1) == (known.state.version, &known.timers)
             && ids.take(kept.messages.len()).eq(&kept.messages)
         {
             return self.ran(actor, kept.ran);
         }
         if actor.is_cancelled() {
-            return self.ran(actor, Ran::Failed(AttemptEnd::Cancelled.into()));
+            return self.ran(actor, TurnOutcome::Failed(AttemptEnd::Cancelled.into()));
         }
         if !self.hosts(&first) {
             let name = self.config.types.get(&first.handler).map_or("NAME", |name| name);
@@ -319,18 +326,20 @@ impl Host {
                 "the job is a message to an actor, but has no address; set its serial key and its key to \
                  `{name}/KEY`, or create it with DurableActor::message"
             ));
-            return self.ran(actor, Ran::Failed(end.into()));
+            return self.ran(actor, TurnOutcome::Failed(end.into()));
         }
-        let task = Task {
+        let task = TurnTask {
             number: self.number(),
             owner: self.owner.clone(),
             key: actor.key.clone(),
             record: known.state.record.clone(),
             timers: known.timers.clone(),
-            messages: actor.cast.messages.clone(),
-            tolerates: known.symptom.filter(|it| self.reader(actor, *it, &first) == Some(None)),
+            messages: actor.batch.messages.clone(),
+            tolerates: known
+                .mismatch_hash
+                .filter(|it| self.reader(actor, *it, &first) == Some(None)),
         };
-        actor.phase = Phase::Running(task.number);
+        actor.phase = ActorPhase::Running(task.number);
         self.tasks.insert(task.number, actor.key.clone());
         self.effects.push_back(Effect::Run(task));
     }
@@ -339,8 +348,8 @@ impl Host {
         for actor in self.busy.values_mut() {
             let Some(claim) = actor.claims().find(|claim| claims.contains(claim)) else { continue };
             actor.cancelled = Some(claim);
-            if let Phase::Running(task) = actor.phase
-                && actor.cast.messages[0].spec.id == claim.job
+            if let ActorPhase::Running(task) = actor.phase
+                && actor.batch.messages[0].spec.id == claim.job
             {
                 self.effects.push_back(Effect::Cancel(task));
             }

@@ -4,7 +4,7 @@ use serde_json::value::RawValue;
 
 use super::query::split;
 use super::version::ActorVersion;
-use crate::durable::record::Record;
+use crate::durable::record::StoredActor;
 use crate::id::Tenant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
@@ -84,11 +84,11 @@ pub fn replacement(
     }
     let state =
         RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
-    let old = old.record.as_deref().and_then(|it| serde_json::from_str::<Record>(it).ok());
+    let old = old.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
     // An edited state may still have the fields that version 0.1.2 left in it.
     let guarded = old.as_ref().is_none_or(|it| it.guarded);
-    let record = Record {
+    let record = StoredActor {
         format,
         state,
         timers: old.map(|it| it.timers).unwrap_or_default(),

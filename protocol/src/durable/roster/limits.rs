@@ -5,15 +5,15 @@ pub const PAGE_MAX: usize = 500;
 
 /// The maximum number of keys in one request. Each serial key costs an index lookup, so a request
 /// takes about a millisecond.
-pub const KEYS_STEP: usize = 128;
+pub const KEYS_PER_REQUEST: usize = 128;
 
 /// The maximum number of actors that one request reads. With full mailboxes, that is 32,000 index
 /// entries.
-pub const ACTORS_STEP: usize = 32;
+pub const ACTORS_PER_REQUEST: usize = 32;
 
 /// A request stops after reading this many bytes of records, which is the maximum size of one
 /// state.
-pub const BYTES_STEP: usize = crate::store::limits::STATE_BYTES_MAX;
+pub const BYTES_PER_REQUEST: usize = crate::store::limits::STATE_BYTES_MAX;
 
 /// The maximum number of messages counted for one actor. It is enough to tell a backlog from a
 /// burst.

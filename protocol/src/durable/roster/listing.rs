@@ -6,29 +6,30 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::limits::{
-    ACTORS_STEP, BYTES_STEP, KEYS_STEP, MESSAGES_COUNTED_MAX, PAGE_MAX, PAGE_UNITS_MAX,
+    ACTORS_PER_REQUEST, BYTES_PER_REQUEST, KEYS_PER_REQUEST, MESSAGES_COUNTED_MAX, PAGE_MAX,
+    PAGE_UNITS_MAX,
 };
 use super::query::{ActorCursor, ActorQuery};
 use super::views::{ActorPage, ActorSummary, summarize};
 use crate::id::{JobId, Tenant};
 use crate::store::FoundJob;
-use crate::store::roster::{ActorRow, ListKeys, Position, ReadActors, after};
+use crate::store::roster::{ActorRow, KeyPosition, ListKeys, ReadActors, after};
 use crate::store::turns::StateKey;
 
 /// Builds one page of actors. It finds keys, then reads their actors, and then reads the actors'
 /// first messages.
 #[derive(Debug)]
-pub struct Listing<'a> {
+pub struct ActorListing<'a> {
     query: &'a ActorQuery,
     max: usize,
     /// Where the search for keys continues, unless it has ended.
-    from: Option<Position>,
+    from: Option<KeyPosition>,
     unread: VecDeque<StateKey>,
     actors: Vec<(ActorSummary, Option<JobId>)>,
     units: usize,
 }
 
-impl<'a> Listing<'a> {
+impl<'a> ActorListing<'a> {
     /// Begins a page of up to `max` actors.
     pub fn new(query: &'a ActorQuery, cursor: Option<ActorCursor>, max: usize) -> Self {
         let from = query.seek(cursor.map(|it| it.0).unwrap_or_default());
@@ -39,13 +40,14 @@ impl<'a> Listing<'a> {
     /// Returns the next request for keys. One key beyond the page shows that another page follows.
     pub fn next_keys(&self) -> Option<ListKeys> {
         let needs_more = self.unread.len() <= self.max && self.units < PAGE_UNITS_MAX / 2;
-        Some(ListKeys { from: self.from.clone().filter(|_| needs_more)?, max: KEYS_STEP })
+        Some(ListKeys { from: self.from.clone().filter(|_| needs_more)?, max: KEYS_PER_REQUEST })
     }
 
     /// Records the response to [`next_keys`](Self::next_keys).
-    pub fn listed(&mut self, keys: Vec<(Position, bool)>) {
+    pub fn listed(&mut self, keys: Vec<(KeyPosition, bool)>) {
         self.units += keys.len();
-        self.from = keys.get(KEYS_STEP - 1).and_then(|(last, _)| self.query.seek(after(last)));
+        self.from =
+            keys.get(KEYS_PER_REQUEST - 1).and_then(|(last, _)| self.query.seek(after(last)));
         let found =
             keys.into_iter().filter(|(key, may_be_actor)| *may_be_actor && self.query.matches(key));
         self.unread.extend(found.filter_map(|((tenant, key), _)| {
@@ -55,9 +57,10 @@ impl<'a> Listing<'a> {
 
     /// Returns the next request for actors, once the keys are found.
     pub fn next_read(&self) -> Option<ReadActors> {
-        let room = (self.max - self.actors.len()).min(ACTORS_STEP);
+        let room = (self.max - self.actors.len()).min(ACTORS_PER_REQUEST);
         let keys: Vec<_> = self.unread.iter().take(room).cloned().collect();
-        let read = ReadActors { keys, messages_max: MESSAGES_COUNTED_MAX, bytes_max: BYTES_STEP };
+        let read =
+            ReadActors { keys, messages_max: MESSAGES_COUNTED_MAX, bytes_max: BYTES_PER_REQUEST };
         (!read.keys.is_empty() && self.units < PAGE_UNITS_MAX).then_some(read)
     }
 

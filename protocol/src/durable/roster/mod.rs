@@ -10,7 +10,7 @@ mod version;
 mod views;
 
 pub use edits::{ActorError, checked_key, replacement};
-pub use listing::Listing;
+pub use listing::ActorListing;
 pub use query::{ActorCursor, ActorQuery, BadActorCursor};
 pub use singletons::SingletonStatus;
 pub use types::{ActorTypes, TypeSearch};

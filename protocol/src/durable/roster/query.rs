@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 use crate::id::{HandlerName, Tenant};
 use crate::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX};
-use crate::store::roster::Position;
+use crate::store::roster::KeyPosition;
 
 /// Returns the name and the key in an address, or `None` if no actor can have that address.
 pub(super) fn split(address: &str) -> Option<(&str, &str)> {
@@ -51,7 +51,7 @@ impl ActorQuery {
         Self { key_prefix: prefix.into(), ..self }
     }
 
-    pub(super) fn matches(&self, (tenant, address): &Position) -> bool {
+    pub(super) fn matches(&self, (tenant, address): &KeyPosition) -> bool {
         let Some((name, key)) = split(address) else { return false };
         self.tenant.as_ref().is_none_or(|it| it.as_str() == tenant)
             && self.name.as_ref().is_none_or(|it| it == name)
@@ -60,7 +60,7 @@ impl ActorQuery {
 
     /// Returns the first position at or after the given one that can match, or `None` if there is
     /// none.
-    pub(super) fn seek(&self, (tenant, address): Position) -> Option<Position> {
+    pub(super) fn seek(&self, (tenant, address): KeyPosition) -> Option<KeyPosition> {
         let (tenant, address) = match self.tenant.as_ref().map(Tenant::as_str) {
             Some(own) if own < tenant.as_str() => return None,
             Some(own) if own > tenant.as_str() => (own.into(), String::new()),
@@ -87,7 +87,7 @@ impl ActorQuery {
 /// The position at which a list of actors continues. Its text is safe in URLs, and valid on every
 /// node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ActorCursor(pub(super) Position);
+pub struct ActorCursor(pub(super) KeyPosition);
 
 /// The error for a text that is not an [`ActorCursor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::limits::{KEYS_STEP, PAGE_UNITS_MAX};
+use super::limits::{KEYS_PER_REQUEST, PAGE_UNITS_MAX};
 use super::query::{ActorQuery, split};
 use crate::id::Tenant;
-use crate::store::roster::{ListKeys, Position, after};
+use crate::store::roster::{KeyPosition, ListKeys, after};
 
 /// The body of `GET /api/v1/actor-types`, whose fields the OpenAPI file describes.
 #[derive(Debug, Serialize)]
@@ -29,7 +29,7 @@ struct ActorType {
 pub struct TypeSearch {
     query: ActorQuery,
     /// Where the search continues, unless it has ended.
-    from: Option<Position>,
+    from: Option<KeyPosition>,
     types: BTreeMap<String, ActorType>,
     units: usize,
 }
@@ -38,18 +38,18 @@ impl TypeSearch {
     /// Begins a search in one tenant, or in all.
     pub fn new(tenant: Option<Tenant>) -> Self {
         let query = ActorQuery { tenant, ..ActorQuery::new() };
-        Self { from: query.seek(Position::default()), query, types: BTreeMap::new(), units: 0 }
+        Self { from: query.seek(KeyPosition::default()), query, types: BTreeMap::new(), units: 0 }
     }
 
     /// Returns the next request, unless the search is complete or has used up the work budget of
     /// one page.
     pub fn next_keys(&self) -> Option<ListKeys> {
         let from = self.from.clone().filter(|_| self.units < PAGE_UNITS_MAX)?;
-        Some(ListKeys { from, max: KEYS_STEP })
+        Some(ListKeys { from, max: KEYS_PER_REQUEST })
     }
 
     /// Records the response to [`next_keys`](Self::next_keys).
-    pub fn listed(&mut self, keys: &[(Position, bool)]) {
+    pub fn listed(&mut self, keys: &[(KeyPosition, bool)]) {
         self.units += keys.len();
         let actors =
             keys.iter().filter(|(key, may_be_actor)| *may_be_actor && self.query.matches(key));
@@ -57,14 +57,14 @@ impl TypeSearch {
             let new = || ActorType { name: name.into(), actors: 0, exact: true };
             self.types.entry(name.into()).or_insert_with(new).actors += 1;
         }
-        self.from = keys.get(KEYS_STEP - 1).and_then(|(last, _)| self.continue_after(last));
+        self.from = keys.get(KEYS_PER_REQUEST - 1).and_then(|(last, _)| self.continue_after(last));
     }
 
-    fn continue_after(&mut self, last: &Position) -> Option<Position> {
+    fn continue_after(&mut self, last: &KeyPosition) -> Option<KeyPosition> {
         let (tenant, address) = self.query.seek(after(last))?;
         if let Some((name, _)) = split(&last.1)
             && let Some(found) = self.types.get_mut(name)
-            && found.actors >= KEYS_STEP
+            && found.actors >= KEYS_PER_REQUEST
         {
             found.exact = false;
             // The character `0` follows `/`.
@@ -91,7 +91,7 @@ mod tests {
     /// Runs a search over generated keys, given as (tenant, prefix, count). Returns the result and
     /// the number of requests.
     fn search(tenant: Option<&str>, ranges: &[(&str, &str, usize)]) -> (Value, usize) {
-        let mut keys = BTreeMap::<Position, bool>::new();
+        let mut keys = BTreeMap::<KeyPosition, bool>::new();
         for &(tenant, prefix, count) in ranges {
             keys.extend(
                 (0..count)
@@ -122,7 +122,7 @@ mod tests {
             ("t", "a0/", 5),
         ];
         for (tenant, types, requests) in [
-            (None, vec![found("a", KEYS_STEP, false), found("a0", 7, true)], 2),
+            (None, vec![found("a", KEYS_PER_REQUEST, false), found("a0", 7, true)], 2),
             (Some("t"), vec![found("a0", 5, true)], 1),
             (Some("r"), vec![], 1),
         ] {
@@ -138,7 +138,7 @@ mod tests {
         let expected = json!({ "types": [found("a", 1, false)], "cut_short": true });
         assert_eq!(
             search(None, &[("s", "a/", 1), ("s", "flow/", 20_000)]),
-            (expected, PAGE_UNITS_MAX / KEYS_STEP)
+            (expected, PAGE_UNITS_MAX / KEYS_PER_REQUEST)
         );
     }
 }

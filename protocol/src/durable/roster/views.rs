@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::query::{ActorCursor, split};
 use super::version::ActorVersion;
-use crate::durable::record::{Record, Timer, address, message_of_timer};
+use crate::durable::record::{StoredActor, TimerEntry, address, message_of_timer};
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::store::roster::{ActorRow, TimerRow};
 use crate::store::turns::StateKey;
@@ -92,7 +92,7 @@ impl ActorDetails {
     #[doc(hidden)]
     pub fn of(key: StateKey, row: &ActorRow) -> StoreResult<Option<Self>> {
         let (summary, record) = summarize(key, row);
-        let Some(Record { state, timers, .. }) = record else {
+        let Some(StoredActor { state, timers, .. }) = record else {
             let (address, version) = (summary.address(), summary.version);
             let damaged = format!(
                 "the record of {address:?} cannot be read; replace or delete its version {version}"
@@ -131,8 +131,9 @@ impl ActorMailbox {
 pub(super) fn summarize(
     StateKey { tenant, key }: StateKey,
     row: &ActorRow,
-) -> (ActorSummary, Option<Record>) {
-    let record = row.state.record.as_deref().and_then(|it| serde_json::from_str::<Record>(it).ok());
+) -> (ActorSummary, Option<StoredActor>) {
+    let record =
+        row.state.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let shelved = record.iter().filter_map(|it| it.shelf.as_ref()).flat_map(|shelf| &shelf.fields);
     let shelved: BTreeSet<_> = shelved.map(|field| field.name.clone()).collect();
     let (name, key) = split(&key).unwrap_or_default();
@@ -152,14 +153,14 @@ pub(super) fn summarize(
 }
 
 /// Returns the live timers: those that the record names and whose job is unfinished.
-fn live_timers(record: &Record, jobs: &[TimerRow]) -> Vec<ActorTimer> {
+fn live_timers(record: &StoredActor, jobs: &[TimerRow]) -> Vec<ActorTimer> {
     let jobs: HashMap<_, _> =
         jobs.iter().flat_map(|it| [(it.job, it), (message_of_timer(it.job), it)]).collect();
     let live = record.timers.0.iter().filter_map(|(name, timer)| {
         let TimerRow { job, handler, due_ms } = TimerRow::clone(jobs.get(&timer.message())?);
         let every_ms = match timer {
-            Timer::Once(_) => None,
-            Timer::Repeating { every_ms, .. } => Some(*every_ms),
+            TimerEntry::Once(_) => None,
+            TimerEntry::Repeating { every_ms, .. } => Some(*every_ms),
         };
         Some(ActorTimer { name: name.clone(), job, handler, due_ms, every_ms })
     });

@@ -116,7 +116,7 @@ pub fn locate(name: &str, holder: Holder, is_live: impl FnOnce(&NodeId) -> bool)
     }
 }
 
-/// An event for [`Calls`].
+/// An event for [`SingletonCalls`].
 #[derive(Debug)]
 pub enum Input<C> {
     /// A caller has a request.
@@ -131,7 +131,7 @@ pub enum Input<C> {
     LinkLost(NodeId),
 }
 
-/// A request of [`Calls`].
+/// A request of [`SingletonCalls`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect<C> {
     /// Read the record of the singleton of this name.
@@ -143,7 +143,7 @@ pub enum Effect<C> {
 }
 
 #[derive(Debug)]
-struct Call<C> {
+struct SingletonCall<C> {
     caller: C,
     request: Request,
     deadline: Instant,
@@ -152,7 +152,7 @@ struct Call<C> {
 
 /// The search for a singleton that calls are waiting for.
 #[derive(Debug)]
-struct Search {
+struct LocationSearch {
     /// `None` while a read is in flight.
     read_at: Option<Instant>,
     error: SingletonError,
@@ -160,16 +160,16 @@ struct Search {
 
 /// The unanswered calls of one node. `C` identifies a caller.
 #[derive(Debug)]
-pub struct Calls<C> {
+pub struct SingletonCalls<C> {
     next: u64,
-    calls: BTreeMap<u64, Call<C>>,
+    calls: BTreeMap<u64, SingletonCall<C>>,
     deadlines: BTreeSet<(Instant, u64)>,
     nodes: BTreeMap<String, NodeId>,
-    searches: BTreeMap<String, Search>,
+    searches: BTreeMap<String, LocationSearch>,
     effects: VecDeque<Effect<C>>,
 }
 
-impl<C> Calls<C> {
+impl<C> SingletonCalls<C> {
     /// Creates an empty call table. Call numbers start at a random value, so that replies to an
     /// earlier process match no call.
     pub fn new(random: u64) -> Self {
@@ -193,7 +193,9 @@ impl<C> Calls<C> {
             self.effects.push_back(Effect::Send(node, id, call.request.clone()));
         } else {
             let error = SingletonError::NotRunning(name.clone());
-            self.searches.entry(name.clone()).or_insert(Search { read_at: Some(search_at), error });
+            self.searches
+                .entry(name.clone())
+                .or_insert(LocationSearch { read_at: Some(search_at), error });
         }
     }
 
@@ -204,7 +206,7 @@ impl<C> Calls<C> {
         }
     }
 
-    fn ids(&self, matches: impl Fn(&Call<C>) -> bool) -> Vec<u64> {
+    fn ids(&self, matches: impl Fn(&SingletonCall<C>) -> bool) -> Vec<u64> {
         self.calls.iter().filter(|(_, call)| matches(call)).map(|(id, _)| *id).collect()
     }
 
@@ -221,7 +223,8 @@ impl<C> Calls<C> {
             }
             Err(_) if waiting.is_empty() => {}
             Err(error) => {
-                self.searches.insert(name, Search { read_at: Some(now + LOCATE_EVERY), error });
+                self.searches
+                    .insert(name, LocationSearch { read_at: Some(now + LOCATE_EVERY), error });
             }
         }
     }
@@ -237,7 +240,7 @@ impl<C> Calls<C> {
 
     fn replied(&mut self, now: Instant, from: &NodeId, id: u64, reply: Reply) {
         let call = self.calls.get(&id).filter(|call| call.sent_to.as_ref() == Some(from));
-        let Some(Call { request, .. }) = call else { return };
+        let Some(SingletonCall { request, .. }) = call else { return };
         let error = match reply {
             Reply::Handled(json) => return self.answer(id, Ok(json)),
             Reply::NotHere => {
@@ -255,7 +258,7 @@ impl<C> Calls<C> {
     }
 }
 
-impl<C> Machine for Calls<C> {
+impl<C> Machine for SingletonCalls<C> {
     type Input = Input<C>;
     type Effect = Effect<C>;
 
@@ -267,7 +270,7 @@ impl<C> Machine for Calls<C> {
             Input::Call(caller, request) => {
                 let (id, deadline) = (self.next, now + request.timeout());
                 self.next += 1;
-                self.calls.insert(id, Call { caller, request, deadline, sent_to: None });
+                self.calls.insert(id, SingletonCall { caller, request, deadline, sent_to: None });
                 self.deadlines.insert((deadline, id));
                 self.route(id, now);
             }
@@ -286,7 +289,7 @@ impl<C> Machine for Calls<C> {
 
     fn handle_timeout(&mut self, now: Instant) {
         while let Some(&(_, id)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
-            let Call { request, sent_to, .. } = &self.calls[&id];
+            let SingletonCall { request, sent_to, .. } = &self.calls[&id];
             let error = match self.searches.get(&request.singleton) {
                 Some(search) if sent_to.is_none() => search.error.clone(),
                 _ => SingletonError::TimedOut(request.timeout()),

@@ -74,7 +74,7 @@ pub enum Effect {
 }
 
 #[derive(Debug)]
-enum Phase {
+enum CandidatePhase {
     Waiting(Instant),
     Reading,
     /// A write is in flight. The value is the effect to emit once it commits.
@@ -84,9 +84,9 @@ enum Phase {
 
 /// The state machine with which one node competes for one singleton.
 #[derive(Debug)]
-pub struct Candidate {
+pub struct SingletonCandidate {
     config: Config,
-    phase: Phase,
+    phase: CandidatePhase,
     /// The token and the start time of the actor on this node.
     running: Option<(u64, Instant)>,
     /// The token and the reason of this node's latest failure.
@@ -98,19 +98,27 @@ pub struct Candidate {
     effects: VecDeque<Effect>,
 }
 
-impl Candidate {
+impl SingletonCandidate {
     /// Creates a candidate that reads the record at once.
     pub fn new(config: Config) -> Self {
         let (running, failure, free_since, release_by) = Default::default();
         let effects = [Effect::Read].into();
-        Self { config, phase: Phase::Reading, running, failure, free_since, release_by, effects }
+        Self {
+            config,
+            phase: CandidatePhase::Reading,
+            running,
+            failure,
+            free_since,
+            release_by,
+            effects,
+        }
     }
 
     fn is_draining(&self) -> bool {
         self.release_by.is_some()
     }
 
-    fn enter(&mut self, phase: Phase, effect: Effect) {
+    fn enter(&mut self, phase: CandidatePhase, effect: Effect) {
         self.phase = phase;
         self.effects.push_back(effect);
     }
@@ -144,11 +152,11 @@ impl Candidate {
             }
         }
         if next != reading.holder {
-            self.enter(Phase::Writing(then), Effect::Write(next));
+            self.enter(CandidatePhase::Writing(then), Effect::Write(next));
         } else if self.is_draining() && self.running.is_none() {
-            self.enter(Phase::Done, Effect::Done);
+            self.enter(CandidatePhase::Done, Effect::Done);
         } else {
-            self.phase = Phase::Waiting(read_at);
+            self.phase = CandidatePhase::Waiting(read_at);
         }
     }
 
@@ -216,7 +224,8 @@ impl Candidate {
     }
 
     fn committed(&mut self, now: Instant) {
-        if let Phase::Writing(Some(then)) = std::mem::replace(&mut self.phase, Phase::Waiting(now))
+        if let CandidatePhase::Writing(Some(then)) =
+            std::mem::replace(&mut self.phase, CandidatePhase::Waiting(now))
         {
             if let Effect::Start(_, token) = then {
                 if self.is_draining() {
@@ -229,20 +238,21 @@ impl Candidate {
     }
 
     fn give_up_at(&self) -> Option<Instant> {
-        self.release_by.filter(|_| self.running.is_none() && !matches!(self.phase, Phase::Done))
+        self.release_by
+            .filter(|_| self.running.is_none() && !matches!(self.phase, CandidatePhase::Done))
     }
 }
 
-impl Machine for Candidate {
+impl Machine for SingletonCandidate {
     type Input = Input;
     type Effect = Effect;
 
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
-            _ if matches!(self.phase, Phase::Done) => return,
+            _ if matches!(self.phase, CandidatePhase::Done) => return,
             Input::Read(Some(reading)) => return self.reconcile(now, &reading),
             Input::Read(None) | Input::Written(false) => {
-                self.phase = Phase::Waiting(now + POLL_EVERY);
+                self.phase = CandidatePhase::Waiting(now + POLL_EVERY);
                 return;
             }
             Input::Written(true) => self.committed(now),
@@ -257,16 +267,16 @@ impl Machine for Candidate {
                 self.effects.extend(self.running.map(|_| Effect::Stop));
             }
         }
-        if matches!(self.phase, Phase::Waiting(_)) {
-            self.enter(Phase::Reading, Effect::Read);
+        if matches!(self.phase, CandidatePhase::Waiting(_)) {
+            self.enter(CandidatePhase::Reading, Effect::Read);
         }
     }
 
     fn handle_timeout(&mut self, now: Instant) {
         if self.give_up_at().is_some_and(|at| at <= now) {
-            self.enter(Phase::Done, Effect::Done);
-        } else if matches!(self.phase, Phase::Waiting(at) if at <= now) {
-            self.enter(Phase::Reading, Effect::Read);
+            self.enter(CandidatePhase::Done, Effect::Done);
+        } else if matches!(self.phase, CandidatePhase::Waiting(at) if at <= now) {
+            self.enter(CandidatePhase::Reading, Effect::Read);
         }
     }
 
@@ -275,7 +285,7 @@ impl Machine for Candidate {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let read_at = if let Phase::Waiting(at) = self.phase { Some(at) } else { None };
+        let read_at = if let CandidatePhase::Waiting(at) = self.phase { Some(at) } else { None };
         read_at.into_iter().chain(self.give_up_at()).min()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{
-    BACKOFF_MAX, ERROR_BYTES_MAX, FAILED_NODES_MAX, FAILURES_NOTABLE, HALT_MIN, HALT_STEPS_MAX,
+    BACKOFF_MAX, ERROR_BYTES_MAX, FAILED_NODES_MAX, FAILURES_NOTABLE, HALT_DOUBLINGS_MAX, HALT_MIN,
     POLL_EVERY,
 };
 use crate::id::{Generation, NodeId, Tenant};
@@ -116,7 +116,7 @@ impl Holder {
 
     pub(super) fn charge_crash(&mut self, budget: usize, unix_ms: u64) {
         self.crashes.extend(self.lease.clone());
-        keep_last(&mut self.crashes, budget.saturating_add(HALT_STEPS_MAX));
+        keep_last(&mut self.crashes, budget.saturating_add(HALT_DOUBLINGS_MAX));
         let steps = self.crashes.len().checked_sub(budget);
         self.halted_until_ms = steps.map(|n| unix_ms + ((HALT_MIN.as_millis() as u64) << n));
     }
@@ -128,9 +128,9 @@ impl Holder {
     /// apart.
     pub(super) fn backoff(&self, node: &NodeId) -> Duration {
         let Some(repeats) = self.failures.checked_sub(1) else { return Duration::ZERO };
-        let place = self.failed_on.iter().position(|it| it == node).filter(|_| repeats > 0);
-        let turn = POLL_EVERY * place.map_or(0, |place| 2 * (place as u32 + 1));
-        (POLL_EVERY * 2_u32.saturating_pow(repeats)).min(BACKOFF_MAX) + turn
+        let position = self.failed_on.iter().position(|it| it == node).filter(|_| repeats > 0);
+        let stagger = POLL_EVERY * position.map_or(0, |position| 2 * (position as u32 + 1));
+        (POLL_EVERY * 2_u32.saturating_pow(repeats)).min(BACKOFF_MAX) + stagger
     }
 }
 

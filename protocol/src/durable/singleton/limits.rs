@@ -38,7 +38,7 @@ pub const HALT_MIN: Duration = Duration::from_secs(2);
 
 /// How many times the length of a halt is doubled. At the maximum of 18 hours, a faulty singleton
 /// causes about one crash per day.
-pub const HALT_STEPS_MAX: usize = 15;
+pub const HALT_DOUBLINGS_MAX: usize = 15;
 
 /// How long a draining node tries to release a singleton. The end of its lease also releases it.
 pub const RELEASE_WAIT_MAX: Duration = Duration::from_secs(1);

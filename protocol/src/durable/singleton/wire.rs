@@ -50,14 +50,14 @@ pub enum Reply {
 
 /// A request or a reply, with the number that the caller's node has given the call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Payload {
+pub enum SingletonPayload {
     /// Sent to the singleton's node.
     Request(u64, Request),
     /// Sent back to the caller's node.
     Reply(u64, Reply),
 }
 
-impl Payload {
+impl SingletonPayload {
     /// Decodes a payload, and ignores any fields that a newer version has appended.
     ///
     /// # Errors

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{DEADLINE_STEP, Fault, Journal, Stop, failed_outcomes};
-use crate::flow::notes::{Failure, Note, WorkTime};
-use crate::flow::setbacks::{Cause, Origin, Setback};
-use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, cut};
-use crate::store::mailbox::{Arrival, Source, read_outcome};
+use super::{DEADLINE_STEP, Fault, FlowStop, Journal, failed_outcomes};
+use crate::flow::notes::{Note, StepFailure, WorkTime};
+use crate::flow::setbacks::{FailureCause, ObservedFailure, Origin};
+use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, truncate_error};
+use crate::store::mailbox::{Arrival, MailSource, read_outcome};
 
 /// The causes of a handler's error.
 #[derive(Debug, Default)]
@@ -19,15 +19,15 @@ pub struct Blame {
     /// Whether all causes were replayed from earlier attempts. If so, the flow should retry them
     /// immediately, without using up an attempt.
     pub is_stale: bool,
-    signals: Vec<Setback>,
+    signals: Vec<ObservedFailure>,
 }
 
 impl Blame {
     /// Returns the sources of the malformed signals among the causes. Excludes signals that an
     /// earlier attempt got past, because in that case only the code has changed.
-    pub fn malformed(&self) -> Vec<Source> {
-        let source = |it: &Setback| {
-            let Cause::Signal(answer) = &it.cause else { return None };
+    pub fn malformed(&self) -> Vec<MailSource> {
+        let source = |it: &ObservedFailure| {
+            let FailureCause::Signal(answer) = &it.cause else { return None };
             Some(serde_json::from_str::<Arrival<'_>>(answer).ok()?.source)
         };
         self.signals.iter().filter_map(source).collect()
@@ -37,26 +37,28 @@ impl Blame {
 impl Journal {
     /// Notes that the work of a step has failed. This failure replaces any nested failures that
     /// caused it.
-    pub fn fail(&mut self, name: &str, mut failure: Failure, origin: Origin) -> usize {
-        let is_inside = |it: &Setback| it.within.iter().any(|outer| **outer == *name);
+    pub fn fail(&mut self, name: &str, mut failure: StepFailure, origin: Origin) -> usize {
+        let is_inside = |it: &ObservedFailure| it.within.iter().any(|outer| **outer == *name);
         let is_open = self.is_open();
-        let origin = self.setbacks.restrict(origin, is_inside);
-        let is_suspect = |it: &Setback| is_inside(it) && is_open(it);
-        let causes = self.setbacks.blame(origin, &failure.message, is_suspect);
+        let origin = self.observed_failures.restrict(origin, is_inside);
+        let is_suspect = |it: &ObservedFailure| is_inside(it) && is_open(it);
+        let causes = self.observed_failures.blame(origin, &failure.message, is_suspect);
         let is_mistake = causes.iter().any(|it| it.is_mistake);
         for cause in causes {
             match cause.cause {
                 // A malformed signal is discarded only after the job's last attempt.
-                Cause::Signal(_) => _ = self.setbacks.add(cause),
+                FailureCause::Signal(_) => _ = self.observed_failures.add(cause),
                 _ => self.forget(cause),
             }
         }
-        failure.message = cut(failure.message);
-        let setback =
-            Setback { is_mistake, ..self.setback(name, &failure.message, Cause::Failure) };
+        failure.message = truncate_error(failure.message);
+        let observed = ObservedFailure {
+            is_mistake,
+            ..self.observed_failure(name, &failure.message, FailureCause::Failure)
+        };
         *self.failures.entry(name.into()).or_default() += 1;
         self.unsent.push(Note::Failed { step: name.into(), failure, is_mistake, work: None });
-        self.setbacks.add(setback)
+        self.observed_failures.add(observed)
     }
 
     /// Records the end time and duration of the work that has just [failed](Self::fail).
@@ -66,20 +68,23 @@ impl Journal {
 
     /// Notes that the handler gets an error because it misused a step or exceeded a limit.
     pub fn refuse(&mut self, message: &str, within: Vec<Arc<str>>) -> usize {
-        self.setbacks.add(Setback { within, ..self.setback("", message, Cause::Mistake) })
+        self.observed_failures.add(ObservedFailure {
+            within,
+            ..self.observed_failure("", message, FailureCause::Mistake)
+        })
     }
 
     /// Notes that the handler gets an error for the signal in `answer`, which does not decode.
     pub fn reject(&mut self, name: &str, answer: Arc<str>, message: &str) -> usize {
-        let setback = self.setback(name, message, Cause::Signal(answer));
+        let observed = self.observed_failure(name, message, FailureCause::Signal(answer));
         if self.history.rejected.insert(name.into()) {
-            if setback.is_replayed && self.frontier.is_some() {
+            if observed.is_replayed && self.frontier.is_some() {
                 self.doubt.get_or_insert_with(|| (name.into(), message.into()));
             } else {
                 self.unsent.push(Note::Rejected(name.into()));
             }
         }
-        self.setbacks.add(setback)
+        self.observed_failures.add(observed)
     }
 
     /// Stops a replay that has diverged because a previously accepted signal no longer decodes. The
@@ -95,21 +100,24 @@ impl Journal {
                 error += "; a retry with unchanged code lets the handler catch this error";
                 self.overruled = Some(wait);
             }
-            self.stop(Stop::Fault(Fault::Undecodable, error));
+            self.stop(FlowStop::Fault(Fault::Undecodable, error));
         }
     }
 
     /// Notes that the handler starts this step after its latest observed failures. The work may
     /// have an effect even if it is never stored.
-    pub(super) fn follow_setbacks(&mut self, name: &str, within: &[Arc<str>]) {
+    pub(super) fn follow_observed_failures(&mut self, name: &str, within: &[Arc<str>]) {
         self.unreached.remove(name);
         if self.steps.contains_key(name) {
             return;
         }
         // A replay may skip the body of any step that does not also enclose the observed failure.
-        let is_followed =
-            |it: &&Setback| it.cause != Cause::Mistake && it.within.starts_with(within);
-        for Setback { step: after, .. } in self.setbacks.latest().filter(is_followed) {
+        let is_followed = |it: &&ObservedFailure| {
+            it.cause != FailureCause::Mistake && it.within.starts_with(within)
+        };
+        for ObservedFailure { step: after, .. } in
+            self.observed_failures.latest().filter(is_followed)
+        {
             if **after != *name && !self.history.followers.contains_key(after) {
                 self.history.followers.insert(after.clone(), name.into());
                 self.unsent.push(Note::Followed { after: after.clone(), step: name.into() });
@@ -119,7 +127,7 @@ impl Journal {
 
     /// Returns a predicate for observed failures that may be unhandled. A failure counts as handled
     /// if an earlier attempt got further than this one.
-    fn is_open(&self) -> impl Fn(&Setback) -> bool + use<> {
+    fn is_open(&self) -> impl Fn(&ObservedFailure) -> bool + use<> {
         let followers = self.history.followers.iter().filter(|it| self.unreached.contains(it.1));
         let passed: Vec<_> = followers.map(|(after, _)| after.clone()).collect();
         let is_at_frontier = self.frontier.is_none();
@@ -132,7 +140,7 @@ impl Journal {
             Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => error,
             _ => String::new(),
         };
-        Some(self.setbacks.add(self.setback(name, &error, Cause::Child)))
+        Some(self.observed_failures.add(self.observed_failure(name, &error, FailureCause::Child)))
     }
 
     /// Returns the answer that a wait discarded because it did not decode. Corrected code may
@@ -148,16 +156,16 @@ impl Journal {
         self.unsent.push(Note::Reopened { step, malformed });
     }
 
-    fn forget(&mut self, Setback { step, cause, .. }: Setback) {
+    fn forget(&mut self, ObservedFailure { step, cause, .. }: ObservedFailure) {
         match cause {
-            Cause::Failure => {
+            FailureCause::Failure => {
                 if self.failures.remove(&step).unwrap_or(0) > self.unsent.withdraw(&step) {
                     self.unsent.push(Note::Retried(step));
                 }
             }
-            Cause::Child => self.reopen(step, None),
-            Cause::Signal(answer) => self.reopen(step, Some(answer)),
-            Cause::Mistake => {}
+            FailureCause::Child => self.reopen(step, None),
+            FailureCause::Signal(answer) => self.reopen(step, Some(answer)),
+            FailureCause::Mistake => {}
         }
     }
 
@@ -201,27 +209,28 @@ impl Journal {
     /// next attempt tries them again.
     pub fn blame(&mut self, end: &AttemptEnd, origin: Origin, message: &str) -> Blame {
         let fault = match (&self.stop, end) {
-            (Some(Stop::Fault(fault, _)), _) => {
+            (Some(FlowStop::Fault(fault, _)), _) => {
                 return Blame { fault: Some(*fault), ..Blame::default() };
             }
-            (Some(Stop::Deadline), AttemptEnd::Permanent(_)) => return Blame::default(),
+            (Some(FlowStop::Deadline), AttemptEnd::Permanent(_)) => return Blame::default(),
             (_, AttemptEnd::BadArguments(_)) => Some(Fault::Undecodable),
             (_, AttemptEnd::Panicked(_)) => Some(Fault::Mistake),
             _ => None,
         };
         let is_open = self.is_open();
         let has_new_outcome =
-            self.setbacks.iter().any(|it| it.cause == Cause::Child && !it.is_stale);
-        let causes = self.setbacks.blame(origin, message, |it| is_open(it) || it.is_mistake);
+            self.observed_failures.iter().any(|it| it.cause == FailureCause::Child && !it.is_stale);
+        let causes =
+            self.observed_failures.blame(origin, message, |it| is_open(it) || it.is_mistake);
         let is_stale =
             !has_new_outcome && !causes.is_empty() && causes.iter().all(|it| it.is_stale);
         let mut blame = Blame { fault, is_stale, signals: Vec::new() };
         if matches!(end, AttemptEnd::Panicked(_) | AttemptEnd::TimedOut { .. }) {
-            self.suspects.blame_interrupted();
+            self.failed_steps.blame_interrupted();
         }
         for it in causes {
-            self.suspects.blame(&it.step);
-            let is_signal = matches!(it.cause, Cause::Signal(_));
+            self.failed_steps.blame(&it.step);
+            let is_signal = matches!(it.cause, FailureCause::Signal(_));
             let fault = if is_signal { Fault::Undecodable } else { Fault::Mistake };
             blame.fault = blame.fault.max(it.is_mistake.then_some(fault));
             if !is_signal {
@@ -234,8 +243,8 @@ impl Journal {
                 blame.signals.push(it);
             }
         }
-        let is_fresh = |it: &Setback| !it.is_stale && self.failures.contains_key(&it.step);
-        if !is_stale && self.setbacks.iter().any(is_fresh) {
+        let is_fresh = |it: &ObservedFailure| !it.is_stale && self.failures.contains_key(&it.step);
+        if !is_stale && self.observed_failures.iter().any(is_fresh) {
             self.unsent.push(Note::AttemptFailed);
         }
         blame
@@ -253,7 +262,7 @@ impl Journal {
         }
         let halts =
             fault.is_some() && (self.has_compensations || self.unfinished().next().is_some());
-        let has_missed = self.stop == Some(Stop::Deadline) && !self.has_compensations;
+        let has_missed = self.stop == Some(FlowStop::Deadline) && !self.has_compensations;
         if halts || has_missed {
             self.renew_deadline();
         }

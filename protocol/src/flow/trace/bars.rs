@@ -10,7 +10,7 @@ use crate::classify;
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
 use crate::redaction::{ChildHandlers, Redact, Redactor};
-use crate::store::mailbox::{Arrival, Source};
+use crate::store::mailbox::{Arrival, MailSource};
 
 /// The current run of a flow. A job without steps and signals has no bars.
 #[derive(Debug, Default, Serialize)]
@@ -152,7 +152,7 @@ pub struct Bar {
     pub rewind: Option<Rewinding>,
     /// The result of a step or a child, or the payload that a wait has received.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<Shown>,
+    pub value: Option<TracedValue>,
     /// The error of a step, an attempt or a job.
     pub error: Option<String>,
 }
@@ -193,7 +193,7 @@ pub struct Rewinding {
 
 /// A user's value, with the handler that it came from.
 #[derive(Debug)]
-pub enum Shown {
+pub enum TracedValue {
     /// The result of a step.
     Result(HandlerName, Arc<str>),
     /// The answer of a wait for a signal. Redaction rules get the whole answer, as they do when
@@ -206,13 +206,13 @@ pub enum Shown {
         /// The child's handler, which is unknown once the child has been deleted.
         handler: Option<HandlerName>,
         /// The step that has started the child.
-        source: Source,
+        source: MailSource,
         /// The answer of the parent's wait, without the child's siblings.
         answer: Arc<str>,
     },
 }
 
-impl Shown {
+impl TracedValue {
     /// Returns the value as JSON text, without its envelope.
     pub fn json(&self) -> &str {
         match self {
@@ -227,13 +227,13 @@ impl Shown {
     }
 }
 
-impl Serialize for Shown {
+impl Serialize for TracedValue {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         serde_json::from_str::<&RawValue>(self.json()).ok().serialize(to)
     }
 }
 
-impl Redact for Shown {
+impl Redact for TracedValue {
     fn redact(&mut self, redactor: &mut Redactor<'_>) {
         match self {
             Self::Result(owner, json) | Self::Payload(owner, json) => {
@@ -253,17 +253,17 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::redaction::{Part, Redaction};
+    use crate::redaction::{DataKind, Redaction};
 
     #[test]
-    fn a_childs_result_passes_its_own_rule_and_its_parents() {
+    fn child_result_is_redacted_by_both_child_and_parent_rules() {
         let name = |name: &str| name.parse::<HandlerName>().unwrap();
-        let source = Source("children c".into());
+        let source = MailSource("children c".into());
         let answer = Arrival::json(&source, &[r#"{"succeeded":7}"#.into()]);
         for (hidden, expected) in [
-            (("parent", Part::Step), Value::Null),
-            (("child", Part::Result), Value::Null),
-            (("child", Part::Step), json!(7)),
+            (("parent", DataKind::Step), Value::Null),
+            (("child", DataKind::Result), Value::Null),
+            (("child", DataKind::Step), json!(7)),
         ] {
             let mut rules = Redaction::default();
             rules.add(move |owner, part, value| {
@@ -271,7 +271,7 @@ mod tests {
                     *value = Value::Null;
                 }
             });
-            let child = Shown::Child {
+            let child = TracedValue::Child {
                 parent: name("parent"),
                 handler: Some(name("child")),
                 source: source.clone(),
@@ -279,7 +279,7 @@ mod tests {
             };
             assert_eq!(json!(rules.apply(child)), expected);
             // Without its mailbox entries, a wait may be shown as a plain step.
-            let step = Shown::Result(name("parent"), answer.clone());
+            let step = TracedValue::Result(name("parent"), answer.clone());
             assert!(!json!(rules.apply(step)).to_string().contains('7'));
         }
     }

@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use super::bars::{Bar, BarKind, BarStatus, ChildPage, Shown};
+use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
 use crate::store::limits::TRACED_CHILDREN_MAX;
-use crate::store::mailbox::{Arrival, Source, Tie, outcome_json, read_outcome};
-use crate::store::trace::Tied;
+use crate::store::mailbox::{Arrival, ChildKind, MailSource, outcome_json, read_outcome};
+use crate::store::trace::ChildEntry;
 use crate::store::{FoundJob, StepRecord};
 
 /// The entries of a mailbox by their source, with the outcomes that waits have received.
 ///
-/// The bars contain only mailbox data until [`Family::complete`] adds the details of their jobs.
+/// The bars contain only mailbox data until [`FamilyBars::complete`] adds the details of their jobs.
 #[derive(Debug)]
-pub struct Family<'a> {
+pub struct FamilyBars<'a> {
     parent: &'a HandlerName,
-    entries: BTreeMap<&'a Source, Vec<&'a Tied>>,
-    outcomes: BTreeMap<Source, Vec<&'a RawValue>>,
+    entries: BTreeMap<&'a MailSource, Vec<&'a ChildEntry>>,
+    outcomes: BTreeMap<MailSource, Vec<&'a RawValue>>,
 }
 
-fn status(child: &Tied) -> BarStatus {
+fn status(child: &ChildEntry) -> BarStatus {
     BarStatus::of_job(child.state, child.is_halted)
 }
 
@@ -31,23 +31,27 @@ pub(super) fn arrival(step: &StepRecord) -> Option<Arrival<'_>> {
     serde_json::from_str(step.result.as_deref().filter(|it| it.starts_with(r#"{"source":"#))?).ok()
 }
 
-impl<'a> Family<'a> {
+impl<'a> FamilyBars<'a> {
     /// Groups a flow's mailbox entries by source. `parent` is the flow's handler.
-    pub fn new(parent: &'a HandlerName, ties: &'a [Tied], steps: &'a [StepRecord]) -> Self {
-        let mut entries = BTreeMap::<&Source, Vec<&Tied>>::new();
-        for tied in ties {
-            entries.entry(&tied.source).or_default().push(tied);
+    pub fn new(
+        parent: &'a HandlerName,
+        mailbox: &'a [ChildEntry],
+        steps: &'a [StepRecord],
+    ) -> Self {
+        let mut entries = BTreeMap::<&MailSource, Vec<&ChildEntry>>::new();
+        for entry in mailbox {
+            entries.entry(&entry.source).or_default().push(entry);
         }
         let outcomes = steps.iter().filter_map(arrival).map(|it| (it.source, it.values)).collect();
         Self { parent, entries, outcomes }
     }
 
-    pub(super) fn of(&self, source: &Source) -> &[&'a Tied] {
+    pub(super) fn of(&self, source: &MailSource) -> &[&'a ChildEntry] {
         self.entries.get(source).map(Vec::as_slice).unwrap_or_default()
     }
 
-    pub(super) fn children(&self, step: &str) -> &[&'a Tied] {
-        self.of(&Source::of_step(step, Tie::Attached))
+    pub(super) fn children(&self, step: &str) -> &[&'a ChildEntry] {
+        self.of(&MailSource::of_step(step, ChildKind::Attached))
     }
 
     /// Returns the bar of a step that has started children.
@@ -69,13 +73,13 @@ impl<'a> Family<'a> {
         Some(bar)
     }
 
-    fn child(&self, name: &str, nth: usize, child: &Tied) -> Bar {
+    fn child(&self, name: &str, nth: usize, child: &ChildEntry) -> Bar {
         let mut bar = Bar::moment(BarKind::Child, name, status(child), child.at_ms);
         (bar.end_ms, bar.job) = (child.ready_ms, child.id.parse().ok());
         let outcome = self.outcomes.get(&child.source).and_then(|all| all.get(nth));
         match outcome.and_then(|json| read_outcome(json.get()).ok()) {
             Some(result @ Recorded::Succeeded(_)) => {
-                bar.value = Some(Shown::Child {
+                bar.value = Some(TracedValue::Child {
                     parent: self.parent.clone(),
                     handler: None,
                     source: child.source.clone(),
@@ -94,7 +98,7 @@ impl<'a> Family<'a> {
     /// Returns a page of the children of `step`, or of all steps if it is `None`. Children with
     /// problems come first.
     pub fn page(&self, step: Option<&str>, only: Option<BarStatus>, offset: usize) -> ChildPage {
-        let mut children: Vec<(usize, &Tied)> = Vec::new();
+        let mut children: Vec<(usize, &ChildEntry)> = Vec::new();
         for (source, entries) in &self.entries {
             let name = source.0.strip_prefix("children ");
             if name.is_some() && (step.is_none() || step == name) {
@@ -123,7 +127,7 @@ impl<'a> Family<'a> {
             (bar.status, bar.end_ms) =
                 (BarStatus::of_job(Some(job.state), job.halted), job.finished_ms);
             bar.error.clone_from(&job.error);
-            if let Some(Shown::Child { handler, .. }) = &mut bar.value {
+            if let Some(TracedValue::Child { handler, .. }) = &mut bar.value {
                 *handler = Some(job.handler.clone());
             }
         }

@@ -6,6 +6,8 @@ mod bars;
 mod family;
 mod steps;
 
-pub use self::bars::{Bar, BarKind, BarStatus, ChildPage, Rewinding, Shown, StopPoint, Trace};
-pub use self::family::Family;
+pub use self::bars::{
+    Bar, BarKind, BarStatus, ChildPage, Rewinding, StopPoint, Trace, TracedValue,
+};
+pub use self::family::FamilyBars;
 pub use self::steps::Recording;

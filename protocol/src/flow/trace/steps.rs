@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bars::{Bar, BarKind, BarStatus, Rewinding, Shown, StopPoint, Trace};
-use super::family::{Family, arrival};
-use crate::flow::culprit::Culprit;
+use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedValue};
+use super::family::{FamilyBars, arrival};
+use crate::flow::culprit::FailedStep;
 use crate::flow::journal::DEADLINE_STEP;
-use crate::flow::notes::{Placed, UNFINISHED, placed};
+use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;
 use crate::store::attempts::AttemptRecord;
 use crate::store::limits::TRACED_MAIL_MAX;
-use crate::store::mailbox::{Source, Tie};
-use crate::store::trace::{StepTimes, Tied};
+use crate::store::mailbox::{ChildKind, MailSource};
+use crate::store::trace::{ChildEntry, StepTimes};
 use crate::store::{AttemptError, JobSummary, StepRecord};
 
 /// The stored data from which a flow's trace is built.
@@ -28,27 +28,27 @@ pub struct Recording<'a> {
     /// The times of the steps, by name.
     pub times: &'a BTreeMap<Arc<str>, StepTimes>,
     /// The mailbox.
-    pub ties: &'a [Tied],
+    pub mailbox: &'a [ChildEntry],
     /// The last unsuccessful attempts.
     pub errors: &'a [AttemptError],
     /// The starts of the last attempts.
     pub attempts: &'a [AttemptRecord],
     /// The step at which the last attempt has failed, unless the flow has resumed since.
-    pub culprit: Option<Culprit>,
+    pub failed_step: Option<FailedStep>,
     /// The sources of children whose families prevent a rewind.
-    pub busy: &'a BTreeSet<Source>,
+    pub busy: &'a BTreeSet<MailSource>,
     /// Whether the store would refuse to retry the job.
     pub is_retry_refused: bool,
 }
 
 impl Recording<'_> {
-    /// Returns the trace, whose bars have yet to be [completed](Family::complete).
+    /// Returns the trace, whose bars have yet to be [completed](FamilyBars::complete).
     pub fn trace(&self) -> Trace {
         let (family, steps) =
-            (Family::new(&self.job.handler, self.ties, self.steps), placed(self.steps));
+            (FamilyBars::new(&self.job.handler, self.mailbox, self.steps), located(self.steps));
         let rewinds = self.rewinds(&steps, &family);
         let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
-        for Placed { step, rewinds_from, work, .. } in &steps {
+        for LocatedStep { step, rewinds_from, work, .. } in &steps {
             // Steps keep their order even if the clock was set back.
             at_ms = step.at_ms.max(at_ms);
             let (mut bar, registration) = self.step(step, &family);
@@ -64,7 +64,7 @@ impl Recording<'_> {
             bars.extend([bar].into_iter().chain(registration).map(|bar| (at_ms, bar)));
         }
         bars.extend(self.signals().into_iter().map(|bar| (bar.start_ms, bar)));
-        if let Some(Culprit { step, ran_ms }) = &self.culprit
+        if let Some(FailedStep { step, ran_ms }) = &self.failed_step
             && !names.contains(step)
             && let Some(failure) = self.errors.last()
         {
@@ -74,16 +74,17 @@ impl Recording<'_> {
         }
         bars.extend(self.errors.iter().map(|it| (it.at_ms, self.attempt(it))));
         bars.sort_by_key(|(at_ms, _)| *at_ms);
-        let compensations = self.ties.iter().rev().filter_map(compensation);
-        let is_registered = |it: &&Tied| it.source.0.starts_with("undo ") && it.ready_ms.is_none();
+        let compensations = self.mailbox.iter().rev().filter_map(compensation);
+        let is_registered =
+            |it: &&ChildEntry| it.source.0.starts_with("undo ") && it.ready_ms.is_none();
         Trace {
             bars: bars.into_iter().map(|(_, bar)| bar).chain(compensations).collect(),
             stop: self.stop(&steps),
-            compensations: self.ties.iter().filter(is_registered).count(),
-            attached_children: self.ties.iter().filter(|it| it.is_attached).count(),
-            cut_short: self.ties.len() >= TRACED_MAIL_MAX,
+            compensations: self.mailbox.iter().filter(is_registered).count(),
+            attached_children: self.mailbox.iter().filter(|it| it.is_attached).count(),
+            cut_short: self.mailbox.len() >= TRACED_MAIL_MAX,
             child_states: self
-                .ties
+                .mailbox
                 .iter()
                 .filter_map(|it| Some((it.id.clone(), it.state?)))
                 .collect(),
@@ -92,7 +93,7 @@ impl Recording<'_> {
 
     /// Returns the bar of a step, and a second bar if the step registered a compensation after its
     /// work.
-    fn step(&self, step: &StepRecord, family: &Family<'_>) -> (Bar, Option<Bar>) {
+    fn step(&self, step: &StepRecord, family: &FamilyBars<'_>) -> (Bar, Option<Bar>) {
         let times = self.times.get(&step.name).copied().unwrap_or_default();
         let Some(result) = &step.result else { return (self.without_result(step, times), None) };
         if let Some(bar) = family.summary(step).or_else(|| self.answer(step, times, family)) {
@@ -104,8 +105,8 @@ impl Recording<'_> {
             let due_ms = result.parse::<u64>().ok().filter(|_| !self.job.state.is_final());
             return (Bar { due_ms, ..bar }, None);
         }
-        let has_undo =
-            times.has_undo || !family.of(&Source::of_step(&step.name, Tie::Undo)).is_empty();
+        let has_undo = times.has_undo
+            || !family.of(&MailSource::of_step(&step.name, ChildKind::Undo)).is_empty();
         let is_dropped = self.job.state == JobState::Succeeded;
         let status = if is_dropped { BarStatus::NotNeeded } else { BarStatus::Registered };
         let registration = moment(BarKind::Compensation, status);
@@ -114,7 +115,7 @@ impl Recording<'_> {
         }
         let work = Bar {
             start_ms: step.at_ms.saturating_sub(times.ran_ms.unwrap_or(0)),
-            value: Some(Shown::Result(self.job.handler.clone(), result.clone())),
+            value: Some(TracedValue::Result(self.job.handler.clone(), result.clone())),
             ..moment(BarKind::Step, BarStatus::Succeeded)
         };
         (work, has_undo.then_some(registration))
@@ -137,7 +138,8 @@ impl Recording<'_> {
         let is_sleep = step.awaits.is_empty();
         let mut bar =
             moment(if is_sleep { BarKind::Sleep } else { BarKind::Wait }, BarStatus::Waiting);
-        let events: Vec<_> = step.awaits.iter().map(|it| Source(it.clone()).to_string()).collect();
+        let events: Vec<_> =
+            step.awaits.iter().map(|it| MailSource(it.clone()).to_string()).collect();
         bar.subject = (!is_sleep).then(|| events.join(" or "));
         let has_slept = is_sleep
             && step.wakes_in == Some(Duration::ZERO)
@@ -155,7 +157,7 @@ impl Recording<'_> {
     }
 
     /// Returns the bar of a wait that has ended, if `step` is one.
-    fn answer(&self, step: &StepRecord, times: StepTimes, family: &Family<'_>) -> Option<Bar> {
+    fn answer(&self, step: &StepRecord, times: StepTimes, family: &FamilyBars<'_>) -> Option<Bar> {
         let mut bar = Bar::moment(BarKind::Wait, &step.name, BarStatus::TimedOut, step.at_ms);
         let Some(source) = arrival(step).map(|it| it.source) else {
             return Some(Bar { end_ms: Some(times.answered_ms?), ..bar });
@@ -170,7 +172,7 @@ impl Recording<'_> {
         bar.end_ms = times.answered_ms.or(arrived_ms).or(bar.end_ms);
         (bar.status, bar.subject) = (BarStatus::Ended, Some(source.to_string()));
         if is_signal {
-            bar.value = Some(Shown::Payload(self.job.handler.clone(), step.result.clone()?));
+            bar.value = Some(TracedValue::Payload(self.job.handler.clone(), step.result.clone()?));
         }
         Some(bar)
     }
@@ -182,12 +184,12 @@ impl Recording<'_> {
     /// that were read.
     fn signals(&self) -> Vec<Bar> {
         let began_ms = self.steps.first().map_or(u64::MAX, |step| step.at_ms);
-        let mut answers = BTreeMap::<Source, usize>::new();
+        let mut answers = BTreeMap::<MailSource, usize>::new();
         for answer in self.steps.iter().filter_map(arrival) {
             *answers.entry(answer.source).or_default() += 1;
         }
         let mut bars = Vec::new();
-        for entry in self.ties.iter().rev() {
+        for entry in self.mailbox.iter().rev() {
             match answers.get_mut(&entry.source) {
                 _ if self.run <= 1 || !entry.is_read => {}
                 Some(left) if *left > 0 => *left -= 1,
@@ -201,7 +203,7 @@ impl Recording<'_> {
         bars
     }
 
-    fn signal(&self, entry: &Tied) -> Option<Bar> {
+    fn signal(&self, entry: &ChildEntry) -> Option<Bar> {
         let status = match (entry.is_read, self.job.state.is_final()) {
             (true, _) => BarStatus::Received,
             (false, true) => BarStatus::Undelivered,
@@ -223,7 +225,7 @@ impl Recording<'_> {
 
     /// Returns the consequences of a rewind from each stored position, or `None` if the store would
     /// refuse it.
-    fn rewinds(&self, steps: &[Placed], family: &Family<'_>) -> Vec<Option<Rewinding>> {
+    fn rewinds(&self, steps: &[LocatedStep], family: &FamilyBars<'_>) -> Vec<Option<Rewinding>> {
         let mut rewinds = vec![None; self.steps.len()];
         if self.is_retry_refused
             || matches!(self.job.state, JobState::Running | JobState::Succeeded)
@@ -233,7 +235,7 @@ impl Recording<'_> {
         let (mut sum, mut later) = (Rewinding::default(), steps.iter().rev().peekable());
         for (position, stored) in self.steps.iter().enumerate().rev() {
             let children = family.children(&stored.name);
-            let source = Source::of_step(&stored.name, Tie::Attached);
+            let source = MailSource::of_step(&stored.name, ChildKind::Attached);
             if self.busy.contains(&source)
                 || self.busy.contains(&source.adopted())
                 || children.iter().any(|it| it.is_attached && it.state == Some(JobState::Running))
@@ -251,9 +253,9 @@ impl Recording<'_> {
 
     /// Returns the step at which the flow has stopped. In order of preference, this is the recorded
     /// failed step, the step that the job's error names, an unfinished step, or the last step.
-    fn stop(&self, steps: &[Placed]) -> Option<StopPoint> {
-        if let Some(culprit) = &self.culprit {
-            return Some(StopPoint { step: culprit.step.clone(), is_after: false });
+    fn stop(&self, steps: &[LocatedStep]) -> Option<StopPoint> {
+        if let Some(failed_step) = &self.failed_step {
+            return Some(StopPoint { step: failed_step.step.clone(), is_after: false });
         }
         let has_stopped = matches!(self.job.state, JobState::Failed | JobState::Dead);
         let error = self.job.error.as_deref().filter(|_| has_stopped)?;
@@ -264,20 +266,21 @@ impl Recording<'_> {
                 .any(|kind| error.contains(&format!("the {kind} `{}`", step.name)))
         };
         let is_unfinished = |step: &&StepRecord| step.error.as_deref() == Some(UNFINISHED);
-        let culprit = newest_first().find(is_named).or_else(|| newest_first().find(is_unfinished));
-        let step = culprit.or_else(|| newest_first().next())?;
+        let failed_step =
+            newest_first().find(is_named).or_else(|| newest_first().find(is_unfinished));
+        let step = failed_step.or_else(|| newest_first().next())?;
         let times = self.times.get(&step.name).copied().unwrap_or_default();
         let is_abandoned = step.result.is_none()
             && self.without_result(step, times).status == BarStatus::Abandoned;
         Some(StopPoint {
             step: step.name.clone(),
-            is_after: culprit.is_none() && step.awaits.is_empty() && !is_abandoned,
+            is_after: failed_step.is_none() && step.awaits.is_empty() && !is_abandoned,
         })
     }
 }
 
 /// Returns the bar of a compensation that has been enqueued, if `entry` is one.
-fn compensation(entry: &Tied) -> Option<Bar> {
+fn compensation(entry: &ChildEntry) -> Option<Bar> {
     let name = entry.source.0.strip_prefix("undo ")?;
     let bar = Bar::moment(BarKind::Compensation, name, BarStatus::Deleted, entry.ready_ms?);
     Some(Bar { job: entry.id.parse().ok(), ..bar })
@@ -308,17 +311,17 @@ mod tests {
         }
     }
 
-    fn trace(state: JobState, run: u32, steps: &[StepRecord], ties: &[Tied]) -> Trace {
+    fn trace(state: JobState, run: u32, steps: &[StepRecord], mailbox: &[ChildEntry]) -> Trace {
         let job = summary(state);
         let recording = Recording {
             job: &job,
             run,
             steps,
             times: &BTreeMap::new(),
-            ties,
+            mailbox,
             errors: &[],
             attempts: &[],
-            culprit: None,
+            failed_step: None,
             busy: &BTreeSet::new(),
             is_retry_refused: false,
         };
@@ -331,17 +334,17 @@ mod tests {
 
     #[test]
     fn a_cancelled_flow_keeps_its_failed_step_unless_it_has_resumed() {
-        let culprit = Culprit { step: "ship".into(), ran_ms: Some(5) };
-        let log = Some(format!("[{}]", culprit.event(10)).into());
+        let failed_step = FailedStep { step: "ship".into(), ran_ms: Some(5) };
+        let log = Some(format!("[{}]", failed_step.event(10)).into());
         let attempts =
             [AttemptRecord::new(1, "a".parse().unwrap(), JobState::Failed, [None; 3], log)];
         let job = summary(JobState::Cancelled);
-        assert_eq!(Culprit::of(&job, &attempts), Some(culprit));
-        assert_eq!(Culprit::of(&JobSummary { error: None, ..job }, &attempts), None);
+        assert_eq!(FailedStep::of(&job, &attempts), Some(failed_step));
+        assert_eq!(FailedStep::of(&JobSummary { error: None, ..job }, &attempts), None);
     }
 
     #[test]
-    fn a_finished_flow_has_no_deadline_ahead() {
+    fn finished_flow_shows_no_pending_deadline() {
         let steps = [StepRecord::new(DEADLINE_STEP.into(), 1, 10, Some("500".into()), None)];
         assert_eq!(trace(JobState::Scheduled, 1, &steps, &[]).bars[0].due_ms, Some(500));
         for state in [JobState::Succeeded, JobState::Dead, JobState::Cancelled] {
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_stops_after_a_sleep_only_if_the_sleep_has_ended() {
+    fn stop_point_is_after_a_sleep_only_if_the_sleep_has_ended() {
         for (left_ms, is_after) in [(0, true), (900, false)] {
             let stop = trace(JobState::Dead, 1, &[sleep(left_ms)], &[]).stop;
             assert_eq!(stop, Some(StopPoint { step: "nap".into(), is_after }));
@@ -359,8 +362,8 @@ mod tests {
 
     #[test]
     fn signals_that_earlier_runs_have_received_are_omitted() {
-        let source = Source("signal paid".into());
-        let signal = |at_ms: u64, is_read: bool| Tied {
+        let source = MailSource("signal paid".into());
+        let signal = |at_ms: u64, is_read: bool| ChildEntry {
             source: source.clone(),
             id: at_ms.to_string(),
             at_ms,
@@ -370,8 +373,8 @@ mod tests {
             state: None,
             is_halted: false,
         };
-        let shown = |run: u32, steps: &[StepRecord], ties: &[Tied]| -> Vec<u64> {
-            let bars = trace(JobState::Scheduled, run, steps, ties).bars;
+        let shown = |run: u32, steps: &[StepRecord], mailbox: &[ChildEntry]| -> Vec<u64> {
+            let bars = trace(JobState::Scheduled, run, steps, mailbox).bars;
             bars.iter().filter(|it| it.kind == BarKind::Signal).map(|it| it.start_ms).collect()
         };
         let answer = Arrival::json(&source, &["1".into()]);

@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::id::NodeId;
 use crate::limits::RESERVED_MAX;
 use crate::router::Router;
-use crate::store::affinity::{Left, ROUTE_RANGES_MAX, Reserve, Route};
+use crate::store::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
 use crate::time::Instant;
 
 /// When a node takes over an owner's jobs (an overflow), it takes this multiple of its need, so
@@ -31,16 +31,16 @@ const OVERFLOW_PAUSE: u32 = 4;
 
 /// An owner whose jobs were in every recent report.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct ReportedOwner {
     since: Instant,
     nudged_at: Instant,
 }
 
 /// The reserved jobs that this node knows of.
 #[derive(Debug, Default)]
-pub(crate) struct Affinity {
+pub(crate) struct ReservedJobs {
     wait: Duration,
-    owners: BTreeMap<NodeId, Seen>,
+    owners: BTreeMap<NodeId, ReportedOwner>,
     /// Whether an owner's jobs have waited for `wait`.
     is_overdue: bool,
     /// The earliest time at which a claim is worthwhile, if the node needs work.
@@ -51,7 +51,7 @@ pub(crate) struct Affinity {
     overflow_at: Instant,
 }
 
-impl Affinity {
+impl ReservedJobs {
     pub(crate) fn new(wait: Duration) -> Self {
         Self { wait, ..Self::default() }
     }
@@ -75,7 +75,7 @@ impl Affinity {
         &mut self,
         now: Instant,
         router: &Arc<Router>,
-        left: Vec<Left>,
+        left: Vec<ReservedRange>,
         (got, need): (usize, usize),
         may_overflow: bool,
     ) -> (BTreeMap<NodeId, i16>, Option<Route>) {
@@ -90,7 +90,7 @@ impl Affinity {
                 ranges.push(range);
                 continue;
             }
-            let first = Seen { since: now, nudged_at: now };
+            let first = ReportedOwner { since: now, nudged_at: now };
             let seen = self.owners.entry(range.node.clone()).or_insert(first);
             let waited = now.saturating_since(seen.since).min(range.due_for);
             longest = longest.max(waited);

@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 
 use crate::job::ClaimedJob;
-use crate::jobs::executor::Left;
+use crate::jobs::executor::DepartedJob;
 use crate::time::Instant;
 
 /// The share of the budget that one store request holds while it may be starting jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reservation {
+pub(super) struct CreditReservation {
     at: Instant,
     credits: usize,
     /// Whether the reservation is for a single urgent job.
@@ -23,7 +23,7 @@ pub(super) struct Reservation {
 
 /// The start budget of a node.
 #[derive(Debug, Default)]
-pub(super) struct Budget {
+pub(super) struct StartBudget {
     credits: usize,
     /// The number of reservations, by the time at which they were made.
     reservations: BTreeMap<Instant, usize>,
@@ -36,7 +36,7 @@ pub(super) struct Budget {
     suspects: usize,
 }
 
-impl Budget {
+impl StartBudget {
     pub(super) fn credits(&self) -> usize {
         self.credits
     }
@@ -71,17 +71,25 @@ impl Budget {
     }
 
     /// Reserves up to `jobs` of the available credits.
-    pub(super) fn reserve(&mut self, at: Instant, jobs: usize, is_urgent: bool) -> Reservation {
+    pub(super) fn reserve(
+        &mut self,
+        at: Instant,
+        jobs: usize,
+        is_urgent: bool,
+    ) -> CreditReservation {
         let credits = jobs.min(self.credits);
         self.credits -= credits;
         self.reserved += credits;
         self.urgent += usize::from(is_urgent);
         *self.reservations.entry(at).or_default() += 1;
-        Reservation { at, credits, is_urgent }
+        CreditReservation { at, credits, is_urgent }
     }
 
     /// Ends a reservation. The jobs that its request has started then [enter](Self::enter) as usual.
-    pub(super) fn settle(&mut self, Reservation { at, credits, is_urgent }: Reservation) {
+    pub(super) fn settle(
+        &mut self,
+        CreditReservation { at, credits, is_urgent }: CreditReservation,
+    ) {
         self.credits += credits;
         self.reserved -= credits;
         self.urgent -= usize::from(is_urgent);
@@ -102,7 +110,7 @@ impl Budget {
     }
 
     /// Counts a job that has left the executor.
-    pub(super) fn leave(&mut self, left: &Left) {
+    pub(super) fn leave(&mut self, left: &DepartedJob) {
         self.in_executor = self.in_executor.saturating_sub(usize::from(left.charged_to.is_some()));
         self.urgent = self.urgent.saturating_sub(usize::from(left.is_urgent));
         self.suspects = self.suspects.saturating_sub(usize::from(left.job.is_suspect));

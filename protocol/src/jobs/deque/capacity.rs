@@ -54,18 +54,18 @@ impl Capacity {
     /// Acquires half of the free space, rounded up. The rest is kept for jobs that are enqueued on
     /// this node meanwhile.
     pub fn acquire(&mut self, taken: usize) -> usize {
-        let permits = self.free(taken).div_ceil(2);
-        self.acquired += permits;
-        permits
+        let space = self.free(taken).div_ceil(2);
+        self.acquired += space;
+        space
     }
 
     /// Acquires all but an eighth of the free space. Under a backlog, few jobs are enqueued
     /// directly.
     pub fn acquire_most(&mut self, taken: usize) -> usize {
         let free = self.free(taken);
-        let permits = free - free / 8;
-        self.acquired += permits;
-        permits
+        let space = free - free / 8;
+        self.acquired += space;
+        space
     }
 
     /// Acquires one unit. Returns `false` if none is free.
@@ -87,8 +87,8 @@ impl Capacity {
     }
 
     /// Releases acquired space, whether or not jobs have filled it.
-    pub fn release(&mut self, permits: usize) {
-        self.acquired = self.acquired.saturating_sub(permits);
+    pub fn release(&mut self, space: usize) {
+        self.acquired = self.acquired.saturating_sub(space);
     }
 
     fn free(&self, taken: usize) -> usize {
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_what_is_free_is_given_out_and_the_rest_can_be_reserved() {
+    fn acquire_takes_half_the_free_space_and_leaves_the_rest_for_inserts() {
         let mut capacity = Capacity::new(8);
         assert_eq!([0; 5].map(|_| capacity.acquire(1)), [4, 2, 1, 0, 0], "of 7, 3, 1");
         assert!(!capacity.reserve(1));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_past_the_capacity_leave_nothing_to_give() {
+    fn overfull_deque_has_no_free_space() {
         let mut capacity = Capacity::new(2);
         assert!(!capacity.reserve(3));
         assert_eq!((capacity.acquire(3), capacity.lacking(3), capacity.lacking(1)), (0, 2, 0));

@@ -30,17 +30,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::affinity::Affinity;
-use super::budget::{Budget, Reservation};
+use super::affinity::ReservedJobs;
+use super::budget::{CreditReservation, StartBudget};
 use super::capacity::Capacity;
 use super::exclusions::Exclusions;
-use super::gathering::Gathering;
+use super::gathering::ChunkBuffer;
 use super::insert_time::InsertTime;
 use super::lifelines::Lifelines;
 use super::nudges::Nudges;
 use super::offers::InTransit;
 use super::order::Deque;
-use super::places::Places;
+use super::places::PermitTracker;
 use super::spilled::Spilled;
 use super::surplus::Surplus;
 use super::unserved::UnservedWatch;
@@ -49,12 +49,12 @@ use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, JobSpec};
 use crate::jobs::audit::Audit;
-use crate::jobs::executor::{self, Completions};
+use crate::jobs::executor::{self, CompletionBatch};
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::jobs::pace::Pace;
-use crate::jobs::placement::{KnownHandlers, Placement};
-use crate::jobs::polling::{News, PollConfig, Poller};
-use crate::jobs::roles::{Colleague, Roles};
+use crate::jobs::pace::ExecutorPace;
+use crate::jobs::placement::{JobPlacement, KnownHandlers};
+use crate::jobs::polling::{ClaimPoller, ClaimTrigger, PollConfig};
+use crate::jobs::roles::{PeerProfile, Roles};
 use crate::limits::{
     AFFINITY_WAIT, DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, RIVAL_CHECK,
     STEAL_BATCH_MAX,
@@ -67,7 +67,7 @@ use crate::store::Retake;
 use crate::survey::JobScope;
 use crate::time::Instant;
 
-pub use effect::{Effect, Input, OfferPlan, Plan, Source};
+pub use effect::{Effect, Input, InsertPlan, JobSource, OfferPlan};
 
 /// The settings of a deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,15 +123,15 @@ pub struct DequeCounters {
 
 /// The claim in flight.
 #[derive(Debug)]
-struct Claiming {
+struct ClaimInFlight {
     generation: Generation,
     sent_at: Instant,
     /// The deque space that the claim holds.
     max: usize,
     /// The number of jobs that the claim may take from the owners of their keys.
     need: usize,
-    starts: Option<Reservation>,
-    news: News,
+    starts: Option<CreditReservation>,
+    trigger: ClaimTrigger,
     /// The priority of the finished jobs whose scarce permits the claim should reuse.
     freed: Option<i16>,
     has_exclusions: bool,
@@ -153,7 +153,7 @@ pub struct Dispatcher {
     config: DequeConfig,
 
     // The mesh.
-    placement: Placement,
+    placement: JobPlacement,
     router: Arc<Router>,
     roles: Roles,
     nudges: Nudges,
@@ -165,22 +165,22 @@ pub struct Dispatcher {
 
     // The jobs that the node holds.
     deque: Deque,
-    gathering: Gathering,
+    chunk_buffer: ChunkBuffer,
     capacity: Capacity,
-    budget: Budget,
-    pace: Pace,
+    budget: StartBudget,
+    pace: ExecutorPace,
     exclusions: Exclusions,
-    places: Places,
+    permit_tracker: PermitTracker,
     overload: Overload,
     insert_time: InsertTime,
 
     // The jobs in the store.
-    poller: Poller,
-    claim: Option<Claiming>,
+    poller: ClaimPoller,
+    claim: Option<ClaimInFlight>,
     /// The completions that could share a commit with the next claim, and their priority.
-    handover: Option<(Completions, i16)>,
+    handover: Option<(CompletionBatch, i16)>,
     spilled: Spilled,
-    affinity: Affinity,
+    affinity: ReservedJobs,
 
     // Stealing.
     transit: InTransit,
@@ -238,7 +238,7 @@ impl Dispatcher {
             config,
             router: Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), peers)),
             roles: Roles::new(owner.node.clone(), &here, &BTreeMap::new()),
-            placement: Placement::new(owner.node.clone(), here, handlers, seed),
+            placement: JobPlacement::new(owner.node.clone(), here, handlers, seed),
             nudges: Nudges::default(),
             unserved: UnservedWatch::default(),
             unplaced: false,
@@ -246,17 +246,17 @@ impl Dispatcher {
             overload: Overload::new(sharing.tenants.clone()),
             deque: Deque::new(config.front_every, config.front_age_max, sharing),
             capacity: Capacity::new(config.capacity),
-            gathering: Gathering::default(),
-            budget: Budget::default(),
-            pace: Pace::default(),
+            chunk_buffer: ChunkBuffer::default(),
+            budget: StartBudget::default(),
+            pace: ExecutorPace::default(),
             exclusions: Exclusions::default(),
-            places: Places::default(),
+            permit_tracker: PermitTracker::default(),
             insert_time: InsertTime::default(),
-            poller: Poller::new(&owner.node, polling),
+            poller: ClaimPoller::new(&owner.node, polling),
             claim: None,
             handover: None,
             spilled: Spilled::default(),
-            affinity: Affinity::new(config.affinity_wait),
+            affinity: ReservedJobs::new(config.affinity_wait),
             transit: InTransit::default(),
             lifelines: Lifelines::new(config.lifelines_max),
             has_grown: false,
@@ -290,7 +290,7 @@ impl Dispatcher {
     /// are excluded and announced by hints, because premature requests would use up the thieves'
     /// rate limits.
     pub fn stealable(&self) -> usize {
-        if self.exclusions.isolation.is_active {
+        if self.exclusions.suspect_routing.is_active {
             return 0;
         }
         let kept = if self.keeps_keyed() { self.deque.keyed() } else { 0 };
@@ -318,7 +318,7 @@ impl Dispatcher {
     pub fn knows(&self, job: &JobId) -> bool {
         self.deque.contains(job)
             || self.deque.has_popped(job)
-            || self.gathering.contains(job)
+            || self.chunk_buffer.contains(job)
             || self.transit.contains(job)
     }
 
@@ -363,19 +363,19 @@ impl Dispatcher {
         self.closed = true;
         self.placement.leave();
         self.return_handover();
-        let gathered = self.gathering.take_where(|_| true);
+        let buffered = self.chunk_buffer.take_where(|_| true);
         if !self.unlinked.is_empty() {
             // Unlinked peers are not notified that this node leaves. The delay lets the release
             // reach the store first.
             self.wake_peers(Nudge { due_in: RIVAL_CHECK, ..Nudge::WAKE });
         }
-        gathered.into_iter().chain(self.deque.drain()).map(|entry| entry.job.claim()).collect()
+        buffered.into_iter().chain(self.deque.drain()).map(|entry| entry.job.claim()).collect()
     }
 
     /// Does whatever the last input has made possible.
     fn advance(&mut self, now: Instant) {
         if !self.closed {
-            self.gathering.advance(now);
+            self.chunk_buffer.advance(now);
             if self.claim.is_none() {
                 self.claim_successors(now);
             }
@@ -415,7 +415,7 @@ impl Dispatcher {
             self.poller.nudged(now, nudge, &self.roles);
             self.nudge_host(nudge);
         } else if self.nudges.cause(now, &node, nudge) {
-            self.back_up(now, &node, nudge);
+            self.schedule_fallback_claim(now, &node, nudge);
             self.effects.push_back(Effect::Send(node, nudge.to_peer()));
         }
     }
@@ -442,7 +442,7 @@ impl Dispatcher {
         self.placement.runners().here().runs(job)
     }
 
-    fn members(&mut self, now: Instant, others: BTreeMap<NodeId, Colleague>) {
+    fn members(&mut self, now: Instant, others: BTreeMap<NodeId, PeerProfile>) {
         self.roles = Roles::new(self.owner.node.clone(), self.placement.runners().here(), &others);
         self.unserved.set_poller(now, self.roles.watches_unserved());
         let digests = others.into_iter().map(|(node, other)| (node, other.handlers)).collect();
@@ -450,7 +450,7 @@ impl Dispatcher {
             self.unserved.want();
             self.update_peers(now);
         }
-        self.ask_of_handlers(now);
+        self.query_handlers(now);
     }
 
     fn read_handlers(&mut self, now: Instant, digest: HandlersDigest, set: Option<HandlerSet>) {
@@ -472,17 +472,17 @@ impl Dispatcher {
         let peers = Arc::new(self.placement.runners().peers());
         self.to_executor.push(executor::Input::Peers(peers.clone()));
         self.router = Arc::new(Router::new(self.router.ring().clone(), peers));
-        self.review_isolation(now);
+        self.review_suspect_routing(now);
     }
 
-    fn review_isolation(&mut self, now: Instant) {
-        if self.exclusions.isolation.review(now, &self.roles) {
+    fn review_suspect_routing(&mut self, now: Instant) {
+        if self.exclusions.suspect_routing.review(now, &self.roles) {
             self.poller.nudged(now, Nudge::WAKE, &self.roles);
         }
     }
 
     /// Sends the store queries that are due for peers' handler sets and for unserved handlers.
-    fn ask_of_handlers(&mut self, now: Instant) {
+    fn query_handlers(&mut self, now: Instant) {
         while let Some(digest) = self.placement.runners_mut().next_read(now) {
             self.effects.push_back(Effect::ReadHandlers(digest));
         }
@@ -498,7 +498,7 @@ impl Machine for Dispatcher {
     type Effect = Effect;
 
     fn handle(&mut self, now: Instant, input: Input) {
-        if self.share_news(&input) {
+        if self.forward_to_host(&input) {
             return;
         }
         let changes_mesh =
@@ -521,7 +521,7 @@ impl Machine for Dispatcher {
             }
             Input::LeaseLost => {
                 self.deque.drain();
-                for entry in self.gathering.take_where(|_| true) {
+                for entry in self.chunk_buffer.take_where(|_| true) {
                     self.deque.leave_chunk(now, &entry.job.spec);
                 }
                 self.transit.clear();
@@ -542,9 +542,9 @@ impl Machine for Dispatcher {
             }
             Input::Notice(notice) => self.poller.notice(now, notice, &self.roles),
             Input::Claimed(answer) => self.claimed(now, answer),
-            Input::Looked(Some(upcoming)) => self.looked(now, &upcoming),
+            Input::DueChecked(Some(upcoming)) => self.due_checked(now, &upcoming),
             // The next poll will find any due jobs.
-            Input::Looked(None) => {}
+            Input::DueChecked(None) => {}
             Input::Routed(routed) => self.routed(now, routed),
             Input::Reports(reports) => reports.into_iter().for_each(|it| self.report(now, it)),
             // A node that is shutting down cannot take the jobs of a failing peer.
@@ -554,7 +554,7 @@ impl Machine for Dispatcher {
                 self.drive_quarantine(now);
             }
             Input::PushSorted { jobs, source } => {
-                if source == Source::Stolen {
+                if source == JobSource::Stolen {
                     self.capacity.release(jobs.len());
                     self.may_steal |= !jobs.is_empty();
                     // Stolen jobs with a key that get no slot here may be offered to the next node
@@ -563,9 +563,9 @@ impl Machine for Dispatcher {
                         self.hint_keyed_at = Some(now);
                     }
                 }
-                self.receive(now, jobs, source == Source::Stolen);
+                self.receive(now, jobs, source == JobSource::Stolen);
             }
-            Input::Release(permits) => self.capacity.release(permits),
+            Input::Release(space) => self.capacity.release(space),
             Input::LowWater(jobs) => self.low_water = jobs,
             Input::PeerEnded(node) => {
                 self.lifelines.forget(&node);
@@ -599,22 +599,22 @@ impl Machine for Dispatcher {
         for (node, nudge) in self.nudges.handle_timeout(now) {
             self.effects.push_back(Effect::Send(node, nudge.to_peer()));
         }
-        self.ask_of_handlers(now);
+        self.query_handlers(now);
         if self.hint_keyed_at.take_if(|at| *at <= now).is_some() {
             self.hint_keyed(now);
         }
-        self.review_isolation(now);
+        self.review_suspect_routing(now);
         self.exclusions.quarantine.handle_timeout(now, self.router.peers());
         self.drive_quarantine(now);
         if self.exclusions.last_retries.handle_timeout(now) {
             self.poller.changed(None);
         }
-        if self.places.take_check(now) {
+        if self.permit_tracker.take_check(now) {
             self.release_overdue(now);
         }
         self.affinity.handle_timeout(now);
         if !self.closed && self.poller.handle_timeout(now, &self.roles) {
-            self.look();
+            self.check_due();
         }
         self.advance(now);
     }
@@ -627,7 +627,7 @@ impl Machine for Dispatcher {
         let while_open = [
             self.unserved.next_deadline(),
             self.deque.next_deadline(),
-            self.gathering.poll_timeout(),
+            self.chunk_buffer.poll_timeout(),
             self.poller.poll_timeout(&self.roles),
             self.release_hidden_at,
             self.surplus.poll_timeout(),
@@ -638,9 +638,9 @@ impl Machine for Dispatcher {
             self.placement.runners().next_deadline(),
             self.hint_keyed_at,
             self.exclusions.quarantine.poll_timeout(),
-            self.exclusions.isolation.next_deadline(),
+            self.exclusions.suspect_routing.next_deadline(),
             self.exclusions.last_retries.poll_timeout(),
-            self.places.poll_timeout(),
+            self.permit_tracker.poll_timeout(),
             self.affinity.poll_timeout(),
         ];
         while_open.into_iter().filter(|_| !self.closed).chain(always).flatten().min()

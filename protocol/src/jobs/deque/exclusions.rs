@@ -3,21 +3,21 @@
 //! Together with the deque's per-node limits, these conditions determine both the [`Obstacle`] of a
 //! single job and the list of [`Exclusion`]s that a claim skips.
 
-use super::isolation::Isolation;
+use super::isolation::SuspectRouting;
 use super::last_retries::LastRetries;
-use crate::fair::HeldUp;
+use crate::fair::BlockedKinds;
 use crate::job::JobSpec;
 use crate::jobs::quarantine::Quarantine;
-use crate::obstacle::{Excluded, Exclusion, Obstacle};
+use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::peers::Peers;
 
 /// The conditions that currently exclude jobs from this node.
 #[derive(Debug, Default)]
 pub(super) struct Exclusions {
     /// The kinds of job that block one of the executor's threads.
-    pub(super) blocking: HeldUp,
+    pub(super) blocking: BlockedKinds,
     pub(super) quarantine: Quarantine,
-    pub(super) isolation: Isolation,
+    pub(super) suspect_routing: SuspectRouting,
     pub(super) last_retries: LastRetries,
 }
 
@@ -32,7 +32,7 @@ impl Exclusions {
         let blocks = || self.blocking.contains(&(job.tenant.clone(), job.handler.clone()));
         if self.quarantine.excludes(job) {
             Some(Obstacle::Quarantine)
-        } else if self.isolation.is_active && !is_suspect && peers.run(&job.handler) {
+        } else if self.suspect_routing.is_active && !is_suspect && peers.run(&job.handler) {
             Some(Obstacle::Isolation)
         } else {
             (!self.blocking.is_empty() && blocks()).then_some(Obstacle::BlockedThread)
@@ -45,22 +45,22 @@ impl Exclusions {
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
         // A claim cannot select only crash suspects, so it skips no handler while the store may
         // have more suspects.
-        if self.isolation.is_active && !self.isolation.expects_suspects {
-            let handlers = peers.shared_handlers().cloned().map(Excluded::Handler);
+        if self.suspect_routing.is_active && !self.suspect_routing.expects_suspects {
+            let handlers = peers.shared_handlers().cloned().map(ExcludedJobs::Handler);
             list.extend(handlers.map(|jobs| (jobs, Obstacle::Isolation)));
         }
-        let is_deferred = self.isolation.excludes_suspects();
-        list.extend(is_deferred.then_some((Excluded::Suspects, Obstacle::Isolator)));
+        let is_deferred = self.suspect_routing.excludes_suspects();
+        list.extend(is_deferred.then_some((ExcludedJobs::Suspects, Obstacle::Isolator)));
         list.extend(self.last_retries.excluded().map(|jobs| (jobs, Obstacle::LastRetry)));
         let kinds = self.blocking.iter().cloned();
-        list.extend(kinds.map(|(of, by)| (Excluded::Kind(of, by), Obstacle::BlockedThread)));
+        list.extend(kinds.map(|(of, by)| (ExcludedJobs::Kind(of, by), Obstacle::BlockedThread)));
         list
     }
 
     /// Returns `true` if the node leaves some jobs to its peers. It then wakes them promptly, and does
     /// not steal, because it cannot choose which jobs it is offered.
     pub(super) fn leaves_jobs(&self) -> bool {
-        self.isolation.is_active
+        self.suspect_routing.is_active
             || self.quarantine.is_excluding()
             || self.last_retries.excluded().next().is_some()
     }

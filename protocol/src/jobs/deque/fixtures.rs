@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Entry;
+use super::DequeEntry;
 use crate::handlers::HandlerSet;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{ClaimedJob, Due, JobSpec};
@@ -62,8 +62,8 @@ pub(crate) fn claimed(spec: JobSpec, token: u64) -> ClaimedJob {
     }
 }
 
-pub(crate) fn entry(n: u64, owned: bool, queued_ms: u64) -> Entry {
-    Entry { job: job(n), owned, queued_at: at_ms(queued_ms), stolen: false }
+pub(crate) fn entry(n: u64, owned: bool, queued_ms: u64) -> DequeEntry {
+    DequeEntry { job: job(n), owned, queued_at: at_ms(queued_ms), stolen: false }
 }
 
 /// Returns the numbers from which the job ids were created.

@@ -1,37 +1,37 @@
 //! Holds the claimed jobs of batch handlers while their *chunks* fill.
 //!
 //! A chunk is *due* once it is full or has waited long enough. It accepts further jobs until it is full
-//! or taken. While the chunks together have reached [`GATHERED_MAX`], all of them are due.
+//! or taken. While the chunks together have reached [`CHUNK_BUFFERED_MAX`], all of them are due.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::order::Entry;
+use super::order::DequeEntry;
 use super::places;
 use super::tenants::Limited;
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::executor::ChunkRule;
-use crate::store::limits::{CHUNK_BYTES_MAX, GATHERED_MAX};
+use crate::store::limits::{CHUNK_BUFFERED_MAX, CHUNK_BYTES_MAX};
 use crate::time::Instant;
 
 /// The key by which jobs are grouped into chunks. A capped queue has separate chunks, because they
 /// count against its slots.
-type Kind = (Tenant, HandlerName, Limited);
+type ChunkKey = (Tenant, HandlerName, Limited);
 
 /// A non-empty group of jobs for one call of a batch handler.
 #[derive(Debug)]
-pub(super) struct Chunk {
-    kind: Kind,
-    jobs: Vec<Entry>,
+pub(super) struct PendingChunk {
+    kind: ChunkKey,
+    jobs: Vec<DequeEntry>,
     bytes: usize,
     due_at: Instant,
     /// The highest priority that has joined.
     pub(super) priority: i16,
 }
 
-impl Chunk {
+impl PendingChunk {
     pub(super) fn first(&self) -> &Arc<JobSpec> {
         &self.jobs[0].job.spec
     }
@@ -39,12 +39,12 @@ impl Chunk {
 
 /// The chunks that have not gone to the executor, each with a number.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct ChunkBuffer {
     rules: BTreeMap<HandlerName, ChunkRule>,
-    chunks: BTreeMap<u64, Chunk>,
+    chunks: BTreeMap<u64, PendingChunk>,
     last_number: u64,
     /// The chunk of each kind that is not full.
-    open: BTreeMap<Kind, u64>,
+    open: BTreeMap<ChunkKey, u64>,
     by_due: BTreeSet<(Instant, u64)>,
     by_job: HashMap<JobId, u64>,
     bytes: usize,
@@ -53,7 +53,7 @@ pub(super) struct Gathering {
     pub(super) overtaken: u32,
 }
 
-impl Gathering {
+impl ChunkBuffer {
     pub(super) fn new(rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
         Self { rules, ..Self::default() }
     }
@@ -77,7 +77,7 @@ impl Gathering {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.by_job.len() + self.bytes / 16_384 >= GATHERED_MAX
+        self.by_job.len() + self.bytes / 16_384 >= CHUNK_BUFFERED_MAX
     }
 
     pub(super) fn is_open(&self, number: u64) -> bool {
@@ -89,7 +89,7 @@ impl Gathering {
     }
 
     /// Adds an [accepted](Self::accepts) job, which must not be in the buffer yet.
-    pub(super) fn add(&mut self, now: Instant, entry: Entry, limited: Limited) {
+    pub(super) fn add(&mut self, now: Instant, entry: DequeEntry, limited: Limited) {
         let spec = &entry.job.spec;
         let (rule, bytes) = (self.rules[&spec.handler], spec.arguments.len());
         let kind = (spec.tenant.clone(), spec.handler.clone(), limited);
@@ -105,7 +105,7 @@ impl Gathering {
             places::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
         // Only the store knows how much time an expiring job has left.
         let wait = if spec.terms.expires.is_some() { Duration::ZERO } else { wait };
-        let empty = Chunk {
+        let empty = PendingChunk {
             kind,
             jobs: Vec::new(),
             bytes: 0,
@@ -139,7 +139,7 @@ impl Gathering {
 
     /// Returns the earliest time at which each job with permits may have to release them. A chunk
     /// that is not yet due is assumed to become due at `now`.
-    pub(super) fn place_deadlines(&self, now: Instant) -> BTreeMap<JobId, Instant> {
+    pub(super) fn permit_deadlines(&self, now: Instant) -> BTreeMap<JobId, Instant> {
         let mut deadlines = BTreeMap::new();
         for chunk in self.chunks.values() {
             let due_at = if chunk.due_at <= self.now { chunk.due_at } else { now };
@@ -164,15 +164,19 @@ impl Gathering {
     }
 
     /// Iterates over the due chunks and their numbers, in the order in which they became due.
-    pub(super) fn due(&self) -> impl Iterator<Item = (u64, &Chunk)> {
+    pub(super) fn due(&self) -> impl Iterator<Item = (u64, &PendingChunk)> {
         let due = self.by_due.iter().take_while(|(at, _)| *at <= self.now || self.is_full());
         due.map(|(_, number)| (*number, &self.chunks[number]))
     }
 
     /// Removes the matching jobs from one chunk.
-    pub(super) fn take_from(&mut self, number: u64, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    pub(super) fn take_from(
+        &mut self,
+        number: u64,
+        predicate: impl Fn(&DequeEntry) -> bool,
+    ) -> Vec<DequeEntry> {
         let Some(chunk) = self.chunks.get_mut(&number) else { return Vec::new() };
-        let taken: Vec<Entry> = chunk.jobs.extract_if(.., |entry| is_so(entry)).collect();
+        let taken: Vec<DequeEntry> = chunk.jobs.extract_if(.., |entry| predicate(entry)).collect();
         for spec in taken.iter().map(|entry| &entry.job.spec) {
             self.by_job.remove(&spec.id);
             self.bytes -= spec.arguments.len();
@@ -189,13 +193,16 @@ impl Gathering {
     }
 
     /// Removes the matching jobs from all chunks.
-    pub(super) fn take_where(&mut self, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    pub(super) fn take_where(
+        &mut self,
+        predicate: impl Fn(&DequeEntry) -> bool,
+    ) -> Vec<DequeEntry> {
         let numbers: Vec<u64> = self.chunks.keys().copied().collect();
-        numbers.into_iter().flat_map(|number| self.take_from(number, &is_so)).collect()
+        numbers.into_iter().flat_map(|number| self.take_from(number, &predicate)).collect()
     }
 
     /// Takes the older claim of a job that was claimed again.
-    pub(super) fn take_superseded(&mut self, new: &Entry) -> Option<Entry> {
+    pub(super) fn take_superseded(&mut self, new: &DequeEntry) -> Option<DequeEntry> {
         let id = new.job.spec.id;
         let number = *self.by_job.get(&id)?;
         self.take_from(number, |old| old.job.spec.id == id && new.supersedes(old)).pop()

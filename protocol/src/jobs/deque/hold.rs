@@ -3,26 +3,26 @@
 //! A deque with enough jobs does not claim, and so would run all of them before any job in the
 //! store, even if another tenant is next. During a *pause*, the tenants in the deque are deferred.
 //! The deque is then low, and the claim that follows skips them. The pause ends when a claim
-//! returns jobs or finds the store empty, and after [`TENANT_HOLD_MAX`] at the latest.
+//! returns jobs or finds the store empty, and after [`TENANT_PAUSE_MAX`] at the latest.
 
 use std::collections::BTreeSet;
 
 use crate::id::Tenant;
-use crate::limits::TENANT_HOLD_MAX;
+use crate::limits::TENANT_PAUSE_MAX;
 use crate::time::Instant;
 
 /// The current or most recent pause.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Hold {
+pub(super) struct DequePause {
     tenants: BTreeSet<Tenant>,
     /// The deadline of an active pause, or the time at which the pause ended.
     until: Instant,
     is_active: bool,
 }
 
-impl Hold {
+impl DequePause {
     pub(super) fn new(now: Instant, tenants: BTreeSet<Tenant>) -> Self {
-        Self { tenants, until: now + TENANT_HOLD_MAX, is_active: true }
+        Self { tenants, until: now + TENANT_PAUSE_MAX, is_active: true }
     }
 
     /// Returns the pause's deadline, or `None` if it has ended.

@@ -6,7 +6,7 @@
 //!
 //! The type parameter `C` is the driver's handle for replying to a caller.
 
-use super::dispatcher::Plan;
+use super::dispatcher::InsertPlan;
 use crate::id::{JobId, Owner};
 use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
 
@@ -23,7 +23,7 @@ impl<C> Default for PendingInserts<C> {
 impl<C> PendingInserts<C> {
     /// Adds one caller's jobs. Returns `true` for the first request since the last
     /// [`take`](Self::take). The driver must then schedule a `take` for the end of its iteration.
-    pub fn push(&mut self, plans: Vec<Plan>, caller: C) -> bool {
+    pub fn push(&mut self, plans: Vec<InsertPlan>, caller: C) -> bool {
         let is_first = self.0.is_empty();
         let is_alone = plans.iter().any(|plan| plan.spec.terms.unique.is_some());
         match self.0.last_mut() {
@@ -42,7 +42,7 @@ impl<C> PendingInserts<C> {
 /// The requests that share one insert.
 #[derive(Clone, Debug)]
 pub struct InsertBatch<C> {
-    callers: Vec<(Vec<Plan>, C)>,
+    callers: Vec<(Vec<InsertPlan>, C)>,
     is_alone: bool,
 }
 
@@ -54,20 +54,20 @@ pub enum InsertAnswer<C> {
     /// Pass the plans and outcomes to the dispatcher, and reply to the callers.
     Done {
         /// The plans of all callers.
-        plans: Vec<Plan>,
+        plans: Vec<InsertPlan>,
         /// The outcome of each plan, or `None` if the insert failed.
         outcomes: Option<Vec<Inserted>>,
         /// Each caller with the outcomes of its own jobs.
-        replies: Vec<(C, Reply)>,
+        replies: Vec<(C, InsertReply)>,
     },
 }
 
-type Reply = StoreResult<Vec<(JobId, Inserted)>>;
+type InsertReply = StoreResult<Vec<(JobId, Inserted)>>;
 
 impl<C> InsertBatch<C> {
     /// Builds the store request, and records the inserting generation in the plans.
     pub fn request(&mut self, owner: Owner) -> Insert {
-        let job = |plan: &mut Plan| {
+        let job = |plan: &mut InsertPlan| {
             plan.generation = owner.generation;
             let (spec, affinity) = (plan.spec.clone(), plan.affinity.clone());
             NewJob { spec, affinity, claim: plan.claim, start: plan.start() }

@@ -11,25 +11,25 @@ pub(super) struct InsertTime {
     /// The latency of the last completed insert.
     took: Duration,
     /// The time of the last reply, or of the first insert after an idle period.
-    heard_at: Instant,
+    silent_since: Instant,
 }
 
 impl InsertTime {
     /// Records that an insert starts while no other is in flight.
     pub(super) fn begin(&mut self, now: Instant) {
-        self.heard_at = now;
+        self.silent_since = now;
     }
 
     /// Records the reply to an insert whose jobs were accepted at `accepted_at`.
     pub(super) fn answered(&mut self, now: Instant, accepted_at: Instant) {
         self.took = now.saturating_since(accepted_at);
-        self.heard_at = now;
+        self.silent_since = now;
     }
 
     /// Returns the last insert's latency or the time for which the store has been silent, whichever
     /// is longer. The result is in whole milliseconds, and at least 1 ms.
     pub(super) fn get(&self, now: Instant) -> Duration {
-        let time = self.took.max(now.saturating_since(self.heard_at));
+        let time = self.took.max(now.saturating_since(self.silent_since));
         Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1))
     }
 }
@@ -40,7 +40,7 @@ mod tests {
     use crate::jobs::deque::fixtures::at_ms;
 
     #[test]
-    fn it_is_that_of_the_last_insert_until_the_store_is_silent_for_longer() {
+    fn estimate_is_the_longer_of_last_latency_and_current_wait() {
         let mut it = InsertTime::default();
         let told = |it: &InsertTime, ms| it.get(at_ms(ms)).as_millis();
         it.begin(at_ms(1_000));

@@ -16,7 +16,7 @@ use crate::time::Instant;
 
 /// A node's part in rerunning suspects.
 #[derive(Debug, Default)]
-pub(super) struct Isolation {
+pub(super) struct SuspectRouting {
     /// Whether the executor is running a suspect alone, or is waiting to.
     pub(super) is_active: bool,
     /// Whether the last claim that returned jobs had a suspect, so that the store may have more.
@@ -26,12 +26,12 @@ pub(super) struct Isolation {
     accepts_until: Instant,
 }
 
-impl Isolation {
+impl SuspectRouting {
     /// Returns the member that should get a suspect which this node has claimed, if any.
     pub(super) fn defer(&mut self, now: Instant, roles: &Roles) -> Option<NodeId> {
-        let isolator = roles.isolator().filter(|_| now >= self.accepts_until)?;
-        self.deferred.get_or_insert_with(|| (isolator.clone(), now + SUSPECTS_DEFERRED));
-        Some(isolator.clone())
+        let runner = roles.suspect_runner().filter(|_| now >= self.accepts_until)?;
+        self.deferred.get_or_insert_with(|| (runner.clone(), now + SUSPECTS_DEFERRED));
+        Some(runner.clone())
     }
 
     /// Returns `true` if claims are to exclude suspects.
@@ -42,8 +42,8 @@ impl Isolation {
     /// Stops excluding suspects if the time is up or the suspect runner has changed. Returns
     /// whether it did.
     pub(super) fn review(&mut self, now: Instant, roles: &Roles) -> bool {
-        let is_over = |(isolator, until): &mut (NodeId, Instant)| {
-            *until <= now || roles.isolator() != Some(isolator)
+        let is_over = |(runner, until): &mut (NodeId, Instant)| {
+            *until <= now || roles.suspect_runner() != Some(runner)
         };
         let Some((_, until)) = self.deferred.take_if(is_over) else { return false };
         if until <= now {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::order::{Deque, Entry};
+use super::order::{Deque, DequeEntry};
 use crate::id::NodeId;
 use crate::limits::{KEY_NODES, WORK_AHEAD};
 use crate::load::Load;
@@ -32,20 +32,21 @@ impl KeyedSteals<'_> {
         thief: &NodeId,
         max: usize,
         keyed_max: usize,
-    ) -> Vec<Entry> {
-        let runs =
-            |entry: &Entry| self.router.peers().runs(thief, &HandlerQueue::of(&entry.job.spec));
+    ) -> Vec<DequeEntry> {
+        let runs = |entry: &DequeEntry| {
+            self.router.peers().runs(thief, &HandlerQueue::of(&entry.job.spec))
+        };
         let mut entries = deque.steal_if(max, |entry| entry.job.spec.key.is_none() && runs(entry));
         let max = max.min(entries.len().saturating_add(keyed_max));
         for rank in 0..=KEY_NODES {
-            let is_next = |entry: &Entry| runs(entry) && self.rank(entry, thief) == Some(rank);
+            let is_next = |entry: &DequeEntry| runs(entry) && self.rank(entry, thief) == Some(rank);
             entries.extend(deque.steal_if(max - entries.len(), is_next));
         }
         entries
     }
 
     /// Returns the thief's rank for a job's key, if the job has one and the thief may have the job.
-    pub(super) fn rank(&self, entry: &Entry, thief: &NodeId) -> Option<usize> {
+    pub(super) fn rank(&self, entry: &DequeEntry, thief: &NodeId) -> Option<usize> {
         if entry.owned && self.now < entry.queued_at + self.wait / 2 {
             // The common case needs no lookup on the ring.
             return None;
@@ -63,7 +64,7 @@ impl KeyedSteals<'_> {
 
     /// Returns how long a job has waited. A job that was stolen from its owner counts as having
     /// waited there for half of `wait`.
-    fn waited(&self, entry: &Entry) -> Duration {
+    fn waited(&self, entry: &DequeEntry) -> Duration {
         let before = self.wait / 2 * u32::from(entry.stolen && !entry.owned);
         before + self.now.saturating_since(entry.queued_at)
     }
@@ -78,7 +79,7 @@ impl KeyedSteals<'_> {
     /// `wait`. These nodes need not be lifelines.
     pub(super) fn newly_available(&self, deque: &Deque) -> BTreeMap<NodeId, u32> {
         let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), BTreeMap::new());
-        for entry @ Entry { job, .. } in deque.stealable_entries() {
+        for entry @ DequeEntry { job, .. } in deque.stealable_entries() {
             let Some(key) = job.spec.key.as_deref() else { continue };
             let of = HandlerQueue::of(&job.spec);
             let nodes = match self.waited(entry) {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use crate::job::JobSpec;
 use crate::limits::{LAST_RETRIES_MAX, LAST_RETRY_WAIT};
-use crate::obstacle::Excluded;
+use crate::obstacle::ExcludedJobs;
 use crate::time::Instant;
 
 #[derive(Debug)]
-struct Retry {
+struct MovedRetry {
     job: Arc<JobSpec>,
     /// When this node may run the job after all.
     until: Instant,
@@ -23,12 +23,12 @@ struct Retry {
 
 /// The last attempts that this node leaves to its peers.
 #[derive(Debug, Default)]
-pub(super) struct LastRetries(VecDeque<Retry>);
+pub(super) struct LastRetries(VecDeque<MovedRetry>);
 
 impl LastRetries {
     pub(super) fn moved(&mut self, job: Arc<JobSpec>, due_at: Instant) {
         self.0.truncate(LAST_RETRIES_MAX - 1);
-        self.0.push_front(Retry { job, until: due_at + LAST_RETRY_WAIT, is_released: false });
+        self.0.push_front(MovedRetry { job, until: due_at + LAST_RETRY_WAIT, is_released: false });
     }
 
     /// Returns `true` if a claim may return one of the jobs, and must therefore start none.
@@ -47,8 +47,8 @@ impl LastRetries {
     }
 
     /// Returns the jobs that claims skip.
-    pub(super) fn excluded(&self) -> impl Iterator<Item = Excluded> {
-        self.released().map(|it| Excluded::Kind(it.job.tenant.clone(), it.job.handler.clone()))
+    pub(super) fn excluded(&self) -> impl Iterator<Item = ExcludedJobs> {
+        self.released().map(|it| ExcludedJobs::Kind(it.job.tenant.clone(), it.job.handler.clone()))
     }
 
     /// Notes a success. Returns `true` if it ends an exclusion.
@@ -65,11 +65,11 @@ impl LastRetries {
         self.released().map(|it| it.until).min()
     }
 
-    fn released(&self) -> impl Iterator<Item = &Retry> {
+    fn released(&self) -> impl Iterator<Item = &MovedRetry> {
         self.0.iter().filter(|it| it.is_released)
     }
 
-    fn forget(&mut self, is_over: impl Fn(&Retry) -> bool) -> bool {
+    fn forget(&mut self, is_over: impl Fn(&MovedRetry) -> bool) -> bool {
         let ends_exclusion = self.released().any(&is_over);
         self.0.retain(|it| !is_over(it));
         ends_exclusion

@@ -17,8 +17,8 @@ use crate::time::Instant;
 #[derive(Clone, Debug)]
 struct Lifeline {
     thief: NodeId,
-    told: u32,
-    told_at: Instant,
+    hinted_jobs: u32,
+    hinted_at: Instant,
 }
 
 /// A bounded list of the peers whose steal requests found no work, oldest first. When it is full,
@@ -59,7 +59,7 @@ impl Lifelines {
         if self.waiting.len() >= self.max {
             self.waiting.pop_front();
         }
-        let lifeline = Lifeline { thief: thief.clone(), told: 0, told_at: Instant::ZERO };
+        let lifeline = Lifeline { thief: thief.clone(), hinted_jobs: 0, hinted_at: Instant::ZERO };
         self.waiting.push_back(lifeline);
     }
 
@@ -77,14 +77,14 @@ impl Lifelines {
         stealable: impl Fn(&NodeId) -> u32,
     ) -> Vec<(NodeId, u32)> {
         let hint = |lifeline: &mut Lifeline| {
-            let waits = now.saturating_since(lifeline.told_at) >= HINT_AGAIN;
-            if lifeline.told > 0 && !waits && jobs < lifeline.told.saturating_mul(2) {
+            let waits = now.saturating_since(lifeline.hinted_at) >= HINT_AGAIN;
+            if lifeline.hinted_jobs > 0 && !waits && jobs < lifeline.hinted_jobs.saturating_mul(2) {
                 return None;
             }
             let stealable = stealable(&lifeline.thief);
-            let grown = stealable >= lifeline.told.saturating_mul(2);
+            let grown = stealable >= lifeline.hinted_jobs.saturating_mul(2);
             (stealable > 0 && (waits || grown)).then(|| {
-                (lifeline.told, lifeline.told_at) = (stealable, now);
+                (lifeline.hinted_jobs, lifeline.hinted_at) = (stealable, now);
                 (lifeline.thief.clone(), stealable)
             })
         };
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_hinted_for_what_it_runs() {
+    fn hint_counts_only_jobs_the_peer_can_run() {
         let mut lifelines = Lifelines::new(3);
         ids(3).iter().for_each(|id| lifelines.remember(id));
         let [n0, n1, n2] = ids(3).try_into().unwrap();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_longest_is_hinted_first_and_no_more_than_there_are_jobs() {
+    fn oldest_lifelines_are_hinted_first_and_at_most_one_per_job() {
         let mut lifelines = Lifelines::new(3);
         for id in ids(4) {
             lifelines.remember(&id);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_declined_lifeline_is_hinted_a_logarithm_of_times_a_second() {
+    fn repeated_hints_are_logarithmic_in_the_job_count() {
         let mut lifelines = Lifelines::new(1);
         lifelines.remember(&node("t"));
         let hints: usize = (1..=1_024).map(|n| hints(&mut lifelines, at_ms(0), n).len()).sum();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_has_log_n_lifelines_and_all_reach_all() {
+    fn lifeline_graph_is_connected_with_log_n_edges_per_node() {
         assert_eq!(lifelines_of(0, &ids(1)), []);
         for n in 2..70 {
             let ids = ids(n);

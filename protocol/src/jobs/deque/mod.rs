@@ -33,10 +33,10 @@ mod unserved;
 
 pub use capacity::Capacity;
 pub use dispatcher::{
-    DequeConfig, DequeCounters, Dispatcher, Effect, Input, OfferPlan, Plan, Source,
+    DequeConfig, DequeCounters, Dispatcher, Effect, Input, InsertPlan, JobSource, OfferPlan,
 };
 pub use insert_batch::{InsertAnswer, InsertBatch, PendingInserts};
 pub use lifelines::{Lifelines, lifelines_of};
 pub use offers::{InTransit, Settled};
-pub use order::{Deque, Entry};
+pub use order::{Deque, DequeEntry};
 pub use unserved::{ServiceChange, UnservedWatch};

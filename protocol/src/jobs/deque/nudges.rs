@@ -63,7 +63,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
-    fn due_and_delayed_jobs_of_a_pause_make_one_nudge_each_at_its_end() {
+    fn nudges_during_a_pause_merge_into_one_due_and_one_delayed() {
         let mut nudges = Nudges::default();
         let [a, b] = ["a", "b"].map(node);
         let nudge = Nudge::now;

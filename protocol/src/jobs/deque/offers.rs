@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use super::order::Entry;
+use super::order::DequeEntry;
 use crate::id::{FencingToken, JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
 use crate::limits::{
@@ -21,15 +21,15 @@ use crate::wire::stream::{Offer, OfferedJob};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settled {
     /// Jobs that this node holds again.
-    pub returned: Vec<Entry>,
+    pub returned: Vec<DequeEntry>,
     /// The number of jobs that the thief took.
     pub gone: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Standing {
+struct PendingOffer {
     thief: Owner,
-    entries: Vec<Entry>,
+    entries: Vec<DequeEntry>,
     /// When to retake the offer, or `None` while the retake is in flight.
     deadline: Option<Instant>,
 }
@@ -39,7 +39,7 @@ struct Standing {
 #[derive(Clone, Debug, Default)]
 pub struct InTransit {
     last_offer: u64,
-    offers: BTreeMap<u64, Standing>,
+    offers: BTreeMap<u64, PendingOffer>,
     deadlines: BTreeSet<(Instant, u64)>,
     /// The number of offers that contain each job. It exceeds 1 if the node lost the claim and
     /// claimed the job again.
@@ -65,23 +65,23 @@ impl InTransit {
 
     /// Records an offer to `thief` that expires at `deadline`. Returns the offer's number, starting
     /// at 1.
-    pub fn offer(&mut self, thief: Owner, entries: Vec<Entry>, deadline: Instant) -> u64 {
+    pub fn offer(&mut self, thief: Owner, entries: Vec<DequeEntry>, deadline: Instant) -> u64 {
         self.last_offer += 1;
         self.jobs += entries.len();
         for entry in &entries {
             *self.offered.entry(entry.job.spec.id).or_default() += 1;
         }
         self.deadlines.insert((deadline, self.last_offer));
-        let standing = Standing { thief, entries, deadline: Some(deadline) };
-        self.offers.insert(self.last_offer, standing);
+        let pending = PendingOffer { thief, entries, deadline: Some(deadline) };
+        self.offers.insert(self.last_offer, pending);
         self.last_offer
     }
 
     /// Settles an offer of which the thief took exactly `taken`. Returns `None` if the offer is not
     /// open, or was made to another thief.
     pub fn settle(&mut self, thief: &Owner, offer: u64, taken: &[JobId]) -> Option<Settled> {
-        let standing = self.offers.get(&offer).filter(|o| o.thief == *thief)?;
-        let deadline = standing.deadline?;
+        let pending = self.offers.get(&offer).filter(|o| o.thief == *thief)?;
+        let deadline = pending.deadline?;
         self.deadlines.remove(&(deadline, offer));
         let taken: HashSet<&JobId> = taken.iter().collect();
         self.end(offer, |entry| (!taken.contains(&entry.job.spec.id)).then_some(entry))
@@ -91,9 +91,9 @@ impl InTransit {
     pub fn expire(&mut self, now: Instant) -> Option<(u64, Vec<Claim>)> {
         let &(deadline, offer) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         self.deadlines.remove(&(deadline, offer));
-        let standing = self.offers.get_mut(&offer).expect("a deadline has its offer");
-        standing.deadline = None;
-        Some((offer, standing.entries.iter().map(|entry| entry.job.claim()).collect()))
+        let pending = self.offers.get_mut(&offer).expect("a deadline has its offer");
+        pending.deadline = None;
+        Some((offer, pending.entries.iter().map(|entry| entry.job.claim()).collect()))
     }
 
     /// Completes the retake of `offer`, which recovered `held`. Returns `None` if no such retake
@@ -109,8 +109,8 @@ impl InTransit {
 
     /// Records that the retake of `offer` failed, and schedules another at `retry`.
     pub fn retake_failed(&mut self, offer: u64, retry: Instant) {
-        if let Some(standing) = self.offers.get_mut(&offer).filter(|o| o.deadline.is_none()) {
-            standing.deadline = Some(retry);
+        if let Some(pending) = self.offers.get_mut(&offer).filter(|o| o.deadline.is_none()) {
+            pending.deadline = Some(retry);
             self.deadlines.insert((retry, offer));
         }
     }
@@ -123,7 +123,11 @@ impl InTransit {
         std::mem::take(&mut self.jobs)
     }
 
-    fn end(&mut self, offer: u64, keep: impl FnMut(Entry) -> Option<Entry>) -> Option<Settled> {
+    fn end(
+        &mut self,
+        offer: u64,
+        keep: impl FnMut(DequeEntry) -> Option<DequeEntry>,
+    ) -> Option<Settled> {
         let entries = self.offers.remove(&offer)?.entries;
         let offered = entries.len();
         self.jobs -= offered;
@@ -135,7 +139,7 @@ impl InTransit {
                 }
             }
         }
-        let returned: Vec<Entry> = entries.into_iter().filter_map(keep).collect();
+        let returned: Vec<DequeEntry> = entries.into_iter().filter_map(keep).collect();
         Some(Settled { gone: offered - returned.len(), returned })
     }
 }
@@ -197,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn large_arguments_travel_by_name() {
+    fn jobs_with_large_arguments_are_offered_by_reference() {
         let large = |n: usize| claimed(JobSpec { arguments: "x".repeat(n).into(), ..spec(2) }, 7);
         let at_most = large(INLINE_ARGUMENT_BYTES_MAX);
         let over = large(INLINE_ARGUMENT_BYTES_MAX + 1);

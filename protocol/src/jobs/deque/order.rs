@@ -19,8 +19,8 @@
 //! is, because the jobs that wait for the limit also wait for this job.
 //!
 //! Except under rule 1, a job never runs before a job of higher priority. Jobs whose tenant,
-//! handler or queue is at a limit ([`Gates`]) are skipped until the limit clears. So are the jobs of tenants
-//! that are deferred, during a [`Hold`] or to leave room for others ([`Shares`]).
+//! handler or queue is at a limit ([`NodeGates`]) are skipped until the limit clears. So are the jobs of tenants
+//! that are deferred, during a [`DequePause`] or to leave room for others ([`Shares`]).
 //!
 //! [`Deque::steal_where`] takes non-owned jobs before owned ones. Within each group it takes the
 //! job that the mesh should run next: highest priority first, then round-robin among tenants,
@@ -34,9 +34,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use super::hold::Hold;
-use super::tenants::{CLASSES, Limited, OWNED, PINNED, Place, Position, TenantJobs, Tenants};
-use crate::fair::{AtLimit, Gates, Shares, Sharing};
+use super::hold::DequePause;
+use super::tenants::{
+    CLASSES, DequeLocation, DequeSortKey, Limited, OWNED, PINNED, TenantIndex, TenantJobs,
+};
+use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::limits::PERMIT_HEAD_START;
@@ -46,7 +48,7 @@ use crate::time::Instant;
 
 /// A job in the deque.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct DequeEntry {
     /// The job and its claim.
     pub job: ClaimedJob,
     /// Whether this node owns the job's key or, if there is no key, accepted the job.
@@ -57,14 +59,14 @@ pub struct Entry {
     pub stolen: bool,
 }
 
-impl Entry {
+impl DequeEntry {
     /// Whether this claim replaces `old`, which has the same job id. See [`Deque::push`].
     pub(super) fn supersedes(&self, old: &Self) -> bool {
         self.job.token > old.job.token || self.job.spec.enqueued_ms > old.job.spec.enqueued_ms
     }
 }
 
-fn class_of(entry: &Entry) -> usize {
+fn class_of(entry: &DequeEntry) -> usize {
     usize::from(entry.owned) * OWNED + usize::from(entry.job.spec.pinned) * PINNED
 }
 
@@ -74,8 +76,8 @@ fn class_of(entry: &Entry) -> usize {
 pub struct Deque {
     front_every: u32,
     front_age_max: Duration,
-    classes: [BTreeMap<Place, Entry>; CLASSES],
-    by_id: HashMap<JobId, Position>,
+    classes: [BTreeMap<DequeSortKey, DequeEntry>; CLASSES],
+    by_id: HashMap<JobId, DequeLocation>,
     /// The number of stealable jobs by handler and queue. Entries are removed at 0.
     stealable: BTreeMap<HandlerQueue, usize>,
     /// The number of stealable jobs that have a key.
@@ -84,10 +86,10 @@ pub struct Deque {
     scarce: usize,
     /// The jobs that were popped and are still in the executor.
     popped: HashSet<JobId>,
-    tenants: Tenants,
-    gates: Gates,
+    tenants: TenantIndex,
+    gates: NodeGates,
     shares: Shares,
-    hold: Hold,
+    pause: DequePause,
     /// The tenants that are deferred to leave room for others.
     crowding: BTreeSet<Tenant>,
     /// Pops in a row that overtook the oldest job.
@@ -108,10 +110,10 @@ impl Deque {
             keyed: 0,
             scarce: 0,
             popped: HashSet::new(),
-            tenants: Tenants::default(),
-            gates: Gates::new(sharing),
+            tenants: TenantIndex::default(),
+            gates: NodeGates::new(sharing),
             shares: Shares::default(),
-            hold: Hold::default(),
+            pause: DequePause::default(),
             crowding: BTreeSet::new(),
             overtaking: 0,
         }
@@ -149,12 +151,12 @@ impl Deque {
     }
 
     /// Iterates over all jobs.
-    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub fn entries(&self) -> impl Iterator<Item = &DequeEntry> {
         self.classes.iter().flat_map(BTreeMap::values)
     }
 
     /// Iterates over the stealable jobs.
-    pub fn stealable_entries(&self) -> impl Iterator<Item = &Entry> {
+    pub fn stealable_entries(&self) -> impl Iterator<Item = &DequeEntry> {
         self.classes[0].values().chain(self.classes[OWNED].values())
     }
 
@@ -169,16 +171,16 @@ impl Deque {
     }
 
     /// Returns the number of queued jobs that no limit blocks.
-    pub fn may_begin(&self) -> usize {
-        self.tenants.may_begin(&self.gates)
+    pub fn startable(&self) -> usize {
+        self.tenants.startable(&self.gates)
     }
 
     /// Adds a job. If its id is already queued, the claim with the greater token wins. A job that
     /// was enqueued later wins regardless, because the earlier job was deleted and the tokens
     /// restarted.
-    pub fn push(&mut self, entry: Entry) {
+    pub fn push(&mut self, entry: DequeEntry) {
         if let Some(&held) = self.by_id.get(&entry.job.spec.id) {
-            if !entry.supersedes(&self.classes[held.class][&held.place]) {
+            if !entry.supersedes(&self.classes[held.class][&held.sort_key]) {
                 return;
             }
             self.remove(held);
@@ -187,10 +189,10 @@ impl Deque {
         self.scarce += usize::from(is_scarce);
         let head_start = if is_scarce { PERMIT_HEAD_START } else { Duration::ZERO };
         let age = (entry.queued_at - head_start, entry.job.spec.id);
-        let place = (Reverse(entry.job.spec.priority), age);
-        let slot = Position { class: class_of(&entry), place };
-        self.by_id.insert(entry.job.spec.id, slot);
-        if slot.class & PINNED == 0 {
+        let sort_key = (Reverse(entry.job.spec.priority), age);
+        let location = DequeLocation { class: class_of(&entry), sort_key };
+        self.by_id.insert(entry.job.spec.id, location);
+        if location.class & PINNED == 0 {
             self.keyed += usize::from(entry.job.spec.key.is_some());
             *self.stealable.entry(HandlerQueue::of(&entry.job.spec)).or_default() += 1;
         }
@@ -199,8 +201,8 @@ impl Deque {
             self.shares.advance(entry.queued_at);
             self.shares.join(tenant, self.gates.weight(tenant))
         };
-        self.tenants.insert(tenant, &limited, slot, &self.gates, join);
-        self.classes[slot.class].insert(place, entry);
+        self.tenants.insert(tenant, &limited, location, &self.gates, join);
+        self.classes[location.class].insert(sort_key, entry);
     }
 
     pub(super) fn limited(&self, job: &JobSpec) -> Limited {
@@ -213,23 +215,23 @@ impl Deque {
 
     /// Removes the next job to run, and counts it as started. Returns `None` if the deque is empty
     /// or limits block all jobs.
-    pub fn pop(&mut self, now: Instant) -> Option<Entry> {
+    pub fn pop(&mut self, now: Instant) -> Option<DequeEntry> {
         self.take_next(now).inspect(|entry| self.enter(now, &entry.job, true))
     }
 
     /// Like [`pop`](Self::pop), but the job has yet to [enter](Self::enter) or to [join a chunk](Self::join_chunk).
-    pub(super) fn take_next(&mut self, now: Instant) -> Option<Entry> {
+    pub(super) fn take_next(&mut self, now: Instant) -> Option<DequeEntry> {
         self.handle_timeout(now);
         let first = self.tenants.oldest(&self.gates)?;
         let (_, of_tenant) = self.tenants.next(&self.gates)?;
-        let overtakes = of_tenant.level(&self.gates)? < first.place.0;
+        let overtakes = of_tenant.level(&self.gates)? < first.sort_key.0;
         self.overtaking = if overtakes { self.overtaking.saturating_add(1) } else { 0 };
         let next = if overtakes && self.front_every != 0 && self.overtaking >= self.front_every {
             self.overtaking = 0;
             first
         } else {
             let oldest = of_tenant.oldest(&self.gates)?;
-            let waited = now.saturating_since(oldest.place.1.0);
+            let waited = now.saturating_since(oldest.sort_key.1.0);
             if waited >= self.front_age_max { oldest } else { of_tenant.hottest(&self.gates)? }
         };
         Some(self.remove(next))
@@ -242,10 +244,10 @@ impl Deque {
         self.enter(now, job, self.is_empty());
     }
 
-    /// Charges for a job that goes to the executor. See [`Shares::start`] for `is_turn`.
-    pub(super) fn enter(&mut self, now: Instant, job: &ClaimedJob, is_turn: bool) {
+    /// Charges for a job that goes to the executor. See [`Shares::start`] for `is_next`.
+    pub(super) fn enter(&mut self, now: Instant, job: &ClaimedJob, is_next: bool) {
         let spec = &job.spec;
-        self.shares.start(spec.id, &spec.tenant, is_turn);
+        self.shares.start(spec.id, &spec.tenant, is_next);
         self.gates.enter(now, &spec.tenant, &spec.handler);
         self.gates.enter_queue(now, spec.terms.queue.as_ref());
         self.leave_room(&spec.tenant);
@@ -264,7 +266,7 @@ impl Deque {
     }
 
     /// Returns the per-node limits.
-    pub fn gates(&self) -> &Gates {
+    pub fn gates(&self) -> &NodeGates {
         &self.gates
     }
 
@@ -314,28 +316,28 @@ impl Deque {
         self.gates.await_opening(&job.tenant, &job.handler, job.priority) || by_queue
     }
 
-    /// See [`Gates::take_awaited`].
+    /// See [`NodeGates::take_awaited`].
     pub fn take_awaited(&mut self, now: Instant) -> Option<i16> {
         self.gates.take_awaited(now)
     }
 
-    /// See [`Gates::begin_claim`].
-    pub fn begin_claim(&mut self) -> AtLimit {
+    /// See [`NodeGates::begin_claim`].
+    pub fn begin_claim(&mut self) -> ClaimFilter {
         self.gates.begin_claim()
     }
 
     /// Returns the next time at which a limit or deferral ends by itself.
     pub fn next_deadline(&self) -> Option<Instant> {
         let expiry = self.shares.next_expiry().filter(|_| !self.crowding.is_empty());
-        [self.gates.next_deadline(), self.hold.deadline(), expiry].into_iter().flatten().min()
+        [self.gates.next_deadline(), self.pause.deadline(), expiry].into_iter().flatten().min()
     }
 
     /// Brings limits, positions and deferrals up to date.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
-        if self.hold.deadline().is_some_and(|at| at <= now) {
-            self.shares.claimed(&[], |tenant| self.hold.includes(tenant));
-            self.end_hold(now);
+        if self.pause.deadline().is_some_and(|at| at <= now) {
+            self.shares.claimed(&[], |tenant| self.pause.includes(tenant));
+            self.end_pause(now);
         }
         self.follow_gates();
         self.shares.advance(now);
@@ -350,7 +352,7 @@ impl Deque {
         {
             self.leave_room(&tenant.clone());
         }
-        self.keep_turn(now);
+        self.pause_for_stored_tenant(now);
     }
 
     /// Whether another job of the tenant would take a slot that is kept for others. A tenant with a
@@ -368,8 +370,8 @@ impl Deque {
     }
 
     /// Begins a pause if the next tenant in the rotation has its job still in the store.
-    fn keep_turn(&mut self, now: Instant) {
-        while !self.is_holding()
+    fn pause_for_stored_tenant(&mut self, now: Instant) {
+        while !self.is_paused()
             && let Some((tenant, position, priority)) = self.shares.awaited()
         {
             if !self.gates.is_open_to(tenant) {
@@ -381,7 +383,7 @@ impl Deque {
                     && of_tenant.level(&self.gates).is_some_and(|level| level.0 <= priority)
             };
             if self.tenants.next(&self.gates).is_some_and(is_ahead) {
-                self.begin_hold(now, priority);
+                self.begin_pause(now, priority);
             }
             return;
         }
@@ -394,13 +396,13 @@ impl Deque {
         // A pause keeps one job per tenant, so it cannot make room if there are too many tenants.
         let can_make_room = self.tenants.depths().count() <= capacity / 2;
         if can_make_room && (tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent)) {
-            self.begin_hold(now, priority);
+            self.begin_pause(now, priority);
         }
     }
 
     /// Returns `true` if the deque is paused until a claim is answered.
-    pub fn is_holding(&self) -> bool {
-        self.hold.deadline().is_some()
+    pub fn is_paused(&self) -> bool {
+        self.pause.deadline().is_some()
     }
 
     /// Notes the jobs of a claim, before they are added.
@@ -413,101 +415,109 @@ impl Deque {
             let (count, priority) = counts.entry(&spec.tenant).or_default();
             (*count, *priority) = (*count + 1, spec.priority);
         }
-        let turns = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
-        let most = counts.iter().map(|(tenant, (count, _))| turns(tenant, *count)).max();
+        let rounds = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
+        let most = counts.iter().map(|(tenant, (count, _))| rounds(tenant, *count)).max();
         // A tenant that has missed a whole round of the claim has no jobs left in the store.
         let tenants = counts.iter().map(|(&tenant, &(count, priority))| {
-            let has_more = Some(turns(tenant, count) + 1) >= most;
+            let has_more = Some(rounds(tenant, count) + 1) >= most;
             (tenant, self.gates.weight(tenant), has_more.then_some(priority))
         });
         let tenants: Vec<_> = tenants.collect();
         self.shares.advance(now);
-        self.shares.claimed(&tenants, |tenant| self.hold.includes(tenant));
-        self.end_hold(now);
+        self.shares.claimed(&tenants, |tenant| self.pause.includes(tenant));
+        self.end_pause(now);
     }
 
     /// Notes that the claim that was sent at `asked_at` came back short.
     pub fn drained(&mut self, now: Instant, asked_at: Instant) {
-        let (gates, hold) = (&self.gates, &self.hold);
-        self.shares.drained(|tenant| !gates.is_open_to(tenant) || hold.covered(tenant, asked_at));
-        self.end_hold(now);
+        let (gates, pause) = (&self.gates, &self.pause);
+        self.shares.drained(|tenant| !gates.is_open_to(tenant) || pause.covered(tenant, asked_at));
+        self.end_pause(now);
     }
 
     /// Whether a claim that was sent at `asked_at` may have skipped the tenant.
     pub fn was_skipped(&self, tenant: &Tenant, asked_at: Instant) -> bool {
-        !self.gates.is_open_to(tenant) || self.hold.covered(tenant, asked_at)
+        !self.gates.is_open_to(tenant) || self.pause.covered(tenant, asked_at)
     }
 
-    fn begin_hold(&mut self, now: Instant, priority: i16) {
+    fn begin_pause(&mut self, now: Instant, priority: i16) {
         let tenants = self.tenants.up_to(priority, &self.gates);
-        if !self.is_holding() && !tenants.is_empty() {
-            self.hold = Hold::new(now, tenants.clone());
+        if !self.is_paused() && !tenants.is_empty() {
+            self.pause = DequePause::new(now, tenants.clone());
             self.follow_deferrals(&tenants);
         }
     }
 
-    fn end_hold(&mut self, now: Instant) {
-        let tenants = self.hold.end(now);
+    fn end_pause(&mut self, now: Instant) {
+        let tenants = self.pause.end(now);
         self.follow_deferrals(&tenants);
     }
 
     fn follow_deferrals<'a>(&mut self, tenants: impl IntoIterator<Item = &'a Tenant>) {
         for tenant in tenants {
-            let is_deferred = self.hold.defers(tenant) || self.crowding.contains(tenant);
+            let is_deferred = self.pause.defers(tenant) || self.crowding.contains(tenant);
             self.gates.set_deferred(tenant, is_deferred);
         }
         self.follow_gates();
     }
 
     fn follow_gates(&mut self) {
-        for tenant in self.gates.take_moved() {
+        for tenant in self.gates.take_toggled() {
             self.tenants.set_open(&tenant, self.gates.is_open_to(&tenant));
         }
     }
 
     /// Removes up to `max` jobs for a thief, whose handler and queue must satisfy `runs`.
-    pub fn steal_where(&mut self, max: usize, runs: impl Fn(&HandlerQueue) -> bool) -> Vec<Entry> {
+    pub fn steal_where(
+        &mut self,
+        max: usize,
+        runs: impl Fn(&HandlerQueue) -> bool,
+    ) -> Vec<DequeEntry> {
         self.steal_if(max, |entry| runs(&HandlerQueue::of(&entry.job.spec)))
     }
 
     /// Removes up to `max` stealable jobs that satisfy `may_have`.
-    pub fn steal_if(&mut self, max: usize, may_have: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    pub fn steal_if(
+        &mut self,
+        max: usize,
+        may_have: impl Fn(&DequeEntry) -> bool,
+    ) -> Vec<DequeEntry> {
         let mut jobs = Vec::new();
         for class in [0, OWNED] {
             let of_class = &self.classes[class];
-            let wanted = |place: &Place| of_class.get(place).is_some_and(&may_have);
-            jobs.extend(self.tenants.in_turns(class, wanted).take(max - jobs.len()));
+            let wanted = |sort_key: &DequeSortKey| of_class.get(sort_key).is_some_and(&may_have);
+            jobs.extend(self.tenants.round_robin(class, wanted).take(max - jobs.len()));
         }
-        jobs.into_iter().map(|slot| self.remove(slot)).collect()
+        jobs.into_iter().map(|location| self.remove(location)).collect()
     }
 
     /// Removes the newer half of the jobs that a limit blocks, and at least `least`. Removes none
     /// if fewer are blocked.
-    pub fn pop_held_up(&mut self, least: usize) -> Vec<Entry> {
-        let held_up = self.len() - self.may_begin();
+    pub fn pop_held_up(&mut self, least: usize) -> Vec<DequeEntry> {
+        let held_up = self.len() - self.startable();
         if held_up < least.max(1) {
             return Vec::new();
         }
         let jobs = self.classes.iter().enumerate().flat_map(|(class, jobs)| {
             let jobs =
                 jobs.iter().filter(|(_, entry)| self.gates.obstacle(&entry.job.spec).is_some());
-            jobs.map(move |(&place, _)| Position { class, place })
+            jobs.map(move |(&sort_key, _)| DequeLocation { class, sort_key })
         });
-        let mut jobs: Vec<Position> = jobs.collect();
-        jobs.sort_unstable_by_key(|job| Reverse(job.place.1));
-        if self.is_holding() {
+        let mut jobs: Vec<DequeLocation> = jobs.collect();
+        jobs.sort_unstable_by_key(|job| Reverse(job.sort_key.1));
+        if self.is_paused() {
             // The store's claim rotation has already passed these tenants, so each keeps its oldest
             // job.
             let mut kept = BTreeSet::new();
             jobs.reverse();
             jobs.retain(|job| {
-                let tenant = &self.classes[job.class][&job.place].job.spec.tenant;
-                !(self.hold.defers(tenant) && kept.insert(tenant))
+                let tenant = &self.classes[job.class][&job.sort_key].job.spec.tenant;
+                !(self.pause.defers(tenant) && kept.insert(tenant))
             });
             jobs.reverse();
         }
         jobs.truncate(held_up.div_ceil(2).max(least));
-        jobs.into_iter().map(|slot| self.remove(slot)).collect()
+        jobs.into_iter().map(|location| self.remove(location)).collect()
     }
 
     /// Returns the number of jobs that hold scarce permits of mesh-wide limits.
@@ -518,60 +528,60 @@ impl Deque {
     /// Returns the highest priority of all jobs.
     pub fn highest(&self) -> Option<i16> {
         let first = self.classes.iter().filter_map(|class| class.keys().next());
-        first.map(|place| place.0.0).max()
+        first.map(|sort_key| sort_key.0.0).max()
     }
 
     /// Returns the lowest priority of all jobs.
     pub fn lowest(&self) -> Option<i16> {
         let last = self.classes.iter().filter_map(|class| class.keys().next_back());
-        last.map(|place| place.0.0).min()
+        last.map(|sort_key| sort_key.0.0).min()
     }
 
     /// Removes the newest job of the lowest priority, if that is below `priority`.
-    pub fn pop_below(&mut self, priority: i16) -> Option<Entry> {
+    pub fn pop_below(&mut self, priority: i16) -> Option<DequeEntry> {
         let last = |class: usize| {
-            let place = self.classes[class].keys().next_back();
-            place.map(|&place| Position { class, place })
+            let sort_key = self.classes[class].keys().next_back();
+            sort_key.map(|&sort_key| DequeLocation { class, sort_key })
         };
-        let lowest = (0..CLASSES).filter_map(last).max_by_key(|slot| slot.place)?;
-        (lowest.place.0.0 < priority).then(|| self.remove(lowest))
+        let lowest = (0..CLASSES).filter_map(last).max_by_key(|location| location.sort_key)?;
+        (lowest.sort_key.0.0 < priority).then(|| self.remove(lowest))
     }
 
     /// Removes a job to make room for one of `tenant` at `priority`. The removed job has a lower
     /// priority, or belongs to a tenant with more than its share of the deque.
-    pub fn pop_for(&mut self, tenant: &Tenant, priority: i16) -> Option<Entry> {
+    pub fn pop_for(&mut self, tenant: &Tenant, priority: i16) -> Option<DequeEntry> {
         let excess = |deque: &Self| deque.tenants.excess_over(tenant, priority);
         self.pop_below(priority).or_else(|| excess(self).map(|job| self.remove(job)))
     }
 
     /// Removes the matching jobs.
-    pub fn take_where(&mut self, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    pub fn take_where(&mut self, predicate: impl Fn(&DequeEntry) -> bool) -> Vec<DequeEntry> {
         let jobs = self.classes.iter().enumerate().flat_map(|(class, jobs)| {
-            let jobs = jobs.iter().filter(|(_, entry)| is_so(entry));
-            jobs.map(move |(&place, _)| Position { class, place })
+            let jobs = jobs.iter().filter(|(_, entry)| predicate(entry));
+            jobs.map(move |(&sort_key, _)| DequeLocation { class, sort_key })
         });
-        let jobs: Vec<Position> = jobs.collect();
+        let jobs: Vec<DequeLocation> = jobs.collect();
         jobs.into_iter().map(|job| self.remove(job)).collect()
     }
 
     /// Removes all jobs, oldest first.
-    pub fn drain(&mut self) -> Vec<Entry> {
-        let mut slots: Vec<Position> = self.by_id.values().copied().collect();
-        slots.sort_unstable_by_key(|slot| slot.place.1);
-        slots.into_iter().map(|slot| self.remove(slot)).collect()
+    pub fn drain(&mut self) -> Vec<DequeEntry> {
+        let mut slots: Vec<DequeLocation> = self.by_id.values().copied().collect();
+        slots.sort_unstable_by_key(|location| location.sort_key.1);
+        slots.into_iter().map(|location| self.remove(location)).collect()
     }
 
-    fn remove(&mut self, slot: Position) -> Entry {
-        let entry = self.classes[slot.class].remove(&slot.place).expect("indexes agree");
+    fn remove(&mut self, location: DequeLocation) -> DequeEntry {
+        let entry = self.classes[location.class].remove(&location.sort_key).expect("indexes agree");
         self.by_id.remove(&entry.job.spec.id);
         self.scarce -= usize::from(entry.job.permit == Permit::Scarce);
         let limited = self.limited(&entry.job.spec);
-        self.tenants.remove(&entry.job.spec.tenant, &limited, slot);
+        self.tenants.remove(&entry.job.spec.tenant, &limited, location);
         if !self.tenants.has(&entry.job.spec.tenant) {
             self.shares.emptied(&entry.job.spec.tenant);
         }
         let of = HandlerQueue::of(&entry.job.spec);
-        if slot.class & PINNED == 0
+        if location.class & PINNED == 0
             && let Some(count) = self.stealable.get_mut(&of)
         {
             self.keyed -= usize::from(entry.job.spec.key.is_some());
@@ -584,7 +594,7 @@ impl Deque {
     }
 }
 
-/// Accounting for chunks, whose jobs wait in [`Gathering`](super::gathering::Gathering).
+/// Accounting for chunks, whose jobs wait in [`ChunkBuffer`](super::gathering::ChunkBuffer).
 impl Deque {
     /// Charges the limits that count each job of a chunk.
     pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
@@ -606,12 +616,12 @@ impl Deque {
     }
 
     /// Charges for the slot of a chunk that goes to the executor, in the name of its last job.
-    pub(super) fn start_chunk(&mut self, now: Instant, jobs: &[Entry]) {
+    pub(super) fn start_chunk(&mut self, now: Instant, jobs: &[DequeEntry]) {
         let Some(last) = jobs.last().map(|it| &it.job.spec) else { return };
         self.shares.admit(&last.tenant, self.gates.weight(&last.tenant));
         let next = self.tenants.next(&self.gates).map(|(tenant, _)| self.shares.position(tenant));
-        let is_turn = next.is_none_or(|next| self.shares.position(&last.tenant) <= next);
-        self.shares.start(last.id, &last.tenant, is_turn);
+        let is_next = next.is_none_or(|next| self.shares.position(&last.tenant) <= next);
+        self.shares.start(last.id, &last.tenant, is_next);
         self.gates.enter_queue(now, last.terms.queue.as_ref());
         self.leave_room(&last.tenant);
         self.follow_gates();
@@ -625,26 +635,27 @@ impl Deque {
 
     /// Lists the jobs with the tenant, the handler and the limits of `job`, by priority and age.
     pub(super) fn similar(&self, job: &JobSpec) -> Vec<JobId> {
-        let has_handler =
-            |at: &Position| self.classes[at.class][&at.place].job.spec.handler == job.handler;
+        let has_handler = |at: &DequeLocation| {
+            self.classes[at.class][&at.sort_key].job.spec.handler == job.handler
+        };
         let limited = self.limited(job);
-        let places: BTreeSet<Place> = self
+        let sort_keys: BTreeSet<DequeSortKey> = self
             .tenants
             .jobs(&job.tenant, &limited)
             .filter(has_handler)
-            .map(|at| at.place)
+            .map(|at| at.sort_key)
             .collect();
-        places.into_iter().map(|(_, (_, id))| id).collect()
+        sort_keys.into_iter().map(|(_, (_, id))| id).collect()
     }
 
     /// Removes a specific job, if it satisfies `is_wanted` and no limit blocks it.
     pub(super) fn take_if(
         &mut self,
         job: &JobId,
-        is_wanted: impl FnOnce(&Entry) -> bool,
-    ) -> Option<Entry> {
+        is_wanted: impl FnOnce(&DequeEntry) -> bool,
+    ) -> Option<DequeEntry> {
         let at = *self.by_id.get(job)?;
-        let entry = &self.classes[at.class][&at.place];
+        let entry = &self.classes[at.class][&at.sort_key];
         (is_wanted(entry) && self.gates.obstacle(&entry.job.spec).is_none())
             .then(|| self.remove(at))
     }
@@ -658,7 +669,7 @@ mod tests {
     use super::*;
 
     impl Deque {
-        fn push_sorted(&mut self, entries: Vec<Entry>) {
+        fn push_sorted(&mut self, entries: Vec<DequeEntry>) {
             entries.into_iter().for_each(|entry| self.push(entry));
         }
     }
@@ -674,17 +685,17 @@ mod tests {
         true
     }
 
-    fn ids(entries: &[Entry]) -> Vec<u64> {
+    fn ids(entries: &[DequeEntry]) -> Vec<u64> {
         numbers(entries.iter().map(|entry| &entry.job.spec.id))
     }
 
-    fn with_priority(n: u64, owned: bool, queued_ms: u64, priority: i16) -> Entry {
+    fn with_priority(n: u64, owned: bool, queued_ms: u64, priority: i16) -> DequeEntry {
         let job = claimed(JobSpec { priority, ..spec(n) }, 1);
-        Entry { job, ..entry(n, owned, queued_ms) }
+        DequeEntry { job, ..entry(n, owned, queued_ms) }
     }
 
     fn popped(deque: &mut Deque, now: Instant) -> Vec<u64> {
-        let entries: Vec<Entry> = std::iter::from_fn(|| deque.pop(now)).collect();
+        let entries: Vec<DequeEntry> = std::iter::from_fn(|| deque.pop(now)).collect();
         ids(&entries)
     }
 
@@ -719,7 +730,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kth_pop_that_overtakes_the_oldest_job_takes_that() {
+    fn every_kth_overtaking_pop_takes_the_oldest_job() {
         let mut deque = deque(3, NEVER);
         deque.push_sorted(vec![with_priority(1, false, 0, -9)]);
         deque.push_sorted((2..8).map(|n| entry(n, true, n)).collect());
@@ -730,7 +741,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thief_gets_others_jobs_first_then_the_highest_priority_then_the_oldest() {
+    fn steal_order_is_non_owned_then_priority_then_age() {
         let mut deque = deque(0, NEVER);
         let pinned = claimed(JobSpec { pinned: true, priority: 9, ..spec(7) }, 1);
         deque.push_sorted(vec![
@@ -739,7 +750,7 @@ mod tests {
             entry(3, false, 10),
             with_priority(4, true, 30, 1),
             with_priority(5, false, 30, 1),
-            Entry { job: pinned, ..entry(7, false, 0) },
+            DequeEntry { job: pinned, ..entry(7, false, 0) },
         ]);
         assert_eq!(deque.stealable(), 5);
         assert_eq!(ids(&deque.steal_where(2, runs_any)), [5, 3]);
@@ -749,7 +760,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_the_lowest_priority_gives_way_to_a_higher_one() {
+    fn higher_priority_evicts_the_newest_lowest_priority_job() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted(vec![
             with_priority(1, true, 10, 1),
@@ -763,11 +774,11 @@ mod tests {
     }
 
     #[test]
-    fn a_thief_gets_only_what_it_runs() {
+    fn thief_gets_only_jobs_it_can_run() {
         let mut deque = deque(0, NEVER);
         let of = |n: u64, name: &str, priority| {
             let spec = JobSpec { handler: handler(name), priority, ..spec(n) };
-            Entry { job: claimed(spec, 1), ..entry(n, false, n) }
+            DequeEntry { job: claimed(spec, 1), ..entry(n, false, n) }
         };
         deque.push_sorted(vec![of(1, "x", 0), of(2, "y", 9), of(3, "x", 5), of(4, "z", 0)]);
         let runs = |of: &HandlerQueue| of.handler == handler("x");
@@ -777,10 +788,13 @@ mod tests {
     }
 
     #[test]
-    fn of_two_claims_to_a_job_the_greater_token_stays() {
+    fn duplicate_claim_keeps_the_greater_token() {
         let mut deque = deque(0, NEVER);
         for token in [2, 3, 1] {
-            deque.push_sorted(vec![Entry { job: claimed(spec(1), token), ..entry(1, true, 0) }]);
+            deque.push_sorted(vec![DequeEntry {
+                job: claimed(spec(1), token),
+                ..entry(1, true, 0)
+            }]);
         }
         let only = deque.drain();
         assert_eq!((only.len(), only[0].job.token.0), (1, 3));
@@ -788,14 +802,14 @@ mod tests {
     }
 
     #[test]
-    fn a_job_replaces_the_deleted_job_whose_id_it_has() {
+    fn new_job_replaces_a_deleted_job_with_the_same_id() {
         for deleted_token in [1, 2] {
             let mut deque = deque(0, NEVER);
             let new = claimed(JobSpec { enqueued_ms: 1, arguments: "1".into(), ..spec(1) }, 1);
             for job in [claimed(spec(1), deleted_token), new.clone()] {
-                deque.push_sorted(vec![Entry { job, ..entry(1, true, 0) }]);
+                deque.push_sorted(vec![DequeEntry { job, ..entry(1, true, 0) }]);
             }
-            assert_eq!(deque.drain(), [Entry { job: new, ..entry(1, true, 0) }]);
+            assert_eq!(deque.drain(), [DequeEntry { job: new, ..entry(1, true, 0) }]);
         }
     }
 
@@ -803,13 +817,13 @@ mod tests {
         Tenant::new(["a", "b", "c"][usize::from(n)]).unwrap()
     }
 
-    fn of_tenant(n: u64, tenant_of: u8) -> Entry {
+    fn of_tenant(n: u64, tenant_of: u8) -> DequeEntry {
         let job = claimed(JobSpec { tenant: tenant(tenant_of), ..spec(n) }, 1);
-        Entry { job, ..entry(n, true, n) }
+        DequeEntry { job, ..entry(n, true, n) }
     }
 
     #[test]
-    fn tenants_take_turns_however_many_jobs_each_has() {
+    fn tenants_rotate_regardless_of_their_job_counts() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted((1..=6).map(|n| of_tenant(n, 0)).collect());
         deque.push_sorted(vec![of_tenant(7, 1), of_tenant(8, 1), of_tenant(9, 2)]);
@@ -826,7 +840,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_of_the_tenant_that_has_most_gives_way_until_shares_are_equal() {
+    fn largest_tenant_loses_jobs_until_shares_are_equal() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted((1..=5).map(|n| of_tenant(n, 0)).collect());
         let mut gave_way = Vec::new();
@@ -850,12 +864,12 @@ mod tests {
     fn shared() -> Sharing {
         let options = TenantOptions::new;
         let named = [(tenant(1), options().weight(3)), (tenant(2), options().concurrency(1))];
-        let tenants = fair::Tenants { named: named.into(), others: options() };
+        let tenants = fair::TenantOptionsMap { named: named.into(), others: options() };
         Sharing { tenants, handlers: [(handler("two"), limited(2))].into(), ..Sharing::default() }
     }
 
     #[test]
-    fn a_tenant_of_weight_3_has_three_turns_where_another_has_one() {
+    fn tenant_with_weight_3_starts_three_times_as_many_jobs() {
         let mut deque = Deque::new(0, NEVER, shared());
         deque.push_sorted((1..=8).flat_map(|n| [of_tenant(n, 0), of_tenant(10 + n, 1)]).collect());
         let mut of = || deque.pop(at_ms(30)).unwrap().job.spec.tenant.as_str().to_owned();
@@ -868,18 +882,18 @@ mod tests {
     }
 
     #[test]
-    fn who_is_at_a_limit_is_passed_by_and_holds_nobody_up() {
+    fn jobs_at_a_limit_are_skipped_without_blocking_others() {
         let mut deque = Deque::new(2, NEVER, shared());
         let of = |n, of, name: &str, priority| {
             let (tenant, handler) = (tenant(of), handler(name));
             let spec = JobSpec { tenant, handler, priority, ..spec(n) };
-            Entry { job: claimed(spec, 1), ..entry(n, true, n) }
+            DequeEntry { job: claimed(spec, 1), ..entry(n, true, n) }
         };
         deque.push_sorted(vec![of(1, 2, "any", 9), of(2, 2, "any", 9), of(3, 0, "any", 0)]);
         deque.push_sorted((4..8).map(|n| of(n, 0, "two", 5)).collect());
-        assert_eq!(deque.may_begin(), 7);
+        assert_eq!(deque.startable(), 7);
         assert_eq!(popped(&mut deque, at_ms(9)), [2, 7, 3, 6], "one of c, two of the handler");
-        assert_eq!((deque.may_begin(), deque.len()), (0, 3));
+        assert_eq!((deque.startable(), deque.len()), (0, 3));
         deque.leave(at_ms(9), &of(2, 2, "any", 9).job.spec, None);
         deque.leave(at_ms(9), &of(3, 0, "any", 0).job.spec, None);
         assert_eq!(popped(&mut deque, at_ms(9)), [1]);
@@ -890,7 +904,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thief_gets_a_job_of_each_tenant_in_turn() {
+    fn steal_takes_jobs_round_robin_among_tenants() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted((1..=9).map(|n| of_tenant(n, 0)).collect());
         deque.push_sorted(vec![of_tenant(10, 1), of_tenant(11, 1), of_tenant(12, 2)]);
@@ -922,15 +936,16 @@ mod tests {
     /// operation.
     #[derive(Default)]
     struct Naive {
-        jobs: Vec<Entry>,
-        popped: Vec<Entry>,
+        jobs: Vec<DequeEntry>,
+        popped: Vec<DequeEntry>,
         overtaking: u32,
     }
 
     impl Naive {
         /// Iterates over the indices of the jobs that no limit blocks.
-        fn may_begin(&self) -> impl Iterator<Item = usize> {
-            let begun = |is: &dyn Fn(&Entry) -> bool| self.popped.iter().filter(|e| is(e)).count();
+        fn startable(&self) -> impl Iterator<Item = usize> {
+            let begun =
+                |is: &dyn Fn(&DequeEntry) -> bool| self.popped.iter().filter(|e| is(e)).count();
             let c_is_open = begun(&|e| e.job.spec.tenant == tenant(2)) < 1;
             let two_is_open = begun(&|e| e.job.spec.handler == handler("two")) < 2;
             (0..self.jobs.len()).filter(move |&i| {
@@ -940,20 +955,20 @@ mod tests {
             })
         }
 
-        /// `turn` orders the tenants.
+        /// `rank` orders the tenants.
         fn pop(
             &mut self,
             now: Instant,
             k: u32,
             age_max: Duration,
-            turn: impl Fn(&Tenant) -> (u128, u64),
-        ) -> Option<Entry> {
-            let open: Vec<usize> = self.may_begin().collect();
+            rank: impl Fn(&Tenant) -> (u128, u64),
+        ) -> Option<DequeEntry> {
+            let open: Vec<usize> = self.startable().collect();
             let spec = |i: usize| &self.jobs[i].job.spec;
             let age = |i: usize| (self.jobs[i].queued_at, spec(i).id);
             let level = open.iter().map(|&i| spec(i).priority).max()?;
             let at_level = open.iter().copied().filter(|&i| spec(i).priority == level);
-            let tenant = at_level.clone().map(|i| &spec(i).tenant).min_by_key(|t| turn(t))?;
+            let tenant = at_level.clone().map(|i| &spec(i).tenant).min_by_key(|t| rank(t))?;
             let next: Vec<usize> = at_level.filter(|&i| spec(i).tenant == *tenant).collect();
             let mut choice = next.iter().copied().min_by_key(|&i| age(i))?;
             let first = open.iter().copied().min_by_key(|&i| age(i))?;
@@ -970,19 +985,19 @@ mod tests {
             Some(entry)
         }
 
-        fn steal(&mut self, max: usize) -> Vec<Entry> {
+        fn steal(&mut self, max: usize) -> Vec<DequeEntry> {
             let mut jobs: Vec<_> = self.jobs.iter().filter(|e| !e.job.spec.pinned).collect();
             jobs.sort_by_key(|e| (e.queued_at, e.job.spec.id));
             let mut before = BTreeMap::<_, usize>::new();
-            let mut in_turns = Vec::new();
+            let mut interleaved = Vec::new();
             for e in jobs {
                 let level = (e.owned, Reverse(e.job.spec.priority));
                 let nth = before.entry((level, &e.job.spec.tenant)).or_default();
-                in_turns.push((level, *nth, e.queued_at, e.job.spec.id));
+                interleaved.push((level, *nth, e.queued_at, e.job.spec.id));
                 *nth += 1;
             }
-            in_turns.sort_unstable();
-            let ids = in_turns.into_iter().take(max).map(|(.., id)| id);
+            interleaved.sort_unstable();
+            let ids = interleaved.into_iter().take(max).map(|(.., id)| id);
             let ids: Vec<JobId> = ids.collect();
             let mut take = |id| {
                 let at = self.jobs.iter().position(|e| e.job.spec.id == id);
@@ -994,7 +1009,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_does_what_sorting_everything_each_time_would(
+        fn deque_matches_the_naive_model(
             ops in prop::collection::vec(op(), 1..60),
             k in 2u32..6,
         ) {
@@ -1010,16 +1025,16 @@ mod tests {
                             let handler = handler(if is_two { "two" } else { "any" });
                             let spec =
                                 JobSpec { pinned, priority, tenant, handler, ..spec(made) };
-                            Entry { job: claimed(spec, 1), owned, queued_at: now, stolen: false }
+                            DequeEntry { job: claimed(spec, 1), owned, queued_at: now, stolen: false }
                         };
-                        let entries: Vec<Entry> = jobs.into_iter().map(job).collect();
+                        let entries: Vec<DequeEntry> = jobs.into_iter().map(job).collect();
                         naive.jobs.extend(entries.iter().cloned());
                         deque.push_sorted(entries);
                     }
                     Op::Pop => {
                         deque.handle_timeout(now);
-                        let turn = |of: &Tenant| (deque.shares.position(of), deque.tenants.tie(of));
-                        let expected = naive.pop(now, k, age_max, turn);
+                        let rank = |of: &Tenant| (deque.shares.position(of), deque.tenants.tie(of));
+                        let expected = naive.pop(now, k, age_max, rank);
                         prop_assert_eq!(deque.pop(now), expected);
                     }
                     Op::Leave(nth) if !naive.popped.is_empty() => {
@@ -1034,7 +1049,7 @@ mod tests {
                 }
                 let stealable = naive.jobs.iter().filter(|e| !e.job.spec.pinned).count();
                 prop_assert_eq!((deque.len(), deque.stealable()), (naive.jobs.len(), stealable));
-                prop_assert_eq!(deque.may_begin(), naive.may_begin().count());
+                prop_assert_eq!(deque.startable(), naive.startable().count());
             }
         }
 

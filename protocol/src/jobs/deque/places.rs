@@ -14,10 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::order::Entry;
+use super::order::DequeEntry;
 use crate::job::{ClaimedJob, Permit};
-use crate::jobs::executor::Left;
-use crate::jobs::pace::Pace;
+use crate::jobs::executor::DepartedJob;
+use crate::jobs::pace::ExecutorPace;
 use crate::limits::{
     LIMITED_FOR, OFFER_EVERY, RIVAL_CHECK, RIVAL_CHECKS, RIVAL_MEMORY, RIVAL_OVERTAKEN,
     RIVALS_KEPT, SCARCE_WAIT_MAX, SPARE_WAIT_MAX,
@@ -30,7 +30,7 @@ const WAITS: [(Permit, Duration); 2] =
     [(Permit::Scarce, SCARCE_WAIT_MAX), (Permit::Spare, SPARE_WAIT_MAX)];
 
 /// Returns when a queued job has to release its permits, or `None` if it holds none.
-pub(super) fn deadline(entry: &Entry) -> Option<Instant> {
+pub(super) fn deadline(entry: &DequeEntry) -> Option<Instant> {
     wait_max(entry.job.permit).map(|wait| entry.queued_at + wait)
 }
 
@@ -57,7 +57,7 @@ impl Yield {
 
 /// Tracks the permits that a node holds, frees and leaves to other nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct PermitTracker {
     /// When a claim last returned each kind of permit in [`WAITS`]. Cleared once claims have
     /// returned only other jobs for `LIMITED_FOR`.
     seen_at: [Option<Instant>; 2],
@@ -76,9 +76,9 @@ pub(crate) struct Places {
     rivals: BTreeMap<(HandlerQueue, u64), Yield>,
 }
 
-impl Places {
+impl PermitTracker {
     /// Returns how many jobs the deque may hold beyond the credits, or `None` if there is no bound.
-    pub(super) fn jobs_ahead(&self, pace: &Pace) -> Option<usize> {
+    pub(super) fn jobs_ahead(&self, pace: &ExecutorPace) -> Option<usize> {
         let (_, (_, wait)) = self.seen_at.iter().zip(WAITS).find(|(at, _)| at.is_some())?;
         Some(if self.is_stalled { 0 } else { pace.jobs_within(wait / 2) })
     }
@@ -99,7 +99,7 @@ impl Places {
     }
 
     /// Sets the timer for jobs that are in the deque.
-    pub(super) fn watch<'a>(&mut self, entries: impl IntoIterator<Item = &'a Entry>) {
+    pub(super) fn watch<'a>(&mut self, entries: impl IntoIterator<Item = &'a DequeEntry>) {
         self.check_by(entries.into_iter().filter_map(deadline));
     }
 
@@ -137,11 +137,11 @@ impl Places {
     }
 
     /// Notes a handler that has returned.
-    pub(super) fn finished(&mut self, Left { job, .. }: &Left) {
+    pub(super) fn finished(&mut self, DepartedJob { job, .. }: &DepartedJob) {
         self.is_stalled = false;
         if job.permit == Permit::Scarce {
-            let (places, priority) = self.freed.unwrap_or((0, i16::MIN));
-            self.freed = Some((places + 1, priority.max(job.spec.priority)));
+            let (permits, priority) = self.freed.unwrap_or((0, i16::MIN));
+            self.freed = Some((permits + 1, priority.max(job.spec.priority)));
         }
     }
 

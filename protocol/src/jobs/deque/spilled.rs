@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn each_tenant_waits_for_its_own_and_too_many_for_each_other() {
+    fn tenants_are_tracked_separately_until_the_table_overflows() {
         let mut it = Spilled::default();
         it.add(&tenant(0), 3);
         it.add(&tenant(0), 1);

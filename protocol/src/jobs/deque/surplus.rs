@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::order::{Deque, Entry};
+use super::order::{Deque, DequeEntry};
 use crate::id::JobId;
 use crate::limits::SURPLUS_CHECK_EVERY;
 use crate::time::Instant;
@@ -38,7 +38,7 @@ impl Surplus {
         deque: &Deque,
     ) -> Option<BTreeSet<JobId>> {
         let (since, before) = self.since.take_if(|(at, _)| *at + SURPLUS_CHECK_EVERY <= now)?;
-        let (held_up, mut ready): (Vec<&Entry>, Vec<&Entry>) = deque
+        let (held_up, mut ready): (Vec<&DequeEntry>, Vec<&DequeEntry>) = deque
             .stealable_entries()
             .partition(|it| deque.gates().obstacle(&it.job.spec).is_some());
         ready.sort_by_key(|it| (Reverse(it.job.spec.priority), it.queued_at));

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use crate::fair::Gates;
+use crate::fair::NodeGates;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
 use crate::time::Instant;
 
@@ -19,7 +19,7 @@ use crate::time::Instant;
 pub(super) type Age = (Instant, JobId);
 
 /// The sort key of a job within its class: priority, then age.
-pub(super) type Place = (Reverse<i16>, Age);
+pub(super) type DequeSortKey = (Reverse<i16>, Age);
 
 /// The number of job classes: owned or not, and pinned or not. They are stored separately, so that
 /// pops and steals need not skip jobs of the wrong class.
@@ -28,13 +28,13 @@ pub(super) const OWNED: usize = 1;
 pub(super) const PINNED: usize = 2;
 
 /// A tenant's position, then a sequence number that breaks ties in arrival order.
-type Turn = (u128, u64);
+type TenantRank = (u128, u64);
 
 /// The location of a job in the deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct DequeLocation {
     pub(super) class: usize,
-    pub(super) place: Place,
+    pub(super) sort_key: DequeSortKey,
 }
 
 /// The limits that a job is under, apart from its tenant's.
@@ -46,90 +46,93 @@ pub(super) struct Limited {
     pub(super) queue: Option<Option<QueueName>>,
 }
 
-fn may_begin(gates: &Gates, of: &Limited) -> bool {
+fn may_begin(gates: &NodeGates, of: &Limited) -> bool {
     of.handler.as_ref().is_none_or(|handler| gates.is_open_for(handler))
         && of.queue.as_ref().is_none_or(|queue| gates.is_open_in(queue.as_ref()))
 }
 
 /// A tenant's jobs that are under the same handler and queue limits. Never empty.
 #[derive(Clone, Debug, Default)]
-struct Queue {
-    classes: [BTreeSet<Place>; CLASSES],
-    by_age: BTreeMap<Age, Position>,
+struct TenantSubqueue {
+    classes: [BTreeSet<DequeSortKey>; CLASSES],
+    by_age: BTreeMap<Age, DequeLocation>,
 }
 
-impl Queue {
+impl TenantSubqueue {
     /// Returns the highest priority in the queue.
     fn level(&self) -> Option<Reverse<i16>> {
-        self.classes.iter().filter_map(|class| class.first()).map(|place| place.0).min()
+        self.classes.iter().filter_map(|class| class.first()).map(|sort_key| sort_key.0).min()
     }
 
-    fn first(&self, level: Reverse<i16>) -> Option<Position> {
+    fn first(&self, level: Reverse<i16>) -> Option<DequeLocation> {
         let firsts = (0..CLASSES).filter_map(|class| {
-            let place = *self.classes[class].first()?;
-            (place.0 == level).then_some(Position { class, place })
+            let sort_key = *self.classes[class].first()?;
+            (sort_key.0 == level).then_some(DequeLocation { class, sort_key })
         });
-        firsts.min_by_key(|job| job.place.1)
+        firsts.min_by_key(|job| job.sort_key.1)
     }
 
-    fn last(&self, level: Reverse<i16>, classes: [usize; 2]) -> Option<Position> {
+    fn last(&self, level: Reverse<i16>, classes: [usize; 2]) -> Option<DequeLocation> {
         let last = (level, (Instant::FAR_FUTURE, JobId::from_bytes([u8::MAX; 16])));
         let lasts = classes.into_iter().filter_map(|class| {
-            let place = *self.classes[class].range(..=last).next_back()?;
-            (place.0 == level).then_some(Position { class, place })
+            let sort_key = *self.classes[class].range(..=last).next_back()?;
+            (sort_key.0 == level).then_some(DequeLocation { class, sort_key })
         });
-        lasts.max_by_key(|job| job.place.1)
+        lasts.max_by_key(|job| job.sort_key.1)
     }
 }
 
 /// The jobs of one tenant. Never empty.
 #[derive(Clone, Debug)]
 pub(super) struct TenantJobs {
-    queues: BTreeMap<Limited, Queue>,
+    queues: BTreeMap<Limited, TenantSubqueue>,
     len: usize,
-    turn: Turn,
+    rank: TenantRank,
     /// Whether the tenant is below its limits.
     is_open: bool,
 }
 
 impl TenantJobs {
-    fn open<'a>(&'a self, gates: &'a Gates) -> impl Iterator<Item = &'a Queue> {
+    fn open<'a>(&'a self, gates: &'a NodeGates) -> impl Iterator<Item = &'a TenantSubqueue> {
         self.queues.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, queue)| queue)
     }
 
     /// Returns the highest priority of the jobs that may start.
-    pub(super) fn level(&self, gates: &Gates) -> Option<Reverse<i16>> {
-        self.open(gates).filter_map(Queue::level).min()
+    pub(super) fn level(&self, gates: &NodeGates) -> Option<Reverse<i16>> {
+        self.open(gates).filter_map(TenantSubqueue::level).min()
     }
 
     /// Returns the oldest startable job of the highest priority.
-    pub(super) fn oldest(&self, gates: &Gates) -> Option<Position> {
+    pub(super) fn oldest(&self, gates: &NodeGates) -> Option<DequeLocation> {
         let level = self.level(gates)?;
-        self.open(gates).filter_map(|queue| queue.first(level)).min_by_key(|job| job.place.1)
+        self.open(gates).filter_map(|queue| queue.first(level)).min_by_key(|job| job.sort_key.1)
     }
 
     /// Returns the newest startable job of the highest priority, preferring owned jobs.
-    pub(super) fn hottest(&self, gates: &Gates) -> Option<Position> {
+    pub(super) fn hottest(&self, gates: &NodeGates) -> Option<DequeLocation> {
         let level = self.level(gates)?;
         let newest = |classes: [usize; 2]| {
             let lasts = self.open(gates).filter_map(|queue| queue.last(level, classes));
-            lasts.max_by_key(|job| job.place.1)
+            lasts.max_by_key(|job| job.sort_key.1)
         };
         newest([OWNED, OWNED + PINNED]).or_else(|| newest([0, PINNED]))
     }
 
     /// Returns the newest job of the lowest priority.
-    fn coldest(&self) -> Option<Position> {
+    fn coldest(&self) -> Option<DequeLocation> {
         let classes = self.queues.values().flat_map(|queue| queue.classes.iter().enumerate());
-        let last = |(class, places): (usize, &BTreeSet<Place>)| Some((class, *places.last()?));
-        let coldest = classes.filter_map(last).max_by_key(|(_, place)| *place);
-        coldest.map(|(class, place)| Position { class, place })
+        let last = |(class, sort_keys): (usize, &BTreeSet<DequeSortKey>)| {
+            Some((class, *sort_keys.last()?))
+        };
+        let coldest = classes.filter_map(last).max_by_key(|(_, sort_key)| *sort_key);
+        coldest.map(|(class, sort_key)| DequeLocation { class, sort_key })
     }
 
     /// Returns the next sort key in `class` after the given one, or the first for `None`.
-    fn after(&self, class: usize, place: Option<Place>) -> Option<Place> {
-        let from = place.map_or(Unbounded, Excluded);
-        let next = |queue: &Queue| queue.classes[class].range((from, Unbounded)).next().copied();
+    fn after(&self, class: usize, sort_key: Option<DequeSortKey>) -> Option<DequeSortKey> {
+        let from = sort_key.map_or(Unbounded, Excluded);
+        let next =
+            |queue: &TenantSubqueue| queue.classes[class].range((from, Unbounded)).next().copied();
         self.queues.values().filter_map(next).min()
     }
 }
@@ -137,9 +140,9 @@ impl TenantJobs {
 /// The rotation for one combination of handler and queue limits. It contains the tenants that have
 /// such jobs and are below their own limits.
 #[derive(Clone, Debug, Default)]
-struct Round {
+struct Rotation {
     /// The tenants in serving order: by highest priority, then by position.
-    turns: BTreeSet<(Reverse<i16>, Turn, Tenant)>,
+    by_rank: BTreeSet<(Reverse<i16>, TenantRank, Tenant)>,
     /// The tenants, ordered by their oldest jobs.
     oldest: BTreeSet<(Age, Tenant)>,
     jobs: usize,
@@ -147,27 +150,29 @@ struct Round {
 
 /// The queued jobs by tenant, and the tenants' rotations.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tenants {
+pub(super) struct TenantIndex {
     by_tenant: BTreeMap<Tenant, TenantJobs>,
-    rounds: BTreeMap<Limited, Round>,
+    rotations: BTreeMap<Limited, Rotation>,
     /// The last sequence number used to break ties.
     count: u64,
 }
 
-impl Tenants {
-    fn open<'a>(&'a self, gates: &'a Gates) -> impl Iterator<Item = &'a Round> {
-        self.rounds.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, round)| round)
+impl TenantIndex {
+    fn open<'a>(&'a self, gates: &'a NodeGates) -> impl Iterator<Item = &'a Rotation> {
+        self.rotations.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, rotation)| rotation)
     }
 
     /// Returns the tenant that is next, and its jobs.
-    pub(super) fn next(&self, gates: &Gates) -> Option<(&Tenant, &TenantJobs)> {
-        let (.., tenant) = self.open(gates).filter_map(|round| round.turns.first()).min()?;
+    pub(super) fn next(&self, gates: &NodeGates) -> Option<(&Tenant, &TenantJobs)> {
+        let (.., tenant) =
+            self.open(gates).filter_map(|rotation| rotation.by_rank.first()).min()?;
         self.by_tenant.get_key_value(tenant)
     }
 
     /// Returns the oldest job that may start.
-    pub(super) fn oldest(&self, gates: &Gates) -> Option<Position> {
-        let (age, tenant) = self.open(gates).filter_map(|round| round.oldest.first()).min()?;
+    pub(super) fn oldest(&self, gates: &NodeGates) -> Option<DequeLocation> {
+        let (age, tenant) =
+            self.open(gates).filter_map(|rotation| rotation.oldest.first()).min()?;
         let mut queues = self.by_tenant.get(tenant)?.queues.values();
         queues.find_map(|queue| queue.by_age.get(age)).copied()
     }
@@ -177,7 +182,7 @@ impl Tenants {
     }
 
     /// Returns the tenants whose highest startable priority is at most `priority`.
-    pub(super) fn up_to(&self, priority: i16, gates: &Gates) -> BTreeSet<Tenant> {
+    pub(super) fn up_to(&self, priority: i16, gates: &NodeGates) -> BTreeSet<Tenant> {
         let is_below = |of_tenant: &TenantJobs| {
             of_tenant.level(gates).is_some_and(|level| level.0 <= priority)
         };
@@ -187,7 +192,11 @@ impl Tenants {
     }
 
     /// Iterates over a tenant's jobs that are under the same limits, oldest first.
-    pub(super) fn jobs(&self, tenant: &Tenant, of: &Limited) -> impl Iterator<Item = Position> {
+    pub(super) fn jobs(
+        &self,
+        tenant: &Tenant,
+        of: &Limited,
+    ) -> impl Iterator<Item = DequeLocation> {
         let queue = self.by_tenant.get(tenant).and_then(|of_tenant| of_tenant.queues.get(of));
         queue.into_iter().flat_map(|queue| queue.by_age.values().copied())
     }
@@ -198,8 +207,8 @@ impl Tenants {
     }
 
     /// Returns the number of jobs that may start.
-    pub(super) fn may_begin(&self, gates: &Gates) -> usize {
-        self.open(gates).map(|round| round.jobs).sum()
+    pub(super) fn startable(&self, gates: &NodeGates) -> usize {
+        self.open(gates).map(|rotation| rotation.jobs).sum()
     }
 
     /// Adds a job. If it is the tenant's first, `join` is called to get the tenant's position.
@@ -207,33 +216,33 @@ impl Tenants {
         &mut self,
         tenant: &Tenant,
         of: &Limited,
-        job: Position,
-        gates: &Gates,
+        job: DequeLocation,
+        gates: &NodeGates,
         join: impl FnOnce() -> u128,
     ) {
         let mut of_tenant = self.by_tenant.remove(tenant).unwrap_or_else(|| {
-            let (turn, is_open) = (self.turn_at(join()), gates.is_open_to(tenant));
-            TenantJobs { queues: BTreeMap::new(), len: 0, turn, is_open }
+            let (rank, is_open) = (self.rank_at(join()), gates.is_open_to(tenant));
+            TenantJobs { queues: BTreeMap::new(), len: 0, rank, is_open }
         });
-        self.leave_round(tenant, &of_tenant, of);
+        self.leave_rotation(tenant, &of_tenant, of);
         let queue = of_tenant.queues.entry(of.clone()).or_default();
-        of_tenant.len += usize::from(queue.classes[job.class].insert(job.place));
-        queue.by_age.insert(job.place.1, job);
-        self.join_round(tenant, &of_tenant, of);
+        of_tenant.len += usize::from(queue.classes[job.class].insert(job.sort_key));
+        queue.by_age.insert(job.sort_key.1, job);
+        self.join_rotation(tenant, &of_tenant, of);
         self.by_tenant.insert(tenant.clone(), of_tenant);
     }
 
-    pub(super) fn remove(&mut self, tenant: &Tenant, of: &Limited, job: Position) {
+    pub(super) fn remove(&mut self, tenant: &Tenant, of: &Limited, job: DequeLocation) {
         let Some(mut of_tenant) = self.by_tenant.remove(tenant) else { return };
-        self.leave_round(tenant, &of_tenant, of);
+        self.leave_rotation(tenant, &of_tenant, of);
         if let Some(queue) = of_tenant.queues.get_mut(of) {
-            of_tenant.len -= usize::from(queue.classes[job.class].remove(&job.place));
-            queue.by_age.remove(&job.place.1);
+            of_tenant.len -= usize::from(queue.classes[job.class].remove(&job.sort_key));
+            queue.by_age.remove(&job.sort_key.1);
             if queue.by_age.is_empty() {
                 of_tenant.queues.remove(of);
             }
         }
-        self.join_round(tenant, &of_tenant, of);
+        self.join_rotation(tenant, &of_tenant, of);
         if of_tenant.len > 0 {
             self.by_tenant.insert(tenant.clone(), of_tenant);
         }
@@ -242,13 +251,13 @@ impl Tenants {
     /// Returns the number that orders a tenant among those of the same position.
     #[cfg(test)]
     pub(super) fn tie(&self, tenant: &Tenant) -> u64 {
-        self.by_tenant[tenant].turn.1
+        self.by_tenant[tenant].rank.1
     }
 
     /// Moves a tenant to a position.
     pub(super) fn set_position(&mut self, tenant: &Tenant, position: u128) {
-        if self.by_tenant.get(tenant).is_some_and(|of_tenant| of_tenant.turn.0 != position) {
-            self.change(tenant, |this, of_tenant| of_tenant.turn = this.turn_at(position));
+        if self.by_tenant.get(tenant).is_some_and(|of_tenant| of_tenant.rank.0 != position) {
+            self.change(tenant, |this, of_tenant| of_tenant.rank = this.rank_at(position));
         }
     }
 
@@ -257,7 +266,7 @@ impl Tenants {
         self.change(tenant, |_, of_tenant| of_tenant.is_open = is_open);
     }
 
-    fn turn_at(&mut self, position: u128) -> Turn {
+    fn rank_at(&mut self, position: u128) -> TenantRank {
         self.count += 1;
         (position, self.count)
     }
@@ -267,60 +276,60 @@ impl Tenants {
     fn change(&mut self, tenant: &Tenant, change: impl FnOnce(&mut Self, &mut TenantJobs)) {
         let Some(mut of_tenant) = self.by_tenant.remove(tenant) else { return };
         for of in of_tenant.queues.keys() {
-            self.leave_round(tenant, &of_tenant, of);
+            self.leave_rotation(tenant, &of_tenant, of);
         }
         change(self, &mut of_tenant);
         for of in of_tenant.queues.keys() {
-            self.join_round(tenant, &of_tenant, of);
+            self.join_rotation(tenant, &of_tenant, of);
         }
         self.by_tenant.insert(tenant.clone(), of_tenant);
     }
 
-    fn join_round(&mut self, tenant: &Tenant, of_tenant: &TenantJobs, of: &Limited) {
+    fn join_rotation(&mut self, tenant: &Tenant, of_tenant: &TenantJobs, of: &Limited) {
         let Some(queue) = of_tenant.queues.get(of).filter(|_| of_tenant.is_open) else { return };
-        let round = self.rounds.entry(of.clone()).or_default();
+        let rotation = self.rotations.entry(of.clone()).or_default();
         let oldest = queue.by_age.keys().next().map(|age| (*age, tenant.clone()));
-        round.turns.extend(queue.level().map(|level| (level, of_tenant.turn, tenant.clone())));
-        round.oldest.extend(oldest);
-        round.jobs += queue.by_age.len();
+        rotation.by_rank.extend(queue.level().map(|level| (level, of_tenant.rank, tenant.clone())));
+        rotation.oldest.extend(oldest);
+        rotation.jobs += queue.by_age.len();
     }
 
-    fn leave_round(&mut self, tenant: &Tenant, of_tenant: &TenantJobs, of: &Limited) {
+    fn leave_rotation(&mut self, tenant: &Tenant, of_tenant: &TenantJobs, of: &Limited) {
         let Some(queue) = of_tenant.queues.get(of).filter(|_| of_tenant.is_open) else { return };
-        let Some(round) = self.rounds.get_mut(of) else { return };
+        let Some(rotation) = self.rotations.get_mut(of) else { return };
         if let (Some(level), Some(age)) = (queue.level(), queue.by_age.keys().next()) {
-            round.turns.remove(&(level, of_tenant.turn, tenant.clone()));
-            round.oldest.remove(&(*age, tenant.clone()));
+            rotation.by_rank.remove(&(level, of_tenant.rank, tenant.clone()));
+            rotation.oldest.remove(&(*age, tenant.clone()));
         }
-        round.jobs -= queue.by_age.len();
-        if round.turns.is_empty() && *of != Limited::default() {
-            self.rounds.remove(of);
+        rotation.jobs -= queue.by_age.len();
+        if rotation.by_rank.is_empty() && *of != Limited::default() {
+            self.rotations.remove(of);
         }
     }
 
     /// Returns a job to evict for one of `tenant` at `priority`, if another tenant exceeds its fair
     /// share. This is the newest, lowest-priority job of the tenant with the most jobs.
-    pub(super) fn excess_over(&self, tenant: &Tenant, priority: i16) -> Option<Position> {
+    pub(super) fn excess_over(&self, tenant: &Tenant, priority: i16) -> Option<DequeLocation> {
         let own = self.by_tenant.get(tenant).map_or(0, |of_tenant| of_tenant.len);
         let most = self.by_tenant.values().max_by_key(|of_tenant| of_tenant.len)?;
         // A difference of one job is no reason to evict, because the new job evens it out.
         let job = most.coldest().filter(|_| most.len > own + 1)?;
-        (job.place.0.0 <= priority).then_some(job)
+        (job.sort_key.0.0 <= priority).then_some(job)
     }
 
     /// Iterates over the `wanted` jobs of a class by priority, and within a priority round-robin
     /// among tenants, oldest first. The setup is linear in the number of tenants.
-    pub(super) fn in_turns<'a>(
+    pub(super) fn round_robin<'a>(
         &'a self,
         class: usize,
-        wanted: impl Fn(&Place) -> bool + 'a,
-    ) -> impl Iterator<Item = Position> + 'a {
+        wanted: impl Fn(&DequeSortKey) -> bool + 'a,
+    ) -> impl Iterator<Item = DequeLocation> + 'a {
         let by_tenant: Vec<&TenantJobs> = self.by_tenant.values().collect();
-        let next = move |of_tenant: &TenantJobs, after: Option<Place>| {
-            let mut places = std::iter::successors(of_tenant.after(class, after), |at| {
+        let next = move |of_tenant: &TenantJobs, after: Option<DequeSortKey>| {
+            let mut sort_keys = std::iter::successors(of_tenant.after(class, after), |at| {
                 of_tenant.after(class, Some(*at))
             });
-            places.find(&wanted)
+            sort_keys.find(&wanted)
         };
         // `Reverse` turns the max-heap into a min-heap.
         let first = |(nth, of_tenant): (usize, &&TenantJobs)| {
@@ -329,13 +338,13 @@ impl Tenants {
         };
         let mut firsts: BinaryHeap<_> = by_tenant.iter().enumerate().filter_map(first).collect();
         std::iter::from_fn(move || {
-            let Reverse((level, turn, age, nth)) = firsts.pop()?;
-            let place = (level, age);
-            if let Some((lower, age)) = next(by_tenant[nth], Some(place)) {
-                let turn = if lower == level { turn + 1 } else { 0 };
-                firsts.push(Reverse((lower, turn, age, nth)));
+            let Reverse((level, rank, age, nth)) = firsts.pop()?;
+            let sort_key = (level, age);
+            if let Some((lower, age)) = next(by_tenant[nth], Some(sort_key)) {
+                let rank = if lower == level { rank + 1 } else { 0 };
+                firsts.push(Reverse((lower, rank, age, nth)));
             }
-            Some(Position { class, place })
+            Some(DequeLocation { class, sort_key })
         })
     }
 }

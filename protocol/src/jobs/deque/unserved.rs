@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_is_asked_for_a_reason_and_once_a_second_at_most() {
+    fn store_is_queried_on_demand_and_at_most_once_per_second() {
         let mut it = UnservedWatch::default();
         assert!(!it.ask(at_ms(0)), "there is no reason");
         it.want();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_served_again_is_told_and_an_answer_that_did_not_come_is_asked_for_again() {
+    fn served_handler_is_reported_and_failed_query_is_retried() {
         let mut it = UnservedWatch::default();
         it.want();
         assert!(it.ask(at_ms(0)));

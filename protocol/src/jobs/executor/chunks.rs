@@ -20,7 +20,7 @@ pub struct ChunkRule {
 
 /// The position of an attempt in its chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seat {
+pub struct ChunkPosition {
     /// Identifies the chunk: the claim of its first job.
     pub chunk: Claim,
     /// The position of the attempt.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::chunks::Seat;
-use super::report::{Assignment, Completions, Receipt, Report, Serial};
+use super::chunks::ChunkPosition;
+use super::report::{Assignment, CompletionBatch, ExecutorReport, FinishReceipt, Serial};
 use crate::id::Generation;
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Recorded};
 use crate::peers::Peers;
@@ -17,10 +17,10 @@ pub enum Input {
     Run(Assignment),
     /// Unstarted jobs to run in one slot. They spend one credit, which is that of the last job.
     RunChunk(Vec<Assignment>),
-    /// Record the completions of a [`Report::Handover`] separately, because there is no claim or
+    /// Record the completions of a [`ExecutorReport::Handover`] separately, because there is no claim or
     /// the claim has failed.
     Record(Vec<Serial>),
-    /// The answer to [`Report::Outlasted`]: this number of credits comes back unspent.
+    /// The answer to [`ExecutorReport::Outlasted`]: this number of credits comes back unspent.
     Repaid(usize),
     /// The answer to [`Effect::Start`].
     StartAnswered {
@@ -61,7 +61,7 @@ pub enum Input {
         serial: Serial,
     },
     /// A running handler was dropped because its generation's lease has expired.
-    LeaseRanOut {
+    LeaseExpired {
         /// The job's serial.
         serial: Serial,
     },
@@ -132,8 +132,8 @@ impl Input {
     }
 
     /// Translates the store's response to completions, whether they were sent alone or with a claim.
-    pub fn of_ends(receipt: &Receipt, answer: &StoreResult<Vec<bool>>) -> Vec<Self> {
-        let Receipt { serials, is_handed_over } = receipt;
+    pub fn of_ends(receipt: &FinishReceipt, answer: &StoreResult<Vec<bool>>) -> Vec<Self> {
+        let FinishReceipt { serials, is_handed_over } = receipt;
         if *is_handed_over && answer.is_err() {
             // The fault may lie with the claim.
             return vec![Self::Record(serials.clone())];
@@ -192,7 +192,7 @@ pub enum Effect {
         claims: Vec<Claim>,
     },
     /// Begin the job's handler, and poll it while the generation's lease holds;
-    /// [`Input::Returned`] or [`Input::LeaseRanOut`] is the answer.
+    /// [`Input::Returned`] or [`Input::LeaseExpired`] is the answer.
     Begin {
         /// The job's serial.
         serial: Serial,
@@ -207,7 +207,7 @@ pub enum Effect {
         /// The index of the shard that runs the handler.
         shard: usize,
         /// The job's position in its chunk. All jobs of a chunk start together on one shard.
-        seat: Option<Seat>,
+        chunk_position: Option<ChunkPosition>,
     },
     /// Withdraw the job's handler if it has not been polled yet. On success, [`Input::Recalled`] is
     /// the answer.
@@ -227,7 +227,7 @@ pub enum Effect {
         serial: Serial,
     },
     /// Record these completions in the store. [`Input::of_ends`] translates the response.
-    Finish(Completions),
+    Finish(CompletionBatch),
     /// Undo the recorded start of a job whose handler never ran. [`Input::of_unstart`] translates
     /// the response.
     Unstart {
@@ -241,7 +241,7 @@ pub enum Effect {
         due_for: Option<Duration>,
     },
     /// Send these reports to the dispatcher. This effect comes after all other pending effects.
-    Reports(Vec<Report>),
+    Reports(Vec<ExecutorReport>),
     /// An attempt has finished, and its result is recorded.
     Ended {
         /// The job.

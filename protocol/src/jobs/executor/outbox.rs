@@ -10,7 +10,7 @@ use crate::time::Instant;
 
 /// The requests that have not been sent yet.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(super) struct PendingWrites {
     starts: Vec<Serial>,
     ends: Vec<Serial>,
     /// The earliest deadline of the completions.
@@ -19,7 +19,7 @@ pub(super) struct Outbox {
     has_refilled: bool,
 }
 
-impl Outbox {
+impl PendingWrites {
     pub(super) fn start(&mut self, serial: Serial) {
         self.starts.push(serial);
     }

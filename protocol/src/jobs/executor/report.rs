@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::fair::HeldUp;
+use crate::fair::BlockedKinds;
 use crate::id::{Generation, JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
-use crate::jobs::pace::Pace;
-use crate::store::attempts::Run;
-use crate::store::{Ended, Finish};
+use crate::jobs::pace::ExecutorPace;
+use crate::store::attempts::AttemptDetails;
+use crate::store::{Finish, FinishedAttempt};
 
 /// Identifies a job within one executor. Serials are assigned in arrival order and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,7 +36,7 @@ pub struct Assignment {
 
 /// A job that has left the executor. Every [`Assignment`] leads to one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
+pub struct DepartedJob {
     /// The job.
     pub job: Arc<ClaimedJob>,
     /// Whether the job was assigned as urgent.
@@ -50,13 +50,13 @@ pub struct Left {
 
 /// The results of attempts that are recorded together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Completions {
+pub struct CompletionBatch {
     /// The jobs, in the order of `ended`.
     pub serials: Vec<Serial>,
     /// The claim that each job ran under, and what happens to the job.
     pub ended: Vec<(Claim, Disposition)>,
     /// The times and the log of each attempt.
-    pub runs: Vec<Run>,
+    pub runs: Vec<AttemptDetails>,
     /// The jobs whose retry should run on another node, and that node.
     pub reassigned: Vec<(Claim, NodeId)>,
     /// Whether the completions are sent together with a claim.
@@ -66,12 +66,12 @@ pub struct Completions {
 /// The jobs of a [`Finish`] request that is in flight. [`Input::of_ends`](super::Input::of_ends)
 /// translates the store's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt {
+pub struct FinishReceipt {
     pub(super) serials: Vec<Serial>,
     pub(super) is_handed_over: bool,
 }
 
-impl Completions {
+impl CompletionBatch {
     /// Adds later completions.
     pub fn append(&mut self, mut later: Self) {
         self.serials.append(&mut later.serials);
@@ -82,25 +82,29 @@ impl Completions {
     }
 
     /// Converts the completions into a store request and its receipt.
-    pub fn into_request(self) -> (Receipt, Finish) {
+    pub fn into_request(self) -> (FinishReceipt, Finish) {
         let Self { serials, ended, runs, reassigned, is_handed_over } = self;
-        let ended = ended.into_iter().map(|(claim, disposition)| Ended { claim, disposition });
-        (Receipt { serials, is_handed_over }, Finish { ended: ended.collect(), reassigned, runs })
+        let ended =
+            ended.into_iter().map(|(claim, disposition)| FinishedAttempt { claim, disposition });
+        (
+            FinishReceipt { serials, is_handed_over },
+            Finish { ended: ended.collect(), reassigned, runs },
+        )
     }
 }
 
 /// A report from the executor to the dispatcher. The reports of one driver iteration are delivered
 /// together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Report {
+pub enum ExecutorReport {
     /// The executor has room.
     Credit {
         /// The number of additional credits.
         more: usize,
         /// The jobs that have left since the last such report.
-        left: Vec<Left>,
+        left: Vec<DepartedJob>,
         /// The executor's current pace.
-        pace: Pace,
+        pace: ExecutorPace,
     },
     /// Jobs are taking longer than estimated. The dispatcher returns its unspent credits as
     /// [`Input::Repaid`](super::Input::Repaid), so that it stops starting jobs that find no slot.
@@ -109,7 +113,7 @@ pub enum Report {
     /// sends them to the store with a claim, or returns them as [`Input::Record`](super::Input::Record).
     Handover {
         /// The completions.
-        completions: Completions,
+        completions: CompletionBatch,
         /// The highest priority of their jobs.
         priority: i16,
     },
@@ -117,13 +121,13 @@ pub enum Report {
     Resumed(Arc<ClaimedJob>),
     /// The current set of job kinds that cannot start, because a job of each kind is blocking a
     /// thread.
-    HeldUp(HeldUp),
+    BlockedKinds(BlockedKinds),
     /// Whether a suspect is running alone, or is waiting to. It is sent only if the node has peers.
-    Isolating(bool),
+    ExclusiveRun(bool),
     /// A job in the store has become claimable, or will after a delay.
     Requeued(Nudge),
     /// A permit of a mesh-wide limit was freed, and no job was known to be waiting for it.
-    PlaceFreed,
+    PermitFreed,
     /// An attempt has succeeded or failed, and its result is recorded.
     Attempt {
         /// The job.

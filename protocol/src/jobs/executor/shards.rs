@@ -13,15 +13,15 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::fair::HeldUp;
+use crate::fair::BlockedKinds;
 use crate::id::Tenant;
 use crate::job::JobSpec;
 
 #[derive(Debug)]
-pub(super) struct Shards(Vec<Shard>);
+pub(super) struct Shards(Vec<ShardStatus>);
 
 #[derive(Clone, Debug, Default)]
-struct Shard {
+struct ShardStatus {
     running: usize,
     /// The job that is blocking the shard.
     blocked_by: Option<Arc<JobSpec>>,
@@ -30,7 +30,7 @@ struct Shard {
 impl Shards {
     /// Creates `n` shards, and at least one.
     pub(super) fn new(n: usize) -> Self {
-        Self(vec![Shard::default(); n.max(1)])
+        Self(vec![ShardStatus::default(); n.max(1)])
     }
 
     /// Returns the shards of `tenant`. Each tenant gets half, which maximizes the number of
@@ -77,10 +77,10 @@ impl Shards {
 
     /// Returns the pairs of tenant and handler that block a shard and may not use another. The set
     /// is empty if all shards are blocked.
-    pub(super) fn held_up(&self) -> HeldUp {
+    pub(super) fn blocked_kinds(&self) -> BlockedKinds {
         let blocking = self.0.iter().filter_map(|shard| shard.blocked_by.as_ref());
-        let held_up = blocking.filter(|job| self.is_any_free() && self.choose(job).is_none());
-        held_up.map(|job| (job.tenant.clone(), job.handler.clone())).collect()
+        let blocked_kinds = blocking.filter(|job| self.is_any_free() && self.choose(job).is_none());
+        blocked_kinds.map(|job| (job.tenant.clone(), job.handler.clone())).collect()
     }
 
     pub(super) fn begin(&mut self, shard: usize) {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_keeps_its_half_and_few_have_the_same() {
+    fn tenants_get_stable_and_evenly_spread_shard_subsets() {
         let shards = Shards::new(8);
         let mut choices = BTreeMap::<Vec<usize>, usize>::new();
         for n in 0..7_000 {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_shard_is_left_by_all_but_the_kind_that_blocks() {
+    fn jobs_avoid_a_blocked_shard_and_the_blocking_kind_waits() {
         let mut shards = Shards::new(3);
         let of = |shard, but: usize| {
             let on = |n: &usize| Shards::new(3).of(&tenant(*n)) == [shard];
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn of_its_shards_a_tenant_takes_the_idlest() {
+    fn job_goes_to_its_tenants_least_busy_shard() {
         let mut shards = Shards::new(4);
         let own = shards.of(&spec(0).tenant);
         let first = shards.choose(&spec(0)).unwrap();

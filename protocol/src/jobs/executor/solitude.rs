@@ -8,53 +8,53 @@
 //! Most crashes, such as a kill or a power failure, are not caused by a job, and leave one suspect
 //! per slot. Short suspects run alone one after another and are cleared. But no job can run alone
 //! while a long job is running, and if each suspect waited for it separately, the node would fill
-//! only one slot per [`SOLITUDE_MAX`].
+//! only one slot per [`EXCLUSIVE_RUN_MAX`].
 //!
 //! So once one job's wait times out, all waiting jobs start together, and exclusive runs are
 //! suspended until they and the jobs already running have finished. A crash during that time is
 //! charged to none of them, because none ran alone. Their attempt limits still apply.
 //!
-//! Invariant: a suspect delays other jobs by at most [`SOLITUDE_MAX`] before it starts, and by at
-//! most the same again afterwards. No job waits longer than [`SOLITUDE_TOTAL_MAX`] for all suspects
+//! Invariant: a suspect delays other jobs by at most [`EXCLUSIVE_RUN_MAX`] before it starts, and by at
+//! most the same again afterwards. No job waits longer than [`EXCLUSIVE_RUNS_TOTAL_MAX`] for all suspects
 //! ahead of it. The exception is a suspect that blocks its thread, because it may still bring the
 //! node down.
 
 use super::report::Serial;
 use super::shards::Shards;
-use crate::limits::{SOLITUDE_MAX, SOLITUDE_TOTAL_MAX};
+use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::time::Instant;
 
 /// The state of an executor's exclusive runs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Solitude {
+pub(super) enum ExclusiveRuns {
     #[default]
-    Nobodys,
+    Inactive,
     /// The first waiting job is a suspect, and waits for the started jobs to finish.
-    Awaited { until: Instant },
+    Pending { until: Instant },
     /// The suspect `by` is running alone.
-    Kept { by: Serial, until: Instant },
+    Running { by: Serial, until: Instant },
     /// A wait has timed out. Exclusive runs are suspended until all jobs up to `last` have left.
-    GivenUp { last: Serial },
+    Suspended { last: Serial },
 }
 
 /// The first job in the executor's waiting queue.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct First {
+pub(super) struct FirstWaiting {
     pub(super) serial: Serial,
     /// When the job arrived.
     pub(super) since: Instant,
     pub(super) is_suspect: bool,
     /// For a suspect, whether any other job is past the waiting phase.
-    pub(super) is_any_here: bool,
+    pub(super) is_any_started: bool,
 }
 
-impl Solitude {
+impl ExclusiveRuns {
     /// Ends an exclusive run or a suspension once its jobs have left. `oldest` is the oldest job
     /// still in the executor.
     pub(super) fn follow(&mut self, oldest: Option<Serial>) {
-        let (Self::Kept { by: last, .. } | Self::GivenUp { last }) = *self else { return };
+        let (Self::Running { by: last, .. } | Self::Suspended { last }) = *self else { return };
         if oldest.is_none_or(|oldest| oldest > last) {
-            *self = Self::Nobodys;
+            *self = Self::Inactive;
         }
     }
 
@@ -62,17 +62,17 @@ impl Solitude {
     pub(super) fn admits(
         &mut self,
         now: Instant,
-        first: First,
+        first: FirstWaiting,
         last: Serial,
         shards: &Shards,
     ) -> bool {
-        let until = (now + SOLITUDE_MAX).min(first.since + SOLITUDE_TOTAL_MAX);
+        let until = (now + EXCLUSIVE_RUN_MAX).min(first.since + EXCLUSIVE_RUNS_TOTAL_MAX);
         match *self {
-            Self::Nobodys | Self::Awaited { .. } if first.is_suspect && !first.is_any_here => {
-                *self = Self::Kept { by: first.serial, until };
+            Self::Inactive | Self::Pending { .. } if first.is_suspect && !first.is_any_started => {
+                *self = Self::Running { by: first.serial, until };
                 return true;
             }
-            Self::Nobodys if first.is_suspect => *self = Self::Awaited { until },
+            Self::Inactive if first.is_suspect => *self = Self::Pending { until },
             _ => {}
         }
         self.leaves_room(now, last, shards)
@@ -81,26 +81,26 @@ impl Solitude {
     /// Returns `true` if the waiting jobs up to `last` may start alongside the current ones. Gives
     /// up an exclusive run that has timed out.
     pub(super) fn leaves_room(&mut self, now: Instant, last: Serial, shards: &Shards) -> bool {
-        if matches!(self, Self::Nobodys | Self::GivenUp { .. }) {
+        if matches!(self, Self::Inactive | Self::Suspended { .. }) {
             return true;
         }
         let is_over = self.poll_timeout(shards).is_some_and(|until| now >= until);
         if is_over {
-            *self = Self::GivenUp { last };
+            *self = Self::Suspended { last };
         }
         is_over
     }
 
     /// Returns `true` if other jobs cannot start.
     pub(super) fn is_active(&self) -> bool {
-        matches!(self, Self::Awaited { .. } | Self::Kept { .. })
+        matches!(self, Self::Pending { .. } | Self::Running { .. })
     }
 
     /// Returns when the pending or current exclusive run times out.
     pub(super) fn poll_timeout(&self, shards: &Shards) -> Option<Instant> {
         match *self {
-            Self::Kept { until, .. } if !shards.is_any_blocked() => Some(until),
-            Self::Awaited { until } => Some(until),
+            Self::Running { until, .. } if !shards.is_any_blocked() => Some(until),
+            Self::Pending { until } => Some(until),
             _ => None,
         }
     }

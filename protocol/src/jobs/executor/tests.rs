@@ -1,11 +1,11 @@
 //! Tests the executor by asserting its exact effects.
 
 use super::*;
-use crate::backoff::spread;
+use crate::backoff::with_jitter;
 use crate::id::FencingToken;
 use crate::job::{Claim, JobSpec, Overrides, Terms};
 use crate::jobs::deque::fixtures::{at_ms, claimed, id, spec};
-use crate::jobs::pace::Pace;
+use crate::jobs::pace::ExecutorPace;
 use crate::limits::STARTED_AHEAD_WAIT;
 use crate::store::{Holdings, StoreError};
 
@@ -44,17 +44,17 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
             Effect::Reports(reports) => {
                 for report in reports {
                     match report {
-                        Report::Handover { completions, .. } => {
+                        ExecutorReport::Handover { completions, .. } => {
                             executor.handle(now, Input::Record(completions.serials));
                         }
-                        Report::Credit { more, .. } => effects.push(credit(more)),
-                        Report::Attempt { .. } => {}
+                        ExecutorReport::Credit { more, .. } => effects.push(credit(more)),
+                        ExecutorReport::Attempt { .. } => {}
                         report => effects.push(Effect::Reports(vec![report])),
                     }
                 }
             }
             Effect::Finish(it) => {
-                effects.push(Effect::Finish(Completions { runs: Vec::new(), ..it }));
+                effects.push(Effect::Finish(CompletionBatch { runs: Vec::new(), ..it }));
             }
             effect => effects.push(effect),
         }
@@ -63,7 +63,7 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
 }
 
 /// Flushes, and returns the unmodified reports.
-fn reports(executor: &mut Executor) -> Vec<Report> {
+fn reports(executor: &mut Executor) -> Vec<ExecutorReport> {
     executor.handle(at_ms(0), Input::Flush);
     match std::iter::from_fn(|| executor.poll_effect()).last() {
         Some(Effect::Reports(reports)) => reports,
@@ -72,16 +72,20 @@ fn reports(executor: &mut Executor) -> Vec<Report> {
 }
 
 pub(super) fn credit(more: usize) -> Effect {
-    Effect::Reports(vec![Report::Credit { more, left: Vec::new(), pace: Pace::default() }])
+    Effect::Reports(vec![ExecutorReport::Credit {
+        more,
+        left: Vec::new(),
+        pace: ExecutorPace::default(),
+    }])
 }
 
 fn credits_of(effect: &Effect) -> Option<usize> {
     let Effect::Reports(reports) = effect else { return None };
-    if let [Report::Credit { more, .. }] = reports[..] { Some(more) } else { None }
+    if let [ExecutorReport::Credit { more, .. }] = reports[..] { Some(more) } else { None }
 }
 
 fn requeued(due_in: Duration) -> Effect {
-    Effect::Reports(vec![Report::Requeued(Nudge { priority: 0, due_in })])
+    Effect::Reports(vec![ExecutorReport::Requeued(Nudge { priority: 0, due_in })])
 }
 
 fn unstart(n: u64) -> Effect {
@@ -89,12 +93,12 @@ fn unstart(n: u64) -> Effect {
 }
 
 /// Handles and flushes each input separately, and returns all effects.
-fn turns<const N: usize>(executor: &mut Executor, inputs: [(u64, Input); N]) -> Vec<Effect> {
-    let turn = |(ms, input)| {
+fn handle_each<const N: usize>(executor: &mut Executor, inputs: [(u64, Input); N]) -> Vec<Effect> {
+    let handle_one = |(ms, input)| {
         executor.handle(at_ms(ms), input);
         effects(executor)
     };
-    inputs.into_iter().flat_map(turn).collect()
+    inputs.into_iter().flat_map(handle_one).collect()
 }
 
 pub(super) fn job(n: u64) -> ClaimedJob {
@@ -132,7 +136,7 @@ fn begin(n: u64) -> Effect {
 
 fn begin_on(shard: usize, n: u64) -> Effect {
     Effect::Begin {
-        seat: None,
+        chunk_position: None,
         serial: Serial(n),
         job: Arc::new(job(n)),
         generation: NOW,
@@ -158,7 +162,7 @@ fn starts(jobs: std::ops::Range<u64>) -> Effect {
 /// Returns the report that the fixture jobs' kind is blocked, or no longer blocked.
 fn held_up(are_held_up: bool) -> Effect {
     let kind = are_held_up.then(|| (spec(0).tenant, spec(0).handler));
-    Effect::Reports(vec![Report::HeldUp(kind.into_iter().collect())])
+    Effect::Reports(vec![ExecutorReport::BlockedKinds(kind.into_iter().collect())])
 }
 
 fn unstarted(n: u64) -> Input {
@@ -177,7 +181,7 @@ fn finish(n: u64, disposition: Disposition) -> Effect {
 fn finishes(jobs: std::ops::Range<u64>, disposition: &Disposition) -> Effect {
     let end = |n| (Serial(n), (claim(n), disposition.clone()));
     let (serials, ended) = jobs.map(end).unzip();
-    Effect::Finish(Completions { serials, ended, ..Completions::default() })
+    Effect::Finish(CompletionBatch { serials, ended, ..CompletionBatch::default() })
 }
 
 /// Returns the last effect other than a report. This is the batch of completions, if there is one.
@@ -205,7 +209,7 @@ fn started(executor: &mut Executor, n: u64) {
 }
 
 #[test]
-fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
+fn job_frees_its_slot_before_its_result_is_recorded() {
     let mut executor = executor(1);
     assert_eq!(effects(&mut executor), [credit(1)], "the slot");
     executor.handle(at_ms(0), run(job(0)));
@@ -236,12 +240,15 @@ fn a_job_passes_its_stages_and_its_slot_is_free_before_its_end_is_recorded() {
     // The second job turns out to be long.
     assert_eq!(executor.poll_timeout(), Some(at_ms(9) + STARTED_AHEAD_WAIT));
     executor.handle_timeout(at_ms(9) + STARTED_AHEAD_WAIT);
-    assert_eq!(effects(&mut executor), [Effect::Reports(vec![Report::Outlasted]), credit(0)]);
+    assert_eq!(
+        effects(&mut executor),
+        [Effect::Reports(vec![ExecutorReport::Outlasted]), credit(0)]
+    );
     assert_eq!((executor.service_us(), executor.poll_timeout()), (250_000, None));
 }
 
 #[test]
-fn a_start_that_failed_gives_its_credit_back_and_nothing_is_begun() {
+fn refused_start_returns_its_credit_without_running() {
     let mut executor = opened(1);
     executor.handle(at_ms(0), run(job(0)));
     effects(&mut executor);
@@ -255,12 +262,12 @@ fn a_start_that_failed_gives_its_credit_back_and_nothing_is_begun() {
 }
 
 #[test]
-fn an_end_becomes_what_the_policy_of_its_handler_says() {
+fn failed_attempt_follows_the_handlers_retry_policy() {
     let failed = |error: &str| AttemptEnd::Retry { error: error.into(), after: None };
     let mut executor = opened(1);
     started(&mut executor, 1);
     executor.handle(at_ms(0), Input::Returned { serial: Serial(0), end: failed("io") });
-    let delay = spread(Duration::from_millis(8), &id(0), 1);
+    let delay = with_jitter(Duration::from_millis(8), &id(0), 1);
     let retry = Disposition::RetryAfter { delay, error: "io".into() };
     assert_eq!(effects(&mut executor), [finish(0, retry), credit(3)]);
     executor.handle(at_ms(0), finished(0, FinishOutcome::Recorded));
@@ -286,7 +293,7 @@ fn an_end_becomes_what_the_policy_of_its_handler_says() {
 }
 
 #[test]
-fn a_backoff_of_the_job_stands_in_place_of_its_handlers() {
+fn job_backoff_overrides_handler_backoff() {
     let mut executor = opened(1);
     let backoff = Duration::from_millis(300);
     let retry = Some(RetryPolicy { backoff, backoff_max: Duration::from_millis(400) });
@@ -302,32 +309,32 @@ fn a_backoff_of_the_job_stands_in_place_of_its_handlers() {
         let end = AttemptEnd::Retry { error: "io".into(), after: None };
         executor.handle(at_ms(0), Input::Returned { serial: Serial(serial), end });
         let seen = effects(&mut executor).into_iter().find_map(|effect| match effect {
-            Effect::Finish(Completions { ended, .. }) => match ended[0].1 {
+            Effect::Finish(CompletionBatch { ended, .. }) => match ended[0].1 {
                 Disposition::RetryAfter { delay, .. } => Some(delay),
                 _ => None,
             },
             _ => None,
         });
-        assert_eq!(seen, Some(spread(Duration::from_millis(delay_ms), &id(1), n)));
+        assert_eq!(seen, Some(with_jitter(Duration::from_millis(delay_ms), &id(1), n)));
         executor.handle(at_ms(0), finished(serial, FinishOutcome::Recorded));
         effects(&mut executor);
     }
 }
 
 #[test]
-fn a_job_whose_lease_ran_out_is_given_up_and_its_attempt_does_not_count() {
+fn lease_expiry_requeues_the_job_without_using_an_attempt() {
     let mut executor = opened(1);
     executor.handle(at_ms(0), run(ClaimedJob { attempt: 2, ..job(0) }));
     executor.handle(at_ms(0), may_run(0));
     effects(&mut executor);
-    executor.handle(at_ms(0), Input::LeaseRanOut { serial: Serial(0) });
+    executor.handle(at_ms(0), Input::LeaseExpired { serial: Serial(0) });
     let error = "aborted because its node's lease expired".into();
     let again = Disposition::GivenUp { delay: Duration::from_secs(1), error };
     assert_eq!(effects(&mut executor), [finish(0, again), credit(3)]);
 }
 
 #[test]
-fn what_was_snoozed_goes_on_later_unless_it_runs_at_most_once() {
+fn snoozed_job_runs_again_unless_it_is_at_most_once() {
     let (delay, reason) = (Duration::from_secs(5), "not paid yet".to_owned());
     let later = Disposition::Snoozed { delay, reason: reason.clone() };
     for (at_most_once, expected) in
@@ -345,7 +352,7 @@ fn what_was_snoozed_goes_on_later_unless_it_runs_at_most_once() {
 }
 
 #[test]
-fn an_end_is_recorded_again_until_the_store_has_decided() {
+fn completion_is_retried_after_a_transient_store_error() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     executor.handle(at_ms(0), returned(0));
@@ -363,7 +370,7 @@ fn an_end_is_recorded_again_until_the_store_has_decided() {
 }
 
 #[test]
-fn a_start_that_the_store_did_not_take_is_asked_for_again() {
+fn start_is_retried_after_a_transient_store_error() {
     let failed = || Input::StartFailed { serial: Serial(0) };
     let asked_again = || {
         let mut executor = opened(1);
@@ -386,13 +393,14 @@ fn a_start_that_the_store_did_not_take_is_asked_for_again() {
     assert_eq!(effects(&mut executor), [unstart(0), credit(1)]);
 
     let mut executor = opened(1);
-    let found = turns(&mut executor, [(0, run(job(0))), (1, Input::AwaitIdle), (2, failed())]);
+    let found =
+        handle_each(&mut executor, [(0, run(job(0))), (1, Input::AwaitIdle), (2, failed())]);
     let idle = [start(0), Effect::Idle];
     assert_eq!(found, idle, "the claim ends with the lease");
 }
 
 #[test]
-fn a_job_without_a_handler_is_given_back_at_once_and_at_no_cost() {
+fn job_without_a_handler_returns_to_the_store_unstarted() {
     let mut executor = opened(1);
     executor.handle(at_ms(0), run(foreign(0)));
     let release = Effect::Release { claim: foreign(0).claim(), generation: NOW };
@@ -401,7 +409,7 @@ fn a_job_without_a_handler_is_given_back_at_once_and_at_no_cost() {
 }
 
 #[test]
-fn what_was_started_ahead_of_jobs_that_turn_out_long_is_given_back() {
+fn early_starts_are_undone_when_running_jobs_take_long() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     executor.handle(at_ms(0), returned(0));
@@ -429,7 +437,7 @@ fn what_was_started_ahead_of_jobs_that_turn_out_long_is_given_back() {
 }
 
 #[test]
-fn a_drain_begins_nothing_and_takes_back_what_was_started_ahead() {
+fn drain_runs_no_new_handler_and_undoes_early_starts() {
     let mut executor = opened(1);
     started(&mut executor, 2);
     executor.handle(at_ms(0), run(job(2)));
@@ -452,7 +460,7 @@ fn a_drain_begins_nothing_and_takes_back_what_was_started_ahead() {
 }
 
 #[test]
-fn cancelling_drops_every_handler_and_keeps_the_ends_that_are_being_recorded() {
+fn cancel_all_aborts_handlers_and_keeps_pending_completions() {
     let mut executor = opened(2);
     started(&mut executor, 3);
     executor.handle(at_ms(0), run(job(3)));
@@ -467,11 +475,11 @@ fn cancelling_drops_every_handler_and_keeps_the_ends_that_are_being_recorded() {
     assert_eq!(cancelled[..2], [abort(1), abort(2)]);
     assert!(matches!(&cancelled[2..], [last] if credits_of(last).is_some()), "{cancelled:?}");
     assert_eq!(executor.in_hand(), 0);
-    for late in [may_run(3), returned(1), Input::LeaseRanOut { serial: Serial(2) }] {
+    for late in [may_run(3), returned(1), Input::LeaseExpired { serial: Serial(2) }] {
         executor.handle(at_ms(9), late);
     }
     assert_eq!(
-        turns(&mut executor, [(9, run(job(5))), (9, may_run(5))]),
+        handle_each(&mut executor, [(9, run(job(5))), (9, may_run(5))]),
         [start(5), begin(5)],
         "every slot is free again"
     );
@@ -484,7 +492,7 @@ fn cancelling_drops_every_handler_and_keeps_the_ends_that_are_being_recorded() {
 }
 
 #[test]
-fn idleness_is_told_once_to_those_who_asked() {
+fn idle_is_reported_once_after_await_idle() {
     let mut idle = opened(1);
     idle.handle(at_ms(0), Input::AwaitIdle);
     assert_eq!(effects(&mut idle), [Effect::Idle], "at once, when it is idle already");
@@ -499,7 +507,7 @@ fn idleness_is_told_once_to_those_who_asked() {
 }
 
 #[test]
-fn more_are_started_ahead_where_starts_are_slow_beside_jobs() {
+fn slow_start_commits_increase_credits() {
     let mut executor = opened(4);
     started(&mut executor, 4);
     executor.handle(at_ms(20), returned(0));
@@ -513,7 +521,7 @@ fn more_are_started_ahead_where_starts_are_slow_beside_jobs() {
 }
 
 #[test]
-fn without_slots_no_job_is_asked_for() {
+fn executor_without_slots_grants_no_credits() {
     assert_eq!(effects(&mut executor(0)), []);
 }
 
@@ -522,7 +530,7 @@ fn crowded(executor: &mut Executor) -> (usize, usize) {
     let own = executor.shards.of(&spec(0).tenant)[0];
     for n in 0..3 {
         assert_eq!(
-            turns(executor, [(0, run(job(n))), (0, may_run(n))]),
+            handle_each(executor, [(0, run(job(n))), (0, may_run(n))]),
             [start(n), begin_on(own, n)]
         );
     }
@@ -535,7 +543,7 @@ fn of_other(n: u64) -> ClaimedJob {
 }
 
 #[test]
-fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
+fn jobs_stalled_by_a_blocking_handler_free_their_slots() {
     let mut executor = sharded(3, 2);
     effects(&mut executor);
     let (own, other) = crowded(&mut executor);
@@ -549,9 +557,9 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
     let unstart = unstart(1);
     assert_eq!(effects(&mut executor), [unstart, credit(0)]);
     let found =
-        turns(&mut executor, [(51, unstarted(1)), (51, run(of_other(3))), (51, may_run(3))]);
+        handle_each(&mut executor, [(51, unstarted(1)), (51, run(of_other(3))), (51, may_run(3))]);
     let begun = Effect::Begin {
-        seat: None,
+        chunk_position: None,
         serial: Serial(3),
         job: Arc::new(of_other(3)),
         generation: NOW,
@@ -580,7 +588,7 @@ fn a_blocking_handler_keeps_its_slot() {
     effects(&mut executor);
     let own = executor.shards.of(&spec(0).tenant)[0];
     let inputs = [run(job(0)), may_run(0), run(job(1)), may_run(1)].map(|input| (0, input));
-    assert_eq!(turns(&mut executor, inputs), [start(0), begin_on(own, 0), start(1)]);
+    assert_eq!(handle_each(&mut executor, inputs), [start(0), begin_on(own, 0), start(1)]);
     executor.handle(at_ms(50), Input::Blocked { shard: own, serial: Serial(0) });
     assert_eq!(effects(&mut executor), [held_up(true)], "one runs at once");
     executor.handle(at_ms(90), returned(0));
@@ -592,7 +600,7 @@ fn a_blocking_handler_keeps_its_slot() {
 }
 
 #[test]
-fn a_kind_that_blocks_does_not_hold_the_credits_of_others() {
+fn waiting_job_of_a_blocking_kind_returns_its_credit() {
     let mut executor = sharded(2, 2);
     effects(&mut executor);
     let own = executor.shards.of(&spec(0).tenant)[0];
@@ -605,7 +613,10 @@ fn a_kind_that_blocks_does_not_hold_the_credits_of_others() {
         (51, run(job(1))),
         (51, may_run(1)),
     ];
-    assert_eq!(turns(&mut executor, inputs), [start(0), begin_on(own, 0), held_up(true), start(1)]);
+    assert_eq!(
+        handle_each(&mut executor, inputs),
+        [start(0), begin_on(own, 0), held_up(true), start(1)]
+    );
     executor.handle(at_ms(75), Input::Blocked { shard: own, serial: Serial(0) });
     let unstart = unstart(1);
     assert_eq!(executor.left.len(), 1);
@@ -623,7 +634,7 @@ fn cancel(n: u64) -> Input {
 }
 
 #[test]
-fn a_handler_whose_job_is_cancelled_is_told_once_and_only_its_result_counts() {
+fn cancelled_handler_is_notified_once_and_only_success_overrides_cancellation() {
     let mut executor = opened(2);
     started(&mut executor, 2);
     for n in 0..2 {
@@ -639,7 +650,7 @@ fn a_handler_whose_job_is_cancelled_is_told_once_and_only_its_result_counts() {
 }
 
 #[test]
-fn a_success_that_was_committed_by_its_handler_is_the_outcome_of_a_cancelled_job_too() {
+fn success_committed_by_the_handler_overrides_cancellation() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     executor.handle(at_ms(1), cancel(0));
@@ -653,7 +664,7 @@ fn a_success_that_was_committed_by_its_handler_is_the_outcome_of_a_cancelled_job
 }
 
 #[test]
-fn a_job_that_is_cancelled_before_it_begins_never_does() {
+fn job_cancelled_before_getting_a_slot_never_runs() {
     let mut executor = opened(1);
     started(&mut executor, 2);
     executor.handle(at_ms(1), cancel(1));
@@ -675,7 +686,7 @@ fn a_job_that_is_cancelled_before_it_begins_never_does() {
 }
 
 #[test]
-fn a_job_that_comes_started_begins_at_once_or_is_taken_back() {
+fn already_started_job_runs_at_once_or_has_its_start_undone() {
     let is_started = |n| run(ClaimedJob { started_in: Some(BEFORE), ..job(n) });
     let mut executor = opened(1);
     executor.handle(at_ms(0), is_started(0));
@@ -693,7 +704,7 @@ fn a_job_that_comes_started_begins_at_once_or_is_taken_back() {
     };
     let found = effects(&mut executor);
     assert!(found.contains(&taken_back(1)) && found.contains(&taken_back(2)), "{found:?}");
-    turns(&mut executor, [(1, returned(0))]);
+    handle_each(&mut executor, [(1, returned(0))]);
     executor.handle(at_ms(2), finished(0, FinishOutcome::Recorded));
     executor.handle(at_ms(2), unstarted(1));
     executor.handle(at_ms(2), unstarted(2));
@@ -762,7 +773,7 @@ fn a_completion_waits_for_two_job_durations_at_most() {
 }
 
 #[test]
-fn a_drain_or_a_suspect_ends_the_wait_of_completions() {
+fn drain_or_suspect_flushes_delayed_completions() {
     for input in [Input::AwaitIdle, run(ClaimedJob { is_suspect: true, ..job(9) })] {
         let mut executor = batching(job(1));
         executor.handle(at_ms(200), returned(1));
@@ -807,7 +818,7 @@ fn a_last_attempt_is_not_started_to_fill_a_batch() {
 }
 
 fn rejected(serials: &[Serial]) -> Vec<Input> {
-    let receipt = Receipt { serials: serials.to_vec(), is_handed_over: false };
+    let receipt = FinishReceipt { serials: serials.to_vec(), is_handed_over: false };
     Input::of_ends(&receipt, &Err(StoreError::Unusable("no \0 or \u{e9}".into())))
 }
 
@@ -815,18 +826,18 @@ fn rejected(serials: &[Serial]) -> Vec<Input> {
 fn completions_that_failed_with_a_claim_are_sent_again_alone() {
     let mut executor = opened(2);
     started(&mut executor, 1);
-    turns(&mut executor, [(1, returned(0))]);
-    let receipt = Receipt { serials: vec![Serial(0)], is_handed_over: true };
+    handle_each(&mut executor, [(1, returned(0))]);
+    let receipt = FinishReceipt { serials: vec![Serial(0)], is_handed_over: true };
     let error = Err(StoreError::Unusable("the claim is bad".into()));
     let [input] = Input::of_ends(&receipt, &error).try_into().unwrap();
-    assert_eq!(turns(&mut executor, [(2, input)]), [finish(0, succeeded())]);
+    assert_eq!(handle_each(&mut executor, [(2, input)]), [finish(0, succeeded())]);
 }
 
 #[test]
 fn a_rejected_batch_is_split_and_only_the_rejected_result_is_replaced() {
     let mut executor = opened(2);
     started(&mut executor, 2);
-    turns(&mut executor, [(1, returned(0)), (1, returned(1))]);
+    handle_each(&mut executor, [(1, returned(0)), (1, returned(1))]);
     let mut answer = |inputs: Vec<Input>| {
         inputs.into_iter().for_each(|input| executor.handle(at_ms(2), input));
         effects(&mut executor)
@@ -851,14 +862,14 @@ fn a_rejected_error_is_replaced_once_and_keeps_its_disposition() {
     started(&mut executor, 1);
     let delay = Duration::from_secs(7);
     let end = AttemptEnd::Retry { error: "\0".into(), after: Some(delay) };
-    turns(&mut executor, [(1, Input::Returned { serial: Serial(0), end })]);
+    handle_each(&mut executor, [(1, Input::Returned { serial: Serial(0), end })]);
     let error = "the error of this attempt could not be stored: no ? or ?".into();
     let reject = || [(2, rejected(&[Serial(0)]).remove(0))];
     assert_eq!(
-        turns(&mut executor, reject()),
+        handle_each(&mut executor, reject()),
         [finish(0, Disposition::RetryAfter { delay, error })]
     );
-    assert_eq!(turns(&mut executor, reject()), []);
+    assert_eq!(handle_each(&mut executor, reject()), []);
     assert_eq!(audited(&executor, &[0]).stranded.len(), 1, "the audit ends the attempt");
 }
 
@@ -875,18 +886,21 @@ fn audited(executor: &Executor, running: &[u64]) -> Audit {
 fn an_audit_keeps_only_the_differences_and_a_disowned_job_is_not_recorded_as_cancelled() {
     let mut executor = opened(4);
     started(&mut executor, 3);
-    turns(&mut executor, [(1, returned(0)), (1, run(job(3)))]);
+    handle_each(&mut executor, [(1, returned(0)), (1, run(job(3)))]);
     // 0 is being recorded, 1 and 2 are running, and 3 is starting.
     let audit = audited(&executor, &[0, 1, 3, 9]);
     assert_eq!(audit.stranded.iter().map(|it| it.claim).collect::<Vec<_>>(), [claim(9)]);
     assert_eq!(audit.disowned, [claim(2)]);
     let disown = || (2, Input::Disowned(vec![claim(2)]));
-    assert_eq!(turns(&mut executor, [disown(), disown()]), [Effect::Cancel { serial: Serial(2) }]);
+    assert_eq!(
+        handle_each(&mut executor, [disown(), disown()]),
+        [Effect::Cancel { serial: Serial(2) }]
+    );
     assert_eq!(audited(&executor, &[1]).disowned, []);
     let dropped = Input::Returned { serial: Serial(2), end: AttemptEnd::Cancelled };
     let error = "aborted because its node had lost the claim".into();
-    let given_up = finish(2, Disposition::GivenUp { delay: LAPSE_PAUSE, error });
-    assert!(turns(&mut executor, [(3, dropped)]).contains(&given_up));
+    let given_up = finish(2, Disposition::GivenUp { delay: LEASE_EXPIRY_DELAY, error });
+    assert!(handle_each(&mut executor, [(3, dropped)]).contains(&given_up));
 }
 
 #[test]
@@ -913,30 +927,35 @@ fn a_completion_that_other_jobs_wait_for_is_handed_to_the_dispatcher() {
         [claimed(JobSpec { terms, ..spec(0) }, 1), ClaimedJob { permit: Permit::Scarce, ..job(0) }]
     {
         let mut executor = opened(1);
-        turns(&mut executor, [(0, run(first.clone())), (0, may_run(0))]);
+        handle_each(&mut executor, [(0, run(first.clone())), (0, may_run(0))]);
         executor.handle(at_ms(3), returned(0));
-        let [Report::Credit { left, .. }, Report::Handover { completions, priority: 0 }] =
-            &reports(&mut executor)[..]
+        let [
+            ExecutorReport::Credit { left, .. },
+            ExecutorReport::Handover { completions, priority: 0 },
+        ] = &reports(&mut executor)[..]
         else {
             panic!("expected a credit and then the completion");
         };
         assert_eq!((&*left[0].job, left[0].ran), (&first, Some(Duration::from_millis(3))));
         assert_eq!(completions.ended, [(claim(0), succeeded())]);
         executor.handle(at_ms(4), finished(0, FinishOutcome::Recorded));
-        let attempt = Report::Attempt { job: first.spec, has_failed: false };
+        let attempt = ExecutorReport::Attempt { job: first.spec, has_failed: false };
         assert_eq!(reports(&mut executor), [attempt], "the claim has found the successor");
     }
 }
 
 #[test]
-fn undoing_the_start_of_a_limited_job_asks_for_its_rate_token() {
+fn undoing_a_limited_jobs_start_requests_a_rate_token_refund() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     let (permit, due_for) = (Permit::Spare, Duration::from_millis(20));
-    turns(&mut executor, [(0, run(ClaimedJob { permit, due_for, ..job(1) })), (0, may_run(1))]);
+    handle_each(
+        &mut executor,
+        [(0, run(ClaimedJob { permit, due_for, ..job(1) })), (0, may_run(1))],
+    );
     let due_for = Some(Duration::from_millis(25));
     let unstart = Effect::Unstart { serial: Serial(1), generation: NOW, claim: claim(1), due_for };
-    assert_eq!(turns(&mut executor, [(1, Input::AwaitIdle)]), [unstart]);
+    assert_eq!(handle_each(&mut executor, [(1, Input::AwaitIdle)]), [unstart]);
 }
 
 #[test]
@@ -945,16 +964,16 @@ fn a_resident_flow_frees_its_slot_and_queues_for_it_again() {
     started(&mut executor, 2);
     let granted = Effect::Slot { serial, is_granted: true };
     assert_eq!(
-        turns(&mut executor, [(1, Input::Rest { serial })])[..2],
+        handle_each(&mut executor, [(1, Input::Rest { serial })])[..2],
         [granted.clone(), begin(1)]
     );
-    assert_eq!(turns(&mut executor, [(2, Input::Resume { serial })]), []);
+    assert_eq!(handle_each(&mut executor, [(2, Input::Resume { serial })]), []);
     assert_eq!((executor.in_hand(), executor.held_up()), (1, 0));
 
-    let effects = turns(&mut executor, [(3, returned(1))]);
+    let effects = handle_each(&mut executor, [(3, returned(1))]);
     assert!(effects.contains(&granted));
-    assert!(effects.contains(&Effect::Reports(vec![Report::Resumed(job(0).into())])));
-    turns(&mut executor, [(4, Input::Rest { serial }), (5, returned(0))]);
+    assert!(effects.contains(&Effect::Reports(vec![ExecutorReport::Resumed(job(0).into())])));
+    handle_each(&mut executor, [(4, Input::Rest { serial }), (5, returned(0))]);
     assert_eq!((executor.in_hand(), executor.running, executor.residents.len()), (0, 0, 0));
 }
 
@@ -967,9 +986,9 @@ fn a_flow_is_not_resident_under_a_limit_or_on_its_last_attempt() {
     ];
     for assignment in assignments {
         let (mut executor, serial) = (opened(1), Serial(0));
-        turns(&mut executor, [(0, Input::Run(assignment)), (0, may_run(0))]);
+        handle_each(&mut executor, [(0, Input::Run(assignment)), (0, may_run(0))]);
         let refused = Effect::Slot { serial, is_granted: false };
-        assert_eq!(turns(&mut executor, [(1, Input::Rest { serial })]), [refused]);
+        assert_eq!(handle_each(&mut executor, [(1, Input::Rest { serial })]), [refused]);
     }
 }
 
@@ -981,7 +1000,7 @@ fn chunk(jobs: std::ops::Range<u64>) -> Input {
 fn a_chunk_has_one_slot_and_one_credit_whichever_starts_are_refused() {
     for (refused, is_reversed) in (0..8).flat_map(|mask| [(mask, false), (mask, true)]) {
         let mut executor = opened(1);
-        assert_eq!(turns(&mut executor, [(0, chunk(0..3))]), [starts(0..3)]);
+        assert_eq!(handle_each(&mut executor, [(0, chunk(0..3))]), [starts(0..3)]);
         let mut jobs: Vec<u64> = (0..3).filter(|n| refused & (1 << n) == 0).collect();
         for n in if is_reversed { [2, 1, 0] } else { [0, 1, 2] } {
             assert_eq!((executor.in_hand(), executor.granted(), executor.running), (1, 1, 0));
@@ -991,8 +1010,8 @@ fn a_chunk_has_one_slot_and_one_credit_whichever_starts_are_refused() {
             );
         }
         for (nth, n) in jobs.iter().enumerate() {
-            let seat = Seat { chunk: claim(jobs[0]), nth, len: jobs.len() };
-            assert_eq!(executor.jobs[&Serial(*n)].seat, Some(seat));
+            let seat = ChunkPosition { chunk: claim(jobs[0]), nth, len: jobs.len() };
+            assert_eq!(executor.jobs[&Serial(*n)].chunk_position, Some(seat));
         }
         if is_reversed {
             jobs.reverse();
@@ -1013,8 +1032,8 @@ fn a_chunk_has_one_slot_and_one_credit_whichever_starts_are_refused() {
 fn a_chunk_waits_unstarted_behind_a_suspect_and_a_drain_releases_all_its_jobs() {
     let mut executor = opened(2);
     executor.handle(at_ms(0), run(ClaimedJob { is_suspect: true, ..job(0) }));
-    assert_eq!(turns(&mut executor, [(0, chunk(1..3))]), [start(0)]);
+    assert_eq!(handle_each(&mut executor, [(0, chunk(1..3))]), [start(0)]);
     let releases = [1, 2, 3, 4].map(|n| Effect::Release { claim: claim(n), generation: NOW });
-    assert_eq!(turns(&mut executor, [(0, Input::AwaitIdle), (0, chunk(3..5))]), releases);
+    assert_eq!(handle_each(&mut executor, [(0, Input::AwaitIdle), (0, chunk(3..5))]), releases);
     assert_eq!(executor.in_hand(), 1);
 }

@@ -14,8 +14,8 @@ use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
-use crate::limits::LAPSE_PAUSE;
-use crate::links::{LinkReport, Links, Observation};
+use crate::limits::LEASE_EXPIRY_DELAY;
+use crate::links::{LinkObservation, LinkReport, Links};
 use crate::machine::Machine;
 use crate::member::MemberState;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
@@ -71,7 +71,7 @@ pub enum Input {
     /// Gossip reports the state of a member.
     Member(NodeId, MemberState),
     /// This node or a peer has observed something about a link.
-    Link(Observation),
+    Link(LinkObservation),
     /// The node has held a job since it last reported this.
     Activity,
     /// An insert, a claim or a transfer has failed, or the store has reconnected. The lease may be
@@ -213,7 +213,7 @@ pub enum Effect {
 
 /// The lifecycle phase of the current generation's lease.
 #[derive(Debug)]
-enum Stage {
+enum LeasePhase {
     /// The node holds a lease.
     Held(HeldLease),
     /// The lease has ended, and the handlers are being dropped.
@@ -237,7 +237,7 @@ enum Stage {
 pub struct LeaseHolder {
     config: LeaseConfig,
     me: Owner,
-    stage: Stage,
+    phase: LeasePhase,
     observer: Observer,
     link_watch: LinkWatch,
     orphans: Orphans,
@@ -257,7 +257,7 @@ impl LeaseHolder {
     ) -> Self {
         let me = Owner { node, generation: registered.generation };
         let mut holder = Self {
-            stage: Stage::Held(HeldLease::new(config, sent_at)),
+            phase: LeasePhase::Held(HeldLease::new(config, sent_at)),
             observer: Observer::new(config, me.clone(), seed, now),
             link_watch: LinkWatch::new(config, me.node.clone()),
             orphans: Orphans::new(config, now),
@@ -265,7 +265,7 @@ impl LeaseHolder {
             me,
             effects: VecDeque::new(),
         };
-        holder.tell_requeued(registered);
+        holder.report_requeued(registered);
         holder
     }
 
@@ -280,7 +280,7 @@ impl LeaseHolder {
     }
 
     fn renewed(&mut self, now: Instant, sent_at: Instant, answer: &StoreResult<Vec<Claim>>) {
-        let Stage::Held(lease) = &mut self.stage else { return };
+        let LeasePhase::Held(lease) = &mut self.phase else { return };
         let outcome = match answer {
             Ok(_) => RenewOutcome::Renewed,
             Err(StoreError::LeaseLost(_)) => RenewOutcome::Lost,
@@ -300,7 +300,7 @@ impl LeaseHolder {
     }
 
     fn renew_soon(&mut self, now: Instant) {
-        if let Stage::Held(lease) = &mut self.stage {
+        if let LeasePhase::Held(lease) = &mut self.phase {
             lease.renew_soon(now);
         }
     }
@@ -308,7 +308,7 @@ impl LeaseHolder {
     /// Discards the current generation's jobs and steals, so that a new generation can be
     /// registered.
     fn register_again(&mut self, at_least: Generation) {
-        self.stage = Stage::Cancelling { at_least };
+        self.phase = LeasePhase::Cancelling { at_least };
         self.effects.extend([
             Effect::EndLease,
             Effect::ClearDeque,
@@ -318,38 +318,38 @@ impl LeaseHolder {
     }
 
     fn register(&mut self, now: Instant, at_least: Generation) {
-        self.stage = Stage::Registering { at_least, sent_at: now };
+        self.phase = LeasePhase::Registering { at_least, sent_at: now };
         // Even if this generation was reaped, it is still the newest in the store.
         self.effects.push_back(Effect::Register { at_least, over: self.me.generation });
     }
 
     fn registered(&mut self, now: Instant, answer: StoreResult<Registered>) {
-        let Stage::Registering { at_least, sent_at } = self.stage else { return };
+        let LeasePhase::Registering { at_least, sent_at } = self.phase else { return };
         match answer {
             Ok(registered) => {
                 let generation = registered.generation;
                 let lease = HeldLease::new(self.config, sent_at);
                 let deadline = lease.deadline();
-                self.stage = Stage::Held(lease);
+                self.phase = LeasePhase::Held(lease);
                 self.me.generation = generation;
                 self.observer.handle_registered(self.me.clone());
                 self.orphans = Orphans::new(self.config, now);
                 self.effects.push_back(Effect::SetDeadline { generation, deadline });
-                self.tell_requeued(registered);
+                self.report_requeued(registered);
                 self.effects.push_back(Effect::GenerationChanged(generation));
             }
             // If two live processes have the same name, the newer generation wins.
             Err(StoreError::Taken(_, to)) => {
-                self.stage = Stage::Yielded;
+                self.phase = LeasePhase::Yielded;
                 self.effects.push_back(Effect::Yield { to });
             }
             Err(_) => {
-                self.stage = Stage::Waiting { at_least, at: now + self.config.spacing() };
+                self.phase = LeasePhase::Waiting { at_least, at: now + self.config.spacing() };
             }
         }
     }
 
-    fn tell_requeued(&mut self, registered: Registered) {
+    fn report_requeued(&mut self, registered: Registered) {
         let Registered { generation: _, requeued: jobs, begun, dead } = registered;
         if !jobs.is_empty() || !dead.is_empty() {
             self.effects.push_back(Effect::Requeued { by: self.me.clone(), jobs, begun, dead });
@@ -368,7 +368,7 @@ impl LeaseHolder {
                 self.nudge_all(Nudge::WAKE);
             }
             if !reaped.interrupted.is_empty() {
-                self.nudge_all(Nudge { due_in: LAPSE_PAUSE, ..Nudge::WAKE });
+                self.nudge_all(Nudge { due_in: LEASE_EXPIRY_DELAY, ..Nudge::WAKE });
             }
             self.effects.push_back(Effect::Reaped { from: owner, reaped });
         }
@@ -385,7 +385,7 @@ impl LeaseHolder {
     /// Collects the effects of the inner state machines, starting with this node's own lease.
     fn collect(&mut self, now: Instant) {
         let generation = self.me.generation;
-        while let Stage::Held(lease) = &mut self.stage
+        while let LeasePhase::Held(lease) = &mut self.phase
             && let Some(effect) = lease.poll_effect()
         {
             match effect {
@@ -447,7 +447,7 @@ impl Machine for LeaseHolder {
                 self.renew_soon(now);
             }
             Input::HandlersCancelled => {
-                if let Stage::Cancelling { at_least } = self.stage {
+                if let LeasePhase::Cancelling { at_least } = self.phase {
                     self.register(now, at_least);
                 }
             }
@@ -455,7 +455,7 @@ impl Machine for LeaseHolder {
             // Without a lease, a registration is already pending, and its outcome decides whether
             // another is needed.
             Input::RegisterAgain { at_least } => {
-                if matches!(self.stage, Stage::Held(_)) && at_least > present {
+                if matches!(self.phase, LeasePhase::Held(_)) && at_least > present {
                     self.register_again(at_least);
                 }
             }
@@ -468,7 +468,7 @@ impl Machine for LeaseHolder {
             Input::Reaped { owner, answer } => self.reaped(now, owner, answer),
             // Without a lease the node holds nothing, and its next registration requeues the jobs.
             Input::Audited(audit) => {
-                if audit.generation == present && matches!(self.stage, Stage::Held(_)) {
+                if audit.generation == present && matches!(self.phase, LeasePhase::Held(_)) {
                     self.orphans.handle_audit(now, audit);
                 }
             }
@@ -487,7 +487,7 @@ impl Machine for LeaseHolder {
             }
             Input::Link(observation) => {
                 // The sender's lease may have begun or ended since the last scan.
-                if matches!(observation, Observation::Report(..)) {
+                if matches!(observation, LinkObservation::Report(..)) {
                     self.observer.scan_soon(now);
                 }
                 self.link_watch.observe(now, observation);
@@ -500,9 +500,9 @@ impl Machine for LeaseHolder {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        match &mut self.stage {
-            Stage::Held(lease) => lease.handle_timeout(now),
-            Stage::Waiting { at_least, at } if *at <= now => {
+        match &mut self.phase {
+            LeasePhase::Held(lease) => lease.handle_timeout(now),
+            LeasePhase::Waiting { at_least, at } if *at <= now => {
                 let at_least = *at_least;
                 self.register(now, at_least);
             }
@@ -519,10 +519,12 @@ impl Machine for LeaseHolder {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let own = match &self.stage {
-            Stage::Held(lease) => lease.poll_timeout(),
-            Stage::Waiting { at, .. } => Some(*at),
-            Stage::Cancelling { .. } | Stage::Registering { .. } | Stage::Yielded => None,
+        let own = match &self.phase {
+            LeasePhase::Held(lease) => lease.poll_timeout(),
+            LeasePhase::Waiting { at, .. } => Some(*at),
+            LeasePhase::Cancelling { .. }
+            | LeasePhase::Registering { .. }
+            | LeasePhase::Yielded => None,
         };
         let parts = [
             self.observer.poll_timeout(),

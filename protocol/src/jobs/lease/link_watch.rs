@@ -19,7 +19,7 @@ use crate::id::{NodeId, Owner};
 use crate::limits::{
     CONNECT_FAILURES_APART, CONNECT_FAILURES_WITHIN, JOIN_GRACE, MEMBERS_MAX, NO_STREAMS_KEPT,
 };
-use crate::links::{Cause, LinkReport, Links, Observation, Unlinked};
+use crate::links::{LinkObservation, LinkReport, Links, UnlinkCause, Unlinked};
 use crate::member::MemberState;
 use crate::store::LeaseRow;
 use crate::time::Instant;
@@ -34,7 +34,7 @@ pub(super) enum LinkEffect {
 
 /// The lease of another node.
 #[derive(Clone, Copy, Debug)]
-struct Lease {
+struct PeerLease {
     handlers: HandlersDigest,
     renewals: u64,
     /// When a listing first showed the lease. `renewed_at` is when one first showed its current
@@ -61,7 +61,7 @@ struct Streams {
 pub(super) struct LinkWatch {
     me: NodeId,
     config: LeaseConfig,
-    leases: BTreeMap<Owner, Lease>,
+    leases: BTreeMap<Owner, PeerLease>,
     /// Whether each member is present. An absent one is kept while it has a lease.
     members: BTreeMap<NodeId, bool>,
     silent: BTreeSet<Owner>,
@@ -98,7 +98,7 @@ impl LinkWatch {
         let known = std::mem::take(&mut self.leases);
         let others = rows.iter().filter(|row| !row.reaped && row.owner.node != self.me);
         for row in others.take(MEMBERS_MAX) {
-            let mut lease = known.get(&row.owner).copied().unwrap_or(Lease {
+            let mut lease = known.get(&row.owner).copied().unwrap_or(PeerLease {
                 handlers: row.handlers,
                 renewals: row.renewals,
                 listed_at: now,
@@ -129,15 +129,15 @@ impl LinkWatch {
         }
     }
 
-    pub(super) fn observe(&mut self, now: Instant, observation: Observation) {
+    pub(super) fn observe(&mut self, now: Instant, observation: LinkObservation) {
         match observation {
-            Observation::Silent(members) => self.silent = members,
-            Observation::ConnectFailed(node) => {
+            LinkObservation::Silent(members) => self.silent = members,
+            LinkObservation::ConnectFailed(node) => {
                 if self.is_present(&node) && !self.links.is_unlinked(&node) {
                     self.effects.push_back(LinkEffect::Send(node, LinkReport::ConnectFailed));
                 }
             }
-            Observation::Report(node, report) => self.reported(now, node, report),
+            LinkObservation::Report(node, report) => self.reported(now, node, report),
         }
         self.review(now);
     }
@@ -190,15 +190,17 @@ impl LinkWatch {
                     deadlines.push(lease.listed_at + JOIN_GRACE);
                     // In a linked mesh, an unknown peer has usually crashed or is still joining.
                     let is_live = is_alone || has_renewed || self.reporters.contains(&owner.node);
-                    (Cause::NoMember, is_live && lease.listed_at + JOIN_GRACE <= now)
+                    (UnlinkCause::NoMember, is_live && lease.listed_at + JOIN_GRACE <= now)
                 }
-                Some(false) => (Cause::NoMember, has_renewed),
-                Some(true) if self.silent.contains(owner) => (Cause::NoDatagrams, has_renewed),
+                Some(false) => (UnlinkCause::NoMember, has_renewed),
+                Some(true) if self.silent.contains(owner) => {
+                    (UnlinkCause::NoDatagrams, has_renewed)
+                }
                 Some(true) => {
                     lease.renewals_when_lost = None;
                     let until = self.streams.get(&owner.node).map(|it| it.blocked_until);
                     deadlines.extend(until);
-                    (Cause::NoStreams, until.is_some_and(|until| now < until))
+                    (UnlinkCause::NoStreams, until.is_some_and(|until| now < until))
                 }
             };
             if is_certain && !lease.is_overdue {
@@ -239,7 +241,7 @@ mod tests {
         it
     }
 
-    fn list(it: &mut LinkWatch, ms: u64, renewals: u64) -> Option<Cause> {
+    fn list(it: &mut LinkWatch, ms: u64, renewals: u64) -> Option<UnlinkCause> {
         let row = |name| LeaseRow {
             owner: owner(name),
             renewals,
@@ -253,33 +255,36 @@ mod tests {
         cause(it)
     }
 
-    fn cause(it: &LinkWatch) -> Option<Cause> {
+    fn cause(it: &LinkWatch) -> Option<UnlinkCause> {
         it.links().unlinked().next().map(|(_, peer)| peer.cause)
     }
 
     #[test]
-    fn stranger_is_unlinked_after_the_grace_and_while_it_renews() {
+    fn unknown_peer_is_unlinked_after_the_grace_period_while_it_renews() {
         let mut it = watch(false);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)));
         it.handle_timeout(at_ms(1_000));
         let report = LinkEffect::Send(node("b"), LinkReport::Unreachable);
         assert_eq!(it.effects, [LinkEffect::Changed(it.links.clone()), report]);
         let causes = [(10_000, 0), (10_001, 0), (11_000, 1)].map(|(ms, n)| list(&mut it, ms, n));
-        assert_eq!(causes, [Some(Cause::NoMember), None, Some(Cause::NoMember)]);
+        assert_eq!(causes, [Some(UnlinkCause::NoMember), None, Some(UnlinkCause::NoMember)]);
         it.handle_member(at_ms(12_000), &node("b"), MemberState::Alive);
         assert_eq!((cause(&it), it.poll_timeout()), (None, None));
     }
 
     #[test]
-    fn linked_node_counts_a_stranger_only_once_it_renews_or_reports() {
+    fn linked_node_ignores_an_unknown_peer_until_it_renews_or_reports() {
         for renews in [true, false] {
             let mut it = watch(false);
             it.handle_member(at_ms(0), &node("c"), MemberState::Alive);
             assert_eq!(list(&mut it, 2_000, 0), None);
             if !renews {
-                it.observe(at_ms(2_000), Observation::Report(node("b"), LinkReport::Unreachable));
+                it.observe(
+                    at_ms(2_000),
+                    LinkObservation::Report(node("b"), LinkReport::Unreachable),
+                );
             }
-            assert_eq!(list(&mut it, 3_000, u64::from(renews)), Some(Cause::NoMember));
+            assert_eq!(list(&mut it, 3_000, u64::from(renews)), Some(UnlinkCause::NoMember));
         }
     }
 
@@ -287,8 +292,10 @@ mod tests {
     fn lost_member_is_unlinked_only_if_it_renews_afterwards() {
         let (mut dead, mut silent) = (watch(true), watch(true));
         dead.handle_member(at_ms(6_000), &node("b"), MemberState::Dead);
-        silent.observe(at_ms(6_000), Observation::Silent([owner("b")].into()));
-        for (mut it, expected) in [(dead, Cause::NoMember), (silent, Cause::NoDatagrams)] {
+        silent.observe(at_ms(6_000), LinkObservation::Silent([owner("b")].into()));
+        for (mut it, expected) in
+            [(dead, UnlinkCause::NoMember), (silent, UnlinkCause::NoDatagrams)]
+        {
             let causes = [(6_000, 1), (9_000, 1), (11_000, 2)].map(|(ms, n)| list(&mut it, ms, n));
             assert_eq!(causes, [None, None, Some(expected)]);
         }
@@ -297,14 +304,14 @@ mod tests {
     #[test]
     fn repeated_connection_failures_unlink_a_member_for_a_while() {
         let fail = |it: &mut LinkWatch, ms| {
-            it.observe(at_ms(ms), Observation::Report(node("b"), LinkReport::ConnectFailed));
+            it.observe(at_ms(ms), LinkObservation::Report(node("b"), LinkReport::ConnectFailed));
             cause(it)
         };
         let mut it = watch(true);
         let causes = [0, 30_000, 31_999, 32_000].map(|ms| fail(&mut it, ms));
-        assert_eq!(causes, [None, None, None, Some(Cause::NoStreams)]);
+        assert_eq!(causes, [None, None, None, Some(UnlinkCause::NoStreams)]);
         assert_eq!(it.poll_effect(), Some(LinkEffect::Send(node("b"), LinkReport::NoStreams)));
         it.handle_timeout(at_ms(152_000));
-        assert_eq!((cause(&it), fail(&mut it, 152_000)), (None, Some(Cause::NoStreams)));
+        assert_eq!((cause(&it), fail(&mut it, 152_000)), (None, Some(UnlinkCause::NoStreams)));
     }
 }

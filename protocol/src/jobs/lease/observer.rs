@@ -65,7 +65,7 @@ pub struct Observer {
     config: LeaseConfig,
     me: Owner,
     rng: fastrand::Rng,
-    seen: BTreeMap<Owner, Seen>,
+    seen: BTreeMap<Owner, ObservedLease>,
     /// The present members, each with whether it is alive and not just suspected.
     present: BTreeMap<NodeId, bool>,
     /// The members that gossip has declared dead and that may still have a lease.
@@ -88,7 +88,7 @@ pub struct Observer {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct ObservedLease {
     renewals: u64,
     since: Instant,
     /// For how long after `since` the lease has to stay unchanged.
@@ -127,7 +127,7 @@ impl Observer {
         now: Instant,
         leases: impl IntoIterator<Item = (Owner, u64, Option<Duration>)>,
     ) {
-        let mut listed: BTreeMap<Owner, Seen> = BTreeMap::new();
+        let mut listed: BTreeMap<Owner, ObservedLease> = BTreeMap::new();
         for (owner, renewals, term) in leases {
             if owner == self.me {
                 continue;
@@ -137,9 +137,9 @@ impl Observer {
             let seen = match self.seen.get(&owner) {
                 // Renewal counts only grow, so a lower count comes from a stale listing.
                 Some(&seen) if seen.renewals >= renewals => {
-                    Seen { unchanged: unchanged.max(seen.unchanged), ..seen }
+                    ObservedLease { unchanged: unchanged.max(seen.unchanged), ..seen }
                 }
-                _ => Seen { renewals, since: now, unchanged, reap_floor: Instant::ZERO },
+                _ => ObservedLease { renewals, since: now, unchanged, reap_floor: Instant::ZERO },
             };
             listed.insert(owner, seen);
             if listed.len() > LEASES_MAX {

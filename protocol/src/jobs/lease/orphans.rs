@@ -42,7 +42,7 @@ pub enum OrphansEffect {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Difference {
+enum ClaimMismatch {
     Forgotten(Claim),
     Stranded(RunningClaim),
     Disowned(Claim),
@@ -59,7 +59,7 @@ enum Difference {
 pub struct Orphans {
     config: LeaseConfig,
     /// The differences of the last audit, each with the time when it was first seen.
-    differences: BTreeMap<Difference, Instant>,
+    differences: BTreeMap<ClaimMismatch, Instant>,
     next_list: Instant,
     listed_at: Instant,
     /// Whether the last listing has arrived, and showed no job on either side.
@@ -91,28 +91,28 @@ impl Orphans {
     /// Takes a completed audit. At most [`ORPHANS_MAX`] of its differences are remembered.
     pub fn handle_audit(&mut self, now: Instant, audit: Audit) {
         let Audit { sent_at, listed, forgotten, stranded, disowned, starting_since, .. } = audit;
-        let found = forgotten.into_iter().map(Difference::Forgotten);
-        let found = found.chain(stranded.into_iter().map(Difference::Stranded));
+        let found = forgotten.into_iter().map(ClaimMismatch::Forgotten);
+        let found = found.chain(stranded.into_iter().map(ClaimMismatch::Stranded));
         let found: BTreeSet<_> =
-            found.chain(disowned.into_iter().map(Difference::Disowned)).collect();
+            found.chain(disowned.into_iter().map(ClaimMismatch::Disowned)).collect();
         self.was_empty = sent_at == self.listed_at && listed.is_empty() && found.is_empty();
         let first_seen = |it| (it, self.differences.get(&it).copied().unwrap_or(now));
         self.differences = found.into_iter().take(ORPHANS_MAX).map(first_seen).collect();
 
-        let patience = self.config.term() / 2;
+        let grace = self.config.term() / 2;
         if !self.differences.is_empty() {
-            self.next_list = self.next_list.min(now + patience);
+            self.next_list = self.next_list.min(now + grace);
         }
         let (mut readopt, mut interrupt, mut disown) = (Vec::new(), Vec::new(), Vec::new());
         for (&difference, &since) in &self.differences {
             match difference {
-                _ if sent_at < since + patience => {}
-                Difference::Forgotten(claim) => readopt.push(claim),
+                _ if sent_at < since + grace => {}
+                ClaimMismatch::Forgotten(claim) => readopt.push(claim),
                 // An insert or claim in flight may have started the job. Its reply would run the
                 // handler without a further check.
-                Difference::Stranded(_) if starting_since.is_some_and(|at| at <= since) => {}
-                Difference::Stranded(running) => interrupt.push(interrupted(running)),
-                Difference::Disowned(claim) => disown.push(claim),
+                ClaimMismatch::Stranded(_) if starting_since.is_some_and(|at| at <= since) => {}
+                ClaimMismatch::Stranded(running) => interrupt.push(interrupted(running)),
+                ClaimMismatch::Disowned(claim) => disown.push(claim),
             }
         }
         self.effects.extend((!readopt.is_empty()).then_some(OrphansEffect::Readopt(readopt)));

@@ -31,7 +31,7 @@ fn config() -> LeaseConfig {
 }
 
 #[test]
-fn the_holder_counts_less_than_a_term_and_the_observer_more() {
+fn holder_stops_before_the_term_and_observer_reaps_after_it() {
     let config = config();
     assert_eq!((config.term(), config.period()), (ms(15_000), ms(5_000)));
     assert_eq!((config.valid(), config.unchanged()), (ms(14_235), ms(15_015)));
@@ -40,7 +40,7 @@ fn the_holder_counts_less_than_a_term_and_the_observer_more() {
 }
 
 #[test]
-fn a_lease_that_leaves_the_holder_too_little_is_refused() {
+fn invalid_term_or_excessive_margin_is_rejected() {
     assert_eq!(LeaseConfig::with_term(ms(99)), Err(LeaseConfigError::Term(ms(99))));
     assert_eq!(LeaseConfig::with_term(Duration::MAX), Err(LeaseConfigError::Term(Duration::MAX)));
     assert!(LeaseConfig::new(ms(900), 0, ms(300)).is_ok());
@@ -66,7 +66,7 @@ mod held {
     }
 
     #[test]
-    fn renews_every_third_and_counts_from_before_the_sending() {
+    fn lease_renews_every_third_of_a_term_and_counts_from_the_send_time() {
         let mut lease = HeldLease::new(config(), at(1_000));
         assert_eq!(lease.deadline(), at(15_235));
         assert_eq!(lease.poll_timeout(), Some(at(6_000)));
@@ -109,7 +109,7 @@ mod held {
     }
 
     #[test]
-    fn the_loss_is_told_once_and_is_final() {
+    fn lease_loss_is_reported_once_and_is_final() {
         let lost = |reason| [HeldLeaseEffect::Lost { reason }];
         let mut reaped = HeldLease::new(config(), at(0));
         reaped.handle_timeout(at(5_000));
@@ -175,7 +175,7 @@ mod observer {
     }
 
     #[test]
-    fn reaps_what_stood_still_for_the_whole_time_and_nothing_else() {
+    fn only_leases_unrenewed_for_a_whole_term_are_reaped() {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("dead", 1), 7, None), (owner("live", 1), 7, None)]);
         observer
@@ -195,7 +195,7 @@ mod observer {
     }
 
     #[test]
-    fn looks_when_a_lease_may_be_due_but_not_without_pause() {
+    fn scans_happen_at_possible_expiry_and_are_rate_limited() {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("dead", 1), 7, None)]);
         let mut scans = Vec::new();
@@ -212,7 +212,7 @@ mod observer {
     }
 
     #[test]
-    fn a_renewal_an_absence_or_another_generation_starts_the_count_again() {
+    fn renewal_absence_or_new_generation_resets_the_expiry_timer() {
         let mut observer = observer();
         observer.handle_leases(at(0), [(owner("a", 1), 7, None), (owner("b", 1), 7, None)]);
         observer.handle_leases(at(8_000), [(owner("a", 1), 8, None)]);
@@ -225,7 +225,7 @@ mod observer {
     }
 
     #[test]
-    fn a_listing_that_was_overtaken_is_no_renewal() {
+    fn stale_listing_does_not_count_as_a_renewal() {
         let mut observer = observer();
         observer.handle_leases(at(0), [(owner("a", 1), 8, None)]);
         observer.handle_leases(at(10), [(owner("a", 1), 7, None)]);
@@ -234,7 +234,7 @@ mod observer {
     }
 
     #[test]
-    fn a_reaping_that_failed_is_tried_again_and_one_that_came_late_is_not() {
+    fn failed_reap_is_retried_but_outdated_reap_is_not() {
         let mut observer = observer();
         let lease = [(owner("a", 1), 7, None)];
         observer.handle_leases(at(0), lease.clone());
@@ -253,7 +253,7 @@ mod observer {
     }
 
     #[test]
-    fn gossip_makes_it_look_but_never_shortens_the_term() {
+    fn gossip_triggers_a_scan_but_never_shortens_the_term() {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("a", 1), 7, None)]);
         observer.handle_member(at(20), &NodeId::new("a").unwrap(), MemberState::Dead);
@@ -271,7 +271,7 @@ mod observer {
     }
 
     #[test]
-    fn only_the_process_of_a_doubted_member_is_checked_and_its_exit_reaps_once() {
+    fn only_suspected_members_get_a_process_check_and_exit_reaps_once() {
         let mut observer = third();
         assert_eq!(effects(&mut observer), []);
         observer.handle_member(at(20), &owner("a", 1).node, MemberState::Suspect);
@@ -323,7 +323,7 @@ mod observer {
     }
 
     #[test]
-    fn it_never_reaps_itself_but_an_older_generation_of_its_own() {
+    fn observer_reaps_its_older_generations_but_not_its_current_one() {
         let mut observer = observer();
         let mine = |generation| (owner("me", generation), 5, None);
         observer.handle_leases(at(0), [mine(2), mine(3)]);
@@ -338,7 +338,7 @@ mod observer {
     }
 
     #[test]
-    fn observers_that_start_together_scan_apart() {
+    fn scan_times_are_jittered() {
         let first_scan = |seed| {
             let mut observer = Observer::new(config(), owner("me", 1), seed, at(0));
             observer.handle_timeout(at(0));
@@ -350,7 +350,7 @@ mod observer {
     }
 
     #[test]
-    fn the_leases_it_follows_are_bounded() {
+    fn number_of_tracked_leases_is_bounded() {
         let mut observer = observer();
         let lease = |i: usize| (owner(&format!("n{i:06}"), 1), 1, None);
         let listing = || (0..LEASES_MAX + 100).rev().map(lease);
@@ -441,7 +441,7 @@ mod orphans {
     }
 
     #[test]
-    fn disowns_a_handler_only_by_a_listing_that_was_requested_after_it_began() {
+    fn handler_is_disowned_only_by_a_listing_requested_after_its_start() {
         let mut orphans = Orphans::new(config(), at(0));
         let unlisted = |ms| Audit { disowned: vec![claim(1)], ..audit(ms, &[], &[]) };
         orphans.handle_audit(at(20_000), unlisted(1_000));
@@ -454,7 +454,7 @@ mod orphans {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn number_of_tracked_mismatches_is_bounded() {
         let mut orphans = Orphans::new(config(), at(0));
         let listing: Vec<u16> = (0..u16::MAX).rev().collect();
         repairs(&mut orphans, audit(0, &listing, &[]));
@@ -635,8 +635,8 @@ proptest! {
         // Half the bound each way, so that the two rates differ by no more than the bound.
         drifts in prop::collection::vec((-24_000_i64..=24_000, -24_000_i64..=24_000), 20),
     ) {
-        for life in 0..20 {
-            let mut world = World::new(seed.wrapping_add(life));
+        for run in 0..20 {
+            let mut world = World::new(seed.wrapping_add(run));
             for (holder_ppm, observer_ppm) in &drifts {
                 for _ in 0..250 {
                     world.step(*holder_ppm, *observer_ppm)?;

@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use crate::id::JobId;
-use crate::limits::{LOOKUP_JOBS_MAX, LOOKUP_TURNS_MAX};
+use crate::limits::{LOOKUP_JOBS_MAX, LOOKUP_ROTATION_MAX};
 
 /// A FIFO queue of jobs without duplicates.
 #[derive(Debug, Default)]
@@ -35,9 +35,9 @@ impl Fifo {
 /// jobs. Its size is about the number of awaited jobs.
 #[derive(Debug, Default)]
 pub(super) struct LookupQueue {
-    mentioned: Fifo,
+    prioritized: Fifo,
     /// All awaited jobs, least recently looked up first.
-    turns: Fifo,
+    rotation: Fifo,
     /// The number of jobs still to take from the rotation before the next poll.
     due: usize,
 }
@@ -45,33 +45,33 @@ pub(super) struct LookupQueue {
 impl LookupQueue {
     /// Adds a newly awaited job and prioritizes it, because it may have finished already.
     pub(super) fn add(&mut self, job: JobId) {
-        self.mentioned.push(job);
-        self.turns.push(job);
+        self.prioritized.push(job);
+        self.rotation.push(job);
     }
 
     /// Adds a newly awaited job to the rotation, without an immediate lookup.
-    pub(super) fn add_turn(&mut self, job: JobId) {
-        self.turns.push(job);
+    pub(super) fn add_to_rotation(&mut self, job: JobId) {
+        self.rotation.push(job);
     }
 
     /// Prioritizes a job that may have finished.
-    pub(super) fn mention(&mut self, job: JobId) {
-        self.mentioned.push(job);
+    pub(super) fn prioritize(&mut self, job: JobId) {
+        self.prioritized.push(job);
     }
 
-    /// Drops the jobs that are no longer awaited, and makes up to [`LOOKUP_TURNS_MAX`] jobs of the
+    /// Drops the jobs that are no longer awaited, and makes up to [`LOOKUP_ROTATION_MAX`] jobs of the
     /// rotation due.
-    pub(super) fn begin_turns(&mut self, is_waited_for: impl Fn(&JobId) -> bool) {
-        self.turns.retain(&is_waited_for);
-        self.mentioned.retain(is_waited_for);
-        self.due = self.turns.order.len().min(LOOKUP_TURNS_MAX);
+    pub(super) fn begin_round(&mut self, is_waited_for: impl Fn(&JobId) -> bool) {
+        self.rotation.retain(&is_waited_for);
+        self.prioritized.retain(is_waited_for);
+        self.due = self.rotation.order.len().min(LOOKUP_ROTATION_MAX);
     }
 
     /// Takes up to [`LOOKUP_JOBS_MAX`] distinct jobs to look up.
     pub(super) fn next_batch(&mut self, is_waited_for: impl Fn(&JobId) -> bool) -> Vec<JobId> {
         let mut batch = Fifo::default();
         while batch.order.len() < LOOKUP_JOBS_MAX
-            && let Some(job) = self.mentioned.pop()
+            && let Some(job) = self.prioritized.pop()
         {
             if is_waited_for(&job) {
                 batch.push(job);
@@ -79,11 +79,11 @@ impl LookupQueue {
         }
         while batch.order.len() < LOOKUP_JOBS_MAX
             && self.due > 0
-            && let Some(job) = self.turns.pop()
+            && let Some(job) = self.rotation.pop()
         {
             self.due -= 1;
             if is_waited_for(&job) {
-                self.turns.push(job);
+                self.rotation.push(job);
                 batch.push(job);
             }
         }
@@ -112,50 +112,50 @@ mod tests {
     }
 
     #[test]
-    fn a_new_job_is_looked_up_at_once_and_then_in_its_turn() {
+    fn new_job_is_looked_up_at_once_and_then_once_per_round() {
         let mut queue = LookupQueue::default();
         queue.add(id(2));
         queue.add(id(1));
         queue.add(id(2));
         assert_eq!(queue.next_batch(|_| true), ids([2, 1]));
         assert_eq!(queue.next_batch(|_| true), []);
-        queue.begin_turns(|_| true);
+        queue.begin_round(|_| true);
         assert_eq!(queue.next_batch(|_| true), ids([2, 1]));
         assert_eq!(queue.next_batch(|_| true), []);
     }
 
     #[test]
-    fn a_mentioned_job_goes_ahead_of_the_turns_and_is_asked_for_once() {
+    fn prioritized_job_goes_first_and_appears_once_per_batch() {
         let mut queue = looked_up_once(600);
-        queue.begin_turns(|_| true);
-        queue.mention(id(3));
-        queue.mention(id(599));
+        queue.begin_round(|_| true);
+        queue.prioritize(id(3));
+        queue.prioritize(id(599));
         let first = queue.next_batch(|_| true);
         assert_eq!(first, ids([3, 599].into_iter().chain(0..3).chain(4..511)));
         assert_eq!(queue.next_batch(|_| true), ids(511..600));
     }
 
     #[test]
-    fn polls_give_a_bounded_number_of_turns_and_pass_over_nobody() {
-        let jobs = 2 * LOOKUP_TURNS_MAX + 1;
+    fn rounds_are_bounded_and_skip_no_job() {
+        let jobs = 2 * LOOKUP_ROTATION_MAX + 1;
         let mut queue = looked_up_once(jobs);
         let mut poll = || {
-            queue.begin_turns(|_| true);
+            queue.begin_round(|_| true);
             let batches = std::iter::from_fn(|| Some(queue.next_batch(|_| true)));
             batches.take_while(|batch| !batch.is_empty()).flatten().collect::<Vec<_>>()
         };
-        assert_eq!(poll(), ids(0..LOOKUP_TURNS_MAX));
-        assert_eq!(poll(), ids(LOOKUP_TURNS_MAX..2 * LOOKUP_TURNS_MAX));
-        assert_eq!(poll(), ids((2 * LOOKUP_TURNS_MAX..jobs).chain(0..LOOKUP_TURNS_MAX - 1)));
+        assert_eq!(poll(), ids(0..LOOKUP_ROTATION_MAX));
+        assert_eq!(poll(), ids(LOOKUP_ROTATION_MAX..2 * LOOKUP_ROTATION_MAX));
+        assert_eq!(poll(), ids((2 * LOOKUP_ROTATION_MAX..jobs).chain(0..LOOKUP_ROTATION_MAX - 1)));
     }
 
     #[test]
-    fn what_nobody_waits_for_is_forgotten() {
+    fn jobs_without_waiters_are_dropped() {
         let mut queue = looked_up_once(4);
-        queue.mention(id(2));
-        queue.begin_turns(|job| *job == id(1));
-        assert_eq!(queue.turns.order, [id(1)]);
-        assert_eq!(queue.turns.queued, HashSet::from([id(1)]));
+        queue.prioritize(id(2));
+        queue.begin_round(|job| *job == id(1));
+        assert_eq!(queue.rotation.order, [id(1)]);
+        assert_eq!(queue.rotation.queued, HashSet::from([id(1)]));
         assert_eq!(queue.next_batch(|_| true), ids([1]));
     }
 }

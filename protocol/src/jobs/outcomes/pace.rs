@@ -36,7 +36,7 @@ struct Estimate {
 }
 
 #[derive(Debug)]
-struct Paced {
+struct PacedJob {
     handler: &'static str,
     /// The estimate when the wait began. Updates start from it, so concurrent jobs do not compound.
     began_with: Estimate,
@@ -45,19 +45,19 @@ struct Paced {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct LookupPacer {
     /// The estimate of each handler. The map is bounded, because the names are compile-time
     /// constants.
     estimates: HashMap<&'static str, Estimate>,
-    jobs: HashMap<JobId, Paced>,
+    jobs: HashMap<JobId, PacedJob>,
     due: BTreeSet<(Instant, JobId)>,
 }
 
-impl Pace {
+impl LookupPacer {
     pub(super) fn add(&mut self, now: Instant, job: JobId, handler: &'static str) {
         let first = Estimate { delay: FIRST_DELAY, repeats: 0, streak: 0 };
         let began_with = *self.estimates.entry(handler).or_insert(first);
-        self.jobs.insert(job, Paced { handler, began_with, misses: 0, is_asked: false });
+        self.jobs.insert(job, PacedJob { handler, began_with, misses: 0, is_asked: false });
         self.due.insert((now + began_with.delay, job));
     }
 

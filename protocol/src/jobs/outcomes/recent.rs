@@ -8,14 +8,14 @@ use crate::limits::{RECENT_OUTCOMES_BYTES_MAX, RECENT_OUTCOMES_KEPT, RECENT_OUTC
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct OutcomeCache {
     by_job: HashMap<JobId, Recorded>,
     /// The jobs and when they expire, oldest first.
     order: VecDeque<(JobId, Instant)>,
     bytes: usize,
 }
 
-impl Recent {
+impl OutcomeCache {
     pub(super) fn get(&self, job: JobId) -> Option<&Recorded> {
         self.by_job.get(&job)
     }

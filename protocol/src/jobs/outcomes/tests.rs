@@ -47,11 +47,11 @@ fn look_up(jobs: &[u64]) -> Effect {
 }
 
 fn outcome(waiter: u64) -> Effect {
-    Effect::Answer { waiter: WaiterId(waiter), answer: Answer::Outcome(recorded()) }
+    Effect::Answer { waiter: WaiterId(waiter), answer: AwaitReply::Outcome(recorded()) }
 }
 
 fn no_such_job(waiter: u64, job: u64) -> Effect {
-    Effect::Answer { waiter: WaiterId(waiter), answer: Answer::NoSuchJob(id(job)) }
+    Effect::Answer { waiter: WaiterId(waiter), answer: AwaitReply::NoSuchJob(id(job)) }
 }
 
 fn failed() -> StoreError {
@@ -59,7 +59,7 @@ fn failed() -> StoreError {
 }
 
 #[test]
-fn a_job_that_ends_here_answers_all_who_wait_and_those_who_ask_a_little_late() {
+fn local_success_answers_current_and_slightly_late_callers() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(1), wait(1, 7));
     outcomes.handle(at_ms(1), wait(2, 7));
@@ -72,7 +72,7 @@ fn a_job_that_ends_here_answers_all_who_wait_and_those_who_ask_a_little_late() {
 }
 
 #[test]
-fn the_end_of_a_dead_job_is_asked_for_again_since_it_may_be_replayed() {
+fn dead_outcome_is_not_cached_because_the_job_may_be_retried() {
     let mut outcomes = outcomes();
     let dead = Recorded::Dead { error: "no".into(), attempts: 1 };
     outcomes.handle(at_ms(1), wait(1, 7));
@@ -80,7 +80,7 @@ fn the_end_of_a_dead_job_is_asked_for_again_since_it_may_be_replayed() {
     let ended = Input::Ended { job: id(7), origin: node("me"), recorded: dead.clone() };
     outcomes.handle(at_ms(2), ended);
     outcomes.handle(at_ms(2), looked_up(&[7], Ok(vec![row(7, Some(dead.clone()))])));
-    let answer = Effect::Answer { waiter: WaiterId(1), answer: Answer::Outcome(dead) };
+    let answer = Effect::Answer { waiter: WaiterId(1), answer: AwaitReply::Outcome(dead) };
     assert_eq!(effects(&mut outcomes), [look_up(&[7]), look_up(&[7]), answer]);
     outcomes.handle(at_ms(3), wait(2, 7));
     assert_eq!(effects(&mut outcomes), [look_up(&[7])]);
@@ -106,7 +106,7 @@ fn a_late_end_event_does_not_answer_the_caller_of_a_retried_job() {
 }
 
 #[test]
-fn a_look_up_gives_a_later_caller_no_answer_that_may_have_changed() {
+fn lookup_answers_later_callers_only_with_a_success() {
     let dead = Recorded::Dead { error: "no".into(), attempts: 1 };
     for read in [Some(dead), Some(Recorded::Cancelled), None] {
         let mut outcomes = outcomes();
@@ -114,7 +114,7 @@ fn a_look_up_gives_a_later_caller_no_answer_that_may_have_changed() {
         outcomes.handle(at_ms(2), wait(2, 7));
         let rows = Vec::from_iter(read.clone().map(|recorded| row(7, Some(recorded))));
         outcomes.handle(at_ms(3), looked_up(&[7], Ok(rows.clone())));
-        let answer = read.map_or(Answer::NoSuchJob(id(7)), Answer::Outcome);
+        let answer = read.map_or(AwaitReply::NoSuchJob(id(7)), AwaitReply::Outcome);
         let to = |waiter| Effect::Answer { waiter: WaiterId(waiter), answer: answer.clone() };
         assert_eq!(effects(&mut outcomes), [look_up(&[7]), to(1), look_up(&[7])]);
         outcomes.handle(at_ms(4), wait(3, 7));
@@ -127,7 +127,7 @@ fn a_look_up_gives_a_later_caller_no_answer_that_may_have_changed() {
 }
 
 #[test]
-fn one_look_up_is_in_flight_and_the_next_asks_for_all_that_came_meanwhile() {
+fn jobs_awaited_during_a_lookup_share_the_next_one() {
     let mut outcomes = outcomes();
     for n in 1..=3 {
         outcomes.handle(at_ms(0), wait(n, n));
@@ -140,7 +140,7 @@ fn one_look_up_is_in_flight_and_the_next_asks_for_all_that_came_meanwhile() {
 }
 
 #[test]
-fn a_hint_makes_it_look_for_what_somebody_waits_for() {
+fn hint_triggers_a_lookup_only_for_awaited_jobs() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(0), wait(1, 1));
     outcomes.handle(at_ms(0), looked_up(&[1], Ok(vec![row(1, None)])));
@@ -150,7 +150,7 @@ fn a_hint_makes_it_look_for_what_somebody_waits_for() {
 }
 
 #[test]
-fn what_a_failed_look_up_asked_for_is_asked_for_again_in_its_turn() {
+fn failed_lookup_is_retried_at_the_next_poll() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(0), wait(1, 1));
     outcomes.handle(at_ms(0), looked_up(&[1], Err(failed())));
@@ -165,7 +165,7 @@ fn what_a_failed_look_up_asked_for_is_asked_for_again_in_its_turn() {
 }
 
 #[test]
-fn callers_that_gave_up_are_neither_answered_nor_looked_up_for() {
+fn abandoned_waiters_get_no_reply_and_cause_no_lookup() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(0), wait(1, 1));
     outcomes.handle(at_ms(0), wait(2, 2));
@@ -189,7 +189,7 @@ fn callers_are_refused_when_too_many_wait_until_some_have_left() {
     effects(&mut outcomes);
     let more = AWAITS_MAX as u64;
     outcomes.handle(at_ms(0), wait(more, 1));
-    let busy = Effect::Answer { waiter: WaiterId(more), answer: Answer::Busy };
+    let busy = Effect::Answer { waiter: WaiterId(more), answer: AwaitReply::Busy };
     assert_eq!(effects(&mut outcomes), [busy]);
     outcomes.handle(at_ms(0), ended(0, "me"));
     assert_eq!(effects(&mut outcomes).len(), AWAITS_MAX / 2);
@@ -203,7 +203,7 @@ fn origins_are_notified_at_once_and_then_in_bounded_batches() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(10), ended(0, "me"));
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(1_000)), "nobody is to be told");
-    let tell = |name, jobs: &[u64]| Effect::Tell { node: node(name), jobs: ids(jobs) };
+    let tell = |name, jobs: &[u64]| Effect::NotifyFinished { node: node(name), jobs: ids(jobs) };
     outcomes.handle(at_ms(10), ended(1_000, "a"));
     assert_eq!(effects(&mut outcomes), [tell("a", &[1_000])]);
     let jobs = FINISHED_IDS_MAX as u64 + 1;
@@ -226,7 +226,7 @@ fn origins_are_notified_at_once_and_then_in_bounded_batches() {
 }
 
 #[test]
-fn the_outcomes_that_are_remembered_are_bounded() {
+fn outcome_cache_is_bounded_by_count() {
     let mut outcomes = outcomes();
     for n in 0..=RECENT_OUTCOMES_MAX as u64 {
         outcomes.handle(at_ms(0), ended(n, "me"));
@@ -237,7 +237,7 @@ fn the_outcomes_that_are_remembered_are_bounded() {
 }
 
 #[test]
-fn a_look_up_is_bounded_and_all_are_asked_for() {
+fn lookups_are_batched_and_cover_all_jobs() {
     let mut outcomes = outcomes();
     let all: Vec<u64> = (0..=LOOKUP_JOBS_MAX as u64 + 1).collect();
     for n in &all {
@@ -254,7 +254,7 @@ fn a_look_up_is_bounded_and_all_are_asked_for() {
 }
 
 #[test]
-fn without_jobs_there_is_nobody_to_wait_for_and_nothing_to_do() {
+fn process_without_jobs_replies_no_such_job_and_sets_no_timer() {
     let mut outcomes = Outcomes::without_jobs();
     outcomes.handle(at_ms(0), wait(1, 1));
     assert_eq!(effects(&mut outcomes), [no_such_job(1, 1)]);
@@ -262,7 +262,7 @@ fn without_jobs_there_is_nobody_to_wait_for_and_nothing_to_do() {
 }
 
 #[test]
-fn who_cancels_ends_the_wait_for_what_has_ended_and_tells_the_nodes_that_run_the_rest() {
+fn cancellation_answers_waiters_and_notifies_nodes_with_running_jobs() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(0), wait(1, 7));
     outcomes.handle(at_ms(0), looked_up(&[7], Ok(vec![row(7, None)])));
@@ -271,8 +271,8 @@ fn who_cancels_ends_the_wait_for_what_has_ended_and_tells_the_nodes_that_run_the
     let cancelled = Cancelled { ended: ids(&[7]), running: running.into() };
     outcomes.handle(at_ms(1), Input::Cancelled(cancelled));
     outcomes.handle(at_ms(2), looked_up(&[7], Ok(vec![row(7, Some(Recorded::Cancelled))])));
-    let tell = |name| Effect::TellCancelled { node: node(name) };
-    let answer = Answer::Outcome(Recorded::Cancelled);
+    let tell = |name| Effect::NotifyCancelled { node: node(name) };
+    let answer = AwaitReply::Outcome(Recorded::Cancelled);
     let answer = Effect::Answer { waiter: WaiterId(1), answer };
     assert_eq!(effects(&mut outcomes), [look_up(&[7]), tell("me"), tell("x"), answer]);
 }

@@ -8,7 +8,7 @@ use std::mem::take;
 
 use crate::id::{JobId, NodeId};
 use crate::limits::{
-    LOOKUP_TURNS_MAX, WATCH_AGAIN, WATCH_DELAY, WATCH_TERM, WATCHERS_MAX, WATCHES_MAX,
+    LOOKUP_ROTATION_MAX, WATCH_AGAIN, WATCH_DELAY, WATCH_TERM, WATCHERS_MAX, WATCHES_MAX,
 };
 use crate::time::Instant;
 
@@ -39,7 +39,7 @@ impl OwnWatches {
         let mut jobs = take(&mut self.jobs);
         jobs.retain(|job| awaited.contains_key(job));
         jobs.sort_unstable();
-        jobs.split_off(jobs.len().saturating_sub(LOOKUP_TURNS_MAX))
+        jobs.split_off(jobs.len().saturating_sub(LOOKUP_ROTATION_MAX))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

@@ -13,7 +13,7 @@ use crate::time::Instant;
 
 /// The state of the rate limit.
 #[derive(Debug, Default)]
-pub(super) struct Wakes {
+pub(super) struct WakeLimiter {
     /// When the group was last woken, by any member.
     last: Option<Instant>,
     paused_until: Instant,
@@ -22,7 +22,7 @@ pub(super) struct Wakes {
     is_backlog_known: bool,
 }
 
-impl Wakes {
+impl WakeLimiter {
     /// Requests a wake as soon as the rate limit allows.
     pub(super) fn request(&mut self) {
         self.is_requested = true;

@@ -57,7 +57,7 @@ pub enum Effect {
     /// Release unused deque space.
     Release {
         /// The number of units. At least 1.
-        permits: usize,
+        space: usize,
     },
     /// Acquire deque space. [`Input::Idle`](super::Input::Idle) is the answer, even if no space is
     /// available.

@@ -17,7 +17,7 @@ use crate::membership::round_trip::RoundTrips;
 use crate::time::{Instant, micros};
 
 #[derive(Clone, Debug)]
-struct Peer {
+struct StealPeer {
     member: Member,
     /// The peer's latest load report in its current generation.
     load: Option<Load>,
@@ -43,7 +43,7 @@ struct Avoided {
 #[derive(Clone, Debug)]
 pub(super) struct KnownPeers {
     me: NodeId,
-    known: BTreeMap<NodeId, Peer>,
+    known: BTreeMap<NodeId, StealPeer>,
     avoided: BTreeMap<NodeId, Avoided>,
     /// The round-trip times of the peers that answered their last request.
     answers: RoundTrips,
@@ -112,7 +112,7 @@ impl KnownPeers {
             ended.push(member.id.clone());
         }
         if member.is_present() && self.known.len() < MEMBERS_MAX {
-            let peer = Peer {
+            let peer = StealPeer {
                 member: member.clone(),
                 load: None,
                 stealable: 0,
@@ -157,14 +157,14 @@ impl KnownPeers {
         }
     }
 
-    /// Records that `id` has offered `jobs` jobs for the request sent at `sent`. `told_load` is
+    /// Records that `id` has offered `jobs` jobs for the request sent at `sent`. `has_load` is
     /// whether the offer included a new load report.
     pub(super) fn answered(
         &mut self,
         id: &NodeId,
         (sent, now): (Instant, Instant),
         jobs: usize,
-        told_load: bool,
+        has_load: bool,
     ) {
         let took = now.saturating_since(sent);
         self.avoided.remove(id);
@@ -177,7 +177,7 @@ impl KnownPeers {
         } else if jobs == 0 {
             // Regardless of its load, the peer has no jobs for this node now.
             peer.stealable = 0;
-        } else if !told_load {
+        } else if !has_load {
             let jobs = u32::try_from(jobs).unwrap_or(u32::MAX);
             peer.stealable = peer.stealable.saturating_sub(jobs);
         }
@@ -260,7 +260,7 @@ impl KnownPeers {
             .map(|trip| trip + self.transfer_time)
     }
 
-    fn is_candidate(&self, peer: &Peer) -> bool {
+    fn is_candidate(&self, peer: &StealPeer) -> bool {
         peer.member.state == MemberState::Alive && self.prospect(peer).is_worth_a_trip()
     }
 
@@ -272,7 +272,7 @@ impl KnownPeers {
         self.avoided.get(id).is_some_and(|avoided| avoided.until > now)
     }
 
-    fn prospect(&self, peer: &Peer) -> Prospect {
+    fn prospect(&self, peer: &StealPeer) -> Prospect {
         let load = peer.load.unwrap_or_default();
         let surplus = peer.load.map_or(u32::MAX, |load| {
             // A hint may be newer than the load. Its sender has no slot for the jobs.

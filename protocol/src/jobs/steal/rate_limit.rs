@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn new_names_do_not_pass_the_share_of_their_address() {
+    fn new_names_cannot_exceed_the_per_address_limit() {
         let mut limit = RateLimit::new(10);
         let mut ask = |n: u32, source: u8| {
             limit.allow_from(at_ms(0), &node(&format!("n{n}")), [10, 0, 0, source].into())
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_peers_are_forgotten_and_never_more_than_the_bound_are_known() {
+    fn peer_table_is_bounded_and_drops_silent_peers() {
         let mut limit = RateLimit::new(10);
         for n in 0..2 * RATE_LIMIT_PEERS_MAX {
             assert!(limit.allow(at_ms(0), &node(&format!("n{n}"))));

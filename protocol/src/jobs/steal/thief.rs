@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use super::effect::Effect;
 use super::peers::KnownPeers;
-use super::transfer::{Concluded, Key, TransferError, Transfers};
+use super::transfer::{Concluded, OfferKey, TransferError, Transfers};
 use super::victim::{Prospect, better_of_two};
 use crate::id::{Generation, NodeId, Owner};
 use crate::job::Claim;
@@ -84,7 +84,7 @@ pub enum Input {
     /// wants no jobs.
     Idle {
         /// The units of deque space that the thief may fill.
-        permits: usize,
+        space: usize,
         /// This node's load.
         own: Load,
     },
@@ -146,7 +146,7 @@ pub struct StealCounters {
 }
 
 #[derive(Clone, Debug)]
-struct Ask {
+struct RequestInFlight {
     seq: u32,
     max: usize,
     generation: Generation,
@@ -163,12 +163,12 @@ pub struct Thief {
     /// When victims were last considered. Backoffs that end later still need a timer.
     now: Instant,
     peers: KnownPeers,
-    asks: BTreeMap<NodeId, Ask>,
+    asks: BTreeMap<NodeId, RequestInFlight>,
     transfers: Transfers,
     last_seq: u32,
     own: Load,
     /// The deque space that is not assigned to a request. Always 0 between inputs.
-    permits: usize,
+    space: usize,
     wants_work: bool,
     acquiring: bool,
     low_water: usize,
@@ -196,7 +196,7 @@ impl Thief {
             transfers: Transfers::default(),
             last_seq: 0,
             own: Load::default(),
-            permits: 0,
+            space: 0,
             wants_work: false,
             acquiring: false,
             low_water: 0,
@@ -219,7 +219,7 @@ impl Thief {
         self.peers.load_age(ask.sent, victim)
     }
 
-    fn idle(&mut self, now: Instant, permits: usize, own: Load) {
+    fn idle(&mut self, now: Instant, space: usize, own: Load) {
         self.now = now;
         self.own = own;
         if own.running < own.slots {
@@ -227,9 +227,9 @@ impl Thief {
         }
         self.peers.set_own(own);
         self.acquiring = false;
-        self.wants_work = permits > 0;
-        self.permits += permits;
-        self.pursue();
+        self.wants_work = space > 0;
+        self.space += space;
+        self.send_requests();
         self.update_low_water();
     }
 
@@ -237,23 +237,23 @@ impl Thief {
         self.now = now;
         for ended in self.peers.apply(event) {
             if let Some(ask) = self.asks.remove(&ended) {
-                self.permits += ask.max;
+                self.space += ask.max;
             }
         }
-        self.pursue();
+        self.send_requests();
     }
 
     fn load(&mut self, now: Instant, report: &LoadReport) {
         if self.peers.observe(now, report) && report.load.stealable > 0 {
             self.now = now;
-            self.pursue();
+            self.send_requests();
         }
     }
 
     fn hint(&mut self, now: Instant, from: &NodeId, stealable: u32) {
         self.now = now;
         self.peers.hinted(now, from, stealable);
-        self.pursue();
+        self.send_requests();
     }
 
     fn answered(
@@ -268,19 +268,19 @@ impl Thief {
         }
         let Some(ask) = self.asks.remove(victim) else { return };
         self.now = now;
-        self.permits += ask.max;
+        self.space += ask.max;
         match answer {
             Ok(offer) => self.take_offer(victim, &ask, offer),
             Err(_) => self.peers.failed(now, victim, &mut self.rng),
         }
-        self.pursue();
+        self.send_requests();
         self.update_low_water();
     }
 
     fn transferred(
         &mut self,
         now: Instant,
-        key: &Key,
+        key: &OfferKey,
         moved: Result<Vec<Transferred>, TransferError>,
     ) {
         self.now = now;
@@ -291,10 +291,10 @@ impl Thief {
             }
             Err(effect) => self.effects.extend(effect),
         }
-        self.pursue();
+        self.send_requests();
     }
 
-    fn read_back(&mut self, now: Instant, key: &Key, held: Result<Vec<Claim>, TransferError>) {
+    fn read_back(&mut self, now: Instant, key: &OfferKey, held: Result<Vec<Claim>, TransferError>) {
         self.now = now;
         let held = held.map(|held| held.into_iter().collect());
         if let Ok(held) = held
@@ -302,7 +302,7 @@ impl Thief {
         {
             self.conclude(key, concluded);
         }
-        self.pursue();
+        self.send_requests();
     }
 
     fn time_out(&mut self, now: Instant) {
@@ -315,7 +315,7 @@ impl Thief {
             .collect();
         for id in overdue {
             if let Some(ask) = self.asks.remove(&id) {
-                self.permits += ask.max;
+                self.space += ask.max;
                 self.peers.failed(now, &id, &mut self.rng);
             }
         }
@@ -323,29 +323,29 @@ impl Thief {
             match next {
                 Ok(read_back) => self.effects.push_back(read_back),
                 Err(given_up) => {
-                    self.permits += given_up;
+                    self.space += given_up;
                     self.release();
                 }
             }
         }
-        self.pursue();
+        self.send_requests();
     }
 
     fn lease_lost(&mut self) {
         let asked: usize = self.asks.values().map(|ask| ask.max).sum();
         self.asks.clear();
-        self.permits += asked + self.transfers.clear();
+        self.space += asked + self.transfers.clear();
         self.peers.unregister();
         self.release();
-        self.pursue();
+        self.send_requests();
     }
 
     fn may_ask(&self) -> bool {
         self.wants_work && !self.closed && !self.paused && self.transfers.is_empty()
     }
 
-    fn take_offer(&mut self, victim: &NodeId, ask: &Ask, offer: Offer) {
-        let told_load = offer
+    fn take_offer(&mut self, victim: &NodeId, ask: &RequestInFlight, offer: Offer) {
+        let has_load = offer
             .load
             .is_some_and(|load| load.node == *victim && self.peers.observe(self.now, &load));
         let mut jobs = BTreeMap::new();
@@ -354,7 +354,7 @@ impl Thief {
                 jobs.entry(job.claim().job).or_insert(job);
             }
         }
-        self.peers.answered(victim, (ask.sent, self.now), jobs.len(), told_load);
+        self.peers.answered(victim, (ask.sent, self.now), jobs.len(), has_load);
         let key = (Owner { node: victim.clone(), generation: ask.generation }, offer.offer);
         if jobs.is_empty() || self.transfers.contains(&key) {
             return;
@@ -365,16 +365,16 @@ impl Thief {
             self.effects.push_back(Effect::Settle { victim, offer, taken: Vec::new() });
             return;
         }
-        self.permits -= jobs.len();
+        self.space -= jobs.len();
         let effect = self.transfers.begin(self.now, key, jobs);
         self.effects.push_back(effect);
     }
 
-    fn conclude(&mut self, key: &Key, concluded: Concluded) {
+    fn conclude(&mut self, key: &OfferKey, concluded: Concluded) {
         let Concluded { offered, taken, jobs, .. } = concluded;
         self.counters.steals_succeeded += u64::from(!taken.is_empty());
         self.counters.jobs_stolen_in += taken.len() as u64;
-        self.permits += offered - jobs.len();
+        self.space += offered - jobs.len();
         let from = key.0.node.clone();
         if !jobs.is_empty() {
             self.effects.push_back(Effect::Push { jobs, from: from.clone() });
@@ -403,19 +403,19 @@ impl Thief {
 
     /// Sends requests for the available space, releases the rest, and acquires more if a victim
     /// remains.
-    fn pursue(&mut self) {
+    fn send_requests(&mut self) {
         while self.may_ask() && self.asks.len() < self.config.asks_max {
-            if self.permits == 0 && self.acquiring {
+            if self.space == 0 && self.acquiring {
                 break;
             }
             let Some((victim, choices, lifeline)) = self.choose() else { break };
-            if self.permits == 0 {
+            if self.space == 0 {
                 self.acquiring = true;
                 self.effects.push_back(Effect::Acquire);
                 break;
             }
             let asks_left = self.config.asks_max - self.asks.len();
-            let share = self.permits.div_ceil(asks_left.min(choices));
+            let share = self.space.div_ceil(asks_left.min(choices));
             self.ask(victim, share.min(self.config.max_steal_batch), lifeline);
         }
         self.release();
@@ -424,19 +424,22 @@ impl Thief {
     fn ask(&mut self, id: NodeId, max: usize, lifeline: bool) {
         let member = self.peers.member(&id).expect("only known peers are chosen").clone();
         self.last_seq = self.last_seq.wrapping_add(1);
-        self.permits -= max;
+        self.space -= max;
         self.counters.steals_initiated += 1;
         let expires = self.now + self.peers.ask_timeout(&id);
         let (seq, generation) = (self.last_seq, member.generation);
-        self.asks.insert(id, Ask { seq, max, generation, sent: self.now, expires, lifeline });
+        self.asks.insert(
+            id,
+            RequestInFlight { seq, max, generation, sent: self.now, expires, lifeline },
+        );
         let max = u32::try_from(max).expect("a batch is at most STEAL_BATCH_MAX");
         self.effects.push_back(Effect::Ask { victim: member.into(), seq, max });
     }
 
     fn release(&mut self) {
-        if self.permits > 0 {
-            let permits = std::mem::take(&mut self.permits);
-            self.effects.push_back(Effect::Release { permits });
+        if self.space > 0 {
+            let space = std::mem::take(&mut self.space);
+            self.effects.push_back(Effect::Release { space });
         }
     }
 
@@ -466,7 +469,7 @@ impl Machine for Thief {
 
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
-            Input::Idle { permits, own } => self.idle(now, permits, own),
+            Input::Idle { space, own } => self.idle(now, space, own),
             Input::Membership(event) => self.membership(now, &event),
             Input::Load(report) => self.load(now, &report),
             Input::Hint { from, stealable } => self.hint(now, &from, stealable),
@@ -478,7 +481,7 @@ impl Machine for Thief {
             Input::LeaseLost => self.lease_lost(),
             Input::Paused(paused) => {
                 (self.now, self.paused) = (now, paused);
-                self.pursue();
+                self.send_requests();
             }
             Input::Close => self.closed = true,
         }

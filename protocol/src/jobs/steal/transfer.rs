@@ -17,17 +17,17 @@ use crate::wire::stream::OfferedJob;
 pub enum TransferError {
     /// The request was certainly not committed.
     #[error("the store did not execute the request")]
-    Undone,
+    NotCommitted,
     /// The request may have been committed.
     #[error("the store's response was lost, so the request may or may not have been committed")]
     Unknown,
 }
 
 /// Identifies an offer by its victim and its number.
-pub(super) type Key = (Owner, u64);
+pub(super) type OfferKey = (Owner, u64);
 
 #[derive(Clone, Debug)]
-struct Transfer {
+struct PendingTransfer {
     jobs: BTreeMap<JobId, OfferedJob>,
     sent: Instant,
     /// When the store's answer is overdue.
@@ -36,7 +36,7 @@ struct Transfer {
     tries: u32,
 }
 
-impl Transfer {
+impl PendingTransfer {
     /// Iterates over the claims that this node holds if the transfer was committed.
     fn claims_after(&self) -> impl Iterator<Item = Claim> + '_ {
         self.jobs.values().map(|offered| {
@@ -62,7 +62,7 @@ pub(super) struct Concluded {
 /// The transfers in flight. The acquired deque space bounds their number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transfers {
-    in_flight: BTreeMap<Key, Transfer>,
+    in_flight: BTreeMap<OfferKey, PendingTransfer>,
 }
 
 impl Transfers {
@@ -70,7 +70,7 @@ impl Transfers {
         self.in_flight.is_empty()
     }
 
-    pub(super) fn contains(&self, key: &Key) -> bool {
+    pub(super) fn contains(&self, key: &OfferKey) -> bool {
         self.in_flight.contains_key(key)
     }
 
@@ -82,7 +82,7 @@ impl Transfers {
     pub(super) fn begin(
         &mut self,
         now: Instant,
-        key: Key,
+        key: OfferKey,
         jobs: BTreeMap<JobId, OfferedJob>,
     ) -> Effect {
         let named = |offered: &&OfferedJob| !matches!(offered, OfferedJob::Whole(_));
@@ -92,7 +92,8 @@ impl Transfers {
             claims: jobs.values().map(OfferedJob::claim).collect(),
             fetch: jobs.values().filter(named).map(|offered| offered.claim().job).collect(),
         };
-        let transfer = Transfer { jobs, sent: now, deadline: now + TRANSFER_TIMEOUT, tries: 0 };
+        let transfer =
+            PendingTransfer { jobs, sent: now, deadline: now + TRANSFER_TIMEOUT, tries: 0 };
         self.in_flight.insert(key, transfer);
         effect
     }
@@ -102,7 +103,7 @@ impl Transfers {
     pub(super) fn answered(
         &mut self,
         now: Instant,
-        key: &Key,
+        key: &OfferKey,
         moved: Result<Vec<Transferred>, TransferError>,
     ) -> Result<Concluded, Option<Effect>> {
         match moved {
@@ -110,7 +111,7 @@ impl Transfers {
             Err(_) if self.in_flight.get(key).is_none_or(|transfer| transfer.tries > 0) => {
                 Err(None)
             }
-            Err(TransferError::Undone) => self.conclude(key, Vec::new()).ok_or(None),
+            Err(TransferError::NotCommitted) => self.conclude(key, Vec::new()).ok_or(None),
             Err(TransferError::Unknown) => Err(self.read_back(now, key).ok()),
         }
     }
@@ -120,7 +121,7 @@ impl Transfers {
     /// A token can grow by more than one, for example after a failover. The victim has then lost the
     /// job too, but the job may have run since the offer, so the offered copy is not used. The audit
     /// of this node's claims reads the job from the store.
-    pub(super) fn read(&mut self, key: &Key, held: &BTreeSet<Claim>) -> Option<Concluded> {
+    pub(super) fn read(&mut self, key: &OfferKey, held: &BTreeSet<Claim>) -> Option<Concluded> {
         let transfer = self.in_flight.get_mut(key).filter(|transfer| transfer.tries > 0)?;
         let mut moved = Vec::new();
         for &claim in held {
@@ -137,8 +138,8 @@ impl Transfers {
     /// Returns a read-back request for each overdue transfer, or its reserved space if the transfer
     /// is abandoned.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<Result<Effect, usize>> {
-        let overdue = |transfer: &Transfer| transfer.deadline <= now;
-        let keys: Vec<Key> = self
+        let overdue = |transfer: &PendingTransfer| transfer.deadline <= now;
+        let keys: Vec<OfferKey> = self
             .in_flight
             .iter()
             .filter(|(_, transfer)| overdue(transfer))
@@ -154,7 +155,7 @@ impl Transfers {
         kept
     }
 
-    fn read_back(&mut self, now: Instant, key: &Key) -> Result<Effect, usize> {
+    fn read_back(&mut self, now: Instant, key: &OfferKey) -> Result<Effect, usize> {
         let Some(transfer) = self.in_flight.get_mut(key) else { return Err(0) };
         if transfer.tries >= READ_BACK_TRIES_MAX {
             let kept = transfer.jobs.len();
@@ -167,8 +168,8 @@ impl Transfers {
         Ok(Effect::ReadBack { victim: key.0.clone(), offer: key.1, claims })
     }
 
-    fn conclude(&mut self, key: &Key, moved: Vec<Transferred>) -> Option<Concluded> {
-        let Transfer { jobs: mut offered, sent, .. } = self.in_flight.remove(key)?;
+    fn conclude(&mut self, key: &OfferKey, moved: Vec<Transferred>) -> Option<Concluded> {
+        let PendingTransfer { jobs: mut offered, sent, .. } = self.in_flight.remove(key)?;
         let mut concluded =
             Concluded { offered: offered.len(), taken: Vec::new(), jobs: Vec::new(), sent };
         for Transferred { claim, job } in moved {

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_worth_a_trip_and_nothing_is_not() {
+    fn unmeasured_victim_is_worth_a_trip_unless_it_has_no_jobs() {
         assert!(prospect(1, 0, 4, 1_000_000).is_worth_a_trip());
         assert!(prospect(1, 1, 4, 0).is_worth_a_trip());
         assert!(!prospect(0, 0, 0, 0).is_worth_a_trip());
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_better_of_two_leaves_something_for_every_victim() {
+    fn two_random_choices_favour_busy_victims_but_reach_all() {
         let prospects =
             [prospect(10, 1_000, 1, 0), prospect(100, 1_000, 1, 0), prospect(50, 1_000, 1, 0)];
         let mut rng = fastrand::Rng::with_seed(7);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::id::{Generation, NodeId, Tenant};
-use crate::live::effect::{Effect, Update};
-use crate::live::frame::{Change, Frame, Payload, Position};
+use crate::live::effect::{Effect, SubjectUpdate};
+use crate::live::frame::{ActorStateChange, HubFrame, LivePayload, MessagePosition};
 use crate::live::hub::{Hub, Input};
 use crate::live::limits::{
     CONFIRM_WAIT, FORWARD_WAIT, MESSAGE_BYTES_MAX, RENEW_EVERY, STATE_POLL_EVERY, TERM,
@@ -30,24 +30,24 @@ fn peers(names: &[&str]) -> Input {
     Input::Peers(names.iter().map(|name| (node(name), Generation(1))).collect())
 }
 
-fn position(registration: u64, count: u64) -> Frame {
-    Frame::Positions(vec![(topic(), Position { registration, count })])
+fn position(registration: u64, count: u64) -> HubFrame {
+    HubFrame::Positions(vec![(topic(), MessagePosition { registration, count })])
 }
 
-fn from_b(frame: Frame) -> Input {
+fn from_b(frame: HubFrame) -> Input {
     Input::Frame(node("b"), frame)
 }
 
-fn to_b(frame: Frame) -> Effect {
+fn to_b(frame: HubFrame) -> Effect {
     Effect::Send(node("b"), frame)
 }
 
 fn reset(missed: u64) -> Effect {
-    Effect::Deliver(topic(), Update::Reset(missed, vec![Payload::default()]))
+    Effect::Deliver(topic(), SubjectUpdate::Reset(missed, vec![LivePayload::default()]))
 }
 
 fn message(subject: Subject) -> Input {
-    Input::Publish(subject, vec![Payload::default()])
+    Input::Publish(subject, vec![LivePayload::default()])
 }
 
 fn step(hub: &mut Hub, at: Duration, input: Input) -> Vec<Effect> {
@@ -66,7 +66,7 @@ fn hub_without_subscribers_does_nothing() {
 
 #[test]
 fn renewal_reveals_a_lost_last_message_a_restart_and_a_silent_node() {
-    let (hub, renewal) = (&mut Hub::new(0), || to_b(Frame::Subscribe(vec![topic()])));
+    let (hub, renewal) = (&mut Hub::new(0), || to_b(HubFrame::Subscribe(vec![topic()])));
     assert_eq!(step(hub, START, Input::Subscribe(topic())), [Effect::FindPeers]);
     assert_eq!(step(hub, START, peers(&["b"])), [renewal()]);
     assert_eq!(step(hub, START, from_b(position(1, 0))), [reset(0)]);
@@ -88,15 +88,15 @@ fn node_that_never_confirms_delays_the_snapshot_and_leaves_a_gap() {
 }
 
 #[test]
-fn stalled_peer_gets_one_window_and_later_the_count() {
+fn stalled_peer_gets_one_window_and_learns_of_the_gap_after_confirming() {
     let hub = &mut Hub::new(0);
-    step(hub, START, from_b(Frame::Subscribe(vec![topic()])));
-    let flood = vec![Payload(vec![0; MESSAGE_BYTES_MAX]); 40];
+    step(hub, START, from_b(HubFrame::Subscribe(vec![topic()])));
+    let flood = vec![LivePayload(vec![0; MESSAGE_BYTES_MAX]); 40];
     let effects = step(hub, START, Input::Publish(topic(), flood));
-    let sent = effects.iter().filter(|it| matches!(it, Effect::Send(_, Frame::Messages(..))));
+    let sent = effects.iter().filter(|it| matches!(it, Effect::Send(_, HubFrame::Messages(..))));
     assert_eq!(sent.count(), WINDOW_BYTES as usize / MESSAGE_BYTES_MAX);
-    let Some(&Effect::Send(_, Frame::Probe(bytes))) = effects.last() else { panic!("no probe") };
-    assert_eq!(step(hub, START, from_b(Frame::Echo(bytes))), [to_b(position(1, 40))]);
+    let Some(&Effect::Send(_, HubFrame::Probe(bytes))) = effects.last() else { panic!("no probe") };
+    assert_eq!(step(hub, START, from_b(HubFrame::Echo(bytes))), [to_b(position(1, 40))]);
 }
 
 /// Passes the frames among `effects` to `hub`. Both ends know each other as `b`.
@@ -155,26 +155,30 @@ fn leaving_or_restarting_node_causes_a_gap_only_if_messages_may_be_lost() {
 #[test]
 fn flood_leaves_room_in_the_window_for_another_tenant() {
     let hub = &mut Hub::new(0);
-    step(hub, START, from_b(Frame::Subscribe(vec![topic(), foreign_topic()])));
+    step(hub, START, from_b(HubFrame::Subscribe(vec![topic(), foreign_topic()])));
     for _ in 0..2 {
-        step(hub, START, Input::Publish(topic(), vec![Payload(vec![0; MESSAGE_BYTES_MAX]); 40]));
+        step(
+            hub,
+            START,
+            Input::Publish(topic(), vec![LivePayload(vec![0; MESSAGE_BYTES_MAX]); 40]),
+        );
         assert_eq!(hub.take_dropped(), 40 - WINDOW_BYTES as usize / MESSAGE_BYTES_MAX);
         let effects = step(hub, START, message(foreign_topic()));
-        assert!(matches!(effects.last(), Some(Effect::Send(_, Frame::Messages(..)))));
-        step(hub, START, from_b(Frame::Echo(u64::MAX)));
+        assert!(matches!(effects.last(), Some(Effect::Send(_, HubFrame::Messages(..)))));
+        step(hub, START, from_b(HubFrame::Echo(u64::MAX)));
     }
 }
 
 #[test]
-fn client_keeps_its_node_until_that_fails() {
+fn client_forwards_through_the_same_node_until_it_fails() {
     let hub = &mut Hub::new(0);
     let forward = |hub: &mut Hub, number: u64, at: Duration| {
-        step(hub, at, Input::Forward(number, topic(), Payload::default()));
+        step(hub, at, Input::Forward(number, topic(), LivePayload::default()));
         step(hub, at, peers(&["a", "b"]))
     };
-    let frame = |number| Frame::Forward(number, topic(), Payload::default());
+    let frame = |number| HubFrame::Forward(number, topic(), LivePayload::default());
     assert_eq!(forward(hub, 1, START), [to_b(frame(1))]);
-    assert_eq!(step(hub, START, from_b(Frame::Forwarded(1))), [Effect::Forwarded(1, true)]);
+    assert_eq!(step(hub, START, from_b(HubFrame::Forwarded(1))), [Effect::Forwarded(1, true)]);
     assert_eq!(forward(hub, 2, START), [to_b(frame(2))]);
     assert_eq!(
         forward(hub, 3, FORWARD_WAIT),
@@ -193,8 +197,8 @@ fn slow_poll_neither_delays_nor_undoes_a_change() {
     let at = STATE_POLL_EVERY;
     hub.handle_timeout(Instant::ZERO + at);
     assert!(matches!(step(hub, at, peers(&[]))[..], [Effect::FindPeers, Effect::Read(_)]));
-    let change = Payload(codec::encode(&Change { from: 1, to: state(3) }));
-    let event = Effect::Deliver(actor(), Update::Events(vec![Payload(b"3".to_vec())]));
+    let change = LivePayload(codec::encode(&ActorStateChange { from: 1, to: state(3) }));
+    let event = Effect::Deliver(actor(), SubjectUpdate::Events(vec![LivePayload(b"3".to_vec())]));
     assert_eq!(step(hub, at, Input::Publish(actor(), vec![change])), [event]);
     assert_eq!(step(hub, at, Input::Read(vec![state(1)])), []);
     hub.handle_timeout(Instant::ZERO + 2 * at);

@@ -6,9 +6,9 @@ use std::time::Duration;
 use meshwork_test_support::sized;
 
 use crate::id::{Generation, NodeId, Tenant};
-use crate::live::backlog::{Backlog, Cursor};
-use crate::live::effect::{Effect, Update};
-use crate::live::frame::{Change, Frame, Payload};
+use crate::live::backlog::{BacklogCursor, SubjectBacklog};
+use crate::live::effect::{Effect, SubjectUpdate};
+use crate::live::frame::{ActorStateChange, HubFrame, LivePayload};
 use crate::live::hub::{Hub, Input};
 use crate::live::limits::{BACKLOG_BYTES, MESSAGE_BYTES_MAX, TERM};
 use crate::live::subject::Subject;
@@ -33,7 +33,7 @@ fn actor() -> Subject {
 
 struct Subscriber {
     subject: Subject,
-    cursor: Cursor<Payload>,
+    cursor: BacklogCursor<LivePayload>,
     is_slow: bool,
     resets: usize,
     /// For each publishing process: the next expected message, and the reset count at the last
@@ -52,14 +52,14 @@ impl Subscriber {
         owed
     }
 
-    fn take_message(&mut self, message: &Payload) {
+    fn take_message(&mut self, message: &LivePayload) {
         let ((process, number), _) = codec::decode_first::<(usize, u64), 64>(&message.0).unwrap();
         assert!(self.last.insert(process, number) < Some(number), "repeated or out of order");
         let owed = self.check_gap(process, number);
         self.owed.insert(process, (owed.max(number + 1), self.resets));
     }
 
-    fn take_state(&mut self, record: &Payload, is_event: bool, commits: &[State]) {
+    fn take_state(&mut self, record: &LivePayload, is_event: bool, commits: &[State]) {
         let Ok(commit) = std::str::from_utf8(&record.0).unwrap().parse::<usize>() else {
             assert!(!is_event || commits[self.commit + 1].version == 0, "not deleted next");
             self.version = 0;
@@ -74,11 +74,11 @@ impl Subscriber {
 struct Node {
     hub: Hub,
     process: usize,
-    backlogs: BTreeMap<Subject, Backlog<Payload>>,
+    backlogs: BTreeMap<Subject, SubjectBacklog<LivePayload>>,
     wanted: BTreeSet<Subject>,
     used: BTreeSet<u16>,
     subscribers: Vec<Subscriber>,
-    cut_off_until: Instant,
+    partitioned_until: Instant,
 }
 
 impl Node {
@@ -90,7 +90,7 @@ impl Node {
             wanted: BTreeSet::new(),
             used: BTreeSet::new(),
             subscribers: Vec::new(),
-            cut_off_until: Instant::ZERO,
+            partitioned_until: Instant::ZERO,
         }
     }
 }
@@ -148,8 +148,8 @@ impl World {
             match effect {
                 Effect::Send(to, frame) => {
                     let to: usize = to.as_str().parse().unwrap();
-                    if self.nodes[me].cut_off_until <= self.now && !self.fault(30) {
-                        let frame = Frame::decode(&codec::encode(&frame)).unwrap();
+                    if self.nodes[me].partitioned_until <= self.now && !self.fault(30) {
+                        let frame = HubFrame::decode(&codec::encode(&frame)).unwrap();
                         self.send(me, to, Some(Input::Frame(name(me), frame)));
                     } else if self.rng.bool() {
                         self.send(me, me, Some(Input::Lost(name(to))));
@@ -202,7 +202,7 @@ impl World {
             let backlog = backlogs.get_mut(&it.subject).unwrap();
             while let Some(update) = backlog.read(&mut it.cursor) {
                 match update {
-                    Update::Reset(_, snapshot) => {
+                    SubjectUpdate::Reset(_, snapshot) => {
                         it.resets += 1;
                         if is_actor {
                             it.take_state(snapshot.last().unwrap(), false, &self.commits);
@@ -215,11 +215,15 @@ impl World {
                                 .collect();
                         }
                     }
-                    Update::Events(_) if it.resets == 0 => panic!("an event before the snapshot"),
-                    Update::Events(states) if is_actor => {
+                    SubjectUpdate::Events(_) if it.resets == 0 => {
+                        panic!("an event before the snapshot")
+                    }
+                    SubjectUpdate::Events(states) if is_actor => {
                         states.iter().for_each(|state| it.take_state(state, true, &self.commits));
                     }
-                    Update::Events(events) => events.iter().for_each(|one| it.take_message(one)),
+                    SubjectUpdate::Events(events) => {
+                        events.iter().for_each(|one| it.take_message(one))
+                    }
                 }
             }
         }
@@ -227,7 +231,7 @@ impl World {
 
     fn subscribe(&mut self, me: usize, subject: Subject) {
         let node = &mut self.nodes[me];
-        let backlog = node.backlogs.entry(subject.clone()).or_insert_with_key(Backlog::new);
+        let backlog = node.backlogs.entry(subject.clone()).or_insert_with_key(SubjectBacklog::new);
         node.subscribers.push(Subscriber {
             subject: subject.clone(),
             cursor: backlog.join(),
@@ -260,7 +264,7 @@ impl World {
         let node = &self.nodes[me];
         let is_first = subject.topic_hash().is_some_and(|it| !node.used.contains(&it));
         if is_first || node.wanted.contains(&subject) || node.backlogs.contains_key(&subject) {
-            self.input(me, Input::Publish(subject, vec![Payload(bytes)]));
+            self.input(me, Input::Publish(subject, vec![LivePayload(bytes)]));
         }
     }
 
@@ -272,7 +276,7 @@ impl World {
         let to = old.with(record, self.rng.i64(..));
         self.commits.push(to.clone());
         if !self.fault(30) {
-            self.publish(me, actor(), codec::encode(&Change { from: old.version, to }));
+            self.publish(me, actor(), codec::encode(&ActorStateChange { from: old.version, to }));
         }
     }
 
@@ -288,7 +292,8 @@ impl World {
                 self.published.push(0);
             }
             4 if self.fault(15) => {
-                self.nodes[me].cut_off_until = self.now + Duration::from_secs(self.rng.u64(..50));
+                self.nodes[me].partitioned_until =
+                    self.now + Duration::from_secs(self.rng.u64(..50));
             }
             5..25 => self.commit(me),
             25..60 => {
@@ -318,7 +323,7 @@ impl World {
             self.step();
         }
         self.has_faults = false;
-        self.nodes.iter_mut().for_each(|node| node.cut_off_until = Instant::ZERO);
+        self.nodes.iter_mut().for_each(|node| node.partitioned_until = Instant::ZERO);
         self.wait(TERM);
         for it in self.nodes.iter().flat_map(|node| &node.subscribers) {
             assert!(it.resets > 0, "a subscription has not begun");
@@ -334,7 +339,7 @@ impl World {
 }
 
 #[test]
-fn subscribers_get_everything_in_order_or_learn_of_the_gap_and_leave_nothing_behind() {
+fn faults_cause_no_reordering_silent_gaps_or_leaked_subscriptions() {
     for seed in 0..sized(30, 2_000) {
         let mut world = World::new(seed, true);
         world.run();

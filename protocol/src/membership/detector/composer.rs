@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::others::Others;
+use super::others::PeerRecords;
 use crate::id::{Generation, NodeId};
 use crate::load::{Load, LoadReport, LoadTable};
 use crate::member::{Member, MemberState};
-use crate::membership::dissemination::Queue;
+use crate::membership::dissemination::GossipQueue;
 use crate::tags::Tags;
 use crate::time::Instant;
-use crate::wire::datagram::{Body, Sender, Writer};
+use crate::wire::datagram::{DatagramBody, DatagramWriter, Sender};
 
 /// The maximum age of a forwarded load report. The jobs in an older report have finished or been
 /// stolen.
@@ -20,19 +20,19 @@ const OWN_RECORD_EVERY: u32 = 8;
 
 /// The maximum number of members checked for a load report per datagram, including those that have
 /// none.
-const LOADS_LOOKED_AT_MAX: usize = 64;
+const LOADS_CHECKED_MAX: usize = 64;
 
 /// Builds datagrams from this node's record and load, the queued updates, and other members' loads.
 #[derive(Debug)]
 pub(super) struct Composer {
     pub(super) me: Member,
     /// Until this time, every datagram includes this node's record.
-    news_until: Instant,
+    announce_until: Instant,
     /// The number of datagrams written.
     written: u32,
     pub(super) load: Option<Load>,
     pub(super) loads: LoadTable,
-    pub(super) queue: Queue,
+    pub(super) queue: GossipQueue,
     load_cursor: Option<NodeId>,
     /// Whether each datagram carries any accusation against its receiver (Lifeguard's buddy
     /// system).
@@ -45,8 +45,8 @@ pub(super) struct Outgoing<'a> {
     pub(super) receiver: &'a NodeId,
     /// The receiver's generation, if the receiver has stated it.
     pub(super) receiver_generation: Option<Generation>,
-    pub(super) body: Body,
-    pub(super) news: Piggyback,
+    pub(super) body: DatagramBody,
+    pub(super) piggyback: Piggyback,
 }
 
 /// The gossip that a datagram carries besides its body and the records of its sender and receiver.
@@ -58,10 +58,10 @@ pub(super) enum Piggyback {
 
 impl Composer {
     pub(super) fn new(me: Member) -> Self {
-        let (loads, queue) = (LoadTable::default(), Queue::default());
+        let (loads, queue) = (LoadTable::default(), GossipQueue::default());
         Self {
             me,
-            news_until: Instant::FAR_FUTURE,
+            announce_until: Instant::FAR_FUTURE,
             written: 0,
             load: None,
             loads,
@@ -71,9 +71,9 @@ impl Composer {
         }
     }
 
-    /// Sets this node's record, and includes it in every datagram until `news_until`.
-    pub(super) fn set_me(&mut self, me: Member, news_until: Instant) {
-        (self.me, self.news_until) = (me, news_until);
+    /// Sets this node's record, and includes it in every datagram until `announce_until`.
+    pub(super) fn set_me(&mut self, me: Member, announce_until: Instant) {
+        (self.me, self.announce_until) = (me, announce_until);
     }
 
     /// Encodes a datagram.
@@ -87,10 +87,11 @@ impl Composer {
         now: Instant,
         outgoing: Outgoing<'_>,
         limit: u32,
-        peers: &Others,
+        peers: &PeerRecords,
     ) -> Vec<u8> {
         let (node, generation) = (self.me.id.clone(), self.me.generation);
-        let mut writer = Writer::new(Sender { node: node.clone(), generation }, outgoing.body);
+        let mut writer =
+            DatagramWriter::new(Sender { node: node.clone(), generation }, outgoing.body);
         if let Some(record) = peers.get(outgoing.receiver).filter(|_| self.has_buddy) {
             let outlived = outgoing.receiver_generation.is_some_and(|g| g < record.generation);
             if record.state != MemberState::Alive || outlived {
@@ -100,38 +101,38 @@ impl Composer {
         }
         let is_known =
             peers.get(outgoing.receiver).is_some_and(|it| it.state == MemberState::Alive)
-                && outgoing.news == Piggyback::All
-                && now >= self.news_until;
+                && outgoing.piggyback == Piggyback::All
+                && now >= self.announce_until;
         // Resend the record periodically, in case a member missed it.
         if !is_known || self.written.is_multiple_of(OWN_RECORD_EVERY) {
             writer.update(&self.me);
         }
         self.written = self.written.wrapping_add(1);
-        if outgoing.news == Piggyback::All {
+        if outgoing.piggyback == Piggyback::All {
             if let Some(load) = self.load {
                 writer.load(&LoadReport { node, generation, load, age_ms: 0 });
             }
             let is_told = self.has_buddy.then_some(outgoing.receiver);
             self.queue.fill(&mut writer, is_told, limit);
-            self.pass_on_loads(now, outgoing.receiver, peers, &mut writer);
+            self.forward_loads(now, outgoing.receiver, peers, &mut writer);
         }
         writer.finish()
     }
 
     /// Adds other members' load reports while they fit, continuing from where the last datagram
     /// stopped.
-    fn pass_on_loads(
+    fn forward_loads(
         &mut self,
         now: Instant,
         receiver: &NodeId,
-        peers: &Others,
-        writer: &mut Writer,
+        peers: &PeerRecords,
+        writer: &mut DatagramWriter,
     ) {
         if self.loads.is_empty() {
             return;
         }
         let start = self.load_cursor.clone();
-        for id in peers.round_from(start.as_ref()).take(LOADS_LOOKED_AT_MAX) {
+        for id in peers.round_from(start.as_ref()).take(LOADS_CHECKED_MAX) {
             let report = self.loads.report_of(now, id).filter(|_| id != receiver);
             let fresh = report.filter(|r| Duration::from_millis(r.age_ms.into()) < LOAD_AGE_MAX);
             if fresh.is_some_and(|report| !writer.load(&report)) {

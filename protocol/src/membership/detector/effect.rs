@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::id::NodeId;
 use crate::load::Load;
-use crate::membership::{Changed, Heard, Verdict};
+use crate::membership::{ChangedRecords, ProbeVerdict, ReceivedGossip};
 use crate::wire::datagram::{Addressee, Datagram, Sender};
 
 /// An input to the failure detector.
@@ -16,7 +16,7 @@ pub enum Input {
     /// [`Input::Start`].
     Load(Load),
     /// Records that changed in the member table.
-    Changed(Changed),
+    Changed(ChangedRecords),
     /// A datagram arrived. A body unrelated to membership is ignored, but its piggybacked records
     /// and loads are still processed.
     Datagram {
@@ -50,9 +50,9 @@ pub enum Effect {
         message: Vec<u8>,
     },
     /// Forward received records and loads to the member table.
-    Heard(Heard),
+    Heard(ReceivedGossip),
     /// Report the outcome of a probe or a suspicion to the member table.
-    Verdict(Verdict),
+    Verdict(ProbeVerdict),
     /// Notify the member table that this node has become isolated (`true`) or has reconnected
     /// (`false`).
     Isolated(bool),
@@ -71,7 +71,7 @@ pub enum Effect {
 /// The detector's cumulative counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Counters {
+pub struct DetectorCounters {
     /// Probes started.
     pub probes: u64,
     /// Probes that the target answered, directly, indirectly or over TCP.

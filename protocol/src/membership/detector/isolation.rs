@@ -28,7 +28,7 @@ impl Isolation {
     }
 
     /// Returns whether this node is or may be isolated.
-    pub(super) fn is_doubtful(&self) -> bool {
+    pub(super) fn may_be_isolated(&self) -> bool {
         self.silent > 0 || self.is_isolated()
     }
 

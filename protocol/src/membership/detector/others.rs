@@ -11,13 +11,13 @@ use crate::membership::records::Records;
 
 /// The records of all other members, by id.
 #[derive(Debug, Default)]
-pub(super) struct Others {
+pub(super) struct PeerRecords {
     pub(super) records: Records,
     by_id: BTreeMap<NodeId, Arc<Member>>,
     present: usize,
 }
 
-impl Others {
+impl PeerRecords {
     pub(super) fn get(&self, id: &NodeId) -> Option<&Member> {
         self.by_id.get(id).map(|member| &**member)
     }
@@ -35,7 +35,7 @@ impl Others {
     pub(super) fn insert(&mut self, member: Member) {
         self.remove(&member.id);
         self.present += usize::from(member.is_present());
-        self.by_id.insert(member.id.clone(), self.records.keep(member));
+        self.by_id.insert(member.id.clone(), self.records.intern(member));
     }
 
     /// Removes a member, and returns whether it was present.
@@ -73,7 +73,7 @@ impl Others {
     }
 }
 
-impl Index<&NodeId> for Others {
+impl Index<&NodeId> for PeerRecords {
     type Output = Member;
 
     fn index(&self, id: &NodeId) -> &Member {

@@ -23,7 +23,7 @@ const PINGS_MAX: usize = 2 * PROBES_MAX;
 
 /// A probe that has not been answered yet.
 #[derive(Clone, Debug)]
-pub(super) struct Probe {
+pub(super) struct PendingProbe {
     pub(super) target: NodeId,
     pub(super) process: GenerationAt,
     pub(super) incarnation: Incarnation,
@@ -39,7 +39,7 @@ pub(super) struct Probe {
     is_stream_failed: bool,
 }
 
-impl Probe {
+impl PendingProbe {
     /// Fails the probe early if every indirect prober has sent a nack and the TCP ping has failed.
     pub(super) fn end_if_decided(&mut self, now: Instant) {
         if self.helpers > 0 && self.nacks == self.helpers && self.is_stream_failed {
@@ -51,7 +51,7 @@ impl Probe {
 /// The probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
-    by_seq: BTreeMap<u32, Probe>,
+    by_seq: BTreeMap<u32, PendingProbe>,
     latest: u32,
     pings: VecDeque<(u32, NodeId, Instant)>,
 }
@@ -59,16 +59,16 @@ pub(super) struct Probes {
 impl Probes {
     /// Records a ping to `target`.
     ///
-    /// The direct ping times out after half a `period`, or after the round-trip timeout `answers`
+    /// The direct ping times out after half a `period`, or after the round-trip timeout `reply_timeout`
     /// if that is longer. Indirect probes then get the rest of the period, and at least twice
-    /// `answers`.
+    /// `reply_timeout`.
     pub(super) fn begin(
         &mut self,
         now: Instant,
         seq: u32,
         target: &Member,
         period: Duration,
-        answers: Duration,
+        reply_timeout: Duration,
     ) {
         if self.pings.len() == PINGS_MAX {
             self.pings.pop_front();
@@ -77,14 +77,14 @@ impl Probes {
         if self.by_seq.len() == PROBES_MAX {
             return;
         }
-        let direct = answers.max(period / 2);
-        let probe = Probe {
+        let direct = reply_timeout.max(period / 2);
+        let probe = PendingProbe {
             target: target.id.clone(),
             process: target.generation_at(),
             incarnation: target.incarnation,
             began: now,
             indirect_at: Some(now + direct),
-            ends: now + period.max(direct + 2 * answers),
+            ends: now + period.max(direct + 2 * reply_timeout),
             stream: None,
             helpers: 0,
             nacks: 0,
@@ -133,20 +133,20 @@ impl Probes {
         }
     }
 
-    pub(super) fn get_mut(&mut self, seq: u32) -> Option<&mut Probe> {
+    pub(super) fn get_mut(&mut self, seq: u32) -> Option<&mut PendingProbe> {
         self.by_seq.get_mut(&seq)
     }
 
     /// Returns a probe whose indirect phase is due, and marks that phase as started.
-    pub(super) fn take_indirect(&mut self, now: Instant) -> Option<(u32, Probe)> {
-        let is_due = |probe: &Probe| probe.indirect_at.is_some_and(|at| at <= now);
+    pub(super) fn take_indirect(&mut self, now: Instant) -> Option<(u32, PendingProbe)> {
+        let is_due = |probe: &PendingProbe| probe.indirect_at.is_some_and(|at| at <= now);
         let (seq, probe) = self.by_seq.iter_mut().find(|(_, probe)| is_due(probe))?;
         probe.indirect_at = None;
         Some((*seq, probe.clone()))
     }
 
     /// Removes and returns a probe that has timed out.
-    pub(super) fn take_failed(&mut self, now: Instant) -> Option<Probe> {
+    pub(super) fn take_failed(&mut self, now: Instant) -> Option<PendingProbe> {
         let seq = *self.by_seq.iter().find(|(_, probe)| probe.ends <= now)?.0;
         self.by_seq.remove(&seq)
     }
@@ -157,7 +157,7 @@ impl Probes {
 
     /// Cancels the probes of `id`, except those of the exact record `but`.
     pub(super) fn forget(&mut self, id: &NodeId, but: Option<&Member>) {
-        let is_of = |probe: &Probe, member: &Member| {
+        let is_of = |probe: &PendingProbe, member: &Member| {
             (probe.process, probe.incarnation) == (member.generation_at(), member.incarnation)
         };
         self.by_seq

@@ -10,7 +10,7 @@ use crate::time::Instant;
 
 /// The member that asked for an indirect probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asker {
+pub(super) struct Requester {
     pub(super) id: NodeId,
     pub(super) addr: SocketAddr,
     /// The sequence number of the request, which every reply repeats.
@@ -19,52 +19,52 @@ pub(super) struct Asker {
 
 /// The indirect probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
-pub(super) struct Relays {
-    by_seq: BTreeMap<u32, Relay>,
+pub(super) struct IndirectProbes {
+    by_seq: BTreeMap<u32, IndirectProbe>,
 }
 
 #[derive(Debug)]
-struct Relay {
-    asker: Asker,
+struct IndirectProbe {
+    asker: Requester,
     target: NodeId,
     /// When to send a nack to the requester, or `None` once it was sent.
     nack_at: Option<Instant>,
     ends: Instant,
 }
 
-impl Relays {
+impl IndirectProbes {
     /// Records that ping `seq` is sent to `target` on behalf of `asker`. Returns `false` if too
     /// many are in flight.
     ///
     /// The nack must arrive before the requester's probe times out. Sending it after a fifth of a
     /// `period` leaves the rest of the probe's second half for two network trips. A late ack is
-    /// still relayed for one period, or for twice the target's round-trip timeout `answers` if that
+    /// still relayed for one period, or for twice the target's round-trip timeout `reply_timeout` if that
     /// is longer.
     pub(super) fn begin(
         &mut self,
         now: Instant,
-        [period, answers]: [Duration; 2],
+        [period, reply_timeout]: [Duration; 2],
         seq: u32,
         target: NodeId,
-        asker: Asker,
+        asker: Requester,
     ) -> bool {
         if self.by_seq.len() >= RELAYS_MAX {
             return false;
         }
         let nack_at = Some(now + period / 5);
-        let ends = now + period.max(2 * answers);
-        self.by_seq.insert(seq, Relay { asker, target, nack_at, ends });
+        let ends = now + period.max(2 * reply_timeout);
+        self.by_seq.insert(seq, IndirectProbe { asker, target, nack_at, ends });
         true
     }
 
     /// Completes the probe that `by` answered, and returns its requester.
-    pub(super) fn answered(&mut self, seq: u32, by: &NodeId) -> Option<Asker> {
+    pub(super) fn answered(&mut self, seq: u32, by: &NodeId) -> Option<Requester> {
         self.by_seq.get(&seq).filter(|relay| relay.target == *by)?;
         self.by_seq.remove(&seq).map(|relay| relay.asker)
     }
 
     /// Removes expired probes, and returns the requesters whose nack is due.
-    pub(super) fn silent(&mut self, now: Instant) -> Vec<Asker> {
+    pub(super) fn take_due_nacks(&mut self, now: Instant) -> Vec<Requester> {
         let mut due = Vec::new();
         self.by_seq.retain(|_, relay| {
             if relay.nack_at.is_some_and(|at| at <= now) {

@@ -4,12 +4,12 @@ use crate::id::NodeId;
 
 /// A shuffled order of the present members, each probed once before it is shuffled again.
 #[derive(Debug, Default)]
-pub(super) struct Round {
+pub(super) struct ProbeOrder {
     order: Vec<NodeId>,
     next: usize,
 }
 
-impl Round {
+impl ProbeOrder {
     /// Inserts a new member at a random position among those still to be probed.
     pub(super) fn insert(&mut self, rng: &mut fastrand::Rng, id: NodeId) {
         let at = rng.usize(self.next..=self.order.len());

@@ -9,12 +9,12 @@ use crate::limits::SILENT_PINGS;
 
 /// The number of consecutive unanswered pings for each member.
 #[derive(Debug, Default)]
-pub(super) struct Silence {
+pub(super) struct MissedPings {
     misses: BTreeMap<NodeId, (Generation, u32)>,
     has_changed: bool,
 }
 
-impl Silence {
+impl MissedPings {
     pub(super) fn missed(&mut self, node: &NodeId, generation: Generation) {
         let known = self.misses.get(node).filter(|(of, _)| *of == generation);
         let misses = known.map_or(1, |(_, misses)| misses.saturating_add(1));

@@ -9,7 +9,7 @@ use crate::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, NAME_BYTES_MAX, RELAYS_MAX, TAGS_BYTES_MAX,
 };
 use crate::load::Load;
-use crate::membership::{Verdict, suspicion};
+use crate::membership::{ProbeVerdict, suspicion};
 use crate::tags::Tags;
 use crate::wire::codec;
 
@@ -45,11 +45,11 @@ fn with(member: &Member, incarnation: u64, state: MemberState) -> Member {
     Member { incarnation: Incarnation(incarnation), state, ..member.clone() }
 }
 
-fn changed(members: &[Member]) -> Changed {
-    Changed { members: members.to_vec(), ..Changed::default() }
+fn changed(members: &[Member]) -> ChangedRecords {
+    ChangedRecords { members: members.to_vec(), ..ChangedRecords::default() }
 }
 
-fn from(member: &Member, body: Body) -> Datagram {
+fn from(member: &Member, body: DatagramBody) -> Datagram {
     let from = Sender { node: member.id.clone(), generation: member.generation };
     Datagram { from, body, updates: Vec::new(), loads: Vec::new() }
 }
@@ -73,14 +73,14 @@ fn detector(peers: &[Member]) -> Detector {
 /// An effect of the detector, with any datagram decoded.
 #[derive(Debug, PartialEq, Eq)]
 enum Out {
-    Sent(SocketAddr, Body),
+    Sent(SocketAddr, DatagramBody),
     Other(Effect),
 }
 
 /// Returns the sent datagrams, except those that carry only gossip.
 fn datagrams(detector: &mut Detector) -> Vec<(SocketAddr, Datagram)> {
     let mut datagrams = all_datagrams(detector);
-    datagrams.retain(|(_, datagram)| datagram.body != Body::Updates);
+    datagrams.retain(|(_, datagram)| datagram.body != DatagramBody::Updates);
     datagrams
 }
 
@@ -104,45 +104,48 @@ fn outs(detector: &mut Detector) -> Vec<Out> {
             Effect::Transmit { to, message, .. } => Out::Sent(to, decode(&message).body),
             other => Out::Other(other),
         })
-        .filter(|out| !matches!(out, Out::Sent(_, Body::Updates)))
+        .filter(|out| !matches!(out, Out::Sent(_, DatagramBody::Updates)))
         .collect()
 }
 
 fn verdict(name: &str, state: MemberState) -> Out {
     let (generation, incarnation) = (Generation(1), Incarnation(0));
-    Out::Other(Effect::Verdict(Verdict { id: id(name), generation, incarnation, state }))
+    Out::Other(Effect::Verdict(ProbeVerdict { id: id(name), generation, incarnation, state }))
 }
 
 #[test]
-fn a_ping_is_answered_by_whom_it_is_meant_for_and_nobody_else() {
+fn ping_is_answered_only_by_its_addressee() {
     let a = member("a", 10);
     let mut detector = detector(std::slice::from_ref(&a));
-    let ping = |to: &str| Body::Ping { seq: 7, to: id(to) };
+    let ping = |to: &str| DatagramBody::Ping { seq: 7, to: id(to) };
     detector.handle_datagram(ms(1), addr(99), from(&a, ping("me")));
-    assert_eq!(outs(&mut detector), [Out::Sent(addr(99), Body::Ack { seq: 7 })]);
+    assert_eq!(outs(&mut detector), [Out::Sent(addr(99), DatagramBody::Ack { seq: 7 })]);
     detector.handle_datagram(ms(1), addr(99), from(&a, ping("b")));
     assert_eq!(outs(&mut detector), []);
     assert_eq!(detector.counters().pings_misaddressed, 1);
 }
 
 #[test]
-fn silence_is_asked_of_others_and_by_stream_and_then_becomes_a_suspicion() {
+fn unanswered_ping_triggers_indirect_and_tcp_probes_then_suspicion() {
     let a = member("a", 10);
     let mut detector = detector(std::slice::from_ref(&a));
     detector.handle_timeout(ms(100));
-    let Body::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else { panic!("a ping") };
+    let DatagramBody::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else {
+        panic!("a ping")
+    };
     detector.handle_changed(ms(101), changed(&[member("b", 20), member("c", 30)]));
-    assert_eq!(detector.next_duty(), Some(ms(150)));
+    assert_eq!(detector.next_probe_deadline(), Some(ms(150)));
     detector.handle_timeout(ms(150));
     let mut sent = outs(&mut detector);
     let stream = Effect::StreamPing { id: 1, to: addr(10), target: id("a") };
     assert_eq!(sent.pop(), Some(Out::Other(stream)));
-    let request =
-        |port| Out::Sent(addr(port), Body::PingReq { seq, target: id("a"), addr: addr(10) });
+    let request = |port| {
+        Out::Sent(addr(port), DatagramBody::PingReq { seq, target: id("a"), addr: addr(10) })
+    };
     sent.sort_by_key(|out| matches!(out, Out::Sent(to, _) if to.port() == 30));
     assert_eq!(sent, [request(20), request(30)]);
-    assert_eq!(detector.next_duty(), Some(ms(200)));
-    let no_answer = from(&member("b", 20), Body::Nack { seq });
+    assert_eq!(detector.next_probe_deadline(), Some(ms(200)));
+    let no_answer = from(&member("b", 20), DatagramBody::Nack { seq });
     detector.handle_datagram(ms(180), addr(20), no_answer);
     detector.handle_timeout(ms(200));
     assert_eq!(outs(&mut detector)[0], verdict("a", MemberState::Suspect));
@@ -150,33 +153,33 @@ fn silence_is_asked_of_others_and_by_stream_and_then_becomes_a_suspicion() {
 }
 
 #[test]
-fn a_probe_ends_when_all_that_was_tried_has_failed() {
+fn probe_fails_early_once_every_route_has_failed() {
     let peers = ["a", "b", "c", "d"].map(|name| member(name, 10));
     let mut detector = detector(&peers);
     detector.handle_timeout(ms(100));
-    let Body::Ping { seq, to } = datagrams(&mut detector)[0].1.body.clone() else {
+    let DatagramBody::Ping { seq, to } = datagrams(&mut detector)[0].1.body.clone() else {
         panic!("a ping")
     };
     detector.handle_timeout(ms(150));
     outs(&mut detector);
     detector.handle_stream_pinged(ms(151), 1, None);
     for helper in peers.iter().filter(|peer| peer.id != to) {
-        assert_eq!(detector.next_duty(), Some(ms(200)));
-        detector.handle_datagram(ms(170), addr(10), from(helper, Body::Nack { seq }));
+        assert_eq!(detector.next_probe_deadline(), Some(ms(200)));
+        detector.handle_datagram(ms(170), addr(10), from(helper, DatagramBody::Nack { seq }));
     }
-    assert_eq!(detector.next_duty(), Some(ms(170)));
+    assert_eq!(detector.next_probe_deadline(), Some(ms(170)));
     detector.handle_timeout(ms(170));
     assert_eq!(outs(&mut detector)[0], verdict(to.as_str(), MemberState::Suspect));
 }
 
 #[test]
-fn who_hears_nobody_suspects_itself_before_it_accuses_others_and_tells_nobody_of_them() {
+fn node_without_replies_reports_isolation_first_and_gossips_no_accusations() {
     let peers = [member("a", 10), member("b", 20), member("c", 30), member("d", 40)];
     let mut detector = detector(&peers);
     let (mut accused, mut isolated_after) = (Vec::new(), None);
     for probe in 0..8 {
         let next = detector.period_at.unwrap();
-        while let Some(now) = detector.next_duty().filter(|now| *now <= next) {
+        while let Some(now) = detector.next_probe_deadline().filter(|now| *now <= next) {
             detector.handle_timeout(now);
             for effect in std::iter::from_fn(|| detector.poll_effect()) {
                 match effect {
@@ -196,7 +199,7 @@ fn who_hears_nobody_suspects_itself_before_it_accuses_others_and_tells_nobody_of
     detector.handle_changed(now, changed(&[with(&peers[0], 0, MemberState::Suspect)]));
     assert_eq!(detector.queued_updates(), 0);
     // Any reply ends the isolation, even a late one.
-    detector.handle_datagram(now, addr(20), from(&peers[1], Body::Ack { seq: 0 }));
+    detector.handle_datagram(now, addr(20), from(&peers[1], DatagramBody::Ack { seq: 0 }));
     assert!(outs(&mut detector).contains(&Out::Other(Effect::Isolated(false))));
 }
 
@@ -211,7 +214,7 @@ fn confirmations_shorten_a_suspicion() {
         let accusers = peers[1..=accusers].iter().map(|accuser| accuser.id.clone()).collect();
         let suspect = Member { accusers, ..with(&peers[0], 0, MemberState::Suspect) };
         detector.handle_changed(ms(0), changed(&[suspect]));
-        let lasts = detector.next_duty().unwrap().saturating_since(ms(0)).as_secs_f64();
+        let lasts = detector.next_probe_deadline().unwrap().saturating_since(ms(0)).as_secs_f64();
         ends.push((lasts / min * 100.0).round() / 100.0);
     }
     assert_eq!(ends, [6.0, 3.5, 2.04, 1.0]);
@@ -219,7 +222,7 @@ fn confirmations_shorten_a_suspicion() {
 
 /// Without a cap, every accusation in a flood would further delay all later suspicions.
 #[test]
-fn however_many_were_accused_the_next_suspicion_begins_soon() {
+fn accusation_flood_does_not_delay_next_suspicion_indefinitely() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(&[a.clone(), b.clone()]);
     detector.period_at = Some(ms(1_000_000));
@@ -229,11 +232,11 @@ fn however_many_were_accused_the_next_suspicion_begins_soon() {
     detector.handle_changed(ms(0), changed(&[with(&a, 10_000, MemberState::Alive)]));
     detector.handle_changed(ms(0), changed(&[with(&b, 0, MemberState::Suspect)]));
     let latest = ms(0) + 9 * PERIOD + 6 * suspicion::timeout(4, 3, PERIOD);
-    assert!(detector.next_duty().unwrap() <= latest);
+    assert!(detector.next_probe_deadline().unwrap() <= latest);
 }
 
 #[test]
-fn of_many_suspicions_that_come_at_once_a_part_begins_each_period() {
+fn simultaneous_suspicions_are_staggered_across_periods() {
     let peers: Vec<Member> = (0..20).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);
     detector.period_at = Some(ms(1_000_000));
@@ -241,7 +244,7 @@ fn of_many_suspicions_that_come_at_once_a_part_begins_each_period() {
     detector.handle_changed(ms(0), changed(&suspects));
     let mut ends = Vec::new();
     while detector.suspects() > 0 {
-        let now = detector.next_duty().unwrap();
+        let now = detector.next_probe_deadline().unwrap();
         detector.handle_timeout(now);
         ends.extend(outs(&mut detector).iter().map(|_| now));
     }
@@ -251,7 +254,7 @@ fn of_many_suspicions_that_come_at_once_a_part_begins_each_period() {
 }
 
 #[test]
-fn an_accuser_goes_on_asking_the_accused_until_it_refutes_or_dies() {
+fn accuser_keeps_pinging_suspect_until_it_refutes_or_dies() {
     let a = member("a", 10);
     let mut detector = detector(std::slice::from_ref(&a));
     for now in [100, 150, 200] {
@@ -275,21 +278,23 @@ fn an_accuser_goes_on_asking_the_accused_until_it_refutes_or_dies() {
 }
 
 #[test]
-fn an_answer_counts_only_from_the_probed_id_and_not_from_an_older_generation() {
+fn ack_from_another_id_or_older_generation_is_ignored() {
     let (a, b) = (Member { generation: Generation(5), ..member("a", 10) }, member("b", 20));
     let older = Member { generation: Generation(4), ..a.clone() };
     let newer = Member { generation: Generation(6), ..a.clone() };
     for (by, counts) in [(&a, true), (&newer, true), (&older, false), (&b, false)] {
         let mut detector = detector(std::slice::from_ref(&a));
         detector.handle_timeout(ms(100));
-        let Body::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else { panic!("a ping") };
-        detector.handle_datagram(ms(110), by.gossip, from(by, Body::Ack { seq: seq ^ 1 }));
+        let DatagramBody::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else {
+            panic!("a ping")
+        };
+        detector.handle_datagram(ms(110), by.gossip, from(by, DatagramBody::Ack { seq: seq ^ 1 }));
         assert_eq!(detector.counters().probes_answered, 0, "another number");
-        detector.handle_datagram(ms(110), by.gossip, from(by, Body::Ack { seq }));
+        detector.handle_datagram(ms(110), by.gossip, from(by, DatagramBody::Ack { seq }));
         assert_eq!(detector.counters().probes_answered, u64::from(counts), "{by:?}");
         detector.handle_timeout(ms(150));
         detector.handle_timeout(ms(200));
-        let accused = outs(&mut detector).contains(&Out::Other(Effect::Verdict(Verdict {
+        let accused = outs(&mut detector).contains(&Out::Other(Effect::Verdict(ProbeVerdict {
             id: id("a"),
             generation: Generation(5),
             incarnation: Incarnation(0),
@@ -300,18 +305,20 @@ fn an_answer_counts_only_from_the_probed_id_and_not_from_an_older_generation() {
 }
 
 #[test]
-fn a_relayed_answer_and_a_stream_count_as_answers() {
+fn relayed_ack_or_tcp_ping_completes_a_probe() {
     let (a, b) = (member("a", 10), member("b", 20));
     let by_a = Sender { node: id("a"), generation: Generation(1) };
     for by_stream in [false, true] {
         let mut detector = detector(std::slice::from_ref(&a));
         detector.handle_timeout(ms(100));
-        let Body::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else { panic!("a ping") };
+        let DatagramBody::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else {
+            panic!("a ping")
+        };
         detector.handle_timeout(ms(150));
         if by_stream {
             detector.handle_stream_pinged(ms(160), 1, Some(by_a.clone()));
         } else {
-            let relayed = Body::AckRelay { seq, target: by_a.clone() };
+            let relayed = DatagramBody::AckRelay { seq, target: by_a.clone() };
             detector.handle_datagram(ms(160), b.gossip, from(&b, relayed));
         }
         assert_eq!(detector.counters().probes_answered, 1);
@@ -320,7 +327,7 @@ fn a_relayed_answer_and_a_stream_count_as_answers() {
 }
 
 #[test]
-fn streams_that_are_led_back_to_a_node_do_not_hide_that_it_is_isolated() {
+fn tcp_pings_that_loop_back_do_not_hide_isolation() {
     let mut detector = detector(&["a", "b", "c", "d"].map(|name| member(name, 10)));
     let itself = Sender { node: id("me"), generation: Generation(1) };
     while let Some(now) = detector.poll_timeout().filter(|at| *at < ms(3_000)) {
@@ -335,7 +342,7 @@ fn streams_that_are_led_back_to_a_node_do_not_hide_that_it_is_isolated() {
 }
 
 #[test]
-fn every_member_is_probed_once_a_round_and_a_newcomer_within_it() {
+fn each_round_probes_every_member_once_including_newcomers() {
     let peers: Vec<Member> = (0..10).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);
     let mut rounds = Vec::new();
@@ -352,10 +359,10 @@ fn every_member_is_probed_once_a_round_and_a_newcomer_within_it() {
             let now = detector.period_at.unwrap();
             detector.handle_timeout(now);
             for (to, datagram) in datagrams(&mut detector) {
-                let Body::Ping { seq, to: target } = datagram.body else { continue };
+                let DatagramBody::Ping { seq, to: target } = datagram.body else { continue };
                 let by = Member { id: target.clone(), ..member("x", to.port()) };
                 probed.push(target);
-                detector.handle_datagram(now, to, from(&by, Body::Ack { seq }));
+                detector.handle_datagram(now, to, from(&by, DatagramBody::Ack { seq }));
             }
         }
         rounds.push(probed);
@@ -368,35 +375,37 @@ fn every_member_is_probed_once_a_round_and_a_newcomer_within_it() {
 }
 
 #[test]
-fn an_indirect_probe_is_made_relayed_and_else_denied_in_time() {
+fn indirect_probe_sends_timely_nack_and_relays_the_ack() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(&[a.clone(), b.clone()]);
     detector.period_at = Some(ms(10_000));
-    let request = Body::PingReq { seq: 7, target: id("b"), addr: addr(20) };
+    let request = DatagramBody::PingReq { seq: 7, target: id("b"), addr: addr(20) };
     detector.handle_datagram(ms(0), addr(10), from(&a, request.clone()));
     let sent = outs(&mut detector);
-    let [Out::Sent(to, Body::Ping { seq, .. })] = &sent[..] else { panic!("{sent:?}") };
+    let [Out::Sent(to, DatagramBody::Ping { seq, .. })] = &sent[..] else { panic!("{sent:?}") };
     assert_eq!(*to, addr(20));
-    assert_eq!(detector.next_duty(), Some(ms(20)), "a fifth of a period");
+    assert_eq!(detector.next_probe_deadline(), Some(ms(20)), "a fifth of a period");
     detector.handle_timeout(ms(20));
-    assert_eq!(outs(&mut detector), [Out::Sent(addr(10), Body::Nack { seq: 7 })]);
+    assert_eq!(outs(&mut detector), [Out::Sent(addr(10), DatagramBody::Nack { seq: 7 })]);
     // Only the target's own answer is relayed, and once.
-    detector.handle_datagram(ms(25), addr(10), from(&a, Body::Ack { seq: *seq }));
+    detector.handle_datagram(ms(25), addr(10), from(&a, DatagramBody::Ack { seq: *seq }));
     assert_eq!(outs(&mut detector), []);
-    let relayed =
-        Body::AckRelay { seq: 7, target: Sender { node: id("b"), generation: Generation(1) } };
-    detector.handle_datagram(ms(30), addr(20), from(&b, Body::Ack { seq: *seq }));
+    let relayed = DatagramBody::AckRelay {
+        seq: 7,
+        target: Sender { node: id("b"), generation: Generation(1) },
+    };
+    detector.handle_datagram(ms(30), addr(20), from(&b, DatagramBody::Ack { seq: *seq }));
     assert_eq!(outs(&mut detector), [Out::Sent(addr(10), relayed)]);
-    detector.handle_datagram(ms(31), addr(20), from(&b, Body::Ack { seq: *seq }));
+    detector.handle_datagram(ms(31), addr(20), from(&b, DatagramBody::Ack { seq: *seq }));
     assert_eq!(outs(&mut detector), []);
     assert_eq!(detector.open_relays(), 0);
 }
 
 #[test]
-fn a_stranger_cannot_make_this_node_ping_anyone_and_members_only_a_few() {
+fn indirect_probes_are_refused_for_unknown_peers_and_capped_for_members() {
     let (a, stranger) = (member("a", 10), member("stranger", 66));
     let mut detector = detector(std::slice::from_ref(&a));
-    let request = Body::PingReq { seq: 7, target: id("b"), addr: addr(20) };
+    let request = DatagramBody::PingReq { seq: 7, target: id("b"), addr: addr(20) };
     detector.handle_datagram(ms(0), addr(66), from(&stranger, request.clone()));
     assert_eq!(outs(&mut detector), []);
     for _ in 0..RELAYS_MAX + 5 {
@@ -407,21 +416,21 @@ fn a_stranger_cannot_make_this_node_ping_anyone_and_members_only_a_few() {
 }
 
 #[test]
-fn news_is_told_between_pings_while_there_is_any() {
+fn pending_updates_are_gossiped_between_pings() {
     let peers = [member("a", 10), member("b", 20), member("c", 30)];
     let mut detector = detector(&peers);
     detector.period_at = Some(ms(10_000));
     detector.handle_timeout(ms(20));
-    assert_eq!((all_datagrams(&mut detector), detector.news_at), (vec![], None), "there is none");
+    assert_eq!((all_datagrams(&mut detector), detector.gossip_at), (vec![], None), "there is none");
     let suspect = with(&peers[2], 0, MemberState::Suspect);
     detector.handle_changed(ms(30), changed(std::slice::from_ref(&suspect)));
     let (mut now, mut told) = (ms(30), 0);
-    while let Some(at) = detector.news_at {
+    while let Some(at) = detector.gossip_at {
         assert_eq!(at, now + PERIOD / 5);
         now = at;
         detector.handle_timeout(now);
         for (_, datagram) in all_datagrams(&mut detector) {
-            assert_eq!(datagram.body, Body::Updates);
+            assert_eq!(datagram.body, DatagramBody::Updates);
             told += usize::from(datagram.updates.contains(&suspect));
         }
         assert!(told < 30, "it ends");
@@ -430,7 +439,7 @@ fn news_is_told_between_pings_while_there_is_any() {
     assert!(told >= 8, "{told}");
     // Receiving an update from a peer counts as sending it once.
     detector.handle_changed(now, changed(&[with(&peers[2], 1, MemberState::Alive)]));
-    let mut heard = from(&peers[0], Body::Updates);
+    let mut heard = from(&peers[0], DatagramBody::Updates);
     heard.updates = vec![with(&peers[2], 1, MemberState::Alive)];
     let limit = detector.send_limit() as usize;
     let left = (0..=limit).map(|_| {
@@ -442,31 +451,35 @@ fn news_is_told_between_pings_while_there_is_any() {
 }
 
 #[test]
-fn of_what_came_by_exchange_only_suspicions_go_into_datagrams() {
+fn bulk_changes_are_not_gossiped_except_suspicions() {
     let peers = [member("a", 10), member("b", 20), member("c", 30)];
     let mut detector = detector(&peers);
     let suspect = with(&peers[2], 0, MemberState::Suspect);
     let members = vec![with(&peers[0], 1, MemberState::Alive), member("d", 40), suspect];
-    let by_exchange = Changed { members, by_exchange: true, ..Changed::default() };
+    let by_exchange = ChangedRecords { members, by_exchange: true, ..ChangedRecords::default() };
     detector.handle_changed(ms(0), by_exchange);
     assert_eq!(detector.queued_updates(), 1, "who is suspected has to hear of it");
 }
 
 #[test]
-fn a_suspicion_ends_in_death_at_its_time_and_a_refutation_stops_it() {
+fn suspicion_times_out_into_death_unless_refuted() {
     let a = member("a", 10);
     let lasts = suspicion::timeout(4, 2, PERIOD);
     let mut detector = detector(std::slice::from_ref(&a));
     detector.period_at = Some(ms(10_000));
     detector.handle_changed(ms(0), changed(&[with(&a, 0, MemberState::Suspect)]));
-    assert_eq!(detector.next_duty(), Some(ms(0) + lasts));
+    assert_eq!(detector.next_probe_deadline(), Some(ms(0) + lasts));
     detector.handle_changed(ms(1), changed(&[with(&a, 1, MemberState::Alive)]));
-    assert_eq!(detector.next_duty(), Some(ms(10_000)), "refuted");
+    assert_eq!(detector.next_probe_deadline(), Some(ms(10_000)), "refuted");
     detector.handle_changed(ms(2), changed(&[with(&a, 1, MemberState::Suspect)]));
     detector.handle_changed(ms(50), changed(&[with(&a, 1, MemberState::Suspect)]));
-    assert_eq!(detector.next_duty(), Some(ms(2) + lasts), "saying it again prolongs nothing");
+    assert_eq!(
+        detector.next_probe_deadline(),
+        Some(ms(2) + lasts),
+        "saying it again prolongs nothing"
+    );
     detector.handle_timeout(ms(2) + lasts);
-    let dead = Verdict {
+    let dead = ProbeVerdict {
         id: id("a"),
         generation: Generation(1),
         incarnation: Incarnation(1),
@@ -476,13 +489,13 @@ fn a_suspicion_ends_in_death_at_its_time_and_a_refutation_stops_it() {
 }
 
 #[test]
-fn who_is_dead_here_accuses_nobody_until_it_has_refuted_that() {
+fn accusations_from_dead_member_are_ignored_until_it_refutes() {
     let [a, b, dead] = [member("a", 10), member("b", 20), member("dead", 30)];
     let gone = with(&dead, 0, MemberState::Dead);
     let mut detector = detector(&[a.clone(), b.clone(), gone]);
     let of = |name: &str| {
         let accused = [with(&a, 0, MemberState::Suspect), with(&b, 0, MemberState::Dead)];
-        let mut ping = from(&member(name, 30), Body::Ping { seq: 1, to: id("me") });
+        let mut ping = from(&member(name, 30), DatagramBody::Ping { seq: 1, to: id("me") });
         ping.updates.extend(accused);
         ping.updates.push(with(&member("me", 1), 0, MemberState::Suspect));
         ping
@@ -506,7 +519,7 @@ fn who_is_dead_here_accuses_nobody_until_it_has_refuted_that() {
 }
 
 #[test]
-fn a_suspicion_lasts_longer_while_this_node_mistrusts_itself() {
+fn poor_local_health_extends_suspicions() {
     let a = member("a", 10);
     let lasts = suspicion::timeout(4, 2, PERIOD);
     let mut detector = detector(std::slice::from_ref(&a));
@@ -515,20 +528,22 @@ fn a_suspicion_lasts_longer_while_this_node_mistrusts_itself() {
     detector.health.accused();
     detector.handle_timeout(ms(0) + lasts);
     let later = ms(0) + SUSPECT_PERIODS * 2 * PERIOD;
-    assert_eq!((outs(&mut detector), detector.next_duty()), (vec![], Some(later)));
+    assert_eq!((outs(&mut detector), detector.next_probe_deadline()), (vec![], Some(later)));
     detector.handle_timeout(later);
     assert_eq!(outs(&mut detector), [verdict("a", MemberState::Dead)]);
 }
 
 #[test]
-fn a_far_member_has_the_time_that_its_answers_take() {
+fn probe_timeout_adapts_to_round_trip_time() {
     let a = member("a", 10);
     let mut detector = detector(std::slice::from_ref(&a));
     detector.round_trips.forget(&a.id);
     let far = Duration::from_millis(300);
     (0..30).for_each(|_| detector.round_trips.observe(&a.id, far));
     detector.handle_timeout(ms(100));
-    let Body::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else { panic!("a ping") };
+    let DatagramBody::Ping { seq, .. } = datagrams(&mut detector)[0].1.body else {
+        panic!("a ping")
+    };
     let asked = detector.probes.next_at().unwrap();
     assert!(asked >= ms(400) && asked < ms(410), "others are asked after {asked:?}");
     // Meanwhile each period has a probe of its own.
@@ -536,18 +551,18 @@ fn a_far_member_has_the_time_that_its_answers_take() {
         detector.handle_timeout(ms(now));
         assert_eq!(datagrams(&mut detector).len(), 1);
     }
-    detector.handle_datagram(ms(400), a.gossip, from(&a, Body::Ack { seq }));
+    detector.handle_datagram(ms(400), a.gossip, from(&a, DatagramBody::Ack { seq }));
     assert_eq!((detector.counters().probes_answered, detector.counters().probes_failed), (1, 0));
     assert_eq!(detector.round_trip(&a.id), Some(far));
 }
 
 #[test]
-fn a_member_that_is_not_alive_hears_so_first_in_every_datagram() {
+fn datagram_to_non_alive_member_carries_its_record_first() {
     let a = member("a", 10);
     for state in [MemberState::Suspect, MemberState::Dead, MemberState::Left] {
         let said = with(&a, 3, state);
         let mut detector = detector(&[said.clone(), member("b", 20)]);
-        let ping = Body::Ping { seq: 1, to: id("me") };
+        let ping = DatagramBody::Ping { seq: 1, to: id("me") };
         detector.handle_datagram(ms(1), a.gossip, from(&a, ping));
         let (_, ack) = datagrams(&mut detector).remove(0);
         assert_eq!(ack.updates[..2], [said, member("me", 1)]);
@@ -555,19 +570,23 @@ fn a_member_that_is_not_alive_hears_so_first_in_every_datagram() {
     // A superseded generation is sent the newer generation's record.
     let newer = Member { generation: Generation(2), gossip: addr(11), ..a.clone() };
     let mut detector = detector(std::slice::from_ref(&newer));
-    detector.handle_datagram(ms(1), a.gossip, from(&a, Body::Ping { seq: 1, to: id("me") }));
+    detector.handle_datagram(
+        ms(1),
+        a.gossip,
+        from(&a, DatagramBody::Ping { seq: 1, to: id("me") }),
+    );
     assert_eq!(datagrams(&mut detector)[0].1.updates[0], newer);
 }
 
 #[test]
-fn a_refutation_is_told_at_once_to_the_accuser() {
+fn refutation_is_sent_to_accuser_immediately() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(&[a.clone(), b]);
     let accusation = with(&member("me", 1), 0, MemberState::Suspect);
-    let mut ping = from(&a, Body::Ping { seq: 1, to: id("me") });
+    let mut ping = from(&a, DatagramBody::Ping { seq: 1, to: id("me") });
     ping.updates.push(accusation.clone());
     detector.handle_datagram(ms(1), addr(77), ping);
-    let heard = Heard { from: id("a"), updates: vec![accusation], loads: Vec::new() };
+    let heard = ReceivedGossip { from: id("a"), updates: vec![accusation], loads: Vec::new() };
     assert_eq!(outs(&mut detector)[0], Out::Other(Effect::Heard(heard)));
     let refuted = with(&member("me", 1), 1, MemberState::Alive);
     detector.handle_changed(ms(2), changed(std::slice::from_ref(&refuted)));
@@ -578,7 +597,7 @@ fn a_refutation_is_told_at_once_to_the_accuser() {
 }
 
 #[test]
-fn a_node_that_was_stalled_accuses_nobody_and_gives_suspects_its_lost_time() {
+fn stalled_node_accuses_nobody_and_extends_suspicions() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(std::slice::from_ref(&a));
     let lasts = suspicion::MAX_FACTOR * suspicion::timeout(4, 3, PERIOD);
@@ -596,22 +615,22 @@ fn a_node_that_was_stalled_accuses_nobody_and_gives_suspects_its_lost_time() {
 }
 
 #[test]
-fn replies_to_the_dead_and_to_strangers_are_no_storm() {
+fn replies_to_dead_and_unknown_peers_are_rate_limited() {
     let dead = with(&member("dead", 10), 0, MemberState::Dead);
     let mut detector = detector(std::slice::from_ref(&dead));
-    for seq in 0..10 * STRANGER_REPLIES_MAX {
-        let ping = from(&dead, Body::Ping { seq, to: id("me") });
+    for seq in 0..10 * UNKNOWN_PEER_REPLIES_MAX {
+        let ping = from(&dead, DatagramBody::Ping { seq, to: id("me") });
         detector.handle_datagram(ms(1), dead.gossip, ping);
     }
-    assert_eq!(datagrams(&mut detector).len(), STRANGER_REPLIES_MAX as usize);
+    assert_eq!(datagrams(&mut detector).len(), UNKNOWN_PEER_REPLIES_MAX as usize);
     detector.handle_timeout(ms(100));
-    let ping = from(&dead, Body::Ping { seq: 1, to: id("me") });
+    let ping = from(&dead, DatagramBody::Ping { seq: 1, to: id("me") });
     detector.handle_datagram(ms(101), dead.gossip, ping);
     assert_eq!(datagrams(&mut detector).len(), 1, "the next period has its own");
 }
 
 #[test]
-fn a_departure_goes_first_however_much_other_news_there_is() {
+fn departure_is_sent_before_all_other_updates() {
     let peers: Vec<Member> = (0..200).map(|i| member(&format!("member-{i}"), 10 + i)).collect();
     let config = SwimConfig { protocol_period: PERIOD, ..SwimConfig::default() };
     let mut detector = Detector::new(config, member("me", 1), 1);
@@ -623,15 +642,15 @@ fn a_departure_goes_first_however_much_other_news_there_is() {
     assert_eq!(sent.len(), LEAVE_FANOUT);
     let left = with(&member("me", 1), 0, MemberState::Left);
     for (_, datagram) in sent {
-        assert_eq!((&datagram.body, &datagram.updates[0]), (&Body::Leave, &left));
+        assert_eq!((&datagram.body, &datagram.updates[0]), (&DatagramBody::Leave, &left));
         assert!(datagram.updates.len() > 10, "and news of others fills the rest");
         assert_eq!(datagram.loads[0].load, load, "news does not crowd out the own load");
     }
-    assert_eq!(detector.next_duty(), None, "it was not started, and probes nobody");
+    assert_eq!(detector.next_probe_deadline(), None, "it was not started, and probes nobody");
 }
 
 #[test]
-fn no_datagram_outgrows_its_budget_however_long_the_names_and_many_the_members() {
+fn datagrams_fit_size_limit_with_long_names_and_many_members() {
     let long = |i: u16| format!("{i:0>width$}", width = NAME_BYTES_MAX);
     let v6 = |port| SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, 1], port));
     let wide = |i: u16| Member {
@@ -654,9 +673,9 @@ fn no_datagram_outgrows_its_budget_however_long_the_names_and_many_the_members()
     detector.handle_changed(ms(0), changed(&peers));
     let mut requests = 0;
     for _ in 0..50 {
-        let now = detector.next_duty().unwrap();
+        let now = detector.next_probe_deadline().unwrap();
         detector.handle_timeout(now);
-        let request = Body::PingReq { seq: 1, target: id(&long(9)), addr: v6(1) };
+        let request = DatagramBody::PingReq { seq: 1, target: id(&long(9)), addr: v6(1) };
         let mut asker = from(&peers[7], request);
         asker.loads = (1..20)
             .map(|i| LoadReport {
@@ -668,7 +687,7 @@ fn no_datagram_outgrows_its_budget_however_long_the_names_and_many_the_members()
             .collect();
         detector.handle_datagram(now, v6(1), asker);
         for (_, datagram) in datagrams(&mut detector) {
-            requests += usize::from(matches!(datagram.body, Body::PingReq { .. }));
+            requests += usize::from(matches!(datagram.body, DatagramBody::PingReq { .. }));
             let has_sender = datagram.updates.iter().any(|member| member.id == datagram.from.node);
             assert!(has_sender, "the sender's record always fits: {datagram:?}");
         }
@@ -677,11 +696,11 @@ fn no_datagram_outgrows_its_budget_however_long_the_names_and_many_the_members()
 }
 
 #[test]
-fn loads_of_others_go_round_and_stale_ones_stop() {
+fn load_reports_are_forwarded_until_stale() {
     let peers: Vec<Member> = (0..3).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);
     detector.handle(ms(0), Input::Load(Load { version: 9, ..Load::default() }));
-    let mut news = from(&peers[0], Body::Nudge { priority: 0, due_in_ms: 0 });
+    let mut news = from(&peers[0], DatagramBody::Nudge { priority: 0, due_in_ms: 0 });
     news.loads = ["m0", "m1", "nobody"]
         .map(|name| LoadReport {
             node: id(name),
@@ -693,10 +712,11 @@ fn loads_of_others_go_round_and_stale_ones_stop() {
     detector.period_at = Some(ms(60_000));
     detector.handle_datagram(ms(5_000), addr(10), news.clone());
     let expected: Vec<LoadReport> = news.loads[..2].to_vec();
-    let heard = Heard { from: news.from.node.clone(), updates: Vec::new(), loads: expected };
+    let heard =
+        ReceivedGossip { from: news.from.node.clone(), updates: Vec::new(), loads: expected };
     assert_eq!(outs(&mut detector), [Out::Other(Effect::Heard(heard))], "nobody is no member");
     let request = |detector: &mut Detector, now| {
-        let ping = from(&peers[2], Body::Ping { seq: 1, to: id("me") });
+        let ping = from(&peers[2], DatagramBody::Ping { seq: 1, to: id("me") });
         detector.period_at = Some(now);
         detector.handle_datagram(now, addr(12), ping);
         let (_, ack) = datagrams(detector).remove(0);
@@ -724,17 +744,20 @@ fn any_member() -> impl Strategy<Value = Member> {
     })
 }
 
-fn any_body() -> impl Strategy<Value = Body> {
+fn any_body() -> impl Strategy<Value = DatagramBody> {
     let name = prop_oneof![Just("me"), Just("a"), Just("b"), Just("zz")].prop_map(id);
     (0..9u8, 0..4u32, name, 0..3u64).prop_map(|(kind, seq, node, generation)| match kind {
-        0 => Body::Ping { seq, to: node },
-        1 => Body::Ack { seq },
-        2 => Body::Nack { seq },
-        3 => Body::PingReq { seq, target: node, addr: addr(9) },
-        4 => Body::AckRelay { seq, target: Sender { node, generation: Generation(generation) } },
-        5 => Body::Leave,
-        6 => Body::SurplusHint { stealable: seq },
-        _ => Body::Nudge { priority: 0, due_in_ms: 0 },
+        0 => DatagramBody::Ping { seq, to: node },
+        1 => DatagramBody::Ack { seq },
+        2 => DatagramBody::Nack { seq },
+        3 => DatagramBody::PingReq { seq, target: node, addr: addr(9) },
+        4 => DatagramBody::AckRelay {
+            seq,
+            target: Sender { node, generation: Generation(generation) },
+        },
+        5 => DatagramBody::Leave,
+        6 => DatagramBody::SurplusHint { stealable: seq },
+        _ => DatagramBody::Nudge { priority: 0, due_in_ms: 0 },
     })
 }
 
@@ -744,7 +767,7 @@ proptest! {
     /// For any inputs, order and timing, the detector does not panic, keeps every datagram within
     /// the size limit, and always has a timer set.
     #[test]
-    fn no_input_breaks_it(
+    fn arbitrary_inputs_preserve_detector_invariants(
         inputs in proptest::collection::vec(
             (any_member(), any_body(), proptest::collection::vec(any_member(), 0..4), 0..300u64),
             0..60,
@@ -757,7 +780,7 @@ proptest! {
             now = now + Duration::from_millis(later);
             if later % 3 == 0 {
                 let forgotten = if later % 2 == 0 { vec![id("a")] } else { Vec::new() };
-                detector.handle_changed(now, Changed { members: members.clone(), forgotten, ..Changed::default() });
+                detector.handle_changed(now, ChangedRecords { members: members.clone(), forgotten, ..ChangedRecords::default() });
             }
             let mut datagram = from(&sender, body);
             datagram.updates = members;
@@ -768,7 +791,7 @@ proptest! {
             }));
             detector.handle_timeout(now);
             outs(&mut detector);
-            prop_assert!(detector.next_duty().is_some());
+            prop_assert!(detector.next_probe_deadline().is_some());
         }
     }
 }

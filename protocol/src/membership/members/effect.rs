@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use crate::id::{Generation, Owner};
 use crate::load::LoadReport;
-use crate::membership::{Changed, Heard, MembershipEvent, Verdict};
+use crate::membership::{ChangedRecords, MembershipEvent, ProbeVerdict, ReceivedGossip};
 use crate::tags::Tags;
 use crate::wire::datagram::Sender;
-use crate::wire::stream::{Request, Response, StreamError};
+use crate::wire::stream::{GossipResponse, Request, StreamError};
 
 /// The destination of a dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,10 +45,10 @@ pub enum Input {
     /// Announce this node to the detector and dial the seeds. Sent once, at startup.
     Start,
     /// Records and load reports from incoming datagrams.
-    Heard(Heard),
+    Heard(ReceivedGossip),
     /// The outcome of a probe or of a suspicion. It applies only to the exact record that was
     /// probed.
-    Verdict(Verdict),
+    Verdict(ProbeVerdict),
     /// A peer's request. It is answered by [`Effect::Respond`] or [`Effect::Decline`] of the same
     /// `id`, at once or within [`ADMISSION_WAIT`](crate::limits::ADMISSION_WAIT).
     Request {
@@ -64,7 +64,7 @@ pub enum Input {
         /// The id of the effect.
         id: u64,
         /// The responding node and its response.
-        result: Result<(Sender, Response), DialError>,
+        result: Result<(Sender, GossipResponse), DialError>,
     },
     /// This node has registered the generation that [`Effect::GenerationTooLow`] asked for, or a
     /// higher one: join again with it.
@@ -85,7 +85,7 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send changed records to the detector.
-    Changed(Changed),
+    Changed(ChangedRecords),
     /// Publish an event to subscribers. The first event is this node's own join.
     Event(MembershipEvent),
     /// Publish a new load report of a present member.
@@ -104,7 +104,7 @@ pub enum Effect {
         /// The id of the [`Input::Request`].
         id: u64,
         /// The response.
-        response: Response,
+        response: GossipResponse,
     },
     /// Close a peer's request without a response. The peer will retry.
     Decline {
@@ -139,7 +139,7 @@ pub enum Effect {
 /// The cumulative counters of the member table's state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Counters {
+pub struct MemberCounters {
     /// Times that this node refuted an accusation.
     pub refutations: u64,
     /// Accusations by this node that the accused member refuted.

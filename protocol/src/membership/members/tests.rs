@@ -71,8 +71,10 @@ fn effects(members: &mut Members) -> Vec<Effect> {
 }
 
 fn hear(members: &mut Members, updates: &[Member]) -> Vec<Effect> {
-    members
-        .handle_heard(ms(1), Heard { from: id("z"), updates: updates.to_vec(), loads: Vec::new() });
+    members.handle_heard(
+        ms(1),
+        ReceivedGossip { from: id("z"), updates: updates.to_vec(), loads: Vec::new() },
+    );
     effects(members)
 }
 
@@ -80,12 +82,12 @@ fn hear(members: &mut Members, updates: &[Member]) -> Vec<Effect> {
 fn declare_dead(members: &mut Members, record: &Member) {
     let (generation, incarnation) = (record.generation, record.incarnation);
     let (id, state) = (record.id.clone(), MemberState::Dead);
-    members.handle_verdict(ms(1), &Verdict { id, generation, incarnation, state });
+    members.handle_verdict(ms(1), &ProbeVerdict { id, generation, incarnation, state });
     effects(members);
 }
 
 fn changed(records: &[Member]) -> Effect {
-    Effect::Changed(Changed { members: records.to_vec(), ..Changed::default() })
+    Effect::Changed(ChangedRecords { members: records.to_vec(), ..ChangedRecords::default() })
 }
 
 fn dials(effects: &[Effect]) -> Vec<(u64, Target, Request)> {
@@ -97,7 +99,7 @@ fn dials(effects: &[Effect]) -> Vec<(u64, Target, Request)> {
 }
 
 #[test]
-fn a_start_announces_this_node_and_asks_every_seed_to_admit_it() {
+fn start_announces_node_and_sends_join_to_every_seed() {
     let seeds = vec!["a:1".to_string(), "b:1".to_string(), "a:1".to_string()];
     let me = process("me", 1, 5);
     let mut members = Members::new(config(), me.clone(), seeds, 1);
@@ -113,7 +115,7 @@ fn a_start_announces_this_node_and_asks_every_seed_to_admit_it() {
 }
 
 #[test]
-fn an_accusation_is_refuted_by_the_next_incarnation_and_hearsay_is_not() {
+fn accusation_is_refuted_with_next_incarnation_unless_stale() {
     let me = process("me", 1, 5);
     for state in [MemberState::Suspect, MemberState::Dead, MemberState::Left] {
         let mut members = members(&[]);
@@ -126,7 +128,7 @@ fn an_accusation_is_refuted_by_the_next_incarnation_and_hearsay_is_not() {
 }
 
 #[test]
-fn a_member_that_hears_of_a_newer_process_of_its_name_asks_its_store_and_goes_on() {
+fn member_requests_higher_generation_when_its_name_has_a_newer_process() {
     let mut members = members(&[]);
     hear(&mut members, &[member("a", 10)]);
     let too_low = |at_least| Effect::GenerationTooLow { at_least: Generation(at_least) };
@@ -140,7 +142,7 @@ fn a_member_that_hears_of_a_newer_process_of_its_name_asks_its_store_and_goes_on
 }
 
 #[test]
-fn two_processes_of_one_generation_are_told_apart_by_address_the_same_way_by_all() {
+fn generation_tie_is_broken_by_address_in_any_order() {
     let (low, high) = (process("x", 10, 1), process("x", 20, 1));
     for order in [[&low, &high], [&high, &low]] {
         let mut members = members(&[]);
@@ -152,10 +154,10 @@ fn two_processes_of_one_generation_are_told_apart_by_address_the_same_way_by_all
 }
 
 #[test]
-fn before_it_is_admitted_a_node_goes_above_what_the_mesh_remembers_of_it() {
+fn joining_node_requests_generation_above_the_highest_known() {
     let mut members = members(&["seed:1"]);
     let too_low = |at_least| Effect::GenerationTooLow { at_least: Generation(at_least) };
-    let answer = Response::State { members: Vec::new(), highest: Some(Generation(8)) };
+    let answer = GossipResponse::State { members: Vec::new(), highest: Some(Generation(8)) };
     let seed = member("seed", 10);
     members.handle_response(ms(1), 1, Ok((sender(&seed), answer)));
     assert_eq!(effects(&mut members), [too_low(9)]);
@@ -170,7 +172,7 @@ fn before_it_is_admitted_a_node_goes_above_what_the_mesh_remembers_of_it() {
         [(2, Target::Seed("seed:1".into()), Request::Join { me: me.clone() })]
     );
     // A late response to the earlier request is ignored.
-    let stale = Response::State { members: Vec::new(), highest: Some(Generation(20)) };
+    let stale = GossipResponse::State { members: Vec::new(), highest: Some(Generation(20)) };
     members.handle_response(ms(3), 1, Ok((sender(&seed), stale)));
     assert_eq!(effects(&mut members), []);
 }
@@ -178,7 +180,7 @@ fn before_it_is_admitted_a_node_goes_above_what_the_mesh_remembers_of_it() {
 #[test]
 fn a_verdict_applies_only_to_the_record_that_was_probed() {
     let a = with(&member("a", 10), 2, MemberState::Alive);
-    let verdict = |incarnation, state| Verdict {
+    let verdict = |incarnation, state| ProbeVerdict {
         id: id("a"),
         generation: Generation(1),
         incarnation: Incarnation(incarnation),
@@ -207,12 +209,13 @@ fn a_verdict_applies_only_to_the_record_that_was_probed() {
 }
 
 #[test]
-fn who_comes_with_accusers_can_be_accused_all_the_same() {
+fn alive_record_with_full_accuser_list_can_still_be_accused() {
     let mut members = members(&[]);
     let accusers = ["b", "c", "d", "e"].map(id).into_iter().collect();
     hear(&mut members, &[Member { accusers, ..member("ghost", 10) }]);
     let (generation, incarnation) = (Generation(1), Incarnation(0));
-    let verdict = Verdict { id: id("ghost"), generation, incarnation, state: MemberState::Suspect };
+    let verdict =
+        ProbeVerdict { id: id("ghost"), generation, incarnation, state: MemberState::Suspect };
     members.handle_verdict(ms(2), &verdict);
     let ghost = members.table().find(|member| member.id == id("ghost")).unwrap();
     assert_eq!(ghost.state, MemberState::Suspect);
@@ -220,9 +223,9 @@ fn who_comes_with_accusers_can_be_accused_all_the_same() {
 
 /// A service's DNS name resolves to the addresses of all its nodes.
 #[test]
-fn a_seed_that_was_this_node_itself_is_asked_again_soon_and_a_name_now_and_then() {
+fn seed_leading_to_self_is_retried_soon_and_host_name_periodically() {
     let mut members = members(&["mesh:7946", "10.0.0.9:7946"]);
-    let empty = || Response::State { members: Vec::new(), highest: None };
+    let empty = || GossipResponse::State { members: Vec::new(), highest: None };
     members.handle_response(ms(1), 1, Ok((sender(&process("me", 1, 5)), empty())));
     members.handle_response(ms(1), 2, Ok((sender(&member("nine", 9)), empty())));
     hear(&mut members, &[member("nine", 9)]);
@@ -233,7 +236,11 @@ fn a_seed_that_was_this_node_itself_is_asked_again_soon_and_a_name_now_and_then(
         for (dial, to, _) in dials(&effects(&mut members)) {
             let Target::Seed(name) = to else { continue };
             dialled.push((name, now.saturating_since(ms(0)).as_secs()));
-            members.handle_response(now, dial, Ok((sender(&member("nine", 9)), Response::Pong)));
+            members.handle_response(
+                now,
+                dial,
+                Ok((sender(&member("nine", 9)), GossipResponse::Pong)),
+            );
         }
     }
     assert!(dialled.iter().all(|(name, _)| name == "mesh:7946"), "{dialled:?}");
@@ -243,7 +250,7 @@ fn a_seed_that_was_this_node_itself_is_asked_again_soon_and_a_name_now_and_then(
 
 #[test]
 fn a_node_is_its_own_seed_only_if_every_seed_leads_to_it() {
-    let empty = || Response::State { members: Vec::new(), highest: None };
+    let empty = || GossipResponse::State { members: Vec::new(), highest: None };
     let echo = || Ok((sender(&process("me", 1, 5)), empty()));
     let other = Ok((sender(&member("nine", 9)), empty()));
     for (second, is_own_seed) in [(echo(), true), (other, false), (Err(DialError::Closed), false)] {
@@ -256,18 +263,18 @@ fn a_node_is_its_own_seed_only_if_every_seed_leads_to_it() {
 }
 
 #[test]
-fn a_node_whose_incarnations_are_used_up_asks_for_a_generation_when_its_tags_change() {
+fn tag_change_at_last_incarnation_requests_new_generation() {
     let mut members = members(&[]);
     let me = process("me", 1, 5);
-    hear(&mut members, &[with(&me, GENERATION_HEARD_MAX - 1, MemberState::Suspect)]);
+    hear(&mut members, &[with(&me, GENERATION_ACCEPTED_MAX - 1, MemberState::Suspect)]);
     members.handle(ms(2), Input::SetTags(Tags::new([("zone", "eu")]).unwrap()));
     let above = Effect::GenerationTooLow { at_least: Generation(6) };
     assert!(effects(&mut members).contains(&above));
-    assert_eq!(members.me().incarnation, Incarnation(GENERATION_HEARD_MAX));
+    assert_eq!(members.me().incarnation, Incarnation(GENERATION_ACCEPTED_MAX));
 }
 
 #[test]
-fn tags_that_change_are_told_by_the_next_incarnation() {
+fn tag_change_increments_incarnation() {
     let mut members = members(&[]);
     let tags = |value: &str| Tags::new([("zone", value)]).unwrap();
     let me = Member { tags: tags("eu"), ..with(&process("me", 1, 5), 1, MemberState::Alive) };
@@ -284,7 +291,7 @@ fn tags_that_change_are_told_by_the_next_incarnation() {
 }
 
 #[test]
-fn a_node_that_nobody_answers_says_so_to_its_subscribers() {
+fn isolation_changes_are_published_to_subscribers() {
     let mut members = members(&[]);
     for (is_isolated, change) in [(true, Change::Isolated), (false, Change::Reconnected)] {
         members.handle(ms(1), Input::Isolated(is_isolated));
@@ -305,7 +312,7 @@ fn a_newcomer_is_admitted_at_once_and_gets_the_whole_table() {
     members.handle_request(ms(2), 77, &sender(&newcomer), Request::Join { me: newcomer.clone() });
     let table = vec![a, gone, process("me", 1, 5), newcomer.clone()];
     let event = MembershipEvent { epoch: 3, change: Change::Joined, member: newcomer.clone() };
-    let answer = Response::State { members: table, highest: None };
+    let answer = GossipResponse::State { members: table, highest: None };
     assert_eq!(
         effects(&mut members),
         [Effect::Event(event), changed(&[newcomer]), Effect::Respond { id: 77, response: answer }]
@@ -321,7 +328,8 @@ fn join(known: &Member, newcomer: &Member, answered: Option<&Member>) -> Effect 
     let mut said = effects(&mut members);
     if let Some((id, to, request)) = dials(&said).pop() {
         assert_eq!((to, request), (Target::Addr(known.gossip), Request::Ping));
-        let answer = answered.map(|by| (sender(by), Response::Pong)).ok_or(DialError::TimedOut);
+        let answer =
+            answered.map(|by| (sender(by), GossipResponse::Pong)).ok_or(DialError::TimedOut);
         members.handle_response(ms(3), id, answer);
         said = effects(&mut members);
     } else {
@@ -331,14 +339,14 @@ fn join(known: &Member, newcomer: &Member, answered: Option<&Member>) -> Effect 
 }
 
 #[test]
-fn whose_name_it_is() {
-    let refused = Effect::Respond { id: 7, response: Response::Refused { holder: addr(10) } };
+fn name_conflict_is_resolved_by_liveness_and_generation() {
+    let refused = Effect::Respond { id: 7, response: GossipResponse::Refused { holder: addr(10) } };
     let too_low = |highest| Effect::Respond {
         id: 7,
-        response: Response::State { members: Vec::new(), highest: Some(Generation(highest)) },
+        response: GossipResponse::State { members: Vec::new(), highest: Some(Generation(highest)) },
     };
     let admitted = |effect: Effect, highest: Option<u64>| {
-        matches!(effect, Effect::Respond { response: Response::State { members, highest: h }, .. }
+        matches!(effect, Effect::Respond { response: GossipResponse::State { members, highest: h }, .. }
             if !members.is_empty() && h == highest.map(Generation))
     };
     let (holder, newcomer) = (process("x", 10, 3), process("x", 20, 4));
@@ -370,14 +378,14 @@ fn whose_name_it_is() {
 }
 
 #[test]
-fn the_name_of_the_node_that_is_asked_is_taken_unless_it_asks_itself() {
+fn join_under_receivers_name_is_refused_unless_from_itself() {
     let mut members = members(&[]);
     let (me, other) = (process("me", 1, 5), process("me", 2, 6));
     members.handle_request(ms(1), 1, &sender(&me), Request::Join { me: me.clone() });
-    let harmless = Response::State { members: Vec::new(), highest: None };
+    let harmless = GossipResponse::State { members: Vec::new(), highest: None };
     assert_eq!(effects(&mut members), [Effect::Respond { id: 1, response: harmless }]);
     members.handle_request(ms(1), 2, &sender(&other), Request::Join { me: other.clone() });
-    let refused = Response::Refused { holder: addr(1) };
+    let refused = GossipResponse::Refused { holder: addr(1) };
     assert_eq!(effects(&mut members), [Effect::Respond { id: 2, response: refused }]);
     // A join is declined if its record does not match the handshake.
     members.handle_request(ms(1), 3, &sender(&other), Request::Join { me: member("a", 9) });
@@ -385,7 +393,7 @@ fn the_name_of_the_node_that_is_asked_is_taken_unless_it_asks_itself() {
 }
 
 #[test]
-fn state_too_big_for_a_datagram_travels_in_chunks_and_both_sides_end_with_the_union() {
+fn large_state_exchange_is_chunked_and_merges_both_tables() {
     let many = |prefix: &str| -> Vec<Member> {
         (0..1_500).map(|i| member(&format!("{prefix}{i}"), 1_000 + i)).collect()
     };
@@ -408,7 +416,7 @@ fn state_too_big_for_a_datagram_travels_in_chunks_and_both_sides_end_with_the_un
         read = reader.frame(frame).unwrap();
     }
     let answered = (sender(right.me()), read.unwrap());
-    left.dial(ms(1), Purpose::Sync, Target::Addr(addr(2)), Request::Ping, DIAL_EXPIRY);
+    left.dial(ms(1), DialPurpose::Sync, Target::Addr(addr(2)), Request::Ping, DIAL_EXPIRY);
     let dial = left.next_dial;
     left.handle_response(ms(2), dial, Ok(answered));
     let (_, to, told) = dials(&effects(&mut left)).pop().unwrap();
@@ -417,17 +425,17 @@ fn state_too_big_for_a_datagram_travels_in_chunks_and_both_sides_end_with_the_un
     right.handle_request(ms(3), 2, &sender(left.me()), told);
     assert_eq!(
         effects(&mut right).pop(),
-        Some(Effect::Respond { id: 2, response: Response::Pong })
+        Some(Effect::Respond { id: 2, response: GossipResponse::Pong })
     );
     assert_eq!(left.table().count(), 3_002);
     assert!(left.table().eq(right.table()));
     // The tables now match, so another exchange transfers nothing.
     right.handle_request(ms(4), 3, &sender(left.me()), Request::Sync { digest: left.digest() });
-    assert_eq!(effects(&mut right), [Effect::Respond { id: 3, response: Response::Pong }]);
+    assert_eq!(effects(&mut right), [Effect::Respond { id: 3, response: GossipResponse::Pong }]);
 }
 
 #[test]
-fn what_others_call_dead_is_suspected_first_and_what_was_forgotten_stays_so() {
+fn reported_death_becomes_suspicion_and_forgotten_tombstones_stay_forgotten() {
     let (a, long_dead) = (member("a", 10), with(&member("b", 20), 0, MemberState::Dead));
     let dead = with(&a, 0, MemberState::Dead);
     let mut members = members(&[]);
@@ -450,7 +458,7 @@ fn what_others_call_dead_is_suspected_first_and_what_was_forgotten_stays_so() {
 }
 
 #[test]
-fn the_dead_are_redialled_with_growing_pauses_and_those_who_left_never() {
+fn dead_members_are_redialled_with_backoff_but_departed_ones_are_not() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut members = members(&[]);
     hear(&mut members, &[a.clone(), b.clone()]);
@@ -476,7 +484,7 @@ fn the_dead_are_redialled_with_growing_pauses_and_those_who_left_never() {
 }
 
 #[test]
-fn tombstones_are_kept_for_their_time_and_then_nothing_of_them_is() {
+fn tombstone_is_forgotten_after_retention() {
     let a = member("a", 10);
     let mut members = members(&[]);
     hear(&mut members, std::slice::from_ref(&a));
@@ -486,13 +494,13 @@ fn tombstones_are_kept_for_their_time_and_then_nothing_of_them_is() {
     assert!(members.table.get(&id("a")).is_some());
     effects(&mut members);
     members.handle_timeout(ms(1) + retention);
-    let forgotten = Changed { forgotten: vec![id("a")], ..Changed::default() };
+    let forgotten = ChangedRecords { forgotten: vec![id("a")], ..ChangedRecords::default() };
     assert!(effects(&mut members).contains(&Effect::Changed(forgotten)));
     assert_eq!(members.table.get(&id("a")), None);
 }
 
 #[test]
-fn loads_are_kept_of_present_members_and_news_of_them_is_told() {
+fn new_loads_of_present_members_are_stored_and_published() {
     let mut members = members(&[]);
     let a = member("a", 10);
     hear(&mut members, std::slice::from_ref(&a));
@@ -502,7 +510,7 @@ fn loads_are_kept_of_present_members_and_news_of_them_is_told() {
         load: Load { version, queued: 4, ..Load::default() },
         age_ms: 0,
     };
-    let heard = |loads| Heard { from: id("z"), updates: Vec::new(), loads };
+    let heard = |loads| ReceivedGossip { from: id("z"), updates: Vec::new(), loads };
     let loads = vec![report("a", 1), report("nobody", 1), report("a", 1), report("me", 9)];
     members.handle_heard(ms(2), heard(loads));
     assert_eq!(effects(&mut members), [Effect::Load(report("a", 1))]);
@@ -512,7 +520,7 @@ fn loads_are_kept_of_present_members_and_news_of_them_is_told() {
 }
 
 #[test]
-fn a_record_without_a_usable_address_is_nobodys() {
+fn record_without_usable_address_is_rejected() {
     let mut members = members(&[]);
     for gossip in ["0.0.0.0:7946", "[::]:7946", "10.0.0.1:0", "224.0.0.1:7946"] {
         let bad = Member { gossip: gossip.parse().unwrap(), ..member("a", 10) };
@@ -524,7 +532,7 @@ fn a_record_without_a_usable_address_is_nobodys() {
 }
 
 #[test]
-fn after_a_departure_nothing_is_asked_or_answered() {
+fn departed_node_sends_and_answers_no_requests() {
     let mut members = members(&["seed:1"]);
     hear(&mut members, &[member("a", 10)]);
     members.leave(ms(2));
@@ -540,8 +548,8 @@ fn after_a_departure_nothing_is_asked_or_answered() {
 }
 
 #[test]
-fn numbers_that_leave_no_room_above_them_are_forged() {
-    let max = GENERATION_HEARD_MAX;
+fn excessive_generations_and_incarnations_are_rejected() {
+    let max = GENERATION_ACCEPTED_MAX;
     let mut members = members(&[]);
     let a = member("a", 10);
     let forged = [
@@ -585,7 +593,7 @@ proptest! {
     /// Reordering or duplicating updates does not change the table, except that a member known to
     /// be alive becomes suspect instead of dead.
     #[test]
-    fn tables_that_heard_the_same_are_the_same(
+    fn tables_converge_regardless_of_update_order(
         records in proptest::collection::vec(any_record(), 0..24),
         seed in 0..u64::MAX,
     ) {
@@ -608,7 +616,7 @@ proptest! {
     /// For any sequence of inputs, nothing panics, each request is answered or declined exactly
     /// once, and the number of dials stays bounded.
     #[test]
-    fn no_input_breaks_it(
+    fn arbitrary_inputs_preserve_member_table_invariants(
         inputs in proptest::collection::vec((any_record(), any_record(), 0..8u8, 0..2_000u64), 0..80)
     ) {
         let mut members = members(&["seed:1"]);
@@ -628,18 +636,18 @@ proptest! {
                     members.handle_request(now, asked, &sender(&one), Request::Tell { members: records });
                 }
                 2 => {
-                    let state = Response::State { members: records, highest };
+                    let state = GossipResponse::State { members: records, highest };
                     members.handle_response(now, later % 9, Ok((sender(&one), state)));
                 }
-                3 => members.handle_response(now, later % 9, Ok((sender(&one), Response::Pong))),
+                3 => members.handle_response(now, later % 9, Ok((sender(&one), GossipResponse::Pong))),
                 4 => members.handle_response(now, later % 9, Err(DialError::Closed)),
-                5 => members.handle_verdict(now, &Verdict {
+                5 => members.handle_verdict(now, &ProbeVerdict {
                     id: one.id,
                     generation: one.generation,
                     incarnation: one.incarnation,
                     state: other.state,
                 }),
-                6 => members.handle_heard(now, Heard { from: id("z"), updates: records, loads: Vec::new() }),
+                6 => members.handle_heard(now, ReceivedGossip { from: id("z"), updates: records, loads: Vec::new() }),
                 _ => members.set_generation(now, other.generation),
             }
             members.handle_timeout(now);
@@ -655,7 +663,7 @@ proptest! {
 }
 
 #[test]
-fn unknown_nodes_of_the_store_are_dialled_in_turn_and_with_backoff() {
+fn unknown_listed_nodes_are_dialled_round_robin_with_backoff() {
     let dialled = |members: &mut Members, at_ms: u64| {
         let lease = |name: &str, at| (Owner { node: id(name), generation: Generation(1) }, at);
         let loopback = SocketAddr::from(([127, 0, 0, 1], 9));

@@ -3,23 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use crate::durable::host::Request;
+use crate::durable::host::HostRequest;
 use crate::id::JobId;
 use crate::job::{Disposition, JobState};
-use crate::sim::jobs::{Call, Output as JobsOutput, Turn};
+use crate::sim::jobs::{HandlerPoll, Output as JobsOutput, SimStoreCall};
 use crate::sim::machines::Output;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
-use crate::sim::world::{Step, World};
-use crate::store::Standing;
+use crate::sim::world::{Transition, World};
+use crate::store::ClaimStatus;
 
 #[derive(Debug, Default)]
-pub(super) struct Attempts {
+pub(super) struct AttemptLimit {
     /// For each job, the number of starts, and the number of attempts that did not count.
     begun: BTreeMap<JobId, (u32, u32)>,
 }
 
-impl Invariant for Attempts {
+impl Invariant for AttemptLimit {
     fn name(&self) -> &'static str {
         "no job is begun too often"
     }
@@ -28,9 +28,9 @@ impl Invariant for Attempts {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
-            let Output::Jobs(JobsOutput::Polled(Turn { job, first: true })) = output else {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
+            let Output::Jobs(JobsOutput::Polled(HandlerPoll { job, first: true })) = output else {
                 continue;
             };
             let (begun, uncounted) = self.begun.entry(job.spec.id).or_default();
@@ -52,23 +52,23 @@ impl Invariant for Attempts {
 
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
         let gives_up = match &applied.call {
-            Call::Finish(_, finish) | Call::Host(Request::Finish(finish)) => {
+            SimStoreCall::Finish(_, finish) | SimStoreCall::Host(HostRequest::Finish(finish)) => {
                 let given_up = |d: &Disposition| {
                     matches!(d, Disposition::GivenUp { .. } | Disposition::Snoozed { .. })
                 };
                 finish.ended.iter().any(|ended| given_up(&ended.disposition))
             }
-            Call::Reap(reap) => !reap.ended,
-            Call::Register(register) => !register.ended,
-            Call::Continue(..) => {
+            SimStoreCall::Reap(reap) => !reap.ended,
+            SimStoreCall::Register(register) => !register.ended,
+            SimStoreCall::Continue(..) => {
                 applied.changes.iter().for_each(|change| self.retried(change.job));
                 false
             }
-            Call::Retire(_) => true,
+            SimStoreCall::Retire(_) => true,
             _ => false,
         };
         for change in applied.changes.iter().filter(|_| gives_up) {
-            let ran = |of: &Standing| of.state == JobState::Running;
+            let ran = |of: &ClaimStatus| of.state == JobState::Running;
             if change.before.as_ref().is_some_and(ran) && !change.after.as_ref().is_some_and(ran) {
                 self.begun.entry(change.job).or_default().1 += 1;
             }

@@ -7,7 +7,7 @@ use crate::limits::{DATAGRAM_BODY_BYTES_MAX, MEMBERS_MAX, RELAYS_MAX};
 use crate::membership::detector::Effect;
 use crate::sim::machines::Output;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug)]
 pub(super) struct Bounds;
@@ -17,18 +17,20 @@ impl Invariant for Bounds {
         "datagrams stay in budget and queues bounded"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
             if let Output::Detector(Effect::Transmit { message, .. }) = output
                 && message.len() > DATAGRAM_BODY_BYTES_MAX
             {
                 return Err(format!("a message of {} bytes", message.len()));
             }
         }
-        if !step.touched_the_table() {
+        if !transition.touched_the_table() {
             return Ok(());
         }
-        let Some(machines) = &step.world.hosts()[step.host].machines else { return Ok(()) };
+        let Some(machines) = &transition.world.hosts()[transition.host].machines else {
+            return Ok(());
+        };
         let (detector, members) = (&machines.detector, &machines.members);
         let known = members.table().count();
         for (what, size, bound) in [

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use crate::id::{FencingToken, JobId};
 use crate::job::JobState;
-use crate::sim::jobs::{Output as JobsOutput, Turn};
+use crate::sim::jobs::{HandlerPoll, Output as JobsOutput};
 use crate::sim::machines::Output;
-use crate::sim::store::{Applied, Change};
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::Invariant;
-use crate::sim::world::{Step, World};
-use crate::store::Standing;
+use crate::sim::world::{Transition, World};
+use crate::store::ClaimStatus;
 
 #[derive(Debug, Default)]
 pub(super) struct CancelledJobs {
@@ -30,9 +30,9 @@ impl Invariant for CancelledJobs {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
-            if let Output::Jobs(JobsOutput::Polled(Turn { job, first: true })) = output
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
+            if let Output::Jobs(JobsOutput::Polled(HandlerPoll { job, first: true })) = output
                 && let Some(ran_by) = self.ran_by.get(&job.spec.id)
                 && *ran_by != Some(job.token)
             {
@@ -48,9 +48,9 @@ impl Invariant for CancelledJobs {
     }
 
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
-        for Change { job, after, .. } in &applied.changes {
+        for RowChange { job, after, .. } in &applied.changes {
             let is_over =
-                |after: &&Standing| after.is_cancelled || after.state == JobState::Cancelled;
+                |after: &&ClaimStatus| after.is_cancelled || after.state == JobState::Cancelled;
             if let Some(after) = after.as_ref().filter(is_over) {
                 let ran_by = (after.state == JobState::Running).then_some(after.token);
                 self.ran_by.entry(*job).or_insert(ran_by);

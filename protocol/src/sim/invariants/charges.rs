@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{JobId, NodeId};
 use crate::job::JobState;
-use crate::sim::jobs::Call;
+use crate::sim::jobs::SimStoreCall;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
-use crate::sim::world::{Step, World};
+use crate::sim::world::{Transition, World};
 
 #[derive(Debug, Default)]
 pub(super) struct ChargedAlone {
@@ -30,8 +30,8 @@ impl Invariant for ChargedAlone {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let host = &step.world.hosts()[step.host];
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let host = &transition.world.hosts()[transition.host];
         if let Some(jobs) = host.machines.as_ref().and_then(|machines| machines.jobs.as_ref()) {
             let running = jobs.runs();
             match self.ran.get_mut(&host.id) {
@@ -68,7 +68,7 @@ impl Invariant for ChargedAlone {
                 return Err(format!("{} is charged, and {other} ran beside it", change.job));
             }
         }
-        if matches!(applied.call, Call::Reap(_) | Call::Register(_)) {
+        if matches!(applied.call, SimStoreCall::Reap(_) | SimStoreCall::Register(_)) {
             self.suspects.extend(started.map(|it| it.job));
         }
         Ok(())

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::JobState;
-use crate::sim::store::{Applied, Change};
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::{Invariant, World};
-use crate::store::Standing;
+use crate::store::ClaimStatus;
 
 #[derive(Debug, Default)]
 pub(super) struct DebouncedJobs {
@@ -38,7 +38,7 @@ impl Invariant for DebouncedJobs {
             let key = (spec.handler.clone(), spec.tenant.clone(), debounce.key.clone());
             self.jobs.entry(key).or_default().push(spec.id);
         }
-        for Change { job, before, after } in &applied.changes {
+        for RowChange { job, before, after } in &applied.changes {
             // `NoStaleWrite` and `TokensGrow` allow a replacement, and rely on the checks below.
             let is_replaced = after.as_ref().is_some_and(|it| it.replaced_by.is_some());
             if is_replaced && !self.jobs.values().flatten().any(|other| other == job) {
@@ -51,7 +51,7 @@ impl Invariant for DebouncedJobs {
         }
         let has_changed = |job: &JobId| applied.changes.iter().any(|change| change.job == *job);
         for jobs in self.jobs.values().filter(|jobs| jobs.iter().any(has_changed)) {
-            let rows = jobs.iter().filter_map(|job| Some((*job, world.standing_of(job)?)));
+            let rows = jobs.iter().filter_map(|job| Some((*job, world.status_of(job)?)));
             let rows: Vec<_> = rows.collect();
             check_dead(&rows, &mut self.died)?;
             check_key(&rows, &self.died)?;
@@ -62,7 +62,7 @@ impl Invariant for DebouncedJobs {
 
 /// Checks the replacement of jobs that ran and failed permanently. Each must be replaced by the
 /// first newer job to reach the front of its key, as soon as that happens.
-fn check_dead(jobs: &[(JobId, Standing)], died: &mut Died) -> Result<(), String> {
+fn check_dead(jobs: &[(JobId, ClaimStatus)], died: &mut Died) -> Result<(), String> {
     let front = jobs.iter().position(|(_, it)| it.replaced_by.is_none() && !it.state.is_final());
     for (nth, (job, own)) in jobs.iter().enumerate() {
         let Some(by) = died.get_mut(job) else { continue };
@@ -70,7 +70,7 @@ fn check_dead(jobs: &[(JobId, Standing)], died: &mut Died) -> Result<(), String>
             && let Some(front) = front.filter(|front| nth < *front)
         {
             // One request can insert several jobs, which reach the front one after another.
-            let is_waiting = |(_, it): &&(JobId, Standing)| !it.state.is_final();
+            let is_waiting = |(_, it): &&(JobId, ClaimStatus)| !it.state.is_final();
             let mut newer = jobs[nth + 1..=front].iter().filter(is_waiting).map(|(job, _)| *job);
             *by = newer.find(|job| own.replaced_by == Some(*job)).or(Some(jobs[front].0));
         }
@@ -82,7 +82,7 @@ fn check_dead(jobs: &[(JobId, Standing)], died: &mut Died) -> Result<(), String>
 }
 
 /// Checks the jobs of one key, which are oldest first.
-fn check_key(jobs: &[(JobId, Standing)], died: &Died) -> Result<(), String> {
+fn check_key(jobs: &[(JobId, ClaimStatus)], died: &Died) -> Result<(), String> {
     for (nth, (job, own)) in jobs.iter().enumerate() {
         let Some(by) = own.replaced_by.filter(|_| !died.contains_key(job)) else { continue };
         let Some((_, newer)) = jobs[nth + 1..].iter().find(|(other, _)| *other == by) else {
@@ -125,7 +125,7 @@ mod tests {
         let ids = [id(0), id(1), id(2)];
         let row = |&(state, token, by): &(JobState, u64, Option<usize>)| {
             let (token, replaced_by) = (FencingToken(token), by.map(|nth| ids[nth]));
-            Standing { state, owner: None, token, is_cancelled: false, crashes: 0, replaced_by }
+            ClaimStatus { state, owner: None, token, is_cancelled: false, crashes: 0, replaced_by }
         };
         let jobs: Vec<_> = ids.into_iter().zip(jobs.iter().map(row)).collect();
         let died = jobs.iter().filter(|(_, it)| it.state == Dead && it.token.0 > 0);

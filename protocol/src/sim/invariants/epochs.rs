@@ -11,16 +11,16 @@ use crate::membership::{Change, MembershipSnapshot};
 use crate::sim::host::HostIx;
 use crate::sim::machines::Output;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 /// A model subscriber of each host's process.
 #[derive(Debug, Default)]
 pub(super) struct Epochs {
-    views: BTreeMap<HostIx, View>,
+    views: BTreeMap<HostIx, SubscriberView>,
 }
 
 #[derive(Debug)]
-struct View {
+struct SubscriberView {
     process: u64,
     epoch: u64,
     present: BTreeMap<NodeId, Member>,
@@ -31,21 +31,22 @@ impl Invariant for Epochs {
         "epochs grow by one and events add up to the snapshot"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
         let is_event = |output: &Output| matches!(output, Output::Members(Effect::Event(_)));
-        if !step.touched_the_table() && !step.outputs.iter().any(is_event) {
+        if !transition.touched_the_table() && !transition.outputs.iter().any(is_event) {
             return Ok(());
         }
-        let host = &step.world.hosts()[step.host];
+        let host = &transition.world.hosts()[transition.host];
         let Some(machines) = &host.machines else { return Ok(()) };
         let MembershipSnapshot { epoch, members, .. } = machines.members.snapshot();
-        if self.views.get(&step.host).is_none_or(|view| view.process != host.process) {
+        if self.views.get(&transition.host).is_none_or(|view| view.process != host.process) {
             let present = members.iter().map(|m| (m.id.clone(), m.clone())).collect();
-            self.views.insert(step.host, View { process: host.process, epoch, present });
+            self.views
+                .insert(transition.host, SubscriberView { process: host.process, epoch, present });
             return Ok(());
         }
-        let view = self.views.get_mut(&step.host).expect("it was just looked up");
-        for output in step.outputs {
+        let view = self.views.get_mut(&transition.host).expect("it was just looked up");
+        for output in transition.outputs {
             let Output::Members(Effect::Event(event)) = output else { continue };
             if event.epoch != view.epoch + 1 {
                 return Err(format!("epoch {} after {}", event.epoch, view.epoch));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sim::store::{Applied, Change};
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
 use crate::store::clock::DueTime;
@@ -32,7 +32,7 @@ impl Invariant for ExpiredJobs {
             let Some(expires) = spec.terms.expires else { continue };
             self.unstarted.insert(spec.id, now.expiry(expires));
         }
-        for Change { job, after, .. } in &applied.changes {
+        for RowChange { job, after, .. } in &applied.changes {
             let is_started = after.as_ref().is_some_and(|after| after.state == JobState::Running);
             let expires = if is_started { self.unstarted.remove(job) } else { None };
             if expires.is_some_and(|expires| now.until(expires) == 0) {

@@ -11,30 +11,30 @@ use crate::id::JobId;
 use crate::job::JobState;
 use crate::sim::store::Applied;
 use crate::sim::world::{Invariant, World};
-use crate::store::Standing;
-use crate::store::mailbox::Tie;
+use crate::store::ClaimStatus;
+use crate::store::mailbox::ChildKind;
 
 #[derive(Debug, Default)]
-pub(super) struct UndoneFamilies {
+pub(super) struct UnwoundFamilies {
     /// A compensation that an operator has retried is an ordinary job.
     retried: BTreeSet<JobId>,
 }
 
-impl UndoneFamilies {
+impl UnwoundFamilies {
     fn check_start(&self, world: &World, job: JobId) -> Result<(), String> {
         let store = &world.with_jobs().store;
         let descends = |job: &JobId, from: JobId| store.ancestors(job).any(|it| it == from);
         let flow_of = |job: &JobId| {
-            let (flow, tie) = store.tied.get(job)?;
-            (*tie == Tie::Undo && !self.retried.contains(job)).then_some(*flow)
+            let (flow, tie) = store.parents.get(job)?;
+            (*tie == ChildKind::Undo && !self.retried.contains(job)).then_some(*flow)
         };
         let key = |job: &JobId| {
             let order = &world.with_jobs().clients.wanted.get(job)?.order;
             Some((&order.tenant, order.terms.serial.as_ref()?))
         };
-        for (other, (parent, tie)) in store.tied.iter().filter(|(other, _)| **other != job) {
-            let Some(Standing { state, .. }) = store.standing(other) else { continue };
-            if *tie == Tie::Undo && descends(&job, *parent) {
+        for (other, (parent, tie)) in store.parents.iter().filter(|(other, _)| **other != job) {
+            let Some(ClaimStatus { state, .. }) = store.status(other) else { continue };
+            if *tie == ChildKind::Undo && descends(&job, *parent) {
                 return Err(format!("{job} starts although its ancestor {parent} is compensated"));
             }
             let goes_first = !state.is_final()
@@ -52,7 +52,7 @@ impl UndoneFamilies {
     }
 }
 
-impl Invariant for UndoneFamilies {
+impl Invariant for UnwoundFamilies {
     fn name(&self) -> &'static str {
         "a family is undone as a whole"
     }
@@ -67,7 +67,7 @@ impl Invariant for UndoneFamilies {
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         let runs =
-            |it: &Option<Standing>| it.as_ref().is_some_and(|it| it.state == JobState::Running);
+            |it: &Option<ClaimStatus>| it.as_ref().is_some_and(|it| it.state == JobState::Running);
         let mut started = applied.changes.iter().filter(|it| runs(&it.after) && !runs(&it.before));
         started.try_for_each(|change| self.check_start(world, change.job))
     }

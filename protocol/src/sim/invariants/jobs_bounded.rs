@@ -5,7 +5,7 @@
 
 use crate::limits::JOBS_AHEAD_MAX;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug)]
 pub(super) struct JobsBounded;
@@ -15,13 +15,13 @@ impl Invariant for JobsBounded {
         "queues of jobs stay bounded"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let host = &step.world.hosts()[step.host];
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let host = &transition.world.hosts()[transition.host];
         let Some(jobs) = host.machines.as_ref().and_then(|machines| machines.jobs.as_ref()) else {
             return Ok(());
         };
         let slots = jobs.executor.slots();
-        let (beside, granted) = (jobs.stood_still(), jobs.executor.granted());
+        let (beside, granted) = (jobs.stalled(), jobs.executor.granted());
         for (what, size, bound) in [
             ("handlers that run", jobs.running(), slots + beside),
             ("jobs in hand", jobs.executor.in_hand(), granted + jobs.executor.held_up()),

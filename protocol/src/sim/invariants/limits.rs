@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug)]
 pub(super) struct Limits;
@@ -15,8 +15,8 @@ impl Invariant for Limits {
         "limits hold"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let host = &step.world.hosts()[step.host];
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let host = &transition.world.hosts()[transition.host];
         let Some(jobs) = host.machines.as_ref().and_then(|machines| machines.jobs.as_ref()) else {
             return Ok(());
         };

@@ -18,9 +18,9 @@ use crate::fair::Sharing;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, JobSpec};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Jobs, Output as JobsOutput, Turn};
+use crate::sim::jobs::{HandlerPoll, Jobs, Output as JobsOutput};
 use crate::sim::machines::Output;
-use crate::sim::world::{Invariant, Step, World};
+use crate::sim::world::{Invariant, Transition, World};
 use crate::store::gates::{Gate, Names};
 use crate::time::Instant;
 
@@ -39,9 +39,9 @@ const OVERTAKEN_MAX: u32 = 2;
 
 /// The time of the latest job start, by priority.
 #[derive(Debug, Default)]
-struct Begins(BTreeMap<i16, Instant>);
+struct LastStarts(BTreeMap<i16, Instant>);
 
-impl Begins {
+impl LastStarts {
     fn last(&self, priorities: impl std::ops::RangeBounds<i16>) -> Instant {
         self.0.range(priorities).map(|(_, at)| *at).max().unwrap_or_default()
     }
@@ -49,7 +49,7 @@ impl Begins {
 
 /// A job that can start.
 #[derive(Debug, Default)]
-struct Waiting {
+struct StartableJob {
     since: Instant,
     /// When each scope's limit last had no permit for the job.
     closed_at: [Instant; 4],
@@ -64,9 +64,9 @@ pub(super) struct DueJobsStart {
     processes: BTreeMap<HostIx, u64>,
     free_since: BTreeMap<HostIx, Instant>,
     running: BTreeMap<JobId, Claim>,
-    on_hosts: BTreeMap<HostIx, Begins>,
-    at_gates: BTreeMap<Gate, Begins>,
-    waiting: BTreeMap<JobId, Waiting>,
+    on_hosts: BTreeMap<HostIx, LastStarts>,
+    at_gates: BTreeMap<Gate, LastStarts>,
+    waiting: BTreeMap<JobId, StartableJob>,
 }
 
 fn jobs_of(world: &World, host: HostIx) -> Option<&Jobs> {
@@ -78,9 +78,11 @@ fn is_hosted(world: &World, job: &JobSpec) -> bool {
 }
 
 impl DueJobsStart {
-    fn follow(&mut self, Step { world, host, outputs }: &Step<'_>) {
+    fn follow(&mut self, Transition { world, host, outputs }: &Transition<'_>) {
         for output in *outputs {
-            let Output::Jobs(JobsOutput::Polled(Turn { job, .. })) = output else { continue };
+            let Output::Jobs(JobsOutput::Polled(HandlerPoll { job, .. })) = output else {
+                continue;
+            };
             if self.running.insert(job.spec.id, job.claim()) == Some(job.claim()) {
                 continue;
             }
@@ -134,7 +136,7 @@ impl DueJobsStart {
             let free = free.or_else(|| hosts.min().zip(Some(&Instant::ZERO)));
             let Some((&host, &free_since)) = free else { continue };
             let mut state =
-                before.remove(&job.id).unwrap_or(Waiting { since: now, ..<_>::default() });
+                before.remove(&job.id).unwrap_or(StartableJob { since: now, ..<_>::default() });
             state.since = state.since.max(free_since);
             closed.into_iter().for_each(|scope| state.closed_at[scope as usize] = now);
             self.judge(world, (job, host), &mut state, sampled_at)?;
@@ -148,7 +150,7 @@ impl DueJobsStart {
         &self,
         world: &World,
         (job, host): (&JobSpec, HostIx),
-        state: &mut Waiting,
+        state: &mut StartableJob,
         sampled_at: Instant,
     ) -> Result<(), String> {
         let gates = world.limit_rules().gates(Names::of(job));
@@ -163,7 +165,7 @@ impl DueJobsStart {
             .map(|begins| begins.last(job.priority..));
         let idle_since = state.closed_at.into_iter().chain(on_host).fold(since, Instant::max);
         if idle_since + STARTS_WITHIN < world.now() {
-            let row = world.standing_of(&job.id);
+            let row = world.status_of(&job.id);
             return Err(format!("host {host} could start {job:?} since {idle_since:?}: {row:?}"));
         }
         let is_overtaken = gates.iter().any(|(scope, begins)| {
@@ -189,9 +191,9 @@ impl Invariant for DueJobsStart {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        self.follow(step);
-        let is_due = step.world.now() >= self.sampled_at + SAMPLE_EVERY;
-        if is_due { self.sample(step.world) } else { Ok(()) }
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        self.follow(transition);
+        let is_due = transition.world.now() >= self.sampled_at + SAMPLE_EVERY;
+        if is_due { self.sample(transition.world) } else { Ok(()) }
     }
 }

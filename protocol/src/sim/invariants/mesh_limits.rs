@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use crate::id::JobId;
 use crate::job::{Claim, JobSpec, JobState};
-use crate::sim::jobs::{Call, Output as JobsOutput, Turn};
+use crate::sim::jobs::{HandlerPoll, Output as JobsOutput, SimStoreCall};
 use crate::sim::machines::Output;
 use crate::sim::store::Applied;
-use crate::sim::world::{Invariant, Step, World};
-use crate::store::Standing;
+use crate::sim::world::{Invariant, Transition, World};
+use crate::store::ClaimStatus;
 use crate::store::gates::{Gate, Names};
 use crate::store::mesh_limits::Limit;
 
@@ -36,11 +36,14 @@ impl Invariant for MeshConcurrency {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
-            let Output::Jobs(JobsOutput::Polled(Turn { job, .. })) = output else { continue };
-            let applies = step.world.now() >= step.world.with_jobs().store.limits_apply_at;
-            for (scope, name, limit) in step.world.limit_rules().gates(Names::of(&job.spec)) {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
+            let Output::Jobs(JobsOutput::Polled(HandlerPoll { job, .. })) = output else {
+                continue;
+            };
+            let applies =
+                transition.world.now() >= transition.world.with_jobs().store.limits_apply_at;
+            for (scope, name, limit) in transition.world.limit_rules().gates(Names::of(&job.spec)) {
                 let Some(most) = limit.concurrency else { continue };
                 let gate: Gate = (scope, name.into());
                 let overlaps = self.overlaps.entry(gate.clone()).or_default();
@@ -81,14 +84,16 @@ impl Invariant for MeshRates {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
-        let (rules, now_ms) = (world.limit_rules(), world.store_time().steady_ms);
+        let (rules, now_ms) = (world.limit_rules(), world.store_time().monotonic_ms);
         if !rules.has_rates() {
             return Ok(());
         }
         self.jobs.extend(applied.inserted().into_iter().map(|job| (job.id, job.clone().into())));
         let runs =
-            |it: &Option<Standing>| it.as_ref().is_some_and(|it| it.state == JobState::Running);
-        for change in applied.changes.iter().filter(|_| matches!(applied.call, Call::Unstart(..))) {
+            |it: &Option<ClaimStatus>| it.as_ref().is_some_and(|it| it.state == JobState::Running);
+        for change in
+            applied.changes.iter().filter(|_| matches!(applied.call, SimStoreCall::Unstart(..)))
+        {
             for starts in self.starts.values_mut() {
                 let last = starts.iter().rposition(|(job, _)| *job == change.job);
                 last.filter(|_| runs(&change.before)).map(|at| starts.remove(at));

@@ -43,12 +43,12 @@ pub use nothing_lost::{finished, settled};
 /// Returns all job invariants.
 pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
     vec![
-        Box::<attempts::Attempts>::default(),
+        Box::<attempts::AttemptLimit>::default(),
         Box::<cancelled::CancelledJobs>::default(),
         Box::<charges::ChargedAlone>::default(),
         Box::<debounce::DebouncedJobs>::default(),
         Box::<expired::ExpiredJobs>::default(),
-        Box::<families::UndoneFamilies>::default(),
+        Box::<families::UnwoundFamilies>::default(),
         Box::new(jobs_bounded::JobsBounded),
         Box::new(limits::Limits),
         Box::<liveness::DueJobsStart>::default(),
@@ -59,12 +59,12 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<one_owner::OneOwner>::default(),
         Box::<one_run::OneRun>::default(),
         Box::new(paused::PausedQueues),
-        Box::<permits::Permits>::default(),
-        Box::<prerequisites::Prerequisites>::default(),
+        Box::<permits::DequeSpaceBounded>::default(),
+        Box::<prerequisites::PrerequisitesFirst>::default(),
         Box::new(queues::ServedQueues),
         Box::<replays::Replays>::default(),
         Box::<serial::SerialJobs>::default(),
-        Box::<silence::Silence>::default(),
+        Box::<silence::IdleMeshSilent>::default(),
         Box::new(step_output::StepOutput),
         Box::new(ticks::TicksOnce),
         Box::<timers::TimersInOrder>::default(),
@@ -76,13 +76,13 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
 }
 
 /// Returns all membership invariants.
-pub(super) fn all() -> Vec<Box<dyn Invariant>> {
+pub(super) fn of_membership() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(bounds::Bounds),
         Box::<epochs::Epochs>::default(),
         Box::new(no_false_death::NoFalseDeath),
         Box::new(own_record::OwnRecord),
-        Box::<precedence::Precedence>::default(),
+        Box::<precedence::PrecedenceGrows>::default(),
     ]
 }
 

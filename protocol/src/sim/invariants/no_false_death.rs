@@ -7,7 +7,7 @@ use crate::membership::Change;
 use crate::membership::members::Effect;
 use crate::sim::machines::Output;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug)]
 pub(super) struct NoFalseDeath;
@@ -17,12 +17,12 @@ impl Invariant for NoFalseDeath {
         "a healthy member is not declared dead"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let hosts = step.world.hosts();
-        if hosts[step.host].disturbed || step.world.false_deaths_allowed() {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let hosts = transition.world.hosts();
+        if hosts[transition.host].disturbed || transition.world.false_deaths_allowed() {
             return Ok(());
         }
-        for output in step.outputs {
+        for output in transition.outputs {
             let Output::Members(Effect::Event(event)) = output else { continue };
             if event.change != Change::Died {
                 continue;

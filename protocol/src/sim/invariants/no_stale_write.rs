@@ -5,16 +5,16 @@
 //! each request independently of the code that implements it. See `store::requests` and invariant 1
 //! in `ARCHITECTURE.md`.
 
-use crate::durable::host::Request;
+use crate::durable::host::HostRequest;
 use crate::id::{JobId, NodeId, Owner};
 use crate::job::{Claim, Disposition, JobState, Terms};
-use crate::sim::jobs::Call;
-use crate::sim::store::{Applied, Change};
+use crate::sim::jobs::SimStoreCall;
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
-use crate::store::mailbox::Tie;
+use crate::store::mailbox::ChildKind;
 use crate::store::turns::StateKey;
-use crate::store::{LeaseRow, Standing};
+use crate::store::{ClaimStatus, LeaseRow};
 
 #[derive(Debug)]
 pub(super) struct NoStaleWrite;
@@ -27,7 +27,7 @@ impl Invariant for NoStaleWrite {
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         let floor = world.with_jobs().store.token_floor;
         for change in &applied.changes {
-            let Change { job, before, after } = change;
+            let RowChange { job, before, after } = change;
             if is_in_turn(world, applied, change) {
                 continue;
             }
@@ -58,8 +58,10 @@ impl Invariant for NoStaleWrite {
     }
 }
 
-fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bool {
-    let (Call::Insert(_, request) | Call::Host(Request::Insert(_, request))) = &applied.call else {
+fn is_insert(applied: &Applied, job: &JobId, after: &ClaimStatus, floor: u64) -> bool {
+    let (SimStoreCall::Insert(_, request) | SimStoreCall::Host(HostRequest::Insert(_, request))) =
+        &applied.call
+    else {
         return false;
     };
     let Some(new) = request.jobs.iter().find(|new| new.spec.id == *job) else { return false };
@@ -83,12 +85,12 @@ fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bo
 fn is_replaced(
     applied: &Applied,
     job: &JobId,
-    before: &Standing,
-    after: &Standing,
+    before: &ClaimStatus,
+    after: &ClaimStatus,
     floor: u64,
 ) -> bool {
     let ends_as =
-        |state| is_allowed(applied, job, before, &Standing { state, ..after.clone() }, floor);
+        |state| is_allowed(applied, job, before, &ClaimStatus { state, ..after.clone() }, floor);
     let is_unowned = after.owner.is_none() && after.token == before.token;
     match (before.state, after.state) {
         // A running job is replaced only by the request that ends its attempt.
@@ -103,11 +105,11 @@ fn is_replaced(
 }
 
 /// Returns `true` if a claim has parked a queued job for a mesh-wide limit.
-fn is_parked(world: &World, applied: &Applied, before: &Standing, after: &Standing) -> bool {
-    matches!(applied.call, Call::Claim(_) | Call::Host(Request::Claim(_)))
+fn is_parked(world: &World, applied: &Applied, before: &ClaimStatus, after: &ClaimStatus) -> bool {
+    matches!(applied.call, SimStoreCall::Claim(_) | SimStoreCall::Host(HostRequest::Claim(_)))
         && !world.limit_rules().is_empty()
         && matches!(after.state, JobState::Scheduled | JobState::Failed)
-        && *before == Standing { state: JobState::Queued, ..after.clone() }
+        && *before == ClaimStatus { state: JobState::Queued, ..after.clone() }
 }
 
 /// Returns `true` if the job has a prerequisite that must succeed.
@@ -116,22 +118,24 @@ fn depends(world: &World, job: &JobId) -> bool {
     world.terms_of(job).is_some_and(needs)
 }
 
-fn has_failed_with_another(before: &Standing, after: &Standing) -> bool {
+fn has_failed_with_another(before: &ClaimStatus, after: &ClaimStatus) -> bool {
     before.state == JobState::Scheduled
-        && *after == Standing { state: JobState::Cancelled, ..before.clone() }
+        && *after == ClaimStatus { state: JobState::Cancelled, ..before.clone() }
 }
 
 /// Returns `true` if the request has expired the job: the job has a deadline, and was cancelled by
 /// a kind of request that processes expiries.
-fn expires(world: &World, applied: &Applied, job: &JobId, before: &Standing) -> bool {
+fn expires(world: &World, applied: &Applied, job: &JobId, before: &ClaimStatus) -> bool {
     world.terms_of(job).is_some_and(|terms| terms.expires.is_some())
         && (matches!(
             applied.call,
-            Call::Claim(_) | Call::Host(Request::Claim(_)) | Call::Renew(..)
+            SimStoreCall::Claim(_)
+                | SimStoreCall::Host(HostRequest::Claim(_))
+                | SimStoreCall::Renew(..)
         ) || takes_its_key(world, applied, job))
         && !matches!(before.state, JobState::Running | JobState::Succeeded | JobState::Dead)
         && applied.changes.iter().any(|change| {
-            let is_over = |after: &Standing| after.state == JobState::Cancelled;
+            let is_over = |after: &ClaimStatus| after.state == JobState::Cancelled;
             change.job == *job && change.after.as_ref().is_some_and(is_over)
         })
 }
@@ -146,8 +150,8 @@ fn takes_its_key(world: &World, applied: &Applied, job: &JobId) -> bool {
 fn is_allowed(
     applied: &Applied,
     job: &JobId,
-    before: &Standing,
-    after: &Standing,
+    before: &ClaimStatus,
+    after: &ClaimStatus,
     floor: u64,
 ) -> bool {
     let live = |owner: &Owner| is_live(&applied.leases, owner);
@@ -161,29 +165,30 @@ fn is_allowed(
         let named = claims.contains(&Claim { job: *job, token: before.token });
         named && before.state == JobState::Claimed && before.owner.as_ref() == Some(&owner.node)
     };
-    let nobodys = matches!(before.state, JobState::Scheduled | JobState::Queued | JobState::Failed);
+    let is_unclaimed =
+        matches!(before.state, JobState::Scheduled | JobState::Queued | JobState::Failed);
     match &applied.call {
-        Call::Claim(request) | Call::Host(Request::Claim(request)) => {
+        SimStoreCall::Claim(request) | SimStoreCall::Host(HostRequest::Claim(request)) => {
             let node = &request.owner.node;
             let claimed = becomes(JobState::Claimed, Some(node), 1);
-            let runs = |change: &&Change| {
+            let runs = |change: &&RowChange| {
                 change.after.as_ref().is_some_and(|after| after.state == JobState::Running)
             };
             let started = becomes(JobState::Running, Some(node), 1)
                 && applied.changes.iter().filter(runs).count() <= request.start;
             let is_due = becomes(JobState::Queued, None, 0);
-            nobodys && live(&request.owner) && (claimed || started || is_due)
+            is_unclaimed && live(&request.owner) && (claimed || started || is_due)
         }
-        Call::Start(_, request) | Call::Host(Request::Start(request)) => {
+        SimStoreCall::Start(_, request) | SimStoreCall::Host(HostRequest::Start(request)) => {
             let node = &request.owner.node;
             // The job starts, or is requeued if its queue is paused.
             holds(&request.claims, &request.owner)
                 && live(&request.owner)
                 && (becomes(JobState::Running, Some(node), 0) || becomes(JobState::Queued, None, 1))
         }
-        Call::Finish(_, request)
-        | Call::Interrupt(request)
-        | Call::Host(Request::Finish(request)) => {
+        SimStoreCall::Finish(_, request)
+        | SimStoreCall::Interrupt(request)
+        | SimStoreCall::Host(HostRequest::Finish(request)) => {
             let claim = Claim { job: *job, token: before.token };
             let ends = [JobState::Succeeded, JobState::Failed, JobState::Dead, JobState::Cancelled];
             let fits = |it: &Disposition| {
@@ -195,49 +200,49 @@ fn is_allowed(
                 && before.state == JobState::Running
                 && steps(0)
         }
-        Call::Continue(.., request) => {
+        SimStoreCall::Continue(.., request) => {
             request.claim == Claim { job: *job, token: before.token }
                 && before.state == JobState::Running
                 && !before.is_cancelled
                 && becomes(JobState::Scheduled, None, 0)
         }
-        Call::Transfer(_, request) => {
+        SimStoreCall::Transfer(_, request) => {
             holds(&request.claims, &request.from)
                 && live(&request.to)
                 && becomes(JobState::Claimed, Some(&request.to.node), 1)
         }
-        Call::Retake(_, request) => {
+        SimStoreCall::Retake(_, request) => {
             holds(&request.claims, &request.owner)
                 && live(&request.owner)
                 && becomes(JobState::Claimed, Some(&request.owner.node), 1)
         }
-        Call::Readopt(request) => {
+        SimStoreCall::Readopt(request) => {
             holds(&request.claims, &request.owner)
                 && live(&request.owner)
                 && becomes(JobState::Claimed, Some(&request.owner.node), 1)
         }
-        Call::Release(request)
-        | Call::ReleaseOfDead(request)
-        | Call::Host(Request::Release(request)) => {
+        SimStoreCall::Release(request)
+        | SimStoreCall::ReleaseOfDead(request)
+        | SimStoreCall::Host(HostRequest::Release(request)) => {
             holds(&request.claims, &request.owner) && becomes(JobState::Queued, None, 1)
         }
-        Call::Unstart(_, request) => {
+        SimStoreCall::Unstart(_, request) => {
             request.claims.iter().any(|claim| claim.job == *job && claim.token == before.token)
                 && before.state == JobState::Running
                 && (becomes(JobState::Queued, None, 1) || becomes(JobState::Cancelled, None, 1))
         }
-        Call::Reap(request) => {
+        SimStoreCall::Reap(request) => {
             let unmoved = |lease: &LeaseRow| {
                 lease.owner == request.owner && lease.renewals == request.renewals
             };
             applied.leases.iter().any(unmoved) && is_orphaned(before, after, &request.owner.node)
         }
-        Call::Register(request) => is_orphaned(before, after, &request.node),
-        Call::Retire(request) => is_orphaned(before, after, &request.owner.node),
-        Call::Cancel(request) => {
-            let is_unstarted = nobodys || before.state == JobState::Claimed;
+        SimStoreCall::Register(request) => is_orphaned(before, after, &request.node),
+        SimStoreCall::Retire(request) => is_orphaned(before, after, &request.owner.node),
+        SimStoreCall::Cancel(request) => {
+            let is_unstarted = is_unclaimed || before.state == JobState::Claimed;
             let runs = before.state == JobState::Running;
-            let is_marked = runs && *after == Standing { is_cancelled: true, ..before.clone() };
+            let is_marked = runs && *after == ClaimStatus { is_cancelled: true, ..before.clone() };
             request.jobs.contains(job)
                 && (is_marked || (is_unstarted && becomes(JobState::Cancelled, None, 0)))
         }
@@ -246,7 +251,7 @@ fn is_allowed(
 }
 
 /// Returns `true` if the change correctly releases a job whose node's lease has ended.
-fn is_orphaned(before: &Standing, after: &Standing, node: &NodeId) -> bool {
+fn is_orphaned(before: &ClaimStatus, after: &ClaimStatus, node: &NodeId) -> bool {
     before.owner.as_ref() == Some(node)
         && after.owner.is_none()
         && after.token.0 == before.token.0 + 1
@@ -264,24 +269,26 @@ fn is_live(leases: &[LeaseRow], owner: &Owner) -> bool {
 
 /// Returns `true` if the job's family explains the change. A parent's owner may insert a child, an
 /// ancestor's failure may cancel it, and a flow's failure may insert a compensation.
-fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
-    let Some((parent, tie)) = world.with_jobs().store.tied.get(&change.job) else { return false };
-    let (Some(standing), Some(after)) = (world.standing_of(parent), &change.after) else {
+fn follows_parent(world: &World, applied: &Applied, change: &RowChange) -> bool {
+    let Some((parent, tie)) = world.with_jobs().store.parents.get(&change.job) else {
+        return false;
+    };
+    let (Some(status), Some(after)) = (world.status_of(parent), &change.after) else {
         return false;
     };
     let has_failed = |job: JobId| {
-        let state = world.standing_of(&job).map(|it| it.state);
+        let state = world.status_of(&job).map(|it| it.state);
         matches!(state, Some(JobState::Dead | JobState::Cancelled))
             && applied.changes.iter().any(|change| change.job == job)
     };
     match (&change.before, tie, &applied.call) {
-        (None, Tie::Undo, _) => has_failed(*parent),
-        (None, _, Call::Step(_, _, step)) => {
-            standing.state == JobState::Running
-                && standing.token == step.claim.token
-                && !standing.is_cancelled
+        (None, ChildKind::Undo, _) => has_failed(*parent),
+        (None, _, SimStoreCall::Step(_, _, step)) => {
+            status.state == JobState::Running
+                && status.token == step.claim.token
+                && !status.is_cancelled
         }
-        (Some(before), Tie::Attached, _) => {
+        (Some(before), ChildKind::Attached, _) => {
             world.with_jobs().store.ancestors(&change.job).any(has_failed)
                 && !before.state.is_final()
                 && after.is_cancelled
@@ -294,18 +301,22 @@ fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
 ///
 /// A turn changes only its actor's messages and timers, and inserts only the jobs that it names. It
 /// needs a lease, and its leader must still be running.
-fn is_in_turn(world: &World, applied: &Applied, Change { job, before, after }: &Change) -> bool {
+fn is_in_turn(
+    world: &World,
+    applied: &Applied,
+    RowChange { job, before, after }: &RowChange,
+) -> bool {
     use JobState::{Cancelled, Claimed, Failed, Queued, Running, Scheduled, Succeeded};
     let Some(spec) = world.with_jobs().store.hosted.get(job) else { return false };
     let (owner, reads) = match &applied.call {
-        Call::Host(Request::Open(request)) => (&request.owner, &request.turns[..]),
-        Call::Host(Request::Close(request)) => (&request.owner, &[][..]),
+        SimStoreCall::Host(HostRequest::Open(request)) => (&request.owner, &request.turns[..]),
+        SimStoreCall::Host(HostRequest::Close(request)) => (&request.owner, &[][..]),
         _ => return false,
     };
     let is_of = |key: &StateKey| key.tenant == spec.tenant && spec.key.as_ref() == Some(&key.key);
     let states = (before.as_ref().map(|it| it.state), after.as_ref().map(|it| it.state));
     let is_own =
-        |row: &Option<Standing>| row.iter().any(|it| it.owner.as_ref() == Some(&owner.node));
+        |row: &Option<ClaimStatus>| row.iter().any(|it| it.owner.as_ref() == Some(&owner.node));
     let has_new_token = before.as_ref().map(|it| it.token) < after.as_ref().map(|it| it.token);
     let is_read =
         reads.iter().filter(|it| is_of(&it.key) && has_new_token).any(|read| match states {

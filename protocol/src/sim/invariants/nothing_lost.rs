@@ -5,7 +5,7 @@ use crate::sim::jobs::Output as JobsOutput;
 use crate::sim::machines::Output;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
-use crate::sim::world::{Step, World};
+use crate::sim::world::{Transition, World};
 
 #[derive(Debug)]
 pub(super) struct NothingLost;
@@ -15,11 +15,11 @@ impl Invariant for NothingLost {
         "nothing that was accepted is lost"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
             if let Output::Jobs(JobsOutput::Accepted(job, Ok(stored))) = output
-                && step.world.standing_of(stored).is_none()
-                && !step.world.was_rolled_back(stored)
+                && transition.world.status_of(stored).is_none()
+                && !transition.world.was_rolled_back(stored)
             {
                 return Err(format!("{job} is accepted, and {stored} is not in the store"));
             }
@@ -49,12 +49,12 @@ pub fn settled(world: &mut World) -> Result<(), String> {
     for (job, wanted) in wanted {
         let row = world.row_of(wanted.awaits);
         let recorded = row.as_ref().and_then(|row| row.recorded.clone());
-        let standing = world.standing_of(&job);
+        let status = world.status_of(&job);
         // A job that was submitted twice may be stored even though its client awaits a different
         // job.
-        let has_ended = standing.as_ref().is_none_or(|standing| standing.state.is_final());
+        let has_ended = status.as_ref().is_none_or(|status| status.state.is_final());
         if wanted.unknown || recorded.is_none() || wanted.outcome != recorded || !has_ended {
-            return Err(format!("{job} is {standing:?}, {row:?}; its client: {wanted:?}"));
+            return Err(format!("{job} is {status:?}, {row:?}; its client: {wanted:?}"));
         }
     }
     Ok(())
@@ -67,10 +67,10 @@ pub fn settled(world: &mut World) -> Result<(), String> {
 /// Returns a description of the first job that has not finished.
 pub fn finished(world: &World) -> Result<(), String> {
     for (job, wanted) in world.wanted() {
-        match world.standing_of(&wanted.awaits) {
-            Some(standing) if standing.state.is_final() => {}
+        match world.status_of(&wanted.awaits) {
+            Some(status) if status.state.is_final() => {}
             None if wanted.accepted.is_some() && world.was_rolled_back(&wanted.awaits) => {}
-            standing => return Err(format!("{job} is {standing:?}")),
+            status => return Err(format!("{job} is {status:?}")),
         }
     }
     Ok(())

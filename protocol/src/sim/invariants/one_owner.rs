@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::id::{FencingToken, JobId, NodeId, Owner};
 use crate::job::JobState;
-use crate::sim::store::{Applied, Change};
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
 use crate::store::LeaseRow;
@@ -23,7 +23,7 @@ impl Invariant for OneOwner {
     }
 
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
-        for Change { job, before: _, after } in &applied.changes {
+        for RowChange { job, before: _, after } in &applied.changes {
             let Some(after) = after else { continue };
             let held = matches!(after.state, JobState::Claimed | JobState::Running);
             if held != after.owner.is_some() {

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use crate::id::{FencingToken, JobId};
-use crate::sim::jobs::{Output as JobsOutput, Turn};
+use crate::sim::jobs::{HandlerPoll, Output as JobsOutput};
 use crate::sim::machines::Output;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug, Default)]
 pub(super) struct OneRun {
@@ -27,9 +27,11 @@ impl Invariant for OneRun {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
-            let Output::Jobs(JobsOutput::Polled(Turn { job, first })) = output else { continue };
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
+            let Output::Jobs(JobsOutput::Polled(HandlerPoll { job, first })) = output else {
+                continue;
+            };
             let (id, token) = (job.spec.id, job.token);
             let last = self.begun.get(&id).copied();
             if *first && last.is_some_and(|last| last >= token) {

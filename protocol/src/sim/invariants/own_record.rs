@@ -6,7 +6,7 @@
 
 use crate::member::MemberState;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug)]
 pub(super) struct OwnRecord;
@@ -16,12 +16,12 @@ impl Invariant for OwnRecord {
         "only a node raises its own record"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        if !step.touched_the_table() {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        if !transition.touched_the_table() {
             return Ok(());
         }
-        let hosts = step.world.hosts();
-        let Some(machines) = &hosts[step.host].machines else { return Ok(()) };
+        let hosts = transition.world.hosts();
+        let Some(machines) = &hosts[transition.host].machines else { return Ok(()) };
         for known in machines.members.table() {
             for host in hosts.iter().filter(|host| host.id == known.id) {
                 let Some(machines) = &host.machines else { continue };

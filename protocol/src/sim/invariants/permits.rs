@@ -8,30 +8,31 @@ use std::collections::BTreeMap;
 
 use crate::sim::host::HostIx;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
 #[derive(Debug, Default)]
-pub(super) struct Permits {
+pub(super) struct DequeSpaceBounded {
     /// For each host: its process number, the space that it was allowed after its last event, and
     /// the number of jobs that it has readopted.
     used: BTreeMap<HostIx, (u64, usize, u64)>,
 }
 
-impl Invariant for Permits {
+impl Invariant for DequeSpaceBounded {
     fn name(&self) -> &'static str {
         "permits never exceed the capacity"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let host = &step.world.hosts()[step.host];
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let host = &transition.world.hosts()[transition.host];
         let Some(jobs) = host.machines.as_ref().and_then(|machines| machines.jobs.as_ref()) else {
             return Ok(());
         };
         let (permits, capacity, readopted) =
-            (jobs.permits(), jobs.deque_capacity(), jobs.readopted());
+            (jobs.space_in_use(), jobs.deque_capacity(), jobs.readopted());
         let used: usize = permits.iter().sum();
         // One event may reserve space and then lower the capacity.
-        let before = self.used.insert(step.host, (host.process, used.max(capacity), readopted));
+        let before =
+            self.used.insert(transition.host, (host.process, used.max(capacity), readopted));
         let (used_before, readopted_before) = match before {
             Some((process, used, readopted)) if process == host.process => (used, readopted),
             _ => (0, 0),

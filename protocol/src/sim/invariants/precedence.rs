@@ -9,36 +9,36 @@ use crate::id::{Incarnation, NodeId};
 use crate::member::{GenerationAt, MemberState};
 use crate::sim::host::HostIx;
 use crate::sim::world::Invariant;
-use crate::sim::world::Step;
+use crate::sim::world::Transition;
 
-type Rank = (GenerationAt, Incarnation, MemberState);
+type PrecedenceKey = (GenerationAt, Incarnation, MemberState);
 
 #[derive(Debug, Default)]
-pub(super) struct Precedence {
-    seen: BTreeMap<HostIx, (u64, BTreeMap<NodeId, Rank>)>,
+pub(super) struct PrecedenceGrows {
+    seen: BTreeMap<HostIx, (u64, BTreeMap<NodeId, PrecedenceKey>)>,
 }
 
-impl Invariant for Precedence {
+impl Invariant for PrecedenceGrows {
     fn name(&self) -> &'static str {
         "precedence only grows"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        if !step.touched_the_table() {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        if !transition.touched_the_table() {
             return Ok(());
         }
-        let host = &step.world.hosts()[step.host];
+        let host = &transition.world.hosts()[transition.host];
         let Some(machines) = &host.machines else { return Ok(()) };
-        let now: BTreeMap<NodeId, Rank> = machines
+        let now: BTreeMap<NodeId, PrecedenceKey> = machines
             .members
             .table()
             .map(|member| (member.id.clone(), member.precedence()))
             .collect();
-        let before = self.seen.insert(step.host, (host.process, now));
+        let before = self.seen.insert(transition.host, (host.process, now));
         let Some((process, before)) = before.filter(|(process, _)| *process == host.process) else {
             return Ok(());
         };
-        let (_, now) = &self.seen[&step.host];
+        let (_, now) = &self.seen[&transition.host];
         for (id, rank) in now {
             if before.get(id).is_some_and(|before| before > rank) {
                 return Err(format!(

@@ -12,14 +12,14 @@ use crate::sim::world::Invariant;
 use crate::sim::world::World;
 
 #[derive(Debug, Default)]
-pub(super) struct Prerequisites {
+pub(super) struct PrerequisitesFirst {
     /// The prerequisites of each job.
     awaited: BTreeMap<JobId, Vec<Prerequisite>>,
     /// The first final state that each job reached.
     ended: BTreeMap<JobId, JobState>,
 }
 
-impl Prerequisites {
+impl PrerequisitesFirst {
     fn check_start(&self, job: &JobId) -> Result<(), String> {
         for Prerequisite { job: awaited, must_succeed } in
             self.awaited.get(job).into_iter().flatten()
@@ -38,7 +38,7 @@ impl Prerequisites {
     }
 }
 
-impl Invariant for Prerequisites {
+impl Invariant for PrerequisitesFirst {
     fn name(&self) -> &'static str {
         "a job begins after those that it waits for"
     }
@@ -52,7 +52,7 @@ impl Invariant for Prerequisites {
         for (at, spec) in inserted.iter().enumerate() {
             // A missing job counts as finished, and so does one that the same request inserts later.
             let is_later = |job| inserted[at..].iter().any(|later| later.id == job);
-            let is_older = |job| world.standing_of(&job).is_some() && !is_later(job);
+            let is_older = |job| world.status_of(&job).is_some() && !is_later(job);
             let is_there = |it: &Prerequisite| is_older(it.job) || it.must_succeed;
             let awaited = spec.terms.prerequisites().iter().copied().filter(is_there);
             self.awaited.insert(spec.id, awaited.collect());

@@ -1,7 +1,7 @@
 //! Checks that a node holds only jobs of the queues that it serves, and keeps to their caps.
 
 use crate::sim::store::Applied;
-use crate::sim::world::{Invariant, Step, World};
+use crate::sim::world::{Invariant, Transition, World};
 
 #[derive(Debug)]
 pub(super) struct ServedQueues;
@@ -11,8 +11,8 @@ impl Invariant for ServedQueues {
         "a node keeps to its queues"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let machines = step.world.hosts()[step.host].machines.as_ref();
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let machines = transition.world.hosts()[transition.host].machines.as_ref();
         let Some(jobs) = machines.and_then(|machines| machines.jobs.as_ref()) else {
             return Ok(());
         };

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use crate::id::JobId;
 use crate::sim::jobs::{Output as JobsOutput, StepBegan};
 use crate::sim::machines::Output;
-use crate::sim::world::{Invariant, Step};
+use crate::sim::world::{Invariant, Transition};
 
-type History = Vec<(String, Arc<str>)>;
+type StepHistory = Vec<(String, Arc<str>)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Replays {
     /// For each run, the longest history that preceded the start of a step.
-    histories: BTreeMap<(JobId, u32), History>,
+    histories: BTreeMap<(JobId, u32), StepHistory>,
 }
 
 impl Invariant for Replays {
@@ -27,7 +27,7 @@ impl Invariant for Replays {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+    fn check(&mut self, step: &Transition<'_>) -> Result<(), String> {
         for output in step.outputs {
             let Output::Jobs(JobsOutput::StepBegan(StepBegan { job, run, step, history })) = output
             else {

@@ -39,7 +39,7 @@ impl Invariant for SerialJobs {
         for change in &applied.changes {
             // The followers of a turn succeed without a start.
             let may_follow = change.before.is_some() && !applied.call.turns().is_empty();
-            let starts = |of: &crate::store::Standing| {
+            let starts = |of: &crate::store::ClaimStatus| {
                 of.state == JobState::Running || (may_follow && of.state == JobState::Succeeded)
             };
             let jobs = self.jobs.values().find(|jobs| jobs.contains(&change.job));
@@ -47,9 +47,8 @@ impl Invariant for SerialJobs {
                 continue;
             };
             let ahead = jobs.iter().take_while(|job| **job != change.job);
-            let is_live = |job: &&JobId| {
-                world.standing_of(job).is_some_and(|standing| !standing.state.is_final())
-            };
+            let is_live =
+                |job: &&JobId| world.status_of(job).is_some_and(|status| !status.state.is_final());
             if let Some(first) = ahead.copied().find(|job| is_live(&job)) {
                 return Err(format!("{} is started before {first} has ended", change.job));
             }

@@ -12,11 +12,11 @@ use crate::sim::jobs::Output as JobsOutput;
 use crate::sim::machines::Output;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
-use crate::sim::world::{Step, World};
+use crate::sim::world::{Transition, World};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct Silence {
+pub(super) struct IdleMeshSilent {
     last_change: Instant,
     processes: BTreeMap<HostIx, u64>,
 }
@@ -25,23 +25,23 @@ pub(super) struct Silence {
 const QUIET_AFTER: Duration =
     Duration::from_millis((STEAL_BACKOFF_MAX.as_millis() * 5 / 4 + ASK_TIMEOUT.as_millis()) as u64);
 
-impl Invariant for Silence {
+impl Invariant for IdleMeshSilent {
     fn name(&self) -> &'static str {
         "an idle mesh is silent"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
         // A restart or an outage resets the idle time. A new process contacts its lifelines, and
         // during an outage jobs may be waiting although no row changes.
-        let process = step.world.hosts()[step.host].process;
+        let process = transition.world.hosts()[transition.host].process;
         let has_restarted =
-            self.processes.insert(step.host, process).is_some_and(|it| it != process);
-        if has_restarted || !step.world.with_jobs().store.unreachable.is_empty() {
-            self.last_change = step.world.now();
+            self.processes.insert(transition.host, process).is_some_and(|it| it != process);
+        if has_restarted || !transition.world.with_jobs().store.unreachable.is_empty() {
+            self.last_change = transition.world.now();
         }
         let asks = |output: &Output| matches!(output, Output::Jobs(JobsOutput::Steal(..)));
-        let idle = step.world.now().saturating_since(self.last_change);
-        if idle > QUIET_AFTER && step.outputs.iter().any(asks) {
+        let idle = transition.world.now().saturating_since(self.last_change);
+        if idle > QUIET_AFTER && transition.outputs.iter().any(asks) {
             return Err(format!("a request after {idle:?} in which no job changed"));
         }
         Ok(())

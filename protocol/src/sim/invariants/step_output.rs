@@ -3,29 +3,29 @@
 //!
 //! A simulated step emits and returns the token of its attempt.
 
-use crate::output::entry::{Body, Entry, current};
+use crate::output::entry::{ChunkBody, OutputEntry, current};
 use crate::sim::jobs::{Output as JobsOutput, StepBegan};
 use crate::sim::machines::Output;
-use crate::sim::world::{Invariant, Step};
-use crate::store::output::Chunk;
+use crate::sim::world::{Invariant, Transition};
+use crate::store::output::OutputChunk;
 
 #[derive(Debug)]
 pub(super) struct StepOutput;
 
 fn check_flow(
     StepBegan { job, run, history, .. }: &StepBegan,
-    chunks: &[Chunk],
+    chunks: &[OutputChunk],
 ) -> Result<(), String> {
     let mut entries = Vec::new();
     for chunk in chunks {
-        let body = Body::parse(&chunk.body).map_err(|error| error.to_string())?;
+        let body = ChunkBody::parse(&chunk.body).map_err(|error| error.to_string())?;
         // This attempt no longer owns the job, but has not noticed yet.
         if body.run > *run {
             return Ok(());
         }
         entries.extend(body.entries);
     }
-    if !entries.iter().map(Entry::offset).eq(0..entries.len() as u64) {
+    if !entries.iter().map(OutputEntry::offset).eq(0..entries.len() as u64) {
         return Err(format!("the output of {job} has a gap or a repeat: {entries:?}"));
     }
     let kept = current(entries.clone());
@@ -33,7 +33,7 @@ fn check_flow(
         let own = (*run, Some(name.as_str()));
         let has_emitted = entries
             .iter()
-            .any(|it| matches!(it, Entry::Item(it) if (it.run, it.step.as_deref()) == own));
+            .any(|it| matches!(it, OutputEntry::Item(it) if (it.run, it.step.as_deref()) == own));
         let items = kept.iter().filter(|it| (it.run, it.step.as_deref()) == own);
         // The message of a handled failure ends with the token too.
         if has_emitted && !items.map(|it| it.value.get()).eq(result.rsplit(' ').take(1)) {
@@ -54,10 +54,10 @@ impl Invariant for StepOutput {
         true
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
             if let Output::Jobs(JobsOutput::StepBegan(began)) = output {
-                let table = &step.world.with_jobs().store.table;
+                let table = &transition.world.with_jobs().store.table;
                 check_flow(began, table.output(&began.job).unwrap_or_default())?;
             }
         }

@@ -6,11 +6,11 @@ use super::{
     attempts, cancelled, charges, debounce, expired, families, jobs_bounded, limits,
     no_stale_write, one_owner, paused, permits, prerequisites, silence, ticks, tokens_grow, unique,
 };
-use crate::fair::{Sharing, TenantOptions, Tenants};
+use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{FencingToken, Generation, Owner, QueueName};
 use crate::job::{Due, JobSpec, JobState, Prerequisite, RetryPolicy, Terms};
 use crate::jobs::deque::fixtures::{claimed, id, node, owner, spec};
-use crate::jobs::deque::{DequeConfig, Input, Source};
+use crate::jobs::deque::{DequeConfig, Input, JobSource};
 use crate::jobs::executor::{self, Serial};
 use crate::jobs::lease::LeaseConfig;
 use crate::jobs::polling::PollConfig;
@@ -19,15 +19,17 @@ use crate::load::Load;
 use crate::machine::Machine;
 use crate::membership::SwimConfig;
 use crate::schedule::ticks::job_id;
-use crate::schedule::{CatchUp, Record, Run, ScheduleSource};
-use crate::sim::jobs::{Call, JobsConfig, Kind, Message, Output as JobsOutput, Periodic, Turn};
+use crate::schedule::{CatchUp, ScheduleRecord, ScheduleRun, ScheduleSource};
+use crate::sim::jobs::{
+    HandlerPoll, JobKind, JobsConfig, Message, Output as JobsOutput, Periodic, SimStoreCall,
+};
 use crate::sim::machines::Output;
 use crate::sim::network::Faults;
-use crate::sim::state::Order;
-use crate::sim::store::{Applied, Change};
-use crate::sim::world::{Invariant, Step, Swap, World};
-use crate::store::mailbox::Tie;
-use crate::store::{LeaseRow, Leases, Standing};
+use crate::sim::state::JobPlan;
+use crate::sim::store::{Applied, RowChange};
+use crate::sim::world::{Invariant, Swap, Transition, World};
+use crate::store::mailbox::ChildKind;
+use crate::store::{ClaimStatus, LeaseRow, Leases};
 use crate::time::Instant;
 
 fn world() -> World {
@@ -51,17 +53,17 @@ fn world_with(slots: usize, sharing: Sharing) -> World {
     World::mesh_with_jobs(1, SwimConfig::default(), config, Faults::none(), 1)
 }
 
-fn held(state: JobState, owner: &str, token: u64) -> Standing {
+fn held(state: JobState, owner: &str, token: u64) -> ClaimStatus {
     let (owner, token) = (Some(node(owner)), FencingToken(token));
-    Standing { state, owner, token, is_cancelled: false, crashes: 0, replaced_by: None }
+    ClaimStatus { state, owner, token, is_cancelled: false, crashes: 0, replaced_by: None }
 }
 
-fn change(before: Option<Standing>, after: Standing) -> Change {
-    Change { job: id(1), before, after: Some(after) }
+fn change(before: Option<ClaimStatus>, after: ClaimStatus) -> RowChange {
+    RowChange { job: id(1), before, after: Some(after) }
 }
 
 /// Builds an applied request that made `changes` while the nodes in `live` held leases.
-fn applied(live: &[(&str, u64)], changes: Vec<Change>) -> Applied {
+fn applied(live: &[(&str, u64)], changes: Vec<RowChange>) -> Applied {
     let lease = |(name, generation): &(&str, u64)| LeaseRow {
         owner: Owner { node: node(name), generation: Generation(*generation) },
         renewals: 1,
@@ -71,11 +73,15 @@ fn applied(live: &[(&str, u64)], changes: Vec<Change>) -> Applied {
         handlers: Default::default(),
         term: None,
     };
-    Applied { call: Call::Leases(Leases), leases: live.iter().map(lease).collect(), changes }
+    Applied {
+        call: SimStoreCall::Leases(Leases),
+        leases: live.iter().map(lease).collect(),
+        changes,
+    }
 }
 
 #[test]
-fn a_token_that_two_owners_get_is_seen() {
+fn detects_token_issued_to_two_owners() {
     let (world, mut rule) = (world(), one_owner::OneOwner::default());
     let live = [("a", 1), ("b", 1)];
     let to = |name, token| applied(&live, vec![change(None, held(JobState::Claimed, name, token))]);
@@ -84,13 +90,13 @@ fn a_token_that_two_owners_get_is_seen() {
     assert!(rule.check_store(&world, &to("b", 1)).unwrap_err().contains("has"));
     let dead = applied(&[], vec![change(None, held(JobState::Claimed, "a", 3))]);
     assert!(rule.check_store(&world, &dead).unwrap_err().contains("no lease"));
-    let nobodys = Standing { owner: None, ..held(JobState::Running, "a", 4) };
+    let nobodys = ClaimStatus { owner: None, ..held(JobState::Running, "a", 4) };
     let nobodys = applied(&live, vec![change(None, nobodys)]);
     assert!(rule.check_store(&world, &nobodys).unwrap_err().contains("held by None"));
 }
 
 #[test]
-fn a_token_that_does_not_grow_and_an_end_that_is_not_final_are_seen() {
+fn detects_non_increasing_token_and_change_to_finished_job() {
     let (world, mut rule) = (world(), tokens_grow::TokensGrow);
     let mut check =
         |before, after| rule.check_store(&world, &applied(&[], vec![change(Some(before), after)]));
@@ -99,20 +105,20 @@ fn a_token_that_does_not_grow_and_an_end_that_is_not_final_are_seen() {
     assert_eq!(check(at("a", 1), held(JobState::Running, "a", 1)), Ok(()));
     assert!(check(at("a", 2), at("a", 1)).is_err(), "it shrinks");
     assert!(check(at("a", 1), at("b", 1)).is_err(), "it changes hands by one token");
-    let ended = Standing { owner: None, ..held(JobState::Succeeded, "a", 1) };
-    assert!(check(ended.clone(), Standing { state: JobState::Queued, ..ended }).is_err());
+    let ended = ClaimStatus { owner: None, ..held(JobState::Succeeded, "a", 1) };
+    assert!(check(ended.clone(), ClaimStatus { state: JobState::Queued, ..ended }).is_err());
 }
 
 /// `NoStaleWrite` and `TokensGrow` both make an exception for debouncing. This test pins down
 /// exactly which writes it allows.
 #[test]
-fn a_replacement_excuses_no_other_write() {
+fn debounce_exception_allows_only_replacement_writes() {
     use JobState::{Cancelled, Claimed, Dead, Failed, Queued, Running, Scheduled, Succeeded};
     let world = world();
-    let unowned = |state| Standing { owner: None, ..held(state, "a", 1) };
-    let replaced = |state, by| Standing { replaced_by: Some(id(by)), ..unowned(state) };
+    let unowned = |state| ClaimStatus { owner: None, ..held(state, "a", 1) };
+    let replaced = |state, by| ClaimStatus { replaced_by: Some(id(by)), ..unowned(state) };
     // The request finishes no attempt.
-    let is_allowed = |before: Standing, after: Standing| {
+    let is_allowed = |before: ClaimStatus, after: ClaimStatus| {
         let applied = applied(&[], vec![change(Some(before), after)]);
         no_stale_write::NoStaleWrite.check_store(&world, &applied).is_ok()
             && tokens_grow::TokensGrow.check_store(&world, &applied).is_ok()
@@ -126,12 +132,12 @@ fn a_replacement_excuses_no_other_write() {
                 | (Dead, Dead)
         );
         assert_eq!(is_allowed(unowned(before), replaced(after, 2)), expected, "{before}, {after}");
-        let new_token = Standing { token: FencingToken(2), ..replaced(after, 2) };
+        let new_token = ClaimStatus { token: FencingToken(2), ..replaced(after, 2) };
         assert!(!is_allowed(unowned(before), new_token), "{before}, {after}");
     }
     assert!(!is_allowed(replaced(Dead, 2), replaced(Dead, 3)), "it is replaced twice");
     assert!(!is_allowed(replaced(Dead, 2), unowned(Dead)), "its replacement is undone");
-    assert!(!is_allowed(unowned(Dead), Standing { crashes: 1, ..replaced(Dead, 2) }));
+    assert!(!is_allowed(unowned(Dead), ClaimStatus { crashes: 1, ..replaced(Dead, 2) }));
 
     let without_key = applied(&[], vec![change(Some(unowned(Dead)), replaced(Dead, 2))]);
     let seen = debounce::DebouncedJobs::default().check_store(&world, &without_key);
@@ -140,39 +146,43 @@ fn a_replacement_excuses_no_other_write() {
 
 /// Checks `rule` against an event in which the only host produced `outputs`.
 fn check(rule: &mut impl Invariant, world: &World, outputs: &[Output]) -> Result<(), String> {
-    rule.check(&Step { world, host: 0, outputs })
+    rule.check(&Transition { world, host: 0, outputs })
 }
 
 #[test]
-fn jobs_past_the_capacity_are_seen_unless_they_were_readopted() {
-    let (mut world, mut rule) = (world(), permits::Permits::default());
+fn detects_deque_over_capacity_except_for_readopted_jobs() {
+    let (mut world, mut rule) = (world(), permits::DequeSpaceBounded::default());
     assert_eq!(check(&mut rule, &world, &[]), Ok(()));
     let jobs = (1..=5).map(|n| claimed(spec(n), 1)).collect();
     let dispatcher =
         &mut world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap().dispatcher;
-    let input = Input::PushSorted { jobs, source: Source::Stolen };
+    let input = Input::PushSorted { jobs, source: JobSource::Stolen };
     dispatcher.handle(Instant::ZERO, input);
     assert!(check(&mut rule, &world, &[]).unwrap_err().contains("of 4"));
 }
 
 #[test]
-fn more_jobs_in_hand_than_twice_the_slots_are_seen() {
+fn detects_executor_holding_more_jobs_than_twice_its_slots() {
     let (mut world, mut rule) = (world(), jobs_bounded::JobsBounded);
     assert_eq!(check(&mut rule, &world, &[]), Ok(()));
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
     for n in 1..=3 {
-        let input = assign(claimed(JobSpec { handler: Kind::Common.handler(), ..spec(n) }, 1));
+        let input = assign(claimed(JobSpec { handler: JobKind::Common.handler(), ..spec(n) }, 1));
         jobs.executor.handle(Instant::ZERO, input);
     }
     assert!(check(&mut rule, &world, &[]).unwrap_err().contains("jobs in hand: 3"));
 }
 
 #[test]
-fn a_job_that_is_begun_too_often_is_seen() {
-    let (world, mut rule) = (world(), attempts::Attempts::default());
+fn detects_too_many_starts() {
+    let (world, mut rule) = (world(), attempts::AttemptLimit::default());
     let mut begin = |n, terms| {
         let job = claimed(JobSpec { terms, max_attempts: 2, ..spec(n) }, 1).into();
-        check(&mut rule, &world, &[Output::Jobs(JobsOutput::Polled(Turn { job, first: true }))])
+        check(
+            &mut rule,
+            &world,
+            &[Output::Jobs(JobsOutput::Polled(HandlerPoll { job, first: true }))],
+        )
     };
     let once = Terms { at_most_once: true, ..Terms::default() };
     assert_eq!([begin(1, Terms::default()), begin(1, Terms::default())], [Ok(()), Ok(())]);
@@ -182,44 +192,44 @@ fn a_job_that_is_begun_too_often_is_seen() {
 }
 
 #[test]
-fn a_cancelled_job_that_is_begun_by_a_later_claim_is_seen() {
+fn detects_cancelled_job_started_by_later_claim() {
     let (world, mut rule) = (world(), cancelled::CancelledJobs::default());
-    let marked = Standing { is_cancelled: true, ..held(JobState::Running, "a", 3) };
+    let marked = ClaimStatus { is_cancelled: true, ..held(JobState::Running, "a", 3) };
     assert_eq!(rule.check_store(&world, &applied(&[], vec![change(None, marked)])), Ok(()));
     let mut begin = |token| {
-        let turn = Turn { job: claimed(spec(1), token).into(), first: true };
-        check(&mut rule, &world, &[Output::Jobs(JobsOutput::Polled(turn))])
+        let poll = HandlerPoll { job: claimed(spec(1), token).into(), first: true };
+        check(&mut rule, &world, &[Output::Jobs(JobsOutput::Polled(poll))])
     };
     assert_eq!(begin(3), Ok(()), "its start was committed before");
     assert!(begin(4).unwrap_err().contains("is begun by"));
 }
 
 #[test]
-fn a_job_that_is_begun_after_it_has_ended_unbegun_is_seen() {
+fn detects_start_of_job_that_finished_without_running() {
     let (world, mut rule) = (world(), cancelled::CancelledJobs::default());
-    let expired = Standing { owner: None, ..held(JobState::Cancelled, "a", 1) };
+    let expired = ClaimStatus { owner: None, ..held(JobState::Cancelled, "a", 1) };
     assert_eq!(rule.check_store(&world, &applied(&[], vec![change(None, expired)])), Ok(()));
-    let turn = Turn { job: claimed(spec(1), 1).into(), first: true };
-    let begun = check(&mut rule, &world, &[Output::Jobs(JobsOutput::Polled(turn))]);
+    let poll = HandlerPoll { job: claimed(spec(1), 1).into(), first: true };
+    let begun = check(&mut rule, &world, &[Output::Jobs(JobsOutput::Polled(poll))]);
     assert!(begun.unwrap_err().contains("is begun by"));
 }
 
 /// Builds an applied request in which the only host inserts `spec`.
 fn inserted(world: &mut World, spec: JobSpec) -> Applied {
     let job = spec.id;
-    let spec = JobSpec { handler: Kind::Common.handler(), ..spec };
+    let spec = JobSpec { handler: JobKind::Common.handler(), ..spec };
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
     let plans = jobs.dispatcher.enqueue(Instant::ZERO, 0, [spec].into_iter()).unwrap();
     let mut pending = crate::jobs::deque::PendingInserts::default();
     pending.push(plans, job);
     let mut batch = pending.take().remove(0);
     let insert = batch.request(owner("a"));
-    let new = Change { job, ..change(None, held(JobState::Scheduled, "a", 0)) };
-    Applied { call: Call::Insert(batch, insert), ..applied(&[], vec![new]) }
+    let new = RowChange { job, ..change(None, held(JobState::Scheduled, "a", 0)) };
+    Applied { call: SimStoreCall::Insert(batch, insert), ..applied(&[], vec![new]) }
 }
 
 #[test]
-fn a_job_that_is_started_after_it_has_expired_is_seen() {
+fn detects_start_of_expired_job() {
     let started = || applied(&[], vec![change(None, held(JobState::Running, "a", 1))]);
     for (after_ms, says) in [(99, None), (100, Some("has expired"))] {
         let (mut world, mut rule) = (world(), expired::ExpiredJobs::default());
@@ -235,11 +245,11 @@ fn a_job_that_is_started_after_it_has_expired_is_seen() {
 }
 
 #[test]
-fn a_second_job_of_a_unique_key_is_seen() {
+fn detects_duplicate_unique_key() {
     let (mut world, mut rule) = (world(), unique::UniqueJobs::default());
     let terms = Terms { unique: Some("k".into()), ..Terms::default() };
     // No node has this handler, so the job stays unfinished.
-    let first = world.submit(0, Order { kind: Kind::New, ..Order::default() });
+    let first = world.submit(0, JobPlan { kind: JobKind::New, ..JobPlan::default() });
     world.run_for(Duration::from_millis(100));
     let mut insert = |world: &mut World, job| {
         let inserted = inserted(world, JobSpec { terms: terms.clone(), ..spec(job) });
@@ -268,7 +278,7 @@ fn assign(job: crate::job::ClaimedJob) -> executor::Input {
 /// Starts job number `n`, counted from 0, on the only host.
 fn begin(world: &mut World, n: u64) {
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
-    let (handler, arguments) = (Kind::Common.handler(), "\"20s\"".into());
+    let (handler, arguments) = (JobKind::Common.handler(), "\"20s\"".into());
     let run = assign(claimed(JobSpec { handler, arguments, ..spec(n) }, 1));
     let may_run = executor::Input::StartAnswered { serial: Serial(n), may_run: true };
     for input in [run, may_run] {
@@ -277,12 +287,12 @@ fn begin(world: &mut World, n: u64) {
 }
 
 #[test]
-fn a_crash_that_is_charged_to_a_job_that_was_not_alone_is_seen() {
+fn detects_crash_charged_to_job_that_did_not_run_alone() {
     let (mut world, mut rule) =
         (world_with(2, Sharing::default()), charges::ChargedAlone::default());
     let me = world.hosts()[0].id.clone();
-    let ran = Standing { owner: Some(me), ..held(JobState::Running, "a", 1) };
-    let charged = Standing { owner: None, crashes: 1, ..held(JobState::Queued, "a", 2) };
+    let ran = ClaimStatus { owner: Some(me), ..held(JobState::Running, "a", 1) };
+    let charged = ClaimStatus { owner: None, crashes: 1, ..held(JobState::Queued, "a", 2) };
     let crash = applied(&[], vec![change(Some(ran), charged)]);
     begin(&mut world, 0);
     begin(&mut world, 1);
@@ -291,7 +301,7 @@ fn a_crash_that_is_charged_to_a_job_that_was_not_alone_is_seen() {
 }
 
 #[test]
-fn a_job_that_is_started_before_what_it_waits_for_is_seen() {
+fn detects_start_before_prerequisite() {
     let mut world = world();
     let after = Some([Prerequisite { job: id(2), must_succeed: true }].into());
     let terms = Terms { after, ..Terms::default() };
@@ -302,10 +312,10 @@ fn a_job_that_is_started_before_what_it_waits_for_is_seen() {
         (Some(JobState::Succeeded), None),
         (Some(JobState::Dead), Some("depends on")),
     ] {
-        let mut rule = prerequisites::Prerequisites::default();
+        let mut rule = prerequisites::PrerequisitesFirst::default();
         assert_eq!(rule.check_store(&world, &inserted), Ok(()));
         if let Some(state) = ends {
-            let end = Change { job: id(2), ..change(None, held(state, "a", 1)) };
+            let end = RowChange { job: id(2), ..change(None, held(state, "a", 1)) };
             assert_eq!(rule.check_store(&world, &applied(&[], vec![end])), Ok(()));
         }
         let seen = rule.check_store(&world, &started()).err();
@@ -315,9 +325,9 @@ fn a_job_that_is_started_before_what_it_waits_for_is_seen() {
 }
 
 #[test]
-fn more_handlers_of_a_tenant_than_its_limit_are_seen() {
+fn detects_exceeded_tenant_concurrency() {
     let others = TenantOptions::new().concurrency(1);
-    let tenants = Tenants { others, ..Tenants::default() };
+    let tenants = TenantOptionsMap { others, ..TenantOptionsMap::default() };
     let mut world = world_with(2, Sharing { tenants, ..Sharing::default() });
     let mut begin = |n| {
         begin(&mut world, n);
@@ -328,14 +338,14 @@ fn more_handlers_of_a_tenant_than_its_limit_are_seen() {
 }
 
 #[test]
-fn a_job_that_is_given_out_of_a_paused_queue_is_seen() {
+fn detects_claim_from_paused_queue() {
     let mut world = world();
-    let job = world.submit(0, Order::default());
+    let job = world.submit(0, JobPlan::default());
     world.run_for(Duration::from_millis(100));
     let claimed = held(JobState::Claimed, "a", 1);
     let started = held(JobState::Running, "a", 1);
-    let given = Change { job, before: None, after: Some(claimed.clone()) };
-    let started = Change { job, before: Some(claimed), after: Some(started) };
+    let given = RowChange { job, before: None, after: Some(claimed.clone()) };
+    let started = RowChange { job, before: Some(claimed), after: Some(started) };
     for change in [given, started] {
         let check = |world: &World| {
             paused::PausedQueues.check_store(world, &applied(&[], vec![change.clone()]))
@@ -346,14 +356,14 @@ fn a_job_that_is_given_out_of_a_paused_queue_is_seen() {
         assert!(check(&world).unwrap_err().contains("its queue is paused"));
     }
     let ran = held(JobState::Running, "a", 1);
-    let marked = Standing { is_cancelled: true, ..ran.clone() };
-    let cancel = applied(&[], vec![Change { job, before: Some(ran), after: Some(marked) }]);
+    let marked = ClaimStatus { is_cancelled: true, ..ran.clone() };
+    let cancel = applied(&[], vec![RowChange { job, before: Some(ran), after: Some(marked) }]);
     assert_eq!(paused::PausedQueues.check_store(&world, &cancel), Ok(()));
 }
 
 #[test]
-fn a_request_in_a_mesh_without_work_is_seen() {
-    let (mut world, mut rule) = (world(), silence::Silence::default());
+fn detects_steal_request_in_idle_mesh() {
+    let (mut world, mut rule) = (world(), silence::IdleMeshSilent::default());
     let me = world.hosts()[0].me().clone();
     let steal = [Output::Jobs(JobsOutput::Steal(me, 1, 1, Load::default()))];
     let work = applied(&[], vec![change(None, held(JobState::Claimed, "a", 1))]);
@@ -365,22 +375,22 @@ fn a_request_in_a_mesh_without_work_is_seen() {
 }
 
 #[test]
-fn lost_doubled_and_invented_ticks_are_detected() {
+fn detects_lost_duplicate_and_spurious_ticks() {
     let periodic = Periodic { every_ms: 10, takes_ms: 1, is_unique: false };
     let definition = periodic.define("s", CatchUp::Skip, ScheduleSource::Added);
-    let at = |cursor_ms| Record::define(None, &definition, cursor_ms);
+    let at = |cursor_ms| ScheduleRecord::define(None, &definition, cursor_ms);
     let check = |before, after, jobs: &[(u64, bool)]| {
         let jobs = jobs.iter().map(|(ms, is_new)| (job_id("common", "s", *ms), *is_new)).collect();
         ticks::TicksOnce.check_swap(&world(), &Swap { before: Some(before), after, jobs })
     };
     assert_eq!(check(at(10), at(30), &[(20, true), (30, true)]), Ok(()));
-    let listed = Record { last_run: Some(Run { at_ms: 10, job: id(1) }), ..at(10) };
+    let listed = ScheduleRecord { last_run: Some(ScheduleRun { at_ms: 10, job: id(1) }), ..at(10) };
     for (before, after, jobs, error) in [
         (at(10), at(30), &[(30, true)][..], "passes the runs"),
         (at(10), at(10), &[(20, true)], "passes the runs"),
         (at(10), at(20), &[(20, false)], "enqueued again"),
         (at(20), at(10), &[], "returns from 20 to 10"),
-        (Record { paused_ms: Some(5), ..at(10) }, at(20), &[(20, true)], "paused"),
+        (ScheduleRecord { paused_ms: Some(5), ..at(10) }, at(20), &[(20, true)], "paused"),
         (at(10), listed, &[], "has no job"),
     ] {
         let found = check(before, after, jobs).unwrap_err();
@@ -389,17 +399,17 @@ fn lost_doubled_and_invented_ticks_are_detected() {
 }
 
 #[test]
-fn starts_that_overtake_the_undoing_of_a_family_are_seen() {
-    let (mut world, mut rule) = (world(), families::UndoneFamilies::default());
+fn detects_out_of_order_starts_while_a_family_unwinds() {
+    let (mut world, mut rule) = (world(), families::UnwoundFamilies::default());
     let [flow, next, unrelated, child, undo] =
         [Some("s"), Some("s"), Some("t"), None, None].map(|key| {
             let terms = Terms { serial: key.map(Into::into), ..Terms::default() };
-            world.import(Order { terms, ..Order::default() }, node("a"))
+            world.import(JobPlan { terms, ..JobPlan::default() }, node("a"))
         });
-    let tied = [(child, (flow, Tie::Attached)), (undo, (flow, Tie::Undo))];
-    world.with_jobs_mut().store.tied.extend(tied);
+    let tied = [(child, (flow, ChildKind::Attached)), (undo, (flow, ChildKind::Undo))];
+    world.with_jobs_mut().store.parents.extend(tied);
     let mut start = |job| {
-        let started = Change { job, ..change(None, held(JobState::Running, "a", 1)) };
+        let started = RowChange { job, ..change(None, held(JobState::Running, "a", 1)) };
         rule.check_store(&world, &applied(&[], vec![started]))
     };
     assert!(start(child).unwrap_err().contains("is compensated"));

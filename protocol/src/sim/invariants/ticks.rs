@@ -4,7 +4,7 @@
 //! a duplicate. A swap has no other jobs, except for that of a trigger.
 
 use crate::schedule::ticks::{is_rewound, job_id};
-use crate::schedule::{Definition, Timetable};
+use crate::schedule::{ScheduleDefinition, Timetable};
 use crate::sim::jobs::periodic::Periodic;
 use crate::sim::world::{Invariant, Swap, World};
 
@@ -18,12 +18,12 @@ impl Invariant for TicksOnce {
 
     fn check_swap(&mut self, world: &World, swap: &Swap) -> Result<(), String> {
         let Swap { before: Some(before), after, jobs } = swap else { return Ok(()) };
-        let Definition { name, handler, cron, .. } = &after.definition;
+        let ScheduleDefinition { name, handler, cron, .. } = &after.definition;
         if let Some((job, _)) = jobs.iter().find(|(_, is_created)| !is_created) {
             return Err(format!("{job} of {name} is enqueued again"));
         }
         let mut runs = after.last_run.iter().chain(&after.duplicate);
-        if let Some(run) = runs.find(|run| world.standing_of(&run.job).is_none()) {
+        if let Some(run) = runs.find(|run| world.status_of(&run.job).is_none()) {
             return Err(format!("{name} lists {run:?}, which has no job"));
         }
         let (from_ms, to_ms) = (before.cursor_ms, after.cursor_ms);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::JobId;
 use crate::job::{Due, JobSpec, JobState, fired_origin};
 use crate::sim::Path;
-use crate::sim::store::{Applied, Change};
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::{Invariant, World};
 
 #[derive(Debug, Default)]
@@ -42,9 +42,9 @@ impl Invariant for TimersInOrder {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
-        let (hosted, now_ms) = (&world.with_jobs().store.hosted, world.store_time().steady_ms);
+        let (hosted, now_ms) = (&world.with_jobs().store.hosted, world.store_time().monotonic_ms);
         let changes = || applied.changes.iter().filter_map(|it| Some((it, hosted.get(&it.job)?)));
-        for (Change { job, before, after }, spec) in changes() {
+        for (RowChange { job, before, after }, spec) in changes() {
             let state = after.as_ref().map(|it| it.state);
             // A call can start before it is inserted, so order it by the time it was sent.
             let wanted = world.with_jobs().clients.wanted.get(job);
@@ -69,7 +69,7 @@ impl Invariant for TimersInOrder {
                 && spec.origin != fired_origin()
                 && !self.attempted.contains(job);
             // An earlier message of the same turn may have voided a timer.
-            let waits = |it: &JobSpec| it.is_timer() && world.standing_of(&it.id).is_some();
+            let waits = |it: &JobSpec| it.is_timer() && world.status_of(&it.id).is_some();
             if let Some(first) = (has_fired || is_in_line)
                 .then(|| {
                     self.ahead(world, spec, called_ms.unwrap_or(due_ms))

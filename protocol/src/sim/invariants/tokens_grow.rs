@@ -4,10 +4,10 @@
 //! See invariant 1 in `ARCHITECTURE.md`.
 
 use crate::job::JobState;
-use crate::sim::store::{Applied, Change};
+use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
-use crate::store::Standing;
+use crate::store::ClaimStatus;
 
 #[derive(Debug)]
 pub(super) struct TokensGrow;
@@ -18,7 +18,7 @@ impl Invariant for TokensGrow {
     }
 
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
-        for Change { job, before, after } in &applied.changes {
+        for RowChange { job, before, after } in &applied.changes {
             let (Some(before), Some(after)) = (before, after) else { continue };
             let changes_hands = after.owner.is_some() && before.owner != after.owner;
             if after.token < before.token || (changes_hands && after.token == before.token) {
@@ -27,7 +27,7 @@ impl Invariant for TokensGrow {
             // The only exception: a dead debounced job records once which newer job has replaced it.
             // `DebouncedJobs` checks when that happens, and which job it is.
             let is_only_replaced = (before.state, before.replaced_by) == (JobState::Dead, None)
-                && *after == Standing { replaced_by: after.replaced_by, ..before.clone() };
+                && *after == ClaimStatus { replaced_by: after.replaced_by, ..before.clone() };
             if before.state.is_final() && !is_only_replaced {
                 return Err(format!("{job} was {before:?}, and is {after:?}"));
             }

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use crate::job::{JobSpec, JobState};
-use crate::sim::store::{Applied, Change};
-use crate::sim::world::{Invariant, Step, World};
+use crate::sim::store::{Applied, RowChange};
+use crate::sim::world::{Invariant, Transition, World};
 
 #[derive(Debug)]
 pub(super) struct LimitedTurns;
@@ -16,9 +16,9 @@ impl Invariant for LimitedTurns {
         "turns obey limits and pauses"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        let Some(actors) = step.world.actors(step.host) else { return Ok(()) };
-        let (sharing, mut keys) = (&step.world.with_jobs().config.sharing, BTreeSet::new());
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        let Some(actors) = transition.world.actors(transition.host) else { return Ok(()) };
+        let (sharing, mut keys) = (&transition.world.with_jobs().config.sharing, BTreeSet::new());
         let exceeds = |max: Option<u32>, counts: &dyn Fn(&&JobSpec) -> bool| {
             max.is_some_and(|max| actors.running().filter(counts).count() > max as usize)
         };
@@ -41,7 +41,7 @@ impl Invariant for LimitedTurns {
     }
 
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
-        for Change { job, before, after } in &applied.changes {
+        for RowChange { job, before, after } in &applied.changes {
             let Some(spec) = world.with_jobs().store.hosted.get(job) else { continue };
             let is_unclaimed = after.as_ref().is_some_and(|it| it.state == JobState::Succeeded)
                 && before.as_ref().is_none_or(|it| it.state != JobState::Running);

@@ -27,9 +27,8 @@ impl Invariant for UniqueJobs {
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         for spec in applied.inserted() {
             let Some(key) = &spec.terms.unique else { continue };
-            let is_live = |job: &JobId| {
-                world.standing_of(job).is_some_and(|standing| !standing.state.is_final())
-            };
+            let is_live =
+                |job: &JobId| world.status_of(job).is_some_and(|status| !status.state.is_final());
             let (job, handler) = (spec.id, spec.handler.clone());
             let key = (handler, spec.tenant.clone(), key.clone());
             if let Some(other) = self.newest.insert(key, job).filter(is_live) {

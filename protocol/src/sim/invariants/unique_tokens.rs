@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::job::Claim;
-use crate::sim::jobs::{Output as JobsOutput, Turn};
+use crate::sim::jobs::{HandlerPoll, Output as JobsOutput};
 use crate::sim::machines::Output;
-use crate::sim::world::{Invariant, Step};
+use crate::sim::world::{Invariant, Transition};
 
 #[derive(Debug, Default)]
 pub(super) struct UniqueTokens {
@@ -17,9 +17,9 @@ impl Invariant for UniqueTokens {
         "no token is given to two runs"
     }
 
-    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        for output in step.outputs {
-            if let Output::Jobs(JobsOutput::Polled(Turn { job, first: true })) = output
+    fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
+        for output in transition.outputs {
+            if let Output::Jobs(JobsOutput::Polled(HandlerPoll { job, first: true })) = output
                 && !self.begun.insert(job.claim())
             {
                 return Err(format!("{:?} is begun again", job.claim()));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::actor_shard::Shard;
+use super::actor_shard::SimActorShard;
 use super::actors::Actors;
 use super::ledger::{Ledger, Version};
-use super::{Call, Jobs, Kind, Message, Output, Part, Refused, ToActors, ToDeque};
+use super::{JobKind, Jobs, Message, NodePart, Output, Refused, SimStoreCall, ToActors, ToDeque};
 use crate::durable::host::{Effect, Event, Input};
-use crate::durable::{Frame, Host, HostConfig, Reply};
+use crate::durable::{Host, HostConfig, HostFrame, Reply};
 use crate::jobs::nudge::Notice;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::{deque, lease, outcomes, steal};
@@ -22,7 +22,7 @@ const OVERDUE_MAX: u32 = 3;
 impl Jobs {
     /// Adds an actor host to a new node.
     pub(in crate::sim) fn with_actors(mut self, version: Version, seed: u64) -> Self {
-        let (here, names) = (self.handlers.clone(), Kind::MESSAGES.map(Kind::handler));
+        let (here, names) = (self.handlers.clone(), JobKind::MESSAGES.map(JobKind::handler));
         let hosted = names.iter().filter(|name| here.contains(name)).cloned().collect();
         let at = |name| if here.contains(name) { RunsAt::Here } else { RunsAt::Elsewhere };
         let config = HostConfig {
@@ -34,10 +34,10 @@ impl Jobs {
             affinity_wait: self.config.deque.affinity_wait,
             here,
         };
-        self.dispatcher = self.dispatcher.beside_host(hosted);
+        self.dispatcher = self.dispatcher.with_host(hosted);
         self.actors = Some(Box::new(Actors {
             host: Host::new(self.owner(), config, seed),
-            shard: Shard::new(version),
+            shard: SimActorShard::new(version),
             callers: BTreeMap::new(),
             last_caller: 0,
             is_flush_sent: false,
@@ -49,7 +49,7 @@ impl Jobs {
     }
 
     /// Sends an input to the host, if the node has one.
-    pub(super) fn post_to_host(&mut self, from: Part, input: Input) {
+    pub(super) fn post_to_host(&mut self, from: NodePart, input: Input) {
         if self.actors.is_some() {
             self.post(from, Message::Actors(ToActors::Input(input.into())));
         }
@@ -61,7 +61,7 @@ impl Jobs {
             Some(_) => Message::Actors(ToActors::Leases(input)),
             None => Message::Leases(input),
         };
-        self.post(Part::Executor, message);
+        self.post(NodePart::Executor, message);
     }
 
     /// Takes the actors out of the node, and refreshes the actor host's time and generation.
@@ -74,9 +74,9 @@ impl Jobs {
 
     pub(super) fn handle_actors(&mut self, now: Instant, message: ToActors) {
         let Some(mut it) = self.take_actors(now) else { return };
-        let is_batched = matches!(message, ToActors::Call(_) | ToActors::Input(_));
+        let is_batched = matches!(message, ToActors::CallActor(_) | ToActors::Input(_));
         match message {
-            ToActors::Call(job) => {
+            ToActors::CallActor(job) => {
                 it.last_caller += 1;
                 it.callers.insert(it.last_caller, (*job).clone());
                 let call = Input::Call { caller: it.last_caller, job: *job, is_of_handler: false };
@@ -84,7 +84,7 @@ impl Jobs {
             }
             ToActors::Input(input) => {
                 if matches!(&*input, Input::Response(response) if response.error().is_some()) {
-                    self.post(Part::Actors, Message::Leases(lease::Input::RequestFailed));
+                    self.post(NodePart::Actors, Message::Leases(lease::Input::RequestFailed));
                 }
                 it.host.handle(now, *input);
             }
@@ -94,20 +94,20 @@ impl Jobs {
                     lease::Input::Audited(audit) => it.host.audit(audit),
                     _ => it.host.handle(now, Input::CancelAll),
                 }
-                self.post(Part::Actors, Message::Leases(input));
+                self.post(NodePart::Actors, Message::Leases(input));
             }
             ToActors::Drain => {
                 self.thief.handle(now, steal::Input::Close);
                 let claims = self.dispatcher.close();
-                self.ask(Call::Release(Release { owner: self.owner(), claims }));
+                self.ask(SimStoreCall::Release(Release { owner: self.owner(), claims }));
                 it.is_draining = true;
                 it.host.handle(now, Input::Close);
             }
         }
         if !is_batched {
-            self.carry_actors(now, &mut it);
+            self.drive_actors(now, &mut it);
         } else if !std::mem::replace(&mut it.is_flush_sent, true) {
-            self.post(Part::Actors, Message::Actors(ToActors::Flush));
+            self.post(NodePart::Actors, Message::Actors(ToActors::Flush));
         }
         self.actors = Some(it);
     }
@@ -117,7 +117,7 @@ impl Jobs {
         let is_due = |host: &Host| host.poll_timeout().is_some_and(|at| at <= now);
         if is_due(&it.host) {
             it.host.handle_timeout(now);
-            self.carry_actors(now, &mut it);
+            self.drive_actors(now, &mut it);
             it.timeouts += 1;
             it.overdue = if is_due(&it.host) { it.overdue + 1 } else { 0 };
             assert!(it.overdue < OVERDUE_MAX, "the host spins at {now:?}: {:?}", it.host);
@@ -126,26 +126,26 @@ impl Jobs {
         self.actors = Some(it);
     }
 
-    fn poll_shard(&mut self, now: Instant, shard: &mut Shard) {
+    fn poll_shard(&mut self, now: Instant, shard: &mut SimActorShard) {
         shard.poll(now, (now < self.lease.deadline).then_some(self.lease.generation));
         self.outputs.extend(shard.outputs.drain(..));
     }
 
-    fn carry_actors(&mut self, now: Instant, it: &mut Actors) {
+    fn drive_actors(&mut self, now: Instant, it: &mut Actors) {
         while let Some(effect) = it.host.poll_effect() {
             match effect {
-                Effect::Store(request) => self.ask(Call::Host(request)),
+                Effect::Store(request) => self.ask(SimStoreCall::Host(request)),
                 Effect::Run(task) => it.shard.begin(now, self.now_ms, task),
                 Effect::Cancel(task) => it.shard.cancel(now, task),
                 Effect::Abort(task) => it.shard.abort(task),
                 Effect::Inspect { peer, question, record, .. } => {
-                    let answer = Frame::Inspected(question, it.shard.can_read(record));
+                    let answer = HostFrame::Inspected(question, it.shard.can_read(record));
                     self.outputs.push_back(Output::Frame(peer, answer));
                 }
                 Effect::Send(node, frame) => self.outputs.push_back(Output::Frame(node, frame)),
                 Effect::Nudge(node, nudge) => {
                     let notice = deque::Input::Notice(Notice::For(node, nudge));
-                    self.post(Part::Actors, Message::Deque(ToDeque::Input(notice)));
+                    self.post(NodePart::Actors, Message::Deque(ToDeque::Input(notice)));
                 }
                 Effect::Shed(late) => self.dispatcher.shed_messages(late),
                 Effect::Reply(caller, reply) => {
@@ -154,7 +154,7 @@ impl Jobs {
                         Reply::Done(result) => Output::Answered(job.id, result),
                         Reply::Stored => Output::Accepted(job.id, Ok(job.id)),
                         Reply::Declined => {
-                            Output::Post(Part::Outside, Message::Deque(ToDeque::Enqueue(job)))
+                            Output::Post(NodePart::Outside, Message::Deque(ToDeque::Enqueue(job)))
                         }
                         Reply::Overloaded(_) | Reply::Failed(_) => {
                             Output::Accepted(job.id, Err(Refused))
@@ -165,7 +165,7 @@ impl Jobs {
                     if let (Some(recorded), _) = disposition.into_outcome(job.attempt) {
                         let (job, origin) = (job.spec.id, job.spec.origin.clone());
                         self.post(
-                            Part::Actors,
+                            NodePart::Actors,
                             Message::Outcomes(outcomes::Input::Ended { job, origin, recorded }),
                         );
                     }

@@ -5,16 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ledger::{Ledger, Letter, Version};
-use super::messages::{Message, Part, ToActors};
+use super::ledger::{Ledger, LedgerMessage, Version};
+use super::messages::{Message, NodePart, ToActors};
 use super::output::Output;
-use super::play::{Act, Play};
+use super::play::{AttemptAction, AttemptScript};
 use super::runner::{self, CANCEL_GRACE, POLL_EVERY};
 use crate::durable::host::Input;
-use crate::durable::{Action, Cache, Decoded, Desk, Ran, Task, Turn};
+use crate::durable::{Action, Cache, Decoded, Turn, TurnData, TurnOutcome, TurnTask};
 use crate::id::{Generation, Owner};
 use crate::job::{AttemptEnd, Claim, JobSpec};
-use crate::store::actors::Answer;
+use crate::store::actors::MessageOutcome;
 use crate::store::limits::FOLLOWER_TIME_MAX;
 use crate::store::turns::StateKey;
 use crate::time::Instant;
@@ -23,9 +23,9 @@ use crate::time::Instant;
 struct Handler {
     of: (StateKey, Owner),
     turn: Box<Turn>,
-    desk: Desk,
+    context: TurnData,
     /// The handler's scripted result, or `None` if it will be dropped before it finishes.
-    act: Option<Act>,
+    act: Option<AttemptAction>,
     has_begun: bool,
     next_poll: Instant,
     ends: Instant,
@@ -38,7 +38,7 @@ impl fmt::Debug for Handler {
 }
 
 #[derive(Debug)]
-pub(super) struct Shard {
+pub(super) struct SimActorShard {
     version: Version,
     decoded: Cache<Decoded>,
     /// The running handlers, by task number.
@@ -48,7 +48,7 @@ pub(super) struct Shard {
     pub(super) outputs: Vec<Output>,
 }
 
-impl Shard {
+impl SimActorShard {
     pub(super) fn new(version: Version) -> Self {
         let (handlers, attempts, outputs) = Default::default();
         Self { version, decoded: Cache::new(1), handlers, attempts, outputs }
@@ -58,7 +58,7 @@ impl Shard {
         Decoded::load(&self.version, Some(record)).is_ok_and(|it| it.unknown_fields().is_none())
     }
 
-    pub(super) fn begin(&mut self, now: Instant, unix_ms: u64, task: Task) {
+    pub(super) fn begin(&mut self, now: Instant, unix_ms: u64, task: TurnTask) {
         let (number, of) = (task.number, (task.key.clone(), task.owner.clone()));
         let cached = self.decoded.take(&task.key);
         self.follow(
@@ -71,14 +71,15 @@ impl Shard {
 
     fn follow(&mut self, now: Instant, task: u64, of: (StateKey, Owner), action: Action) {
         match action {
-            Action::Handle(turn, desk) => {
+            Action::Handle(turn, context) => {
                 let (job, is_first) = turn.message();
-                let (takes, act) = Play::of(&Letter::of(&job.spec).play, job.attempt);
+                let (takes, act) =
+                    AttemptScript::of(&LedgerMessage::of(&job.spec).play, job.attempt);
                 let limit = if is_first { takes } else { takes.min(FOLLOWER_TIME_MAX) };
                 let (act, ends) = ((takes == limit).then_some(act), now + limit);
                 self.handlers.insert(
                     task,
-                    Handler { of, turn, desk, act, has_begun: false, next_poll: now, ends },
+                    Handler { of, turn, context, act, has_begun: false, next_poll: now, ends },
                 );
             }
             Action::End(ran, actor) => {
@@ -86,7 +87,7 @@ impl Shard {
                     self.decoded.put(now, of.0, actor, 0);
                 }
                 let ran = ToActors::Input(Input::Ran(task, ran).into());
-                self.outputs.push(Output::Post(Part::Executor, Message::Actors(ran)));
+                self.outputs.push(Output::Post(NodePart::Executor, Message::Actors(ran)));
             }
         }
     }
@@ -100,7 +101,7 @@ impl Shard {
                 return;
             };
             if lease != Some(it.of.1.generation) {
-                self.follow(now, task, it.of, Action::End(Ran::CutOff, None));
+                self.follow(now, task, it.of, Action::End(TurnOutcome::LeaseExpired, None));
                 continue;
             }
             let (job, is_new) =
@@ -109,7 +110,7 @@ impl Shard {
             if job.token.0 > 0 {
                 let first =
                     is_new && (self.attempts.insert(job.claim()) || job.spec.terms.at_most_once);
-                self.outputs.push(Output::Polled(runner::Turn { job: job.clone(), first }));
+                self.outputs.push(Output::Polled(runner::HandlerPoll { job: job.clone(), first }));
             }
             if now < it.ends {
                 it.next_poll = it.ends.min(now + POLL_EVERY);
@@ -117,15 +118,22 @@ impl Shard {
                 continue;
             }
             // Even a handler that fails changes the actor's state first.
-            let result = Ledger::handle(&mut it.desk, &job.spec, &it.of.1.node);
+            let result = Ledger::handle(&mut it.context, &job.spec, &it.of.1.node);
             let end = match it.act {
-                Some(Act::Crash) => return self.outputs.push(Output::Crashed),
-                Some(Act::Succeed) => Ok(Answer { result, ran: Duration::ZERO }),
-                Some(Act::Retry) => Err(AttemptEnd::Retry { error: "not yet".into(), after: None }),
+                Some(AttemptAction::Crash) => return self.outputs.push(Output::Crashed),
+                Some(AttemptAction::Succeed) => Ok(MessageOutcome { result, ran: Duration::ZERO }),
+                Some(AttemptAction::Retry) => {
+                    Err(AttemptEnd::Retry { error: "not yet".into(), after: None })
+                }
                 Some(_) => Err(AttemptEnd::Permanent("never".into())),
                 None => Err(AttemptEnd::Cancelled),
             };
-            self.follow(now, task, it.of, it.turn.handled(now, end.map_err(Into::into), it.desk));
+            self.follow(
+                now,
+                task,
+                it.of,
+                it.turn.handled(now, end.map_err(Into::into), it.context),
+            );
         }
     }
 

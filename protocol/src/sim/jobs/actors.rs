@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::actor_shard::Shard;
+use super::actor_shard::SimActorShard;
 use crate::durable::Host;
 use crate::job::JobSpec;
 use crate::machine::Machine;
@@ -12,7 +12,7 @@ use crate::time::Instant;
 #[derive(Debug)]
 pub struct Actors {
     pub(super) host: Host,
-    pub(super) shard: Shard,
+    pub(super) shard: SimActorShard,
     pub(super) callers: BTreeMap<u64, JobSpec>,
     pub(super) last_caller: u64,
     pub(super) is_flush_sent: bool,

@@ -1,11 +1,11 @@
 //! Simulates the `DequeOwner` actor by routing the effects of its state machine.
 
-use super::{Call, Jobs, Message, Output, Part, Refused, Surrender};
+use super::{Jobs, Message, NodePart, Output, Refused, SimStoreCall, Surrender};
 use super::{ToDeque, ToStealer};
 use crate::durable::host;
 use crate::id::JobId;
 use crate::job::JobSpec;
-use crate::jobs::deque::{Effect, Input, InsertAnswer, InsertBatch, Source};
+use crate::jobs::deque::{Effect, Input, InsertAnswer, InsertBatch, JobSource};
 use crate::load::LoadReport;
 use crate::machine::Machine;
 use crate::membership::Change;
@@ -22,23 +22,23 @@ impl Jobs {
             ToDeque::FlushInserts => self.flush_inserts(),
             ToDeque::Inserted(batch, answer) => self.inserted(now, batch, answer),
             ToDeque::Input(input) => {
-                if let Input::PushSorted { jobs, source: Source::Readopted } = &input {
+                if let Input::PushSorted { jobs, source: JobSource::Readopted } = &input {
                     self.readopted += jobs.len() as u64;
                 }
                 self.dispatcher.handle(now, input);
             }
             ToDeque::Claimed(answer) => {
-                self.report_failure(Part::Deque, &answer);
+                self.report_failure(NodePart::Deque, &answer);
                 self.dispatcher.handle(now, Input::Claimed(answer.ok()));
             }
             ToDeque::AcquirePermits => {
                 let permits = self.dispatcher.acquire_to_steal(now);
-                self.post(Part::Deque, Message::Stealer(ToStealer::FindWork(permits)));
+                self.post(NodePart::Deque, Message::Stealer(ToStealer::FindWork(permits)));
             }
             ToDeque::Surrender(request) => self.surrender(now, &request),
             ToDeque::Audit(mut audit) => {
                 self.dispatcher.audit(&mut audit);
-                self.post(Part::Deque, Message::AuditExecutor(audit));
+                self.post(NodePart::Deque, Message::AuditExecutor(audit));
             }
             ToDeque::Links => {
                 let ring = self.ring_members.set_links(&self.ring, self.links.clone());
@@ -56,7 +56,7 @@ impl Jobs {
     }
 
     /// Handles a frame from a thief, as `StealListener` does.
-    pub(in crate::sim) fn hear_thief(
+    pub(in crate::sim) fn handle_thief_frame(
         &mut self,
         now: Instant,
         request: super::RequestId,
@@ -79,7 +79,7 @@ impl Jobs {
             }
             _ => return,
         };
-        self.post(Part::Outside, Message::Deque(message));
+        self.post(NodePart::Outside, Message::Deque(message));
     }
 
     pub(super) fn refresh_generation(&mut self, now: Instant) {
@@ -88,36 +88,39 @@ impl Jobs {
         }
     }
 
-    pub(super) fn carry_deque(&mut self, now: Instant) {
+    pub(super) fn drive_deque(&mut self, now: Instant) {
         while let Some(effect) = self.dispatcher.poll_effect() {
             match effect {
-                Effect::Executor(inputs) => self.post(Part::Deque, Message::ExecutorBatch(inputs)),
-                Effect::Claim { request, after: None } => self.ask(Call::Claim(request)),
+                Effect::Executor(inputs) => {
+                    self.post(NodePart::Deque, Message::ExecutorBatch(inputs))
+                }
+                Effect::Claim { request, after: None } => self.ask(SimStoreCall::Claim(request)),
                 Effect::Claim { request, after: Some(completions) } => {
                     let (receipt, finish) = completions.into_request();
-                    let both = [Call::Finish(receipt, finish), Call::Claim(request)];
+                    let both =
+                        [SimStoreCall::Finish(receipt, finish), SimStoreCall::Claim(request)];
                     self.outputs.push_back(Output::AskBoth(both.into()));
                 }
-                Effect::Look(request) => self.ask(Call::NextDue(request)),
-                Effect::Route(request) => self.ask(Call::Route(request)),
-                Effect::FindWork { permits } => {
-                    self.post(Part::Deque, Message::Stealer(ToStealer::FindWork(permits)));
+                Effect::CheckDue(request) => self.ask(SimStoreCall::NextDue(request)),
+                Effect::Route(request) => self.ask(SimStoreCall::Route(request)),
+                Effect::FindWork { space: permits } => {
+                    self.post(NodePart::Deque, Message::Stealer(ToStealer::FindWork(permits)));
                 }
                 Effect::Send(node, body) => self.outputs.push_back(Output::Hint(node, body)),
-                Effect::Host(tidings) => {
-                    self.post_to_host(Part::Deque, host::Input::Tidings(tidings));
+                Effect::Host(event) => {
+                    self.post_to_host(NodePart::Deque, host::Input::HostEvent(event));
                 }
                 Effect::Quarantine(change) => self.quarantine_changes.push(change),
-                Effect::Retake { offer, request } => self.ask(Call::Retake(offer, request)),
+                Effect::Retake { offer, request } => self.ask(SimStoreCall::Retake(offer, request)),
                 Effect::ReadHandlers(digest) => {
-                    self.ask(Call::HandlersOf(HandlersOf { digest }));
+                    self.ask(SimStoreCall::HandlersOf(HandlersOf { digest }));
                 }
                 Effect::ReadUnserved { by, known } => {
                     self.flush_inserts();
-                    self.ask(Call::Unserved(Unserved { by, known }));
+                    self.ask(SimStoreCall::Unserved(Unserved { by, known }));
                 }
                 Effect::Service(change) => self.service_changes.push((now, change)),
-                Effect::Release(request) => self.ask(Call::Release(request)),
+                Effect::Release(request) => self.ask(SimStoreCall::Release(request)),
             }
         }
     }
@@ -129,7 +132,7 @@ impl Jobs {
             return;
         };
         if self.inserts.push(plans, id) {
-            self.post(Part::Deque, Message::Deque(ToDeque::FlushInserts));
+            self.post(NodePart::Deque, Message::Deque(ToDeque::FlushInserts));
         }
     }
 
@@ -141,7 +144,7 @@ impl Jobs {
     fn insert(&mut self, batches: Vec<InsertBatch<JobId>>) {
         for mut batch in batches {
             let request = batch.request(self.owner());
-            self.ask(Call::Insert(batch, request));
+            self.ask(SimStoreCall::Insert(batch, request));
         }
     }
 
@@ -151,7 +154,7 @@ impl Jobs {
         batch: InsertBatch<JobId>,
         answer: StoreResult<Vec<Inserted>>,
     ) {
-        self.report_failure(Part::Deque, &answer);
+        self.report_failure(NodePart::Deque, &answer);
         match batch.answered(answer) {
             InsertAnswer::Retry(batches) => self.insert(batches),
             InsertAnswer::Done { plans, outcomes, replies } => {
@@ -171,7 +174,7 @@ impl Jobs {
         let Surrender { request, thief, seq, max, load: theirs } = request;
         let mine = self.load;
         let plan = self.dispatcher.surrender(now, thief, *max, &mine, theirs);
-        self.tell_load();
+        self.update_load();
         let load = LoadReport {
             node: self.me.clone(),
             generation: self.lease.generation,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::job::JobSpec;
 use crate::store::SaveStep;
-use crate::store::mailbox::Tie;
+use crate::store::mailbox::ChildKind;
 
 /// Puts the jobs of a step under the limit key of their `flow`, makes the first child a flow too, and
 /// gives each compensation the serial key `a`, `b` or none.
@@ -15,7 +15,7 @@ pub(super) fn vary(flow: &JobSpec, mut step: SaveStep) -> SaveStep {
     for (nth, job) in step.jobs.iter_mut().enumerate() {
         let spec = Arc::make_mut(&mut job.spec);
         spec.terms.limit.clone_from(&flow.terms.limit);
-        if step.tie == Tie::Undo {
+        if step.child_kind == ChildKind::Undo {
             let key = [Some("a"), Some("b"), None][usize::from(spec.id.as_bytes()[15] % 3)];
             spec.terms.serial = key.map(Into::into);
         } else if nth == 0 {

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 pub(super) use self::attempt::Action;
-use self::attempt::Attempt;
+use self::attempt::FlowAttempt;
 use self::script::Script;
-use super::messages::Reply;
-use super::play::Act;
+use super::messages::FlowReply;
+use super::play::AttemptAction;
 use crate::job::{AttemptEnd, ClaimedJob, RetryPolicy};
 use crate::jobs::executor::Serial;
 use crate::store::StoreResult;
@@ -24,7 +24,7 @@ use crate::time::Instant;
 
 /// One attempt of a flow.
 pub(super) struct Flow {
-    attempt: Rc<Attempt>,
+    attempt: Rc<FlowAttempt>,
     future: Pin<Box<dyn Future<Output = AttemptEnd>>>,
     /// Whether the flow has released its slot while staying in memory.
     pub(super) is_resident: bool,
@@ -36,10 +36,11 @@ impl Flow {
         now: Instant,
         serial: Serial,
         job: &Arc<ClaimedJob>,
-        act: Act,
+        act: AttemptAction,
         policy: RetryPolicy,
     ) -> Option<Self> {
-        let (script, attempt) = (Script::of(act)?, Rc::new(Attempt::new(now, serial, job.clone())));
+        let (script, attempt) =
+            (Script::of(act)?, Rc::new(FlowAttempt::new(now, serial, job.clone())));
         let future = Box::pin(supervisor::run(attempt.clone(), script, policy));
         Some(Self { attempt, future, is_resident: false })
     }
@@ -65,7 +66,7 @@ impl Flow {
         self.attempt.is_concluding.get()
     }
 
-    pub(super) fn replied(&self, nth: usize, reply: StoreResult<Reply>) {
+    pub(super) fn replied(&self, nth: usize, reply: StoreResult<FlowReply>) {
         self.attempt.replied(nth, reply);
     }
 

@@ -4,9 +4,9 @@ use std::task::Poll;
 
 use super::flow::{Action, Flow};
 use super::messages::ToHandler;
-use super::play::Act;
-use super::runner::{Blocked, POLL_EVERY, Run, Turn};
-use super::{Jobs, Message, Output, Part};
+use super::play::AttemptAction;
+use super::runner::{BlockedShard, HandlerPoll, HandlerRun, POLL_EVERY};
+use super::{Jobs, Message, NodePart, Output};
 use crate::job::AttemptEnd;
 use crate::jobs::executor::{Input, Serial};
 use crate::limits::LONG_POLL;
@@ -15,8 +15,8 @@ use crate::time::Instant;
 impl Jobs {
     /// Polls the handlers that are due, and drops those whose lease has expired.
     pub(super) fn poll_handlers(&mut self, now: Instant) {
-        self.look_at_shards(now);
-        let is_due = |run: &Run| run.next_poll <= now;
+        self.check_shards(now);
+        let is_due = |run: &HandlerRun| run.next_poll <= now;
         let due = self.runner.runs.iter().filter(|(_, run)| is_due(run));
         let due: Vec<Serial> = due.map(|(serial, _)| *serial).collect();
         for serial in due {
@@ -26,23 +26,23 @@ impl Jobs {
             }
             if !self.lease_holds(run.generation, now) {
                 self.runner.runs.remove(&serial);
-                self.post(Part::Executor, Message::Executor(Input::LeaseRanOut { serial }));
+                self.post(NodePart::Executor, Message::Executor(Input::LeaseExpired { serial }));
                 continue;
             }
             let Some(run) = self.runner.runs.get_mut(&serial) else { continue };
-            let turn = Turn { job: run.job.clone(), first: !run.begun };
+            let poll = HandlerPoll { job: run.job.clone(), first: !run.begun };
             run.begun = true;
             run.next_poll = (now + POLL_EVERY).min(run.ends);
             let over = now >= run.ends;
-            if run.act == Act::Block && !over {
+            if run.act == AttemptAction::Block && !over {
                 let seen_at = (now + LONG_POLL <= run.ends).then_some(now + LONG_POLL);
-                let blocked = Blocked { by: serial, until: run.ends, seen_at };
+                let blocked = BlockedShard { by: serial, until: run.ends, seen_at };
                 self.runner.blocked.insert(run.shard, blocked);
             }
-            if turn.first {
+            if poll.first {
                 run.flow = Flow::begin(now, serial, &run.job, run.act, self.config.retry);
             }
-            self.outputs.extend((!run.is_concluding()).then_some(Output::Polled(turn)));
+            self.outputs.extend((!run.is_concluding()).then_some(Output::Polled(poll)));
             self.poll_flow(now, serial);
             if over {
                 self.end(serial);
@@ -68,7 +68,7 @@ impl Jobs {
         for action in actions {
             match action {
                 Action::Ask(call) => self.ask(call),
-                Action::Executor(input) => self.post(Part::Executor, Message::Executor(input)),
+                Action::Executor(input) => self.post(NodePart::Executor, Message::Executor(input)),
                 Action::Began(step) => self.outputs.push_back(Output::StepBegan(step)),
             }
         }
@@ -78,23 +78,23 @@ impl Jobs {
     }
 
     /// Reports blocked shards to the executor, and finishes the blocking polls whose time is up.
-    fn look_at_shards(&mut self, now: Instant) {
+    fn check_shards(&mut self, now: Instant) {
         let shards: Vec<_> =
             self.runner.blocked.iter().map(|(s, blocked)| (*s, *blocked)).collect();
         for (shard, blocked) in shards {
             let serial = blocked.by;
             if blocked.seen_at.is_some_and(|at| at <= now) {
-                self.post(Part::Executor, Message::Executor(Input::Blocked { shard, serial }));
+                self.post(NodePart::Executor, Message::Executor(Input::Blocked { shard, serial }));
                 if let Some(blocked) = self.runner.blocked.get_mut(&shard) {
                     blocked.seen_at = None;
                 }
                 for (other, run) in &mut self.runner.runs {
-                    run.stood_still |= run.shard == shard && *other != serial;
+                    run.stalled |= run.shard == shard && *other != serial;
                 }
             }
             if blocked.until <= now {
                 self.runner.blocked.remove(&shard);
-                self.post(Part::Executor, Message::Executor(Input::Unblocked { shard }));
+                self.post(NodePart::Executor, Message::Executor(Input::Unblocked { shard }));
                 self.end(serial);
             }
         }
@@ -113,20 +113,21 @@ impl Jobs {
 
     pub(super) fn returned(&mut self, serial: Serial, end: AttemptEnd) {
         self.runner.runs.remove(&serial);
-        self.post(Part::Executor, Message::Executor(Input::Returned { serial, end }));
+        self.post(NodePart::Executor, Message::Executor(Input::Returned { serial, end }));
     }
 }
 
 /// Returns the handler's result, or `None` if it crashes the process.
-fn end_of(run: &Run) -> Option<AttemptEnd> {
+fn end_of(run: &HandlerRun) -> Option<AttemptEnd> {
     Some(match run.act {
         _ if run.is_dropped => AttemptEnd::Cancelled,
-        Act::Succeed | Act::Block | Act::Flow | Act::Script(_) => {
-            AttemptEnd::Succeeded(run.job.spec.id.to_string().into())
-        }
-        Act::Retry => AttemptEnd::Retry { error: "not yet".into(), after: None },
-        Act::TimeOut => AttemptEnd::TimedOut { limit: POLL_EVERY, after: None },
-        Act::Fail => AttemptEnd::Permanent("never".into()),
-        Act::Crash => return None,
+        AttemptAction::Succeed
+        | AttemptAction::Block
+        | AttemptAction::Flow
+        | AttemptAction::Script(_) => AttemptEnd::Succeeded(run.job.spec.id.to_string().into()),
+        AttemptAction::Retry => AttemptEnd::Retry { error: "not yet".into(), after: None },
+        AttemptAction::TimeOut => AttemptEnd::TimedOut { limit: POLL_EVERY, after: None },
+        AttemptAction::Fail => AttemptEnd::Permanent("never".into()),
+        AttemptAction::Crash => return None,
     })
 }

@@ -1,43 +1,43 @@
 //! Simulates the `LeaseKeeper` actor by routing the effects of its state machine.
 
-use super::{Call, Jobs, Lease, Message, Output, Part, ToDeque, ToStealer};
+use super::{Jobs, LeaseDeadline, Message, NodePart, Output, SimStoreCall, ToDeque, ToStealer};
 use crate::durable::host;
 use crate::id::Owner;
-use crate::jobs::deque::Source;
+use crate::jobs::deque::JobSource;
 use crate::jobs::lease::Effect;
 use crate::jobs::{deque, executor, steal};
 use crate::machine::Machine;
-use crate::store::{ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Register, Renew};
+use crate::store::{ClaimsOf, Finish, FinishedAttempt, Leases, Readopt, Reap, Register, Renew};
 use crate::time::Instant;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 impl Jobs {
-    pub(super) fn carry_leases(&mut self) {
+    pub(super) fn drive_leases(&mut self) {
         while let Some(effect) = self.leases.poll_effect() {
             let me = |generation| Owner { node: self.me.clone(), generation };
             match effect {
                 Effect::SetDeadline { generation, deadline } => {
-                    self.lease = Lease { generation, deadline };
+                    self.lease = LeaseDeadline { generation, deadline };
                 }
                 Effect::Renew { generation, sent_at } => {
                     let owner = me(generation);
-                    self.ask(Call::Renew(sent_at, Renew { owner }));
+                    self.ask(SimStoreCall::Renew(sent_at, Renew { owner }));
                 }
                 Effect::EndLease => self.lease.deadline = Instant::ZERO,
                 Effect::ClearDeque => {
                     self.post(
-                        Part::Leases,
+                        NodePart::Leases,
                         Message::Deque(ToDeque::Input(deque::Input::LeaseLost)),
                     );
                 }
                 Effect::ForgetSteals => {
                     self.post(
-                        Part::Leases,
+                        NodePart::Leases,
                         Message::Stealer(ToStealer::Input(steal::Input::LeaseLost)),
                     );
                 }
                 Effect::CancelHandlers => {
-                    self.post(Part::Leases, Message::Executor(executor::Input::CancelAll));
+                    self.post(NodePart::Leases, Message::Executor(executor::Input::CancelAll));
                 }
                 Effect::Register { at_least, over } => {
                     let node = self.me.clone();
@@ -52,23 +52,23 @@ impl Jobs {
                         handlers: self.handlers.clone(),
                         term: Some(self.config.lease.term()),
                     };
-                    self.ask(Call::Register(register));
+                    self.ask(SimStoreCall::Register(register));
                 }
                 Effect::GenerationChanged(generation) => {
                     self.outputs.push_back(Output::GenerationChanged(generation));
                 }
                 Effect::Yield { to } => self.outputs.push_back(Output::Yield(to)),
-                Effect::ListLeases => self.ask(Call::Leases(Leases)),
+                Effect::ListLeases => self.ask(SimStoreCall::Leases(Leases)),
                 Effect::Reap { owner, renewals } => {
-                    self.ask(Call::Reap(Reap { owner, renewals, ended: true }));
+                    self.ask(SimStoreCall::Reap(Reap { owner, renewals, ended: true }));
                 }
                 Effect::CheckProcess(owner) => self.outputs.push_back(Output::CheckProcess(owner)),
                 Effect::ReleaseUnstarted(owner) => {
-                    self.ask(Call::ListClaimsOfDead(ClaimsOf { owner }));
+                    self.ask(SimStoreCall::ListClaimsOfDead(ClaimsOf { owner }));
                 }
                 Effect::Nudge(node, nudge) if node == self.me => {
                     let nudged = ToDeque::Input(deque::Input::Nudged(nudge));
-                    self.post(Part::Leases, Message::Deque(nudged));
+                    self.post(NodePart::Leases, Message::Deque(nudged));
                 }
                 Effect::Nudge(node, nudge) => {
                     self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
@@ -76,35 +76,38 @@ impl Jobs {
                 Effect::Links(links) => {
                     self.outcomes.set_watching(!links.is_complete());
                     self.links = links;
-                    self.post(Part::Leases, Message::Deque(ToDeque::Links));
+                    self.post(NodePart::Leases, Message::Deque(ToDeque::Links));
                 }
                 Effect::ReportLink(node, report) => {
-                    self.outputs.push_back(Output::Hint(node, Body::Unlinked(report)));
+                    self.outputs.push_back(Output::Hint(node, DatagramBody::Unlinked(report)));
                 }
                 Effect::ListClaims { generation, sent_at } => {
                     let owner = me(generation);
-                    self.ask(Call::ListClaims(sent_at, ClaimsOf { owner }));
+                    self.ask(SimStoreCall::ListClaims(sent_at, ClaimsOf { owner }));
                 }
                 Effect::Interrupt(ended) => {
-                    let end = |(claim, disposition)| Ended { claim, disposition };
+                    let end = |(claim, disposition)| FinishedAttempt { claim, disposition };
                     let ended = ended.into_iter().map(end).collect();
-                    self.ask(Call::Interrupt(Finish::new(ended)));
+                    self.ask(SimStoreCall::Interrupt(Finish::new(ended)));
                 }
                 Effect::Disown(claims) => {
-                    self.post(Part::Leases, Message::Executor(executor::Input::Disowned(claims)));
+                    self.post(
+                        NodePart::Leases,
+                        Message::Executor(executor::Input::Disowned(claims)),
+                    );
                 }
                 Effect::Readopt { generation, claims } => {
                     let owner = me(generation);
-                    self.ask(Call::Readopt(Readopt { owner, claims }));
+                    self.ask(SimStoreCall::Readopt(Readopt { owner, claims }));
                 }
                 Effect::Adopt { jobs } => {
-                    let push = deque::Input::PushSorted { jobs, source: Source::Readopted };
-                    self.post(Part::Leases, Message::Deque(ToDeque::Input(push)));
+                    let push = deque::Input::PushSorted { jobs, source: JobSource::Readopted };
+                    self.post(NodePart::Leases, Message::Deque(ToDeque::Input(push)));
                 }
                 Effect::Cancelled(claims) => {
-                    self.post_to_host(Part::Leases, host::Input::Cancelled(claims.clone()));
+                    self.post_to_host(NodePart::Leases, host::Input::Cancelled(claims.clone()));
                     let cancelled = executor::Input::Cancelled(claims);
-                    self.post(Part::Leases, Message::Executor(cancelled));
+                    self.post(NodePart::Leases, Message::Executor(cancelled));
                 }
                 // These effects only produce job events for subscribers.
                 Effect::Interrupted(_)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::durable::{Codec, Desk, Timer, message_of_timer, timer_origin};
+use crate::durable::{Codec, TimerEntry, TurnData, message_of_timer, timer_origin};
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec, Terms};
 use crate::store::NewJob;
@@ -39,7 +39,7 @@ pub enum Version {
 
 /// The effect of a message that succeeds. All but `Read` add an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Deed {
+pub enum LedgerOp {
     /// Changes nothing.
     Read,
     /// Only adds its entry.
@@ -62,7 +62,7 @@ pub enum Deed {
 
 /// The reply to a message.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct LedgerReply {
     /// The number of entries before the message.
     pub position: usize,
     /// The value of the new field before the message, if the node's [`Version`] has it.
@@ -71,13 +71,13 @@ pub struct Receipt {
 
 /// The arguments of a message.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::sim) struct Letter {
-    /// The encoded [`Play`](super::Play) of the message's attempts.
+pub(in crate::sim) struct LedgerMessage {
+    /// The encoded [`AttemptScript`](super::AttemptScript) of the message's attempts.
     pub(in crate::sim) play: Arc<str>,
-    pub(in crate::sim) deed: Deed,
+    pub(in crate::sim) deed: LedgerOp,
 }
 
-impl Letter {
+impl LedgerMessage {
     pub(super) fn of(job: &JobSpec) -> Self {
         serde_json::from_str(&job.arguments).expect("the arguments of a message")
     }
@@ -92,24 +92,25 @@ impl Ledger {
     pub const NAME: &str = "ledger";
 
     /// Applies a message to the actor's ledger, and returns the reply.
-    pub(super) fn handle(desk: &mut Desk, job: &JobSpec, node: &NodeId) -> Arc<str> {
-        let it: &mut Self = desk.state.as_mut().and_then(|it| it.downcast_mut()).expect("a ledger");
-        let Letter { play, deed } = Letter::of(job);
-        let receipt = Receipt { position: it.entries.len(), marks: it.marks };
-        if deed != Deed::Read {
+    pub(super) fn handle(context: &mut TurnData, job: &JobSpec, node: &NodeId) -> Arc<str> {
+        let it: &mut Self =
+            context.state.as_mut().and_then(|it| it.downcast_mut()).expect("a ledger");
+        let LedgerMessage { play, deed } = LedgerMessage::of(job);
+        let receipt = LedgerReply { position: it.entries.len(), marks: it.marks };
+        if deed != LedgerOp::Read {
             it.entries.push(job.id);
             it.marks = it.marks.map(|marks| marks + 1);
         }
         // A child message inherits its sender's run times and failures.
         let child = |name, deed, serial| JobSpec {
             id: job.id.child(name),
-            arguments: Letter { play, deed }.arguments(),
+            arguments: LedgerMessage { play, deed }.arguments(),
             origin: node.clone(),
             terms: Terms { serial, queue: job.terms.queue.clone(), ..Terms::default() },
             ..job.clone()
         };
         let mut send = |spec: JobSpec| {
-            desk.jobs.push(NewJob {
+            context.jobs.push(NewJob {
                 spec: spec.into(),
                 affinity: node.clone(),
                 claim: false,
@@ -117,29 +118,29 @@ impl Ledger {
             });
         };
         match deed {
-            Deed::Read | Deed::Write => {}
-            Deed::Pay(to) => {
-                send(JobSpec { key: Some(to.clone()), ..child("sent", Deed::Write, Some(to)) });
+            LedgerOp::Read | LedgerOp::Write => {}
+            LedgerOp::Pay(to) => {
+                send(JobSpec { key: Some(to.clone()), ..child("sent", LedgerOp::Write, Some(to)) });
             }
-            Deed::Arm { name, ms, ticks } => {
+            LedgerOp::Arm { name, ms, ticks } => {
                 let first = job.id.child("timer");
                 let (due, origin, message) =
                     (Due::After { ms }, timer_origin(), message_of_timer(first));
-                send(JobSpec { due, origin, ..child("timer", Deed::Tick(name, first), None) });
-                let repeating = Timer::repeating(message, ms);
-                desk.timers.0.insert(
+                send(JobSpec { due, origin, ..child("timer", LedgerOp::Tick(name, first), None) });
+                let repeating = TimerEntry::repeating(message, ms);
+                context.timers.0.insert(
                     name.to_string(),
-                    if ticks > 1 { repeating } else { Timer::Once(message) },
+                    if ticks > 1 { repeating } else { TimerEntry::Once(message) },
                 );
                 it.armed.insert(name, (first, ticks));
             }
-            Deed::Tick(name, first) => match it.armed.get_mut(&name) {
+            LedgerOp::Tick(name, first) => match it.armed.get_mut(&name) {
                 Some((armed, left)) if *armed == first => *left -= 1,
                 _ => it.stray_ticks += 1,
             },
         }
         for (name, _) in it.armed.extract_if(.., |_, (_, left)| *left == 0) {
-            desk.timers.0.remove(&name.to_string());
+            context.timers.0.remove(&name.to_string());
         }
         serde_json::to_string(&receipt).expect("two numbers").into()
     }

@@ -10,17 +10,17 @@ use crate::id::{JobId, Owner};
 use crate::job::JobSpec;
 use crate::jobs::audit::Audit;
 use crate::jobs::deque::InsertBatch;
-use crate::jobs::executor::{self, Receipt, Serial};
+use crate::jobs::executor::{self, FinishReceipt, Serial};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::{deque, lease, outcomes, steal};
-use crate::links::Observation;
+use crate::links::LinkObservation;
 use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::actors::CloseTurn;
 use crate::store::affinity::{Claimed, Route};
-use crate::store::output::{AppendOutput, Appended, Chunk, ReadOutput};
-use crate::store::resume::{Events, ReadEvents};
+use crate::store::output::{AppendOutput, Appended, OutputChunk, ReadOutput};
+use crate::store::resume::{FlowEventTimes, ReadEvents};
 use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
@@ -28,11 +28,11 @@ use crate::store::{
     StoreResult, Transfer, Transferred, Unserved, Unstart,
 };
 use crate::time::Instant;
-use crate::wire::datagram::{Body, Datagram};
+use crate::wire::datagram::{Datagram, DatagramBody};
 
 /// A part of a simulated node that sends and receives messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum NodePart {
     /// The member table, and the processes that use the node.
     Outside,
     /// `DequeOwner`, with the hash ring that places jobs.
@@ -82,19 +82,19 @@ pub enum Message {
 
 impl Message {
     /// Returns the part that receives this message.
-    pub fn part(&self) -> Part {
+    pub fn part(&self) -> NodePart {
         match self {
-            Self::Deque(_) => Part::Deque,
-            Self::Stealer(_) => Part::Stealer,
+            Self::Deque(_) => NodePart::Deque,
+            Self::Stealer(_) => NodePart::Stealer,
             Self::Executor(_)
             | Self::ExecutorBatch(_)
             | Self::AuditExecutor(_)
             | Self::Hint(..)
-            | Self::Handler(..) => Part::Executor,
-            Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
-            Self::Outcomes(_) => Part::Outcomes,
-            Self::Schedules(_) => Part::Schedules,
-            Self::Actors(_) => Part::Actors,
+            | Self::Handler(..) => NodePart::Executor,
+            Self::Leases(_) | Self::ClaimsOfDead(_) => NodePart::Leases,
+            Self::Outcomes(_) => NodePart::Outcomes,
+            Self::Schedules(_) => NodePart::Schedules,
+            Self::Actors(_) => NodePart::Actors,
         }
     }
 }
@@ -103,7 +103,7 @@ impl Message {
 #[derive(Clone, Debug)]
 pub enum ToActors {
     /// A client calls an actor.
-    Call(Box<JobSpec>),
+    CallActor(Box<JobSpec>),
     /// An input for the host's state machine.
     Input(Box<host::Input>),
     /// Dispatches the effects of a complete batch of inputs.
@@ -144,22 +144,22 @@ pub enum ToDeque {
 #[derive(Clone, Debug)]
 pub enum ToHandler {
     /// The response to the flow's request with this number.
-    Saved(usize, StoreResult<Reply>),
+    Saved(usize, StoreResult<FlowReply>),
 }
 
 /// The store's response to a flow.
 #[derive(Clone, Debug)]
-pub enum Reply {
+pub enum FlowReply {
     /// The flow's stored steps.
     Flow(StoredFlow),
     /// The events that the flow has missed.
-    Events(Events),
+    Events(FlowEventTimes),
     /// The result of saving a step.
     Saved(Saved),
     /// The result of continuing in a new run.
     Continued(Continued),
     /// The flow's stored output.
-    Chunks(Vec<Chunk>),
+    Chunks(Vec<OutputChunk>),
     /// The result of appending output.
     Appended(Vec<Appended>),
 }
@@ -212,7 +212,7 @@ pub enum ToStealer {
 
 /// A store request, with the context that its sender needs to handle the response.
 #[derive(Clone, Debug)]
-pub enum Call {
+pub enum SimStoreCall {
     /// The deque inserts accepted jobs.
     Insert(InsertBatch<JobId>, Insert),
     /// The deque retakes the jobs of an offer.
@@ -230,7 +230,7 @@ pub enum Call {
     /// The executor starts jobs.
     Start(Vec<Serial>, Start),
     /// The executor stores the results of attempts.
-    Finish(Receipt, Finish),
+    Finish(FinishReceipt, Finish),
     /// The executor undoes a start.
     Unstart(Serial, Unstart),
     /// A flow saves a step. The `usize` is its request number.
@@ -276,12 +276,12 @@ pub enum Call {
     /// A client cancels jobs.
     Cancel(Cancel),
     /// A request from the actor host.
-    Host(host::Request),
+    Host(host::HostRequest),
 }
 
-impl Call {
+impl SimStoreCall {
     /// Returns the part that sends this request.
-    pub fn part(&self) -> Part {
+    pub fn part(&self) -> NodePart {
         match self {
             Self::Insert(..)
             | Self::Retake(..)
@@ -289,8 +289,8 @@ impl Call {
             | Self::Unserved(_)
             | Self::Claim(_)
             | Self::NextDue(_)
-            | Self::Route(_) => Part::Deque,
-            Self::Transfer(..) | Self::ReadBack(..) => Part::Stealer,
+            | Self::Route(_) => NodePart::Deque,
+            Self::Transfer(..) | Self::ReadBack(..) => NodePart::Stealer,
             Self::Start(..)
             | Self::Finish(..)
             | Self::Unstart(..)
@@ -299,8 +299,8 @@ impl Call {
             | Self::Continue(..)
             | Self::ReadOutput(..)
             | Self::AppendOutput(..)
-            | Self::Step(..) => Part::Executor,
-            Self::Release(_) => Part::Outside,
+            | Self::Step(..) => NodePart::Executor,
+            Self::Release(_) => NodePart::Outside,
             Self::Renew(..)
             | Self::Register(_)
             | Self::Leases(_)
@@ -309,18 +309,20 @@ impl Call {
             | Self::Interrupt(_)
             | Self::ListClaimsOfDead(_)
             | Self::ReleaseOfDead(_)
-            | Self::Readopt(_) => Part::Leases,
-            Self::Retire(_) => Part::Outside,
-            Self::Lookup(_) => Part::Outcomes,
-            Self::Cancel(_) => Part::Outside,
-            Self::Host(_) => Part::Actors,
+            | Self::Readopt(_) => NodePart::Leases,
+            Self::Retire(_) => NodePart::Outside,
+            Self::Lookup(_) => NodePart::Outcomes,
+            Self::Cancel(_) => NodePart::Outside,
+            Self::Host(_) => NodePart::Actors,
         }
     }
 
     /// Returns the jobs that the request may insert outside turns.
     fn new_jobs(&self) -> &[crate::store::NewJob] {
         match self {
-            Self::Insert(_, insert) | Self::Host(host::Request::Insert(_, insert)) => &insert.jobs,
+            Self::Insert(_, insert) | Self::Host(host::HostRequest::Insert(_, insert)) => {
+                &insert.jobs
+            }
             Self::Step(_, _, step) => &step.jobs,
             _ => &[],
         }
@@ -329,7 +331,7 @@ impl Call {
     /// Returns the turns of actors that the request may commit.
     pub fn turns(&self) -> &[Arc<CloseTurn>] {
         match self {
-            Self::Host(host::Request::Close(request)) => &request.turns,
+            Self::Host(host::HostRequest::Close(request)) => &request.turns,
             _ => &[],
         }
     }
@@ -344,7 +346,7 @@ impl Call {
     }
 
     /// Returns `true` if the sender can handle a lost response, which leaves the outcome unknown.
-    pub(crate) fn bears_doubt(&self) -> bool {
+    pub(crate) fn tolerates_lost_response(&self) -> bool {
         match self {
             // The executor must know of every job that was started.
             Self::Insert(_, insert) => insert.jobs.iter().all(|job| !job.start),
@@ -358,24 +360,26 @@ impl Call {
 /// Converts a hint datagram into a message for a part. Returns `None` for membership datagrams.
 pub(in crate::sim) fn of_datagram(datagram: &Datagram) -> Option<Message> {
     Some(match &datagram.body {
-        Body::Nudge { priority, due_in_ms } => {
+        DatagramBody::Nudge { priority, due_in_ms } => {
             let nudge = Nudge::of_peer(*priority, *due_in_ms);
             Message::Deque(ToDeque::Input(deque::Input::Nudged(nudge)))
         }
-        Body::SurplusHint { stealable } => {
+        DatagramBody::SurplusHint { stealable } => {
             let (from, stealable) = (datagram.from.node.clone(), *stealable);
             Message::Stealer(ToStealer::Input(steal::Input::Hint { from, stealable }))
         }
-        Body::Finished { jobs } => Message::Outcomes(outcomes::Input::EndedElsewhere(jobs.clone())),
-        Body::Survey(survey) => {
+        DatagramBody::Finished { jobs } => {
+            Message::Outcomes(outcomes::Input::EndedElsewhere(jobs.clone()))
+        }
+        DatagramBody::Survey(survey) => {
             let survey = deque::Input::Survey(datagram.from.node.clone(), survey.clone());
             Message::Deque(ToDeque::Input(survey))
         }
-        Body::Unlinked(report) => {
-            let report = Observation::Report(datagram.from.node.clone(), *report);
+        DatagramBody::Unlinked(report) => {
+            let report = LinkObservation::Report(datagram.from.node.clone(), *report);
             Message::Leases(lease::Input::Link(report))
         }
-        Body::Cancelled => Message::Leases(lease::Input::JobCancelled),
+        DatagramBody::Cancelled => Message::Leases(lease::Input::JobCancelled),
         _ => return None,
     })
 }

@@ -41,7 +41,7 @@ use crate::jobs::outcomes::Outcomes;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::polling::PollConfig;
 use crate::jobs::quarantine::QuarantineChange;
-use crate::jobs::roles::Colleague;
+use crate::jobs::roles::PeerProfile;
 use crate::jobs::steal;
 use crate::jobs::steal::{RateLimit, StealConfig, Thief};
 use crate::links::Links;
@@ -57,17 +57,18 @@ use crate::time::Instant;
 use crate::wire::datagram::Sender;
 
 pub use actors::Actors;
-pub(super) use ledger::Letter;
-pub use ledger::{Deed, Ledger, Receipt, Version};
+pub(super) use ledger::LedgerMessage;
+pub use ledger::{Ledger, LedgerOp, LedgerReply, Version};
 pub use messages::ToActors;
 pub(super) use messages::of_datagram;
 pub use messages::{
-    Call, Message, Part, Reply, RequestId, StepBegan, Surrender, ToDeque, ToHandler, ToStealer,
+    FlowReply, Message, NodePart, RequestId, SimStoreCall, StepBegan, Surrender, ToDeque,
+    ToHandler, ToStealer,
 };
 pub use output::{Output, Refused};
 pub use periodic::Periodic;
-pub use play::{Act, Play};
-pub use runner::Turn;
+pub use play::{AttemptAction, AttemptScript};
+pub use runner::HandlerPoll;
 
 /// The job settings shared by all nodes of a world.
 #[derive(Clone, Debug)]
@@ -92,13 +93,13 @@ pub struct JobsConfig {
     pub retry: RetryPolicy,
     /// The maximum drift between two nodes' clocks, in microseconds per second.
     pub drift_ppm: u32,
-    /// Makes the handler of [`Kind::Rare`] a batch handler.
+    /// Makes the handler of [`JobKind::Rare`] a batch handler.
     pub chunks: Option<crate::jobs::executor::ChunkRule>,
 }
 
 /// The lease deadline, which is checked before each poll of a handler.
 #[derive(Clone, Copy, Debug)]
-struct Lease {
+struct LeaseDeadline {
     generation: Generation,
     deadline: Instant,
 }
@@ -118,7 +119,7 @@ pub struct Jobs {
     config: JobsConfig,
     /// This node's wall-clock time, in milliseconds since the Unix epoch.
     pub(super) now_ms: u64,
-    lease: Lease,
+    lease: LeaseDeadline,
     ring: HashRing,
     ring_members: RingMembers,
     pub(super) links: Arc<Links>,
@@ -138,14 +139,14 @@ pub struct Jobs {
 }
 
 /// Returns the handlers of `kinds`, restricted to `queues`.
-pub(super) fn handlers_of(kinds: &[Kind], queues: &QueueSet) -> HandlerSet {
+pub(super) fn handlers_of(kinds: &[JobKind], queues: &QueueSet) -> HandlerSet {
     let handlers = HandlerSet::new(kinds.iter().map(|kind| kind.handler()));
     handlers.expect("a few handlers").in_queues(queues.clone())
 }
 
 /// A kind of job. Each has a handler of its own, and every node accepts every kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum JobKind {
     /// Runs on every node by default.
     Common,
     /// Runs on even-numbered nodes by default.
@@ -158,7 +159,7 @@ pub enum Kind {
     OtherMessage,
 }
 
-impl Kind {
+impl JobKind {
     /// All kinds.
     pub const ALL: [Self; 5] =
         [Self::Common, Self::Rare, Self::New, Self::Message, Self::OtherMessage];
@@ -190,14 +191,15 @@ impl Jobs {
     ) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
         let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
-        let known = Kind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
+        let known = JobKind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
         let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
-        let chunk_rules = config.chunks.iter().map(|rule| (Kind::Rare.handler(), *rule)).collect();
+        let chunk_rules =
+            config.chunks.iter().map(|rule| (JobKind::Rare.handler(), *rule)).collect();
         let executor = ExecutorConfig { slots: config.slots, shards: config.shards, policies };
         let capacity = config.deque.capacity;
         let generation = registered.generation;
         let leases = LeaseHolder::new(config.lease, me.clone(), registered, now, rng.u64(..), now);
-        let lease = Lease { generation, deadline: now + config.lease.valid() };
+        let lease = LeaseDeadline { generation, deadline: now + config.lease.valid() };
         Self {
             dispatcher: Dispatcher::new(
                 Owner { node: me.clone(), generation },
@@ -244,7 +246,7 @@ impl Jobs {
                 let cancels = matches!(input, crate::jobs::executor::Input::CancelAll);
                 self.executor.handle(now, input);
                 if cancels {
-                    self.carry_executor(now);
+                    self.drive_executor(now);
                     self.answer_leases(lease::Input::HandlersCancelled);
                 }
             }
@@ -259,12 +261,12 @@ impl Jobs {
             }
             Message::Leases(input) => self.leases.handle(now, input),
             Message::ClaimsOfDead(release) if release.claims.is_empty() => {}
-            Message::ClaimsOfDead(release) => self.ask(Call::ReleaseOfDead(release)),
+            Message::ClaimsOfDead(release) => self.ask(SimStoreCall::ReleaseOfDead(release)),
             Message::Outcomes(input) => self.outcomes.handle(now, input),
             Message::Actors(message) => self.handle_actors(now, message),
             Message::Schedules(input) => self.handle_schedules(now, input),
         }
-        self.carry(now);
+        self.drive_all(now);
     }
 
     /// Processes the expired deadlines of all parts.
@@ -291,7 +293,7 @@ impl Jobs {
         }
         self.wake_actors(now);
         self.poll_handlers(now);
-        self.carry(now);
+        self.drive_all(now);
     }
 
     /// Returns the deadline for the next call to [`Self::handle_timeout`].
@@ -342,27 +344,27 @@ impl Jobs {
             Message::Leases(lease::Input::Member(member.id.clone(), member.state)),
         ];
         for message in messages {
-            self.outputs.push_back(Output::Post(Part::Outside, message));
+            self.outputs.push_back(Output::Post(NodePart::Outside, message));
         }
         self.refresh(now);
     }
 
     /// Dispatches the queued effects of every state machine.
-    fn carry(&mut self, now: Instant) {
-        self.carry_deque(now);
-        self.carry_stealer();
-        self.carry_executor(now);
-        self.carry_leases();
-        self.carry_outcomes(now);
-        self.carry_schedules();
-        self.tell_load();
+    fn drive_all(&mut self, now: Instant) {
+        self.drive_deque(now);
+        self.drive_stealer();
+        self.drive_executor(now);
+        self.drive_leases();
+        self.drive_outcomes(now);
+        self.drive_schedules();
+        self.update_load();
         if self.load.queued > 0 || self.load.running > 0 {
             self.leases.handle(now, lease::Input::Activity);
         }
     }
 
     /// Notifies the lease keeper if an insert, a claim or a transfer has failed.
-    fn report_failure<T>(&mut self, from: Part, answer: &StoreResult<T>) {
+    fn report_failure<T>(&mut self, from: NodePart, answer: &StoreResult<T>) {
         if answer.is_err() {
             self.post(from, Message::Leases(lease::Input::RequestFailed));
         }
@@ -371,11 +373,11 @@ impl Jobs {
     /// Passes the current peers to the dispatcher. The real actors read them from snapshots before
     /// each message.
     fn refresh(&mut self, now: Instant) {
-        let others = Colleague::all(&self.me, self.table.values(), &self.links);
+        let others = PeerProfile::all(&self.me, self.table.values(), &self.links);
         self.dispatcher.handle(now, ToDispatcher::Members(others));
     }
 
-    fn tell_load(&mut self) {
+    fn update_load(&mut self) {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let load = Load {
             version: self.load.version,
@@ -390,11 +392,11 @@ impl Jobs {
         }
     }
 
-    fn post(&mut self, from: Part, message: Message) {
+    fn post(&mut self, from: NodePart, message: Message) {
         self.outputs.push_back(Output::Post(from, message));
     }
 
-    fn ask(&mut self, call: Call) {
+    fn ask(&mut self, call: SimStoreCall) {
         self.outputs.push_back(Output::Ask(call));
     }
 
@@ -420,13 +422,13 @@ impl Jobs {
 
     /// Returns the deque space in use: for queued jobs, jobs in transit, inserts, and pending
     /// claims or steals.
-    pub(super) fn permits(&self) -> [usize; 4] {
+    pub(super) fn space_in_use(&self) -> [usize; 4] {
         let deque = &self.dispatcher;
         [deque.queued(), deque.in_transit(), deque.reserved(), deque.acquired()]
     }
 
     /// Makes every attempt end at once with `defect`. `None` repairs the node.
-    pub(super) fn set_defect(&mut self, defect: Option<Act>) {
+    pub(super) fn set_defect(&mut self, defect: Option<AttemptAction>) {
         self.runner.defect = defect;
     }
 
@@ -437,7 +439,7 @@ impl Jobs {
 
     /// Returns `true` if a slot is free and is not being kept free for an exclusive run.
     pub(super) fn has_free_slot(&self) -> bool {
-        self.running() < self.config.slots && !self.executor.is_solitary()
+        self.running() < self.config.slots && !self.executor.has_exclusive_run()
     }
 
     /// Returns `true` if the node serves the job's handler and queue, and has no obstacle for it.
@@ -446,8 +448,8 @@ impl Jobs {
     }
 
     /// Returns the number of handlers that stalled on a blocked arbiter, and so occupy no slot.
-    pub(super) fn stood_still(&self) -> usize {
-        self.runner.stood_still()
+    pub(super) fn stalled(&self) -> usize {
+        self.runner.stalled()
     }
 
     /// Returns the running jobs, each with a flag for whether it occupies a slot. Only one job per

@@ -2,30 +2,30 @@
 
 use std::collections::HashSet;
 
-use super::{Call, Jobs, Message, Output, Part};
+use super::{Jobs, Message, NodePart, Output, SimStoreCall};
 use crate::jobs::lease;
 use crate::jobs::outcomes::{Effect, Input};
 use crate::machine::Machine;
 use crate::store::Lookup;
 use crate::time::Instant;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 impl Jobs {
-    pub(super) fn carry_outcomes(&mut self, now: Instant) {
+    pub(super) fn drive_outcomes(&mut self, now: Instant) {
         while let Some(effect) = self.outcomes.poll_effect() {
             match effect {
                 Effect::Answer { waiter, answer } => {
                     self.outputs.push_back(Output::Outcome(waiter, answer));
                 }
-                Effect::LookUp { jobs } => self.ask(Call::Lookup(Lookup { jobs })),
-                Effect::Tell { node, jobs } => {
-                    self.outputs.push_back(Output::Hint(node, Body::Finished { jobs }));
+                Effect::LookUp { jobs } => self.ask(SimStoreCall::Lookup(Lookup { jobs })),
+                Effect::NotifyFinished { node, jobs } => {
+                    self.outputs.push_back(Output::Hint(node, DatagramBody::Finished { jobs }));
                 }
-                Effect::TellCancelled { node } if node == self.me => {
-                    self.post(Part::Outcomes, Message::Leases(lease::Input::JobCancelled));
+                Effect::NotifyCancelled { node } if node == self.me => {
+                    self.post(NodePart::Outcomes, Message::Leases(lease::Input::JobCancelled));
                 }
-                Effect::TellCancelled { node } => {
-                    self.outputs.push_back(Output::Hint(node, Body::Cancelled));
+                Effect::NotifyCancelled { node } => {
+                    self.outputs.push_back(Output::Hint(node, DatagramBody::Cancelled));
                 }
                 Effect::Relay(to, hint) => self.outputs.push_back(Output::Relay(to, hint)),
                 // Simulated callers never abandon a wait.

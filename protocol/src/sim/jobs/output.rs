@@ -2,34 +2,34 @@
 
 use std::sync::Arc;
 
-use super::messages::{Call, Message, Part, RequestId, StepBegan};
-use super::runner::Turn;
+use super::messages::{Message, NodePart, RequestId, SimStoreCall, StepBegan};
+use super::runner::HandlerPoll;
 use crate::hint::Hint;
 use crate::id::{Generation, JobId, NodeId, Owner};
-use crate::jobs::outcomes::{Answer, WaiterId};
+use crate::jobs::outcomes::{AwaitReply, WaiterId};
 use crate::load::Load;
 use crate::member::Member;
 use crate::schedule;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 use crate::wire::stream::Offer;
 
 /// An effect of a node's job state machines, which the world executes.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// A message from one part to another.
-    Post(Part, Message),
+    Post(NodePart, Message),
     /// A request to the store.
-    Ask(Call),
+    Ask(SimStoreCall),
     /// Two requests that the store applies directly after each other.
-    AskBoth(Box<[Call; 2]>),
+    AskBoth(Box<[SimStoreCall; 2]>),
     /// A request of the scheduler to the store.
-    AskOfSchedules(schedule::messages::Call),
+    AskOfSchedules(schedule::messages::ScheduleCall),
     /// A hint to a peer, by datagram.
-    Hint(NodeId, Body),
+    Hint(NodeId, DatagramBody),
     /// A hint through the store, to one node or to all.
     Relay(Option<NodeId>, Hint),
     /// A frame for a peer's actor host.
-    Frame(NodeId, crate::durable::Frame),
+    Frame(NodeId, crate::durable::HostFrame),
     /// The result of an actor call that ran without first being stored as a message.
     Answered(JobId, Arc<str>),
     /// A steal request: the victim, the sequence number, the maximum number of jobs, and the
@@ -42,14 +42,14 @@ pub enum Output {
     /// Connections to victims are closed.
     Disconnect,
     /// A handler was polled.
-    Polled(Turn),
+    Polled(HandlerPoll),
     /// A flow has begun a step.
     StepBegan(StepBegan),
     /// The result of enqueueing a job. On success, contains the stored job's id, which is that of
     /// an existing job if the unique key was taken.
     Accepted(JobId, Result<JobId, Refused>),
     /// The outcome for a caller that awaits a job.
-    Outcome(WaiterId, Answer),
+    Outcome(WaiterId, AwaitReply),
     /// Check whether the process of this lease has exited.
     CheckProcess(Owner),
     /// The node has a new generation.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::play::{Act, Play};
+use super::play::{AttemptAction, AttemptScript};
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{Due, JobSpec, Terms, schedule_origin};
-use crate::schedule::messages::Program;
-use crate::schedule::{CatchUp, Definition, ScheduleSource, Timetable};
+use crate::schedule::messages::ScheduleEvaluator;
+use crate::schedule::{CatchUp, ScheduleDefinition, ScheduleSource, Timetable};
 
 /// The timetable and the job of a simulated schedule.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -23,8 +23,13 @@ pub struct Periodic {
 
 impl Periodic {
     /// Returns the definition of a schedule for the handler that every node has.
-    pub fn define(self, name: &str, catch_up: CatchUp, source: ScheduleSource) -> Definition {
-        Definition {
+    pub fn define(
+        self,
+        name: &str,
+        catch_up: CatchUp,
+        source: ScheduleSource,
+    ) -> ScheduleDefinition {
+        ScheduleDefinition {
             name: name.into(),
             handler: HandlerName::new("common").expect("a valid name"),
             cron: self.every_ms.to_string(),
@@ -35,7 +40,7 @@ impl Periodic {
         }
     }
 
-    pub(in crate::sim) fn of(definition: &Definition) -> Option<Self> {
+    pub(in crate::sim) fn of(definition: &ScheduleDefinition) -> Option<Self> {
         serde_json::from_str(definition.job.as_ref()?).ok()
     }
 }
@@ -50,16 +55,18 @@ impl Timetable for Periodic {
 #[derive(Debug)]
 pub(super) struct Scripts;
 
-impl Program for Scripts {
+impl ScheduleEvaluator for Scripts {
     type Timetable = Periodic;
 
-    fn timetable(&self, definition: &Definition) -> Option<Periodic> {
+    fn timetable(&self, definition: &ScheduleDefinition) -> Option<Periodic> {
         Periodic::of(definition)
     }
 
-    fn job(&self, definition: &Definition, _: u64, now_ms: u64) -> Option<JobSpec> {
+    fn job(&self, definition: &ScheduleDefinition, _: u64, now_ms: u64) -> Option<JobSpec> {
         let Periodic { takes_ms, is_unique, .. } = Periodic::of(definition)?;
-        let play = Play { attempts: vec![(Duration::from_millis(takes_ms), Act::Succeed)] };
+        let play = AttemptScript {
+            attempts: vec![(Duration::from_millis(takes_ms), AttemptAction::Succeed)],
+        };
         let unique = is_unique.then(|| definition.name.as_str().into());
         Some(JobSpec {
             id: JobId::from_bytes([0; 16]),

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 /// The scripted behaviour of a job's attempts, in order. Further attempts repeat the last entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Play {
+pub struct AttemptScript {
     /// The duration and behaviour of each attempt.
-    pub attempts: Vec<(Duration, Act)>,
+    pub attempts: Vec<(Duration, AttemptAction)>,
 }
 
 /// The behaviour of one simulated attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum AttemptAction {
     /// Returns a result.
     Succeed,
     /// Fails with a retryable error.
@@ -31,19 +31,19 @@ pub enum Act {
     Script(u32),
 }
 
-impl Play {
+impl AttemptScript {
     /// Encodes the script as job arguments.
     pub fn arguments(&self) -> Arc<str> {
-        let attempt = |(takes, act): &(Duration, Act)| {
+        let attempt = |(takes, act): &(Duration, AttemptAction)| {
             let end = match act {
-                Act::Succeed => 's',
-                Act::Retry => 'r',
-                Act::TimeOut => 't',
-                Act::Fail => 'f',
-                Act::Block => 'b',
-                Act::Crash => 'c',
-                Act::Flow => 'w',
-                Act::Script(seed) => return format!("{seed}g"),
+                AttemptAction::Succeed => 's',
+                AttemptAction::Retry => 'r',
+                AttemptAction::TimeOut => 't',
+                AttemptAction::Fail => 'f',
+                AttemptAction::Block => 'b',
+                AttemptAction::Crash => 'c',
+                AttemptAction::Flow => 'w',
+                AttemptAction::Script(seed) => return format!("{seed}g"),
             };
             format!("{}{end}", takes.as_millis())
         };
@@ -53,20 +53,20 @@ impl Play {
 
     /// Decodes the duration and behaviour of an attempt from a job's arguments. `attempt` starts at
     /// 1.
-    pub(super) fn of(arguments: &str, attempt: u32) -> (Duration, Act) {
+    pub(super) fn of(arguments: &str, attempt: u32) -> (Duration, AttemptAction) {
         let text = arguments.trim().trim_matches('"');
         let attempts: Vec<&str> = text.split_whitespace().collect();
         let nth = usize::try_from(attempt).unwrap_or(usize::MAX).clamp(1, attempts.len()) - 1;
         let (ms, end) = attempts[nth].split_at(attempts[nth].len() - 1);
         let act = match end {
-            "s" => Act::Succeed,
-            "r" => Act::Retry,
-            "t" => Act::TimeOut,
-            "b" => Act::Block,
-            "c" => Act::Crash,
-            "w" => Act::Flow,
-            "g" => return (Duration::ZERO, Act::Script(ms.parse().expect("a seed"))),
-            _ => Act::Fail,
+            "s" => AttemptAction::Succeed,
+            "r" => AttemptAction::Retry,
+            "t" => AttemptAction::TimeOut,
+            "b" => AttemptAction::Block,
+            "c" => AttemptAction::Crash,
+            "w" => AttemptAction::Flow,
+            "g" => return (Duration::ZERO, AttemptAction::Script(ms.parse().expect("a seed"))),
+            _ => AttemptAction::Fail,
         };
         (Duration::from_millis(ms.parse().expect("milliseconds")), act)
     }
@@ -77,12 +77,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_play_travels_in_arguments_and_its_last_attempt_is_repeated() {
+    fn script_round_trips_through_arguments_and_repeats_its_last_attempt() {
         let ms = Duration::from_millis;
-        let attempts = vec![(ms(20), Act::Retry), (ms(5), Act::TimeOut), (ms(0), Act::Succeed)];
-        let arguments = Play { attempts: attempts.clone() }.arguments();
+        let attempts = vec![
+            (ms(20), AttemptAction::Retry),
+            (ms(5), AttemptAction::TimeOut),
+            (ms(0), AttemptAction::Succeed),
+        ];
+        let arguments = AttemptScript { attempts: attempts.clone() }.arguments();
         assert_eq!(&*arguments, "\"20r 5t 0s\"");
-        let played: Vec<_> = (1..=4).map(|attempt| Play::of(&arguments, attempt)).collect();
+        let played: Vec<_> =
+            (1..=4).map(|attempt| AttemptScript::of(&arguments, attempt)).collect();
         assert_eq!(played, [attempts[0], attempts[1], attempts[2], attempts[2]]);
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flow::Flow;
-use super::play::{Act, Play};
+use super::play::{AttemptAction, AttemptScript};
 use crate::id::{Generation, JobId};
 use crate::job::ClaimedJob;
-use crate::jobs::executor::{Seat, Serial};
+use crate::jobs::executor::{ChunkPosition, Serial};
 use crate::time::Instant;
 
 /// The longest interval between two polls of a waiting handler.
@@ -19,7 +19,7 @@ pub(super) const CANCEL_GRACE: Duration = Duration::from_millis(100);
 
 /// One poll of one handler.
 #[derive(Clone, Debug)]
-pub struct Turn {
+pub struct HandlerPoll {
     /// The job that the handler runs.
     pub job: Arc<ClaimedJob>,
     /// Whether this is the first poll of the run.
@@ -27,23 +27,23 @@ pub struct Turn {
 }
 
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct HandlerRun {
     pub(super) job: Arc<ClaimedJob>,
     pub(super) generation: Generation,
     pub(super) shard: usize,
     pub(super) begun: bool,
     /// Whether the run stalled behind a handler that blocked its shard, and so occupies no slot.
-    pub(super) stood_still: bool,
+    pub(super) stalled: bool,
     pub(super) next_poll: Instant,
     pub(super) ends: Instant,
-    pub(super) act: Act,
+    pub(super) act: AttemptAction,
     pub(super) flow: Option<Flow>,
     /// Whether the handler will be dropped early because its job was cancelled.
     pub(super) is_dropped: bool,
-    pub(super) seat: Option<Seat>,
+    pub(super) seat: Option<ChunkPosition>,
 }
 
-impl Run {
+impl HandlerRun {
     pub(super) fn is_concluding(&self) -> bool {
         self.flow.as_ref().is_some_and(Flow::is_concluding)
     }
@@ -51,7 +51,7 @@ impl Run {
 
 /// A handler that is blocking its shard.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Blocked {
+pub(super) struct BlockedShard {
     pub(super) by: Serial,
     pub(super) until: Instant,
     /// When the blocking will be detected, or `None` if no detection is pending.
@@ -61,13 +61,13 @@ pub(super) struct Blocked {
 /// The handlers that run on one node.
 #[derive(Debug, Default)]
 pub(super) struct Runner {
-    pub(super) runs: BTreeMap<Serial, Run>,
+    pub(super) runs: BTreeMap<Serial, HandlerRun>,
     /// How many times a resident flow has regained a slot.
     pub(super) resumptions: u32,
     /// The shards that are blocked.
-    pub(super) blocked: BTreeMap<usize, Blocked>,
+    pub(super) blocked: BTreeMap<usize, BlockedShard>,
     /// If set, the node is broken, and every attempt ends in this way after 1 ms.
-    pub(super) defect: Option<Act>,
+    pub(super) defect: Option<AttemptAction>,
 }
 
 impl Runner {
@@ -77,26 +77,26 @@ impl Runner {
         (shard, serial): (usize, Serial),
         job: Arc<ClaimedJob>,
         generation: Generation,
-        seat: Option<Seat>,
+        seat: Option<ChunkPosition>,
     ) {
         let (takes, act) = match self.defect {
             Some(act) => (Duration::from_millis(1), act),
-            None => Play::of(&job.spec.arguments, job.attempt),
+            None => AttemptScript::of(&job.spec.arguments, job.attempt),
         };
         // A flow has no fixed duration. It ends when its script does.
         let ends = now
-            + if matches!(act, Act::Flow | Act::Script(_)) {
+            + if matches!(act, AttemptAction::Flow | AttemptAction::Script(_)) {
                 Duration::from_secs(3_600)
             } else {
                 takes
             };
-        let (begun, stood_still, is_dropped, next_poll) = (false, false, false, now);
-        let run = Run {
+        let (begun, stalled, is_dropped, next_poll) = (false, false, false, now);
+        let run = HandlerRun {
             job,
             generation,
             shard,
             begun,
-            stood_still,
+            stalled,
             next_poll,
             ends,
             act,
@@ -119,7 +119,7 @@ impl Runner {
     /// Drops a handler after [`CANCEL_GRACE`], unless it finishes first. A blocking handler cannot
     /// be dropped.
     pub(super) fn cancel(&mut self, now: Instant, serial: Serial) {
-        let run = self.runs.get_mut(&serial).filter(|run| run.act != Act::Block);
+        let run = self.runs.get_mut(&serial).filter(|run| run.act != AttemptAction::Block);
         if let Some(run) = run.filter(|run| run.ends > now + CANCEL_GRACE) {
             run.ends = now + CANCEL_GRACE;
             run.next_poll = run.next_poll.min(run.ends);
@@ -135,7 +135,7 @@ impl Runner {
     }
 
     pub(super) fn slot_changed(&mut self, now: Instant, serial: Serial, is_granted: bool) {
-        if let Some(Run { flow: Some(flow), next_poll, .. }) = self.runs.get_mut(&serial) {
+        if let Some(HandlerRun { flow: Some(flow), next_poll, .. }) = self.runs.get_mut(&serial) {
             self.resumptions += u32::from(flow.is_resident);
             flow.slot_changed(is_granted);
             *next_poll = now;
@@ -155,8 +155,8 @@ impl Runner {
     }
 
     /// Counts the handlers that stalled on a blocked shard.
-    pub(super) fn stood_still(&self) -> usize {
-        self.runs.values().filter(|run| run.stood_still).count()
+    pub(super) fn stalled(&self) -> usize {
+        self.runs.values().filter(|run| run.stalled).count()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {

@@ -6,12 +6,17 @@ use super::periodic::Scripts;
 use super::{Jobs, Output};
 use crate::machine::Machine;
 use crate::schedule::messages::{Effect, Input};
-use crate::schedule::{Definition, Scheduler};
+use crate::schedule::{ScheduleDefinition, Scheduler};
 use crate::time::Instant;
 
 impl Jobs {
     /// Replaces the node's declarations, and starts its scheduler if it has none.
-    pub(in crate::sim) fn declare(&mut self, now: Instant, declared: Vec<Definition>, seed: u64) {
+    pub(in crate::sim) fn declare(
+        &mut self,
+        now: Instant,
+        declared: Vec<ScheduleDefinition>,
+        seed: u64,
+    ) {
         let me = self.me.clone();
         self.scheduler.get_or_insert_with(|| Scheduler::new(me, Scripts, Vec::new(), seed));
         self.handle_schedules(now, Input::Reload(declared));
@@ -24,9 +29,9 @@ impl Jobs {
         scheduler.handle(now, input);
     }
 
-    pub(super) fn carry_schedules(&mut self) {
+    pub(super) fn drive_schedules(&mut self) {
         while let Some(effect) = self.scheduler.as_mut().and_then(Scheduler::poll_effect) {
-            if let Effect::Call(call) = effect {
+            if let Effect::Store(call) = effect {
                 self.outputs.push_back(Output::AskOfSchedules(call));
             }
         }

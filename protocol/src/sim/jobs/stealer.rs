@@ -1,10 +1,10 @@
 //! Simulates the `Stealer` actor by routing the effects of its state machine.
 
-use super::{Call, Jobs, Message, Output, Part, ToDeque, ToStealer};
-use crate::jobs::deque::{Input as ToDispatcher, Source};
+use super::{Jobs, Message, NodePart, Output, SimStoreCall, ToDeque, ToStealer};
+use crate::jobs::deque::{Input as ToDispatcher, JobSource};
 use crate::jobs::lease;
 use crate::jobs::steal::{AskError, Effect, Input, TransferError};
-use crate::links::Observation;
+use crate::links::LinkObservation;
 use crate::machine::Machine;
 use crate::store::{ClaimsOf, StoreError, Transfer};
 use crate::time::Instant;
@@ -17,16 +17,17 @@ impl Jobs {
                     self.outputs.push_back(Output::Disconnect);
                 }
                 if let Input::Offer { victim, answer: Err(AskError::Unreachable), .. } = &input {
-                    let failure = lease::Input::Link(Observation::ConnectFailed(victim.clone()));
-                    self.post(Part::Stealer, Message::Leases(failure));
+                    let failure =
+                        lease::Input::Link(LinkObservation::ConnectFailed(victim.clone()));
+                    self.post(NodePart::Stealer, Message::Leases(failure));
                 }
                 self.thief.handle(now, input);
             }
             ToStealer::FindWork(permits) => {
-                self.thief.handle(now, Input::Idle { permits, own: self.load });
+                self.thief.handle(now, Input::Idle { space: permits, own: self.load });
             }
             ToStealer::Transferred(victim, offer, answer) => {
-                self.report_failure(Part::Stealer, &answer);
+                self.report_failure(NodePart::Stealer, &answer);
                 let moved = answer.map_err(|error| transfer_error(&error));
                 self.thief.handle(now, Input::Transferred { victim, offer, moved });
             }
@@ -38,7 +39,7 @@ impl Jobs {
         }
     }
 
-    pub(super) fn carry_stealer(&mut self) {
+    pub(super) fn drive_stealer(&mut self) {
         while let Some(effect) = self.thief.poll_effect() {
             match effect {
                 Effect::Ask { victim, seq, max } => {
@@ -46,29 +47,29 @@ impl Jobs {
                 }
                 Effect::Transfer { victim: from, offer, claims, fetch } => {
                     let to = self.owner();
-                    self.ask(Call::Transfer(offer, Transfer { from, to, claims, fetch }));
+                    self.ask(SimStoreCall::Transfer(offer, Transfer { from, to, claims, fetch }));
                 }
                 Effect::ReadBack { victim, offer, claims: _ } => {
                     let owner = self.owner();
-                    self.ask(Call::ReadBack(victim, offer, ClaimsOf { owner }));
+                    self.ask(SimStoreCall::ReadBack(victim, offer, ClaimsOf { owner }));
                 }
                 Effect::Settle { victim, offer, taken } => {
                     self.outputs.push_back(Output::Settle(victim, offer, taken));
                 }
                 Effect::Push { jobs, from: _ } => {
-                    let push = ToDispatcher::PushSorted { jobs, source: Source::Stolen };
-                    self.post(Part::Stealer, Message::Deque(ToDeque::Input(push)));
+                    let push = ToDispatcher::PushSorted { jobs, source: JobSource::Stolen };
+                    self.post(NodePart::Stealer, Message::Deque(ToDeque::Input(push)));
                 }
-                Effect::Release { permits } => {
+                Effect::Release { space: permits } => {
                     let release = ToDeque::Input(ToDispatcher::Release(permits));
-                    self.post(Part::Stealer, Message::Deque(release));
+                    self.post(NodePart::Stealer, Message::Deque(release));
                 }
                 Effect::Acquire => {
-                    self.post(Part::Stealer, Message::Deque(ToDeque::AcquirePermits));
+                    self.post(NodePart::Stealer, Message::Deque(ToDeque::AcquirePermits));
                 }
                 Effect::LowWater { jobs } => {
                     let low_water = ToDeque::Input(ToDispatcher::LowWater(jobs));
-                    self.post(Part::Stealer, Message::Deque(low_water));
+                    self.post(NodePart::Stealer, Message::Deque(low_water));
                 }
             }
         }
@@ -79,6 +80,6 @@ impl Jobs {
 fn transfer_error(error: &StoreError) -> TransferError {
     match error {
         StoreError::Stopped => TransferError::Unknown,
-        _ => TransferError::Undone,
+        _ => TransferError::NotCommitted,
     }
 }

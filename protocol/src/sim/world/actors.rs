@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use super::World;
 use super::jobs::in_order;
-use crate::durable::{Frame, host};
+use crate::durable::{HostFrame, host};
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, Recorded};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Actors, Call, Deed, Jobs, Message, Part, ToActors, Version};
+use crate::sim::jobs::{
+    Actors, Jobs, LedgerOp, Message, NodePart, SimStoreCall, ToActors, Version,
+};
 use crate::sim::machines::Input;
-use crate::sim::state::{Event, Order, Path};
+use crate::sim::state::{Event, JobPlan, Path};
 use crate::store::Retire;
 
 /// The time that a node gets to announce that it leaves.
@@ -35,12 +37,13 @@ impl World {
 
     /// Sends a client's message to the actor whose address is the key of `order`. The client
     /// retries with the same id, on any node, until the message is acknowledged.
-    pub fn message(&mut self, host: HostIx, path: Path, mut order: Order, deed: Deed) -> JobId {
+    pub fn message(&mut self, host: HostIx, path: Path, mut order: JobPlan, op: LedgerOp) -> JobId {
         (order.terms.serial, order.pinned) = (order.key.as_deref().map(Arc::from), true);
         let nth = (self.with_jobs().clients.wanted.len() as u128).to_be_bytes();
         // The actor host uses the id's timestamp to decide whether the call may be a retry.
-        let job = JobId::from_parts(self.time_of_day(host), std::array::from_fn(|at| nth[6 + at]));
-        self.want_as(job, order, Due::AtOnce, Some((path, deed)));
+        let job =
+            JobId::from_parts(self.wall_clock_ms(host), std::array::from_fn(|at| nth[6 + at]));
+        self.want_as(job, order, Due::AtOnce, Some((path, op)));
         self.submit_at(host, job);
         job
     }
@@ -53,7 +56,7 @@ impl World {
     /// Makes a node with actors take no further work.
     pub fn drain(&mut self, host: HostIx) {
         self.hosts[host].leaving = true;
-        self.mail(host, Part::Outside, Message::Actors(ToActors::Drain));
+        self.post_to_part(host, NodePart::Outside, Message::Actors(ToActors::Drain));
     }
 
     /// Ends a drain: the node leaves the mesh, drops its handlers and gives up its lease.
@@ -61,7 +64,7 @@ impl World {
         self.leave(host);
         self.run_for(LEAVES_WITHIN);
         if let Some(owner) = self.jobs_of(host).map(Jobs::owner) {
-            self.ask_store(host, [Call::Retire(Retire { owner })]);
+            self.ask_store(host, [SimStoreCall::Retire(Retire { owner })]);
             self.crash(host);
         }
     }
@@ -77,7 +80,7 @@ impl World {
     }
 
     /// Delivers a frame in order, or loses it. Each end may or may not notice the loss.
-    pub(super) fn send_to_host(&mut self, from: HostIx, to: &NodeId, frame: &Frame) {
+    pub(super) fn send_to_host(&mut self, from: HostIx, to: &NodeId, frame: &HostFrame) {
         let jobs = self.hosts[from].machines.as_ref().and_then(|it| it.jobs.as_deref());
         let is_relayed = jobs.is_some_and(|it| it.links.is_unlinked(to));
         let (to, bytes) = (self.ids[to], frame.encode());
@@ -85,17 +88,17 @@ impl World {
         self.digest_in(&bytes);
         let is_open = (is_relayed || self.network.is_open(from, to)) && self.actors(to).is_some();
         if is_open && self.rng.f64() >= self.network.faults.loss / 4.0 {
-            let frame = Frame::decode(&bytes).expect("what was encoded decodes");
-            return self.carry_on_link(from, to, |from| host::Input::Frame(from, frame));
+            let frame = HostFrame::decode(&bytes).expect("what was encoded decodes");
+            return self.deliver_on_link(from, to, |from| host::Input::Frame(from, frame));
         }
         for (from, to) in [(from, to), (to, from)] {
             if self.rng.bool() {
-                self.carry_on_link(from, to, host::Input::LinkLost);
+                self.deliver_on_link(from, to, host::Input::LinkLost);
             }
         }
     }
 
-    fn carry_on_link(
+    fn deliver_on_link(
         &mut self,
         from: HostIx,
         to: HostIx,

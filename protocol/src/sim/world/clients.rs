@@ -10,12 +10,14 @@ use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, Terms};
 use crate::jobs::deque::{self, PendingInserts};
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::jobs::outcomes::{Answer, Input, WaiterId};
+use crate::jobs::outcomes::{AwaitReply, Input, WaiterId};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Deed, Letter, Message, Part, Refused, ToActors, ToDeque};
-use crate::sim::state::{ClientEvent, JobsEvent, Order, Path, Process, Wanted};
+use crate::sim::jobs::{
+    LedgerMessage, LedgerOp, Message, NodePart, Refused, SimStoreCall, ToActors, ToDeque,
+};
+use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
 use crate::store::runs::{ReadFlow, Rewind, Rewound};
-use crate::store::{Cancel, Insert, NewJob, Replay, StepRecord};
+use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
 
 /// How long a client waits for a ticket before it resubmits the job. Also the interval at which it
 /// checks that the node it is waiting on is still alive.
@@ -24,11 +26,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 impl World {
     /// Submits a job to `host`, and returns the job's id. If no ticket arrives, the client retries
     /// on any running host.
-    pub fn submit(&mut self, host: HostIx, order: Order) -> JobId {
+    pub fn submit(&mut self, host: HostIx, order: JobPlan) -> JobId {
         let ms = u64::try_from(order.due_after.as_millis()).unwrap_or(u64::MAX);
-        let due = match order.by_time_of_day {
+        let due = match order.by_wall_clock {
             _ if ms == 0 => Due::AtOnce,
-            true => Due::At { unix_ms: self.time_of_day(host) + ms },
+            true => Due::At { unix_ms: self.wall_clock_ms(host) + ms },
             false => Due::After { ms },
         };
         let job = self.want(order, due);
@@ -38,7 +40,7 @@ impl World {
 
     /// Inserts a job directly into the store, as SQL and the command line do. No node learns of it
     /// until it is [announced](Self::announce) or found by a poll.
-    pub fn import(&mut self, order: Order, affinity: NodeId) -> JobId {
+    pub fn import(&mut self, order: JobPlan, affinity: NodeId) -> JobId {
         let job = self.want(order, Due::AtOnce);
         let spec = self.spec(0, job).map(Arc::new);
         let new = spec.map(|spec| NewJob {
@@ -52,7 +54,7 @@ impl World {
         let mut pending = PendingInserts::default();
         pending.push(Vec::new(), job);
         for batch in pending.take() {
-            let (now, call) = (self.store_time(), Call::Insert(batch, insert.clone()));
+            let (now, call) = (self.store_time(), SimStoreCall::Insert(batch, insert.clone()));
             let (_, applied) = self.with_jobs_mut().store.apply(now, call, None, None);
             self.check_store(0, &applied);
         }
@@ -70,9 +72,9 @@ impl World {
 
     /// Delivers a notice from the store to a host.
     pub(super) fn notify(&mut self, host: HostIx, notice: Notice) {
-        self.mail(
+        self.post_to_part(
             host,
-            Part::Outside,
+            NodePart::Outside,
             Message::Deque(ToDeque::Input(deque::Input::Notice(notice))),
         );
     }
@@ -82,19 +84,19 @@ impl World {
     ///
     /// Each host submits when its own wall clock reaches the tick, which is now for the clock that
     /// is furthest ahead. The job is due at the tick, regardless of `order`.
-    pub fn tick(&mut self, order: Order) -> JobId {
-        let shown: Vec<u64> = (0..self.hosts.len()).map(|host| self.time_of_day(host)).collect();
+    pub fn tick(&mut self, order: JobPlan) -> JobId {
+        let shown: Vec<u64> = (0..self.hosts.len()).map(|host| self.wall_clock_ms(host)).collect();
         let unix_ms = shown.iter().copied().max().unwrap_or_default();
         let job = self.want(order, Due::At { unix_ms });
         for (host, shown_ms) in shown.into_iter().enumerate() {
             let left = Duration::from_millis(unix_ms - shown_ms);
             self.schedule_jobs(left, JobsEvent::Client(ClientEvent::Tick(host, job)));
         }
-        self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Look(job)));
+        self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Check(job)));
         job
     }
 
-    fn want(&mut self, order: Order, due: Due) -> JobId {
+    fn want(&mut self, order: JobPlan, due: Due) -> JobId {
         let nth = self.with_jobs().clients.wanted.len() as u64 + 1;
         let job = JobId::from_parts(nth, [0; 10]);
         self.want_as(job, order, due, None);
@@ -104,17 +106,17 @@ impl World {
     pub(super) fn want_as(
         &mut self,
         job: JobId,
-        order: Order,
+        order: JobPlan,
         due: Due,
-        message: Option<(Path, Deed)>,
+        message: Option<(Path, LedgerOp)>,
     ) {
-        let wanted = Wanted {
+        let wanted = SubmittedJob {
             order,
             accepted: None,
             awaits: job,
             outcome: None,
             unknown: false,
-            told: 0,
+            outcomes_received: 0,
             begun: None,
             begun_on: None,
             message,
@@ -134,7 +136,7 @@ impl World {
     /// Retries a job as an operator does, and returns `true` if it was requeued. A client keeps the
     /// first outcome that it has received.
     pub fn retry(&mut self, job: JobId) -> bool {
-        let is_requeued = self.ask(&Replay { jobs: vec![job] }) == [job];
+        let is_requeued = self.ask(&RetryJobs { jobs: vec![job] }) == [job];
         self.operated(job, is_requeued)
     }
 
@@ -155,7 +157,7 @@ impl World {
         // The changes must not be attributed to the next request.
         self.with_jobs_mut().store.take_changes();
         if is_requeued {
-            self.hold(0, |_, invariant| {
+            self.check_invariants(0, |_, invariant| {
                 invariant.retried(job);
                 Ok(())
             });
@@ -165,12 +167,12 @@ impl World {
     }
 
     /// Returns the children and compensations that handlers have tried to store.
-    pub fn tied_jobs(&self) -> Vec<JobId> {
-        self.with_jobs().store.tied.keys().copied().collect()
+    pub fn child_jobs(&self) -> Vec<JobId> {
+        self.with_jobs().store.parents.keys().copied().collect()
     }
 
     /// Iterates over all jobs that clients have submitted.
-    pub fn wanted(&self) -> impl Iterator<Item = (&JobId, &Wanted)> {
+    pub fn wanted(&self) -> impl Iterator<Item = (&JobId, &SubmittedJob)> {
         self.with_jobs().clients.wanted.iter()
     }
 
@@ -181,23 +183,23 @@ impl World {
 
     pub(super) fn submit_at(&mut self, host: HostIx, job: JobId) {
         self.enqueue_at(host, job);
-        self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Look(job)));
+        self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Check(job)));
     }
 
     pub(super) fn enqueue_at(&mut self, host: HostIx, job: JobId) {
         if let Some(spec) = self.spec(host, job) {
             let message = match self.with_jobs().clients.wanted[&job].message {
-                Some((Path::Call, _)) => Message::Actors(ToActors::Call(spec.into())),
+                Some((Path::Call, _)) => Message::Actors(ToActors::CallActor(spec.into())),
                 _ => Message::Deque(ToDeque::Enqueue(spec)),
             };
-            self.mail(host, Part::Outside, message);
+            self.post_to_part(host, NodePart::Outside, message);
         }
     }
 
     /// Records that a job is submitted to `host`, and returns its spec.
     fn spec(&mut self, host: HostIx, job: JobId) -> Option<JobSpec> {
         let process = (host, self.hosts[host].process);
-        let (enqueued_ms, origin) = (self.time_of_day(host), self.hosts[host].id.clone());
+        let (enqueued_ms, origin) = (self.wall_clock_ms(host), self.hosts[host].id.clone());
         let wanted = self.with_jobs_mut().clients.wanted.get_mut(&job)?;
         wanted.submitted = Some(process);
         let order = &wanted.order;
@@ -206,7 +208,9 @@ impl World {
             id: job,
             handler,
             arguments: match wanted.message.clone() {
-                Some((_, deed)) => Letter { play: order.play.arguments(), deed }.arguments(),
+                Some((_, op)) => {
+                    LedgerMessage { play: order.play.arguments(), deed: op }.arguments()
+                }
                 None => order.play.arguments(),
             },
             key: order.key.as_deref().map(Arc::from),
@@ -241,7 +245,7 @@ impl World {
         let Some(wanted) = clients.wanted.get_mut(&job) else { return };
         wanted.awaited = Some((process, waiter));
         let job = wanted.awaits;
-        self.mail(host, Part::Outside, Message::Outcomes(Input::Await { waiter, job }));
+        self.post_to_part(host, NodePart::Outside, Message::Outcomes(Input::Await { waiter, job }));
     }
 
     fn lives(&self, (host, process): Process) -> bool {
@@ -250,7 +254,7 @@ impl World {
 
     pub(super) fn take_client_event(&mut self, event: ClientEvent) {
         match event {
-            ClientEvent::Look(job) => self.look(job),
+            ClientEvent::Check(job) => self.check_job(job),
             ClientEvent::Tick(host, job) => {
                 if self.hosts[host].machines.is_some() {
                     self.enqueue_at(host, job);
@@ -258,13 +262,13 @@ impl World {
             }
             ClientEvent::Cancel(job) => {
                 if let Some(host) = self.any_host() {
-                    self.ask_store(host, [Call::Cancel(Cancel { jobs: vec![job] })]);
+                    self.ask_store(host, [SimStoreCall::Cancel(Cancel { jobs: vec![job] })]);
                 }
             }
         }
     }
 
-    fn look(&mut self, job: JobId) {
+    fn check_job(&mut self, job: JobId) {
         let Some(wanted) = self.with_jobs().clients.wanted.get(&job) else { return };
         if wanted.outcome.is_some() {
             return;
@@ -280,7 +284,7 @@ impl World {
             }
             _ => {}
         }
-        self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Look(job)));
+        self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Check(job)));
     }
 
     pub(super) fn accepted(&mut self, host: HostIx, job: JobId, accepted: Result<JobId, Refused>) {
@@ -301,17 +305,17 @@ impl World {
         }
     }
 
-    pub(super) fn outcome(&mut self, waiter: WaiterId, answer: Answer) {
+    pub(super) fn outcome(&mut self, waiter: WaiterId, answer: AwaitReply) {
         let clients = &mut self.with_jobs_mut().clients;
         let Some(job) = clients.waiters.remove(&waiter) else { return };
         let Some(wanted) = clients.wanted.get_mut(&job) else { return };
         match answer {
-            Answer::Outcome(recorded) => {
-                wanted.told += 1;
+            AwaitReply::Outcome(recorded) => {
+                wanted.outcomes_received += 1;
                 wanted.outcome = Some(recorded);
             }
-            Answer::NoSuchJob(_) => wanted.unknown = true,
-            Answer::Busy => wanted.awaited = None,
+            AwaitReply::NoSuchJob(_) => wanted.unknown = true,
+            AwaitReply::Busy => wanted.awaited = None,
         }
     }
 }

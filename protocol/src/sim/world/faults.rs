@@ -44,8 +44,8 @@ impl World {
     }
 
     /// Partitions `hosts` from all other hosts, in both directions.
-    pub fn cut_off(&mut self, hosts: &[HostIx]) {
-        self.network.set_apart(hosts.iter().copied());
+    pub fn partition_from_rest(&mut self, hosts: &[HostIx]) {
+        self.network.partition(hosts.iter().copied());
         self.hosts.iter_mut().for_each(|host| host.disturbed = true);
     }
 
@@ -68,7 +68,7 @@ impl World {
 
     /// Clears all network faults and lags, and resumes paused processes. The nodes must then
     /// recover on their own.
-    pub fn calm(&mut self) {
+    pub fn clear_faults(&mut self) {
         self.network.faults = Faults::none();
         self.network.unblock_all();
         for host in 0..self.hosts.len() {

@@ -11,24 +11,28 @@ use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::quarantine::QuarantineChange;
 use crate::limits::STARTED_AHEAD_WAIT_MAX;
 use crate::relay::route::is_relayed;
-use crate::sim::host::{End, HostIx};
-use crate::sim::jobs::{Act, Call, Jobs, Kind, Message, Output, Part, handlers_of};
+use crate::sim::host::{HostExit, HostIx};
+use crate::sim::jobs::{
+    AttemptAction, JobKind, Jobs, Message, NodePart, Output, SimStoreCall, handlers_of,
+};
 use crate::sim::machines::Input;
 use crate::sim::network::within;
-use crate::sim::state::{Event, JobsEvent, JobsWorld, StealStep};
+use crate::sim::state::{Event, JobsEvent, JobsWorld, StealPhase};
 use crate::sim::store::{Applied, Sabotage, StoreFaults};
 use crate::store::gates::Rules;
 use crate::store::mesh_limits::{Limit, LimitTarget, SetLimit};
-use crate::store::{Apply, JobRow, Lookup, Register, Registered, SetPaused, Standing, StoreTime};
+use crate::store::{
+    Apply, ClaimStatus, JobRow, Lookup, Register, Registered, SetPaused, StoreTime,
+};
 use crate::time::Instant;
-use crate::wire::datagram::{Body, Writer};
+use crate::wire::datagram::{DatagramBody, DatagramWriter};
 
 /// The wall-clock time at which the simulation starts, in milliseconds since the Unix epoch.
 const ORIGIN_MS: u64 = 1_700_000_000_000;
 
 /// Returns the arrival time `at`, delayed if necessary to keep the messages of one route in order.
-pub(super) fn in_order<K: Ord>(last: &mut BTreeMap<K, Instant>, way: K, at: Instant) -> Instant {
-    let last = last.entry(way).or_default();
+pub(super) fn in_order<K: Ord>(last: &mut BTreeMap<K, Instant>, route: K, at: Instant) -> Instant {
+    let last = last.entry(route).or_default();
     *last = at.max(*last);
     *last
 }
@@ -69,7 +73,7 @@ impl World {
     }
 
     /// Sets the kinds of job that a host runs from its next start on.
-    pub fn deploy(&mut self, host: HostIx, kinds: &[Kind]) {
+    pub fn deploy(&mut self, host: HostIx, kinds: &[JobKind]) {
         self.hosts[host].kinds = kinds.to_vec();
     }
 
@@ -88,7 +92,7 @@ impl World {
 
     /// Makes every attempt in a host's running process end at once with `defect`. `None` repairs
     /// the host.
-    pub fn set_defect(&mut self, host: HostIx, defect: Option<Act>) {
+    pub fn set_defect(&mut self, host: HostIx, defect: Option<AttemptAction>) {
         let machines = self.hosts[host].machines.as_mut();
         if let Some(jobs) = machines.and_then(|machines| machines.jobs.as_mut()) {
             jobs.set_defect(defect);
@@ -117,12 +121,12 @@ impl World {
     }
 
     /// Sets the offset of a host's wall clock from the simulation's time.
-    pub fn set_time_of_day(&mut self, host: HostIx, ahead_ms: i64) {
+    pub fn set_wall_clock(&mut self, host: HostIx, ahead_ms: i64) {
         self.hosts[host].ahead_ms = ahead_ms;
     }
 
     /// Sets the offset of the store's wall clock from the simulation's time.
-    pub fn set_store_time_of_day(&mut self, ahead_ms: i64) {
+    pub fn set_store_wall_clock(&mut self, ahead_ms: i64) {
         self.with_jobs_mut().store.ahead_ms = ahead_ms;
     }
 
@@ -158,7 +162,7 @@ impl World {
     }
 
     /// Returns the causes for which a running host counts other nodes as unlinked.
-    pub fn unlinked(&self, host: HostIx) -> Vec<crate::links::Cause> {
+    pub fn unlinked(&self, host: HostIx) -> Vec<crate::links::UnlinkCause> {
         let jobs = self.hosts[host].machines.iter().filter_map(|it| it.jobs.as_deref());
         jobs.flat_map(|it| it.links.unlinked()).map(|(_, peer)| peer.cause).collect()
     }
@@ -170,12 +174,12 @@ impl World {
 
     /// Returns `true` if the job's queue is paused.
     pub fn is_held_back(&self, job: &JobId) -> bool {
-        self.with_jobs().store.table.is_held_back(job)
+        self.with_jobs().store.table.is_in_paused_queue(job)
     }
 
     /// Returns the status of a job's row in the store.
-    pub fn standing_of(&self, job: &JobId) -> Option<Standing> {
-        self.with_jobs().store.standing(job)
+    pub fn status_of(&self, job: &JobId) -> Option<ClaimStatus> {
+        self.with_jobs().store.status(job)
     }
 
     /// Applies a request immediately and without faults. The request must not change any job's
@@ -193,11 +197,11 @@ impl World {
     /// Notifies running flows of new mail. Notices are lost at the same rate as datagrams.
     fn hint_flows(&mut self) {
         for (job, digest) in self.with_jobs_mut().store.table.take_mail() {
-            let owner = self.standing_of(&job).and_then(|it| it.owner);
+            let owner = self.status_of(&job).and_then(|it| it.owner);
             if let Some(host) = self.hosts.iter().position(|it| Some(&it.id) == owner.as_ref())
                 && self.rng.f64() >= self.network.faults.loss
             {
-                self.mail(host, Part::Outside, Message::Hint(job, digest));
+                self.post_to_part(host, NodePart::Outside, Message::Hint(job, digest));
             }
         }
     }
@@ -220,29 +224,34 @@ impl World {
 
     /// Returns the store requests that were sent since the last call, each with its time and
     /// sender. The first call starts the recording.
-    pub fn take_requests(&mut self) -> Vec<(Instant, HostIx, Call)> {
+    pub fn take_requests(&mut self) -> Vec<(Instant, HostIx, SimStoreCall)> {
         self.with_jobs_mut().requests.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Returns the log of steal phases reached so far.
-    pub fn steal_steps(&self) -> &[(Instant, HostIx, StealStep)] {
-        &self.with_jobs().steal_steps
+    pub fn steal_phases(&self) -> &[(Instant, HostIx, StealPhase)] {
+        &self.with_jobs().steal_phases
     }
 
     /// Runs until the given steal phase is reached for the `nth` time, and returns the host that
     /// reached it. Returns `None` if `limit` elapses first.
-    pub fn run_to_step(&mut self, limit: Duration, step: StealStep, nth: usize) -> Option<HostIx> {
-        let (end, mut seen) = (self.now() + limit, self.steal_steps().len());
+    pub fn run_to_phase(
+        &mut self,
+        limit: Duration,
+        phase: StealPhase,
+        nth: usize,
+    ) -> Option<HostIx> {
+        let (end, mut seen) = (self.now() + limit, self.steal_phases().len());
         let mut left = nth;
         while self.advance(end) {
-            for i in seen..self.steal_steps().len() {
-                let (_, host, taken) = self.steal_steps()[i];
-                left -= usize::from(taken == step);
+            for i in seen..self.steal_phases().len() {
+                let (_, host, taken) = self.steal_phases()[i];
+                left -= usize::from(taken == phase);
                 if left == 0 {
                     return Some(host);
                 }
             }
-            seen = self.steal_steps().len();
+            seen = self.steal_phases().len();
         }
         None
     }
@@ -255,9 +264,9 @@ impl World {
         self.jobs.as_deref_mut().expect("a world with jobs")
     }
 
-    pub(super) fn note_step(&mut self, host: HostIx, step: StealStep) {
+    pub(super) fn record_phase(&mut self, host: HostIx, phase: StealPhase) {
         let now = self.now();
-        self.with_jobs_mut().steal_steps.push((now, host, step));
+        self.with_jobs_mut().steal_phases.push((now, host, phase));
     }
 
     /// Registers a new process of `host` in the store, and creates its job state machines.
@@ -295,7 +304,7 @@ impl World {
             handlers,
             term: Some(self.with_jobs().config.lease.term()),
         };
-        let call = Call::Register(register);
+        let call = SimStoreCall::Register(register);
         let now = self.store_time();
         let (answer, applied) = self.with_jobs_mut().store.apply(now, call, None, None);
         self.check_store(host, &applied);
@@ -306,7 +315,7 @@ impl World {
     }
 
     /// Returns a host's wall-clock time, in milliseconds since the Unix epoch.
-    pub(in crate::sim) fn time_of_day(&self, host: HostIx) -> u64 {
+    pub(in crate::sim) fn wall_clock_ms(&self, host: HostIx) -> u64 {
         self.true_ms().saturating_add_signed(self.hosts[host].ahead_ms)
     }
 
@@ -314,7 +323,7 @@ impl World {
     pub fn store_time(&self) -> StoreTime {
         let steady_ms = self.true_ms();
         let unix_ms = steady_ms.saturating_add_signed(self.with_jobs().store.ahead_ms);
-        StoreTime { unix_ms, steady_ms }
+        StoreTime { unix_ms, monotonic_ms: steady_ms }
     }
 
     fn true_ms(&self) -> u64 {
@@ -323,9 +332,9 @@ impl World {
 
     pub(in crate::sim) fn take_jobs_event(&mut self, event: JobsEvent) {
         match event {
-            JobsEvent::Store { host, process, call } => self.visit_store(host, process, *call),
+            JobsEvent::Store { host, process, call } => self.serve_request(host, process, *call),
             JobsEvent::Schedules { host, process, call } => {
-                self.visit_schedules(host, process, &call);
+                self.serve_schedule_request(host, process, &call);
             }
             JobsEvent::Link(event) => self.take_link_event(event),
             JobsEvent::Client(event) => self.take_client_event(event),
@@ -337,27 +346,27 @@ impl World {
     }
 
     /// Delivers a message to a part of a host's current process, after a mailbox delay.
-    pub(in crate::sim) fn mail(&mut self, host: HostIx, from: Part, message: Message) {
+    pub(in crate::sim) fn post_to_part(&mut self, host: HostIx, from: NodePart, message: Message) {
         let takes = within(&mut self.rng, &self.network.faults.mailbox);
-        let way = (from, message.part());
+        let route = (from, message.part());
         let at = self.now() + takes;
-        let at = in_order(&mut self.hosts[host].arrivals.between, way, at);
+        let at = in_order(&mut self.hosts[host].arrivals.between, route, at);
         let process = self.hosts[host].process;
         let event = Event::Input { host, process, input: Input::Jobs(message) };
         self.schedule(at.saturating_since(self.now()), event);
     }
 
     /// Returns a random one-way delay to the store.
-    pub(super) fn store_way(&mut self) -> Duration {
+    pub(super) fn store_delay(&mut self) -> Duration {
         let faults = self.with_jobs().store.faults.clone();
         let slow = faults.slow > 0.0 && self.rng.f64() < faults.slow;
         within(&mut self.rng, if slow { &faults.slow_delay } else { &faults.delay })
     }
 
     /// Sends requests that arrive at the store together, in their order.
-    pub(super) fn ask_store<const N: usize>(&mut self, host: HostIx, calls: [Call; N]) {
+    pub(super) fn ask_store<const N: usize>(&mut self, host: HostIx, calls: [SimStoreCall; N]) {
         let now = self.now();
-        let mut at = now + self.store_way();
+        let mut at = now + self.store_delay();
         // Keep the order only within each part. A real store receives all of a node's requests in
         // order, but no code may rely on that.
         for call in calls.iter().chain(&calls) {
@@ -365,9 +374,9 @@ impl World {
         }
         for call in calls {
             match &call {
-                Call::Transfer(..) => self.note_step(host, StealStep::TransferSent),
-                Call::ReadBack(..) => self.note_step(host, StealStep::ReadBackSent),
-                Call::Retake(..) => self.note_step(host, StealStep::RetakeSent),
+                SimStoreCall::Transfer(..) => self.record_phase(host, StealPhase::TransferSent),
+                SimStoreCall::ReadBack(..) => self.record_phase(host, StealPhase::ReadBackSent),
+                SimStoreCall::Retake(..) => self.record_phase(host, StealPhase::RetakeSent),
                 _ => {}
             }
             if let Some(requests) = &mut self.with_jobs_mut().requests {
@@ -379,12 +388,12 @@ impl World {
     }
 
     /// Applies a request that has reached the store, even if its sender has died since.
-    fn visit_store(&mut self, host: HostIx, process: u64, call: Call) {
+    fn serve_request(&mut self, host: HostIx, process: u64, call: SimStoreCall) {
         let now = self.store_time();
         let mut rng = self.rng.fork();
         let part = call.part();
         let store = &mut self.with_jobs_mut().store;
-        let (answer, applied) = store.visit(&mut rng, host, now, call);
+        let (answer, applied) = store.serve(&mut rng, host, now, call);
         self.check_store(host, &applied);
         self.note_applied(host, &applied);
         self.hint_flows();
@@ -392,7 +401,7 @@ impl World {
             self.notify(host, Notice::Nudge(Nudge::now(priority)));
         }
         let Some(answer) = answer.filter(|_| self.hosts[host].process == process) else { return };
-        let at = self.now() + self.store_way();
+        let at = self.now() + self.store_delay();
         let at = in_order(&mut self.hosts[host].arrivals.from_store, part, at);
         let event = Event::Input { host, process, input: Input::Jobs(answer) };
         self.schedule(at.saturating_since(self.now()), event);
@@ -400,8 +409,8 @@ impl World {
 
     fn note_applied(&mut self, host: HostIx, applied: &Applied) {
         match &applied.call {
-            Call::Transfer(..) => self.note_step(host, StealStep::TransferApplied),
-            Call::Retake(..) => self.note_step(host, StealStep::RetakeApplied),
+            SimStoreCall::Transfer(..) => self.record_phase(host, StealPhase::TransferApplied),
+            SimStoreCall::Retake(..) => self.record_phase(host, StealPhase::RetakeApplied),
             _ => {}
         }
         for change in &applied.changes {
@@ -412,9 +421,9 @@ impl World {
     }
 
     /// Executes an effect of the job state machines.
-    pub(in crate::sim) fn carry_jobs(&mut self, host: HostIx, output: Output) {
+    pub(in crate::sim) fn dispatch_jobs(&mut self, host: HostIx, output: Output) {
         match output {
-            Output::Post(from, message) => self.mail(host, from, message),
+            Output::Post(from, message) => self.post_to_part(host, from, message),
             Output::Ask(call) => self.ask_store(host, [call]),
             Output::AskBoth(calls) => self.ask_store(host, *calls),
             Output::AskOfSchedules(call) => self.ask_of_schedules(host, call),
@@ -426,7 +435,7 @@ impl World {
             Output::Offer(request, offer) => self.offer(host, request, offer),
             Output::Settle(victim, offer, taken) => self.settle(host, &victim, offer, taken),
             Output::Disconnect => self.disconnect(host),
-            Output::Polled(turn) => self.polled(host, &turn.job.spec.id),
+            Output::Polled(poll) => self.polled(host, &poll.job.spec.id),
             Output::StepBegan(_) => {}
             Output::Accepted(job, accepted) => self.accepted(host, job, accepted),
             Output::Outcome(waiter, answer) => self.outcome(waiter, answer),
@@ -434,7 +443,7 @@ impl World {
                 self.post(host, Input::registered(generation));
             }
             Output::CheckProcess(owner) => self.check_process(host, owner),
-            Output::Yield(by) => self.end(host, End::Fenced(by)),
+            Output::Yield(by) => self.end(host, HostExit::Fenced(by)),
             Output::Crashed => self.crash(host),
         }
     }
@@ -442,11 +451,11 @@ impl World {
     fn check_process(&mut self, host: HostIx, owner: Owner) {
         let is_running = self.hosts.iter().any(|it| it.id == owner.node && it.machines.is_some());
         if self.with_jobs().is_one_machine && !is_running {
-            self.mail(host, Part::Leases, Message::Leases(lease::Input::Exited(owner)));
+            self.post_to_part(host, NodePart::Leases, Message::Leases(lease::Input::Exited(owner)));
         }
     }
 
-    fn hint(&mut self, host: HostIx, to: &NodeId, body: Body) {
+    fn hint(&mut self, host: HostIx, to: &NodeId, body: DatagramBody) {
         let Some(machines) = &self.hosts[host].machines else { return };
         let Some(jobs) = &machines.jobs else { return };
         let Some(to) = jobs.address_of(to).filter(|_| jobs.links.takes_datagrams(to)) else {
@@ -455,7 +464,7 @@ impl World {
             }
             return;
         };
-        let message = Writer::new(machines.sender(), body).finish();
+        let message = DatagramWriter::new(machines.sender(), body).finish();
         self.send(host, to, &message);
     }
 }

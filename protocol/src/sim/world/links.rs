@@ -11,7 +11,7 @@ use crate::member::Member;
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Message, RequestId, ToStealer};
 use crate::sim::machines::Input;
-use crate::sim::state::{Ask, Connection, JobsEvent, Link, LinkEvent, StealStep};
+use crate::sim::state::{Connection, JobsEvent, Link, LinkEvent, PendingSteal, StealPhase};
 use crate::time::Instant;
 use crate::wire::stream::{FRAME_HEADER_BYTES, Offer, StealFrame, decode_frame, encode_frame};
 
@@ -22,7 +22,7 @@ impl World {
     }
 
     pub(super) fn steal(&mut self, thief: HostIx, victim: &Member, seq: u32, max: u32, load: Load) {
-        self.note_step(thief, StealStep::RequestSent);
+        self.record_phase(thief, StealPhase::RequestSent);
         let now = self.now();
         let at = self.hosts.iter().position(|host| host.addr.ip() == victim.steal.ip());
         let links = &mut self.with_jobs_mut().links;
@@ -32,7 +32,7 @@ impl World {
         let to = at.unwrap_or(thief);
         let (thief_process, victim_process) = (self.hosts[thief].process, self.hosts[to].process);
         let link = Link { thief, thief_process, victim: to, victim_process };
-        let ask = Ask { link, victim: victim.id.clone(), seq };
+        let ask = PendingSteal { link, victim: victim.id.clone(), seq };
         self.with_jobs_mut().links.asks.insert(request, ask);
         if at.is_none() || !self.connect_to(link) {
             let refused = self.hosts[to].machines.is_none() && self.rng.bool();
@@ -58,14 +58,14 @@ impl World {
         let Link { thief, victim, .. } = link;
         let ways = self.network.is_open(thief, victim) && self.network.is_open(victim, thief);
         let Some(machines) = &self.hosts[thief].machines else { return false };
-        let greeting = machines.sender();
+        let sender = machines.sender();
         if !ways || self.hosts[victim].machines.is_none() {
             return false;
         }
         // Five one-way trips: two to connect, two for the handshake, and one for the first frame.
         let five_ways = (0..5).map(|_| self.network.stream(&mut self.rng)).sum::<Duration>();
         let there = self.now() + five_ways;
-        let connection = Connection { greeting, there, back: there };
+        let connection = Connection { sender, there, back: there };
         self.with_jobs_mut().links.open.insert(link, connection);
         true
     }
@@ -81,7 +81,7 @@ impl World {
     }
 
     pub(super) fn settle(&mut self, thief: HostIx, victim: &NodeId, offer: u64, taken: Vec<JobId>) {
-        self.note_step(thief, StealStep::SettleSent);
+        self.record_phase(thief, StealPhase::SettleSent);
         let process = self.hosts[thief].process;
         let is_it = |link: &&Link| {
             link.thief == thief
@@ -99,7 +99,7 @@ impl World {
     pub(super) fn offer(&mut self, victim: HostIx, request: RequestId, offer: Offer) {
         let RequestId(request) = request;
         if !offer.jobs.is_empty() {
-            self.note_step(victim, StealStep::OfferSent);
+            self.record_phase(victim, StealPhase::OfferSent);
         }
         let Some(ask) = self.with_jobs().links.asks.get(&request) else { return };
         let link = ask.link;
@@ -159,7 +159,7 @@ impl World {
         let lives = self.hosts[victim].machines.is_some()
             && self.hosts[victim].process == link.victim_process;
         let Some(connection) = self.with_jobs().links.open.get(&link) else { return };
-        let greeting = connection.greeting.clone();
+        let sender = connection.sender.clone();
         if !lives {
             self.with_jobs_mut().links.open.remove(&link);
             if let Some(request) = request {
@@ -169,17 +169,17 @@ impl World {
             }
             return;
         }
-        let step =
-            if request.is_some() { StealStep::RequestArrived } else { StealStep::SettleArrived };
-        self.note_step(victim, step);
+        let phase =
+            if request.is_some() { StealPhase::RequestArrived } else { StealPhase::SettleArrived };
+        self.record_phase(victim, phase);
         let frame = decode_frame(&bytes[FRAME_HEADER_BYTES..]).expect("what was encoded decodes");
         let request = RequestId(request.unwrap_or_default());
-        self.deliver(victim, Input::Thief(request, greeting, frame));
+        self.deliver(victim, Input::Thief(request, sender, frame));
     }
 
     fn answer_thief(&mut self, request: u64, answer: Result<Offer, AskError>) {
         let Some(ask) = self.with_jobs_mut().links.asks.remove(&request) else { return };
-        let Ask { link, victim, seq } = ask;
+        let PendingSteal { link, victim, seq } = ask;
         if self.hosts[link.thief].process == link.thief_process {
             let message =
                 Message::Stealer(ToStealer::Input(steal::Input::Offer { victim, seq, answer }));

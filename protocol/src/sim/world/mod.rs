@@ -23,16 +23,16 @@ use crate::membership::members::Target;
 use crate::membership::parts::Parts;
 use crate::membership::records::Records;
 use crate::membership::{SwimConfig, detector, members};
-use crate::schedule::Record;
-use crate::sim::clock::Clock;
-use crate::sim::host::{End, Host, HostIx, LastArrivals};
-use crate::sim::jobs::{Jobs, Kind, Message, Part, ToStealer, handlers_of, of_datagram};
-use crate::sim::machines::{Input, Machines, Output, Waiter};
+use crate::schedule::ScheduleRecord;
+use crate::sim::clock::HostClock;
+use crate::sim::host::{Host, HostExit, HostIx, LastArrivals};
+use crate::sim::jobs::{JobKind, Jobs, Message, NodePart, ToStealer, handlers_of, of_datagram};
+use crate::sim::machines::{Input, Machines, Output, StreamWaiter};
 use crate::sim::network::{Faults, Network, within};
 use crate::sim::queue::EventQueue;
 use crate::sim::state::{Event, JobsWorld, Stream};
 use crate::sim::store::Applied;
-use crate::sim::tally::Tally;
+use crate::sim::tally::MembershipTally;
 use crate::sim::trace;
 use crate::time::Instant;
 use crate::wire::datagram::{self, MeshId};
@@ -43,7 +43,7 @@ const SOCKET_BUFFER: usize = 256;
 
 /// The result of handling one input on one host.
 #[derive(Debug)]
-pub struct Step<'a> {
+pub struct Transition<'a> {
     /// The world after the input was handled.
     pub world: &'a World,
     /// The host that handled the input.
@@ -52,7 +52,7 @@ pub struct Step<'a> {
     pub outputs: &'a [Output],
 }
 
-impl Step<'_> {
+impl Transition<'_> {
     /// Returns `true` if the node's member table may have changed.
     pub fn touched_the_table(&self) -> bool {
         self.outputs
@@ -65,9 +65,9 @@ impl Step<'_> {
 #[derive(Debug)]
 pub struct Swap {
     /// The record before the swap, if there was one.
-    pub before: Option<Record>,
+    pub before: Option<ScheduleRecord>,
     /// The record after the swap.
-    pub after: Record,
+    pub after: ScheduleRecord,
     /// The jobs in the request, each with a flag for whether the store created it.
     pub jobs: Vec<(JobId, bool)>,
 }
@@ -86,7 +86,7 @@ pub trait Invariant: std::fmt::Debug {
     ///
     /// # Errors
     /// Returns a description of the violation.
-    fn check(&mut self, _: &Step<'_>) -> Result<(), String> {
+    fn check(&mut self, _: &Transition<'_>) -> Result<(), String> {
         Ok(())
     }
 
@@ -138,7 +138,7 @@ pub struct World {
     /// The store, clients and steal connections, if the world runs jobs.
     pub(super) jobs: Option<Box<JobsWorld>>,
     /// The event counters of a world that is too large to store its events.
-    pub(super) tally: Option<Box<Tally>>,
+    pub(super) tally: Option<Box<MembershipTally>>,
     /// Whether every input and output is printed.
     is_traced: bool,
     digest: u64,
@@ -177,7 +177,7 @@ impl World {
             false_deaths_allowed: false,
             jobs: jobs.map(Box::new),
             tally: None,
-            is_traced: trace::is_wanted(),
+            is_traced: trace::is_enabled(),
             digest: seed,
             datagrams: 0,
             frames: 0,
@@ -193,8 +193,11 @@ impl World {
         let index = self.hosts.len();
         let seeds = seeds.iter().map(ToString::to_string).collect();
         let id = NodeId::new(name).expect("a valid name");
-        let kinds =
-            if index.is_multiple_of(2) { &[Kind::Common, Kind::Rare][..] } else { &[Kind::Common] };
+        let kinds = if index.is_multiple_of(2) {
+            &[JobKind::Common, JobKind::Rare][..]
+        } else {
+            &[JobKind::Common]
+        };
         let addr = address(index + 1);
         self.at.insert(addr, index);
         self.ids.insert(id.clone(), index);
@@ -260,13 +263,13 @@ impl World {
     }
 
     /// Returns a clock with a random offset and drift for a new process.
-    fn new_clock(&mut self) -> Clock {
+    fn new_clock(&mut self) -> HostClock {
         let offset = Duration::from_micros(self.rng.u64(0..1_000_000_000));
         let fast_ppm = match self.jobs.as_ref().map_or(0, |jobs| jobs.drift_ppm()) {
             0 => 0,
             drift => self.rng.u32(0..=drift),
         };
-        Clock { offset, fast_ppm }
+        HostClock { offset, fast_ppm }
     }
 
     fn register(&mut self, id: &NodeId, at_least: Generation) -> Generation {
@@ -355,7 +358,7 @@ impl World {
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now() + time;
         while self.advance(end) {}
-        self.queue.pass_until(end);
+        self.queue.advance_to(end);
     }
 
     /// Processes the next event. Returns `false` if none is due by `end`.
@@ -424,7 +427,7 @@ impl World {
 
     /// Passes one input to a host, checks the invariants, and executes the outputs.
     fn step(&mut self, host: HostIx, input: Input) {
-        let now_ms = self.time_of_day(host);
+        let now_ms = self.wall_clock_ms(host);
         let it = &mut self.hosts[host];
         let clock = it.clock;
         let Some(machines) = &mut it.machines else { return };
@@ -436,19 +439,19 @@ impl World {
         machines.handle(now, input);
         let outputs: Vec<Output> = std::iter::from_fn(|| machines.poll_output(now)).collect();
         if let Some(input) = told {
-            trace::tell(self.queue.now(), &self.hosts[host], &input, &outputs);
+            trace::print(self.queue.now(), &self.hosts[host], &input, &outputs);
         }
-        self.hold(host, |world, invariant| {
-            invariant.check(&Step { world, host, outputs: &outputs })
+        self.check_invariants(host, |world, invariant| {
+            invariant.check(&Transition { world, host, outputs: &outputs })
         });
         for output in outputs {
-            self.carry_out(host, output);
+            self.dispatch(host, output);
         }
         self.set_wake(host);
     }
 
     /// Runs `check` on every invariant, and panics at the first violation.
-    fn hold(
+    fn check_invariants(
         &mut self,
         host: HostIx,
         check: impl Fn(&Self, &mut dyn Invariant) -> Result<(), String>,
@@ -468,7 +471,7 @@ impl World {
     }
 
     pub(super) fn check_store(&mut self, host: HostIx, applied: &Applied) {
-        self.hold(host, |world, invariant| invariant.check_store(world, applied));
+        self.check_invariants(host, |world, invariant| invariant.check_store(world, applied));
     }
 
     /// Mixes `bytes` and the current time into the run's digest.
@@ -496,15 +499,15 @@ impl World {
         self.queue.schedule(after, |_| event);
     }
 
-    fn carry_out(&mut self, host: HostIx, output: Output) {
+    fn dispatch(&mut self, host: HostIx, output: Output) {
         match output {
-            Output::Detector(effect) => self.carry_detector(host, effect),
-            Output::Members(effect) => self.carry_members(host, effect),
-            Output::Jobs(output) => self.carry_jobs(host, output),
+            Output::Detector(effect) => self.dispatch_detector(host, effect),
+            Output::Members(effect) => self.dispatch_members(host, effect),
+            Output::Jobs(output) => self.dispatch_jobs(host, output),
         }
     }
 
-    fn carry_detector(&mut self, host: HostIx, effect: detector::Effect) {
+    fn dispatch_detector(&mut self, host: HostIx, effect: detector::Effect) {
         use detector::Effect;
         match effect {
             Effect::Transmit { to, message, .. } => self.send(host, to, &message),
@@ -518,12 +521,12 @@ impl World {
                 self.post(host, Input::Members(members::Input::Isolated(is_isolated)));
             }
             Effect::StreamPing { id, to, target: _ } => {
-                self.dial(host, Waiter::Detector(id), &Target::Addr(to), &Request::Ping);
+                self.dial(host, StreamWaiter::Detector(id), &Target::Addr(to), &Request::Ping);
             }
         }
     }
 
-    fn carry_members(&mut self, host: HostIx, effect: members::Effect) {
+    fn dispatch_members(&mut self, host: HostIx, effect: members::Effect) {
         use members::Effect;
         match effect {
             Effect::Changed(changed) => {
@@ -537,24 +540,24 @@ impl World {
                 None => self.hosts[host].events.push((self.queue.now(), event)),
             },
             Effect::Dial { id, to, request } => {
-                self.dial(host, Waiter::Members(id), &to, &request);
+                self.dial(host, StreamWaiter::Members(id), &to, &request);
             }
             Effect::Respond { id, response } => self.answer(host, id, Some(response)),
             Effect::Decline { id } => self.answer(host, id, None),
             Effect::GenerationTooLow { at_least } if self.jobs.is_some() => {
                 let again = lease::Input::RegisterAgain { at_least };
-                self.mail(host, Part::Outside, Message::Leases(again));
+                self.post_to_part(host, NodePart::Outside, Message::Leases(again));
             }
             Effect::Load(report) if self.jobs.is_some() => {
                 let load = Message::Stealer(ToStealer::Input(steal::Input::Load(report)));
-                self.mail(host, Part::Outside, load);
+                self.post_to_part(host, NodePart::Outside, load);
             }
             Effect::GenerationTooLow { at_least } => {
                 let (id, mine) = (self.hosts[host].id.clone(), self.hosts[host].me().generation);
                 // As in a real store, a process that has registered since then now owns the name.
                 let newest = self.generations.get(&id).copied().unwrap_or_default();
                 if newest > mine {
-                    self.end(host, End::Fenced(newest));
+                    self.end(host, HostExit::Fenced(newest));
                     return;
                 }
                 let generation = self.register(&id, at_least);
@@ -566,12 +569,12 @@ impl World {
             // `Joined` matters only to callers that await a node's start. The simulator checks
             // convergence instead.
             Effect::Load(_) | Effect::Joined | Effect::OwnSeed => {}
-            Effect::Refused { holder } => self.end(host, End::Refused(holder)),
+            Effect::Refused { holder } => self.end(host, HostExit::Refused(holder)),
             Effect::SeedUnreachable { seed, .. } => self.hosts[host].seeds_down.push(seed),
         }
     }
 
-    pub(super) fn end(&mut self, host: HostIx, end: End) {
+    pub(super) fn end(&mut self, host: HostIx, end: HostExit) {
         self.crash(host);
         self.hosts[host].end = Some(end);
     }

@@ -9,7 +9,7 @@ use crate::sim::host::HostIx;
 use crate::sim::jobs::{Message, of_datagram};
 use crate::sim::machines::Input;
 use crate::sim::state::Event;
-use crate::wire::datagram::{Body, Datagram};
+use crate::wire::datagram::{Datagram, DatagramBody};
 
 impl World {
     pub(super) fn relay_hint(&mut self, from: HostIx, to: Option<&NodeId>, hint: Hint) {
@@ -21,7 +21,7 @@ impl World {
         }
     }
 
-    pub(super) fn relay_body(&mut self, from: HostIx, to: Option<&NodeId>, body: Body) {
+    pub(super) fn relay_body(&mut self, from: HostIx, to: Option<&NodeId>, body: DatagramBody) {
         let Some(machines) = &self.hosts[from].machines else { return };
         let datagram =
             Datagram { from: machines.sender(), body, updates: Vec::new(), loads: Vec::new() };
@@ -35,7 +35,7 @@ impl World {
             let is_receiver = to.is_none_or(|to| *to == self.hosts[host].id);
             if is_receiver && self.rng.f64() >= self.network.faults.loss {
                 let (process, input) = (self.hosts[host].process, Input::Jobs(message.clone()));
-                let after = self.store_way() + self.store_way();
+                let after = self.store_delay() + self.store_delay();
                 self.schedule(after, Event::Input { host, process, input });
             }
         }

@@ -4,8 +4,8 @@ use super::{Swap, World};
 use crate::id::JobId;
 use crate::jobs::deque::PendingInserts;
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::schedule::messages::{Call, Input};
-use crate::schedule::{Definition, Record, record};
+use crate::schedule::messages::{Input, ScheduleCall};
+use crate::schedule::{ScheduleDefinition, ScheduleRecord, record};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{self, Message};
 use crate::sim::machines;
@@ -22,7 +22,7 @@ fn unavailable() -> StoreError {
 
 impl World {
     /// Makes a host run a scheduler with these declarations in its settings, now and after restarts.
-    pub fn declare(&mut self, host: HostIx, declared: Vec<Definition>) {
+    pub fn declare(&mut self, host: HostIx, declared: Vec<ScheduleDefinition>) {
         let (seed, now) = (self.rng.u64(..), self.now());
         let it = &mut self.hosts[host];
         it.schedules = Some(declared.clone());
@@ -33,8 +33,8 @@ impl World {
     }
 
     /// Returns the stored state of a schedule.
-    pub fn schedule_record(&mut self, key: &str) -> Option<Record> {
-        Record::decode(&self.schedule_row(key)?)
+    pub fn schedule_record(&mut self, key: &str) -> Option<ScheduleRecord> {
+        ScheduleRecord::decode(&self.schedule_row(key)?)
     }
 
     /// Changes a schedule in the store, as an operator's command does. `change` receives the record
@@ -42,10 +42,11 @@ impl World {
     pub fn edit_schedule(
         &mut self,
         key: &str,
-        change: impl FnOnce(Option<Record>, u64) -> Option<Record>,
+        change: impl FnOnce(Option<ScheduleRecord>, u64) -> Option<ScheduleRecord>,
     ) {
         let row = self.schedule_row(key);
-        let record = change(row.as_ref().and_then(Record::decode), self.store_time().unix_ms);
+        let record =
+            change(row.as_ref().and_then(ScheduleRecord::decode), self.store_time().unix_ms);
         let (expected, version) = (row.map(|row| row.version), self.rng.i64(1..));
         let edit = record::edit(key.into(), expected, version, record.as_ref(), Vec::new());
         self.apply_now(&edit).expect("the model does not fail");
@@ -63,29 +64,34 @@ impl World {
         self.apply_now(&ReadSchedules::default()).ok()?.rows.into_iter().find(|row| row.key == key)
     }
 
-    pub(super) fn ask_of_schedules(&mut self, host: HostIx, call: Call) {
-        let (after, process) = (self.store_way(), self.hosts[host].process);
+    pub(super) fn ask_of_schedules(&mut self, host: HostIx, call: ScheduleCall) {
+        let (after, process) = (self.store_delay(), self.hosts[host].process);
         self.schedule_jobs(after, JobsEvent::Schedules { host, process, call: Box::new(call) });
     }
 
     /// Applies a request, even if the process that sent it has died since.
-    pub(super) fn visit_schedules(&mut self, host: HostIx, process: u64, call: &Call) {
+    pub(super) fn serve_schedule_request(
+        &mut self,
+        host: HostIx,
+        process: u64,
+        call: &ScheduleCall,
+    ) {
         let store = &self.with_jobs().store;
         let (is_unreachable, faults) = (store.unreachable.contains(&host), store.faults.clone());
         let is_refused = is_unreachable || self.rng.f64() < faults.failing;
         let has_failed = is_refused || self.rng.f64() < faults.losing + faults.doubting;
         let input = match call {
-            Call::Read(_) if has_failed => Input::Read(Err(unavailable())),
-            Call::Read(read) => Input::Read(self.apply_now(read)),
-            Call::Leases if has_failed => Input::Leases(Err(unavailable())),
-            Call::Leases => Input::Leases(self.apply_now(&Leases)),
-            Call::Swap(_) if is_refused => Input::Swapped(Err(unavailable())),
-            Call::Swap(swap) => {
+            ScheduleCall::Read(_) if has_failed => Input::Read(Err(unavailable())),
+            ScheduleCall::Read(read) => Input::Read(self.apply_now(read)),
+            ScheduleCall::Leases if has_failed => Input::Leases(Err(unavailable())),
+            ScheduleCall::Leases => Input::Leases(self.apply_now(&Leases)),
+            ScheduleCall::Swap(_) if is_refused => Input::Swapped(Err(unavailable())),
+            ScheduleCall::Swap(swap) => {
                 let response = self.swap(host, swap);
                 Input::Swapped(if has_failed { Err(unavailable()) } else { response })
             }
         };
-        let (after, input) = (self.store_way(), machines::Input::Jobs(Message::Schedules(input)));
+        let (after, input) = (self.store_delay(), machines::Input::Jobs(Message::Schedules(input)));
         self.schedule(after, Event::Input { host, process, input });
     }
 
@@ -97,7 +103,7 @@ impl World {
             let mut pending = PendingInserts::default();
             pending.push(Vec::new(), insert.jobs[0].spec.id);
             let batch = pending.take().into_iter().next().expect("a batch was pushed");
-            let call = jobs::Call::Insert(batch, insert);
+            let call = jobs::SimStoreCall::Insert(batch, insert);
             self.with_jobs_mut().store.apply(now, call, Some(unavailable()), None).1
         });
         let response = self.apply_now(swap);
@@ -111,7 +117,7 @@ impl World {
             let jobs = swap.insert.iter().flat_map(|insert| &insert.jobs);
             let jobs = jobs.map(|job| (job.spec.id, created.contains(&job.spec.id))).collect();
             let swap = Swap { before, after, jobs };
-            self.hold(host, |world, invariant| invariant.check_swap(world, &swap));
+            self.check_invariants(host, |world, invariant| invariant.check_swap(world, &swap));
         }
         if let Some(priority) = self.with_jobs_mut().store.table.take_released() {
             for host in 0..self.hosts.len() {

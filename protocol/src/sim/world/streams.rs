@@ -7,16 +7,22 @@ use super::World;
 use crate::limits::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
 use crate::membership::members::{self, DialError, Target};
 use crate::sim::host::HostIx;
-use crate::sim::machines::{Input, Machines, Waiter};
+use crate::sim::machines::{Input, Machines, StreamWaiter};
 use crate::sim::state::{Event, Stream};
 use crate::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, RequestReader, ResponseReader, decode_frame, encode_frame,
     request_frames, response_frames,
 };
-use crate::wire::stream::{Request, Response};
+use crate::wire::stream::{GossipResponse, Request};
 
 impl World {
-    pub(super) fn dial(&mut self, host: HostIx, waiter: Waiter, to: &Target, request: &Request) {
+    pub(super) fn dial(
+        &mut self,
+        host: HostIx,
+        waiter: StreamWaiter,
+        to: &Target,
+        request: &Request,
+    ) {
         self.next_stream += 1;
         let id = self.next_stream;
         let addr = match to {
@@ -24,9 +30,9 @@ impl World {
             Target::Seed(name) => name.parse().ok().or_else(|| self.names.get(name).copied()),
         };
         let receiver = addr.and_then(|addr| self.host_at(addr));
-        let request = self.carry_request(request);
+        let request = self.round_trip_request(request);
         // Count the one-way trips: two to connect, two for the handshake, and one for the request.
-        let ways = if request.answer_of_handshake().is_some() { 3 } else { 5 };
+        let ways = if request.implied_response().is_some() { 3 } else { 5 };
         let stream = Stream {
             from: host,
             from_process: self.hosts[host].process,
@@ -83,7 +89,7 @@ impl World {
         self.deliver(to, input);
     }
 
-    pub(super) fn answer(&mut self, host: HostIx, id: u64, answer: Option<Response>) {
+    pub(super) fn answer(&mut self, host: HostIx, id: u64, answer: Option<GossipResponse>) {
         let process = self.hosts[host].process;
         let Some(by) = self.hosts[host].machines.as_ref().map(Machines::sender) else { return };
         let Some(stream) = self.streams.get(&id) else { return };
@@ -92,7 +98,7 @@ impl World {
             return;
         }
         let answer = match answer {
-            Some(answer) => Ok((by, self.carry_response(&answer))),
+            Some(answer) => Ok((by, self.round_trip_response(&answer))),
             None => Err(DialError::Closed),
         };
         let takes = self.network.stream(&mut self.rng) + self.hosts[asker].lag;
@@ -100,11 +106,12 @@ impl World {
     }
 
     /// Encodes a request as frames, and decodes it again.
-    fn carry_request(&mut self, request: &Request) -> Request {
+    fn round_trip_request(&mut self, request: &Request) -> Request {
         let mut reader = RequestReader::default();
         let mut read = None;
         for frame in request_frames(request) {
-            read = reader.frame(self.carry_frame(&frame)).expect("its own frames are in order");
+            read =
+                reader.frame(self.round_trip_frame(&frame)).expect("its own frames are in order");
         }
         let mut read = read.expect("the frames of a request make a request");
         if let Request::Tell { members } = &mut read {
@@ -114,20 +121,21 @@ impl World {
     }
 
     /// Encodes a response as frames, and decodes it again.
-    fn carry_response(&mut self, answer: &Response) -> Response {
+    fn round_trip_response(&mut self, answer: &GossipResponse) -> GossipResponse {
         let mut reader = ResponseReader::default();
         let mut read = None;
         for frame in response_frames(answer) {
-            read = reader.frame(self.carry_frame(&frame)).expect("its own frames are in order");
+            read =
+                reader.frame(self.round_trip_frame(&frame)).expect("its own frames are in order");
         }
         let mut read = read.expect("the frames of an answer make an answer");
-        if let Response::State { members, .. } = &mut read {
+        if let GossipResponse::State { members, .. } = &mut read {
             self.share_names(members);
         }
         read
     }
 
-    fn carry_frame(&mut self, frame: &GossipFrame) -> GossipFrame {
+    fn round_trip_frame(&mut self, frame: &GossipFrame) -> GossipFrame {
         let bytes = encode_frame(frame).expect("a frame within its bound");
         self.frames += 1;
         self.bytes += bytes.len() as u64;

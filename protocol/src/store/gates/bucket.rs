@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_rate_adds_only_what_it_adds_to_the_burst() {
+    fn rate_change_keeps_spent_tokens_spent() {
         let available = |starts, limit: Limit, after_ms| {
             let bucket = spent(per_second(10), starts, 0).bucket.converted(limit, NOW);
             Tokens::new(limit, bucket, NOW + after_ms).unwrap().available()
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refund_never_leaves_more_tokens_than_there_would_be_without_the_start() {
+    fn refund_never_creates_extra_tokens() {
         for seed in 0..500 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let limit = per_second(rng.u32(1..20)).burst(rng.u32(1..5));

@@ -10,10 +10,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::meter::{Meter, Reading};
+use super::meter::{GateUsage, Meter};
 use super::rivals::{Rivals, WaitingJobs};
 use super::rules::{Names, Rules};
-use crate::fair::AtLimit;
+use crate::fair::ClaimFilter;
 use crate::id::QueueName;
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::limits::RIVAL_CHECK;
@@ -73,7 +73,7 @@ pub trait GatedJobs: WaitingJobs {
     /// Selects up to `max` queued jobs as a claim without limits would, but none of `closed` lanes.
     fn select(
         &mut self,
-        except: &AtLimit,
+        except: &ClaimFilter,
         closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> Result<Vec<u64>, Self::Error>;
@@ -101,12 +101,12 @@ pub fn claim<S: GatedJobs>(
     request: &ClaimDue,
     now_ms: u64,
 ) -> Result<Claimed, S::Error> {
-    let mut claim = Claiming {
+    let mut claim = GatedClaim {
         store,
         meter: Meter::new(rules, now_ms),
         now_ms,
         max: request.max.min(CLAIM_MAX),
-        except: AtLimit::clone(&request.except),
+        except: ClaimFilter::clone(&request.except),
         closed: BTreeSet::new(),
         wakes: BTreeMap::new(),
         rivals: Rivals::default(),
@@ -117,27 +117,27 @@ pub fn claim<S: GatedJobs>(
         claim.close_lanes()?;
     }
     claim.fill()?;
-    while claim.pass_over(&mut backlogs)? {
+    while claim.unpark_more(&mut backlogs)? {
         claim.fill()?;
     }
     claim.finish(request)
 }
 
 /// A claim in progress.
-struct Claiming<'a, S> {
+struct GatedClaim<'a, S> {
     store: &'a mut S,
     meter: Meter<'a>,
     now_ms: u64,
     max: usize,
-    except: AtLimit,
+    except: ClaimFilter,
     closed: BTreeSet<HandlerQueue>,
     /// The wakes to write, by lane and key.
     wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
     rivals: Rivals,
-    taken: Vec<Taken>,
+    taken: Vec<TakenJob>,
 }
 
-struct Taken {
+struct TakenJob {
     seq: u64,
     job: ClaimedJob,
     /// The positions of the job's gates in the meter.
@@ -145,22 +145,22 @@ struct Taken {
 }
 
 /// A limit key that still has parked jobs after a claim has unparked some.
-struct Backlog {
+struct ParkedBacklog {
     wake: Wake,
     /// The position of the key's gate in the meter.
     gate: usize,
     unparked: usize,
 }
 
-impl<S: GatedJobs> Claiming<'_, S> {
+impl<S: GatedJobs> GatedClaim<'_, S> {
     /// Queues as many parked jobs as their keys have room for.
-    fn unpark(&mut self) -> Result<Vec<Backlog>, S::Error> {
+    fn unpark(&mut self) -> Result<Vec<ParkedBacklog>, S::Error> {
         let (mut budget, mut backlogs) = (UNPARK_MAX, Vec::new());
         for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
             let key = Some(&*wake.key).filter(|key| !key.is_empty());
             let gate = self.meter.read(self.store, Names([key, None, None, None]))?;
             let reading = gate.first().map(|at| &self.meter.readings[*at]);
-            let room = reading.map_or(u64::MAX, Reading::room);
+            let room = reading.map_or(u64::MAX, GateUsage::room);
             let mut unparked = 0;
             if room > 0 {
                 let max = usize::try_from(room).unwrap_or(usize::MAX).min(budget);
@@ -171,7 +171,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
                     self.store.remove_wake(&wake)?;
                     continue;
                 }
-                let backlog = |&gate| Backlog { wake: wake.clone(), gate, unparked };
+                let backlog = |&gate| ParkedBacklog { wake: wake.clone(), gate, unparked };
                 backlogs.extend(gate.first().filter(|_| unparked > 0).map(backlog));
             }
             let at_ms = match reading {
@@ -189,10 +189,10 @@ impl<S: GatedJobs> Claiming<'_, S> {
 
     /// Unparks more jobs for keys that still have room because their first jobs belong to tenants
     /// at a limit. Returns whether it unparked any.
-    fn pass_over(&mut self, backlogs: &mut Vec<Backlog>) -> Result<bool, S::Error> {
+    fn unpark_more(&mut self, backlogs: &mut Vec<ParkedBacklog>) -> Result<bool, S::Error> {
         let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
         let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
-        for Backlog { wake, gate, unparked } in std::mem::take(backlogs) {
+        for ParkedBacklog { wake, gate, unparked } in std::mem::take(backlogs) {
             let is_unused = self.meter.readings[gate].room() > 0
                 && !self.rivals.contested.contains(&gate)
                 && !self.closed.contains(&wake.lane);
@@ -203,7 +203,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
             let (more, has_more) = self.store.unpark(&wake, max)?;
             (budget, has_unparked) = (budget - more, true);
             match has_more {
-                true => backlogs.push(Backlog { wake, gate, unparked: unparked + max }),
+                true => backlogs.push(ParkedBacklog { wake, gate, unparked: unparked + max }),
                 false => self.store.remove_wake(&wake)?,
             }
         }
@@ -246,7 +246,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
                 } else if self.taken.len() < self.max {
                     self.store.take(seq, &mut job)?;
                     gates.iter().for_each(|at| self.meter.readings[*at].add(false));
-                    self.taken.push(Taken { seq, job, gates });
+                    self.taken.push(TakenJob { seq, job, gates });
                     if let Some(reserve) = &mut self.except.reserve {
                         reserve.need = reserve.need.saturating_sub(1);
                     }
@@ -258,7 +258,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
             }
         }
         // The selections also advanced the rotation past refused tenants, so move it back.
-        let closes_lane = |taken: &&Taken| {
+        let closes_lane = |taken: &&TakenJob| {
             let gate = self.last_closed(&taken.gates).map(|at| &self.meter.readings[at].gate);
             gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
         };
@@ -286,9 +286,14 @@ impl<S: GatedJobs> Claiming<'_, S> {
             return Ok(Some(gate));
         }
         let due_ms = self.now_ms.saturating_sub(micros(job.due_for) / 1_000);
-        let place = (Reverse(job.spec.priority), due_ms, seq);
+        let sort_key = (Reverse(job.spec.priority), due_ms, seq);
         for &at in gates.iter().rev().filter(|_| self.taken.len() < self.max) {
-            if self.rivals.fill(self.store, &self.except, (at, &self.meter.readings[at]), place)? {
+            if self.rivals.fill(
+                self.store,
+                &self.except,
+                (at, &self.meter.readings[at]),
+                sort_key,
+            )? {
                 return Ok(Some(at));
             }
         }
@@ -345,7 +350,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
             };
             scarce.extend((is_closed && is_awaited).then_some(at));
         }
-        for Taken { job, gates, .. } in taken.iter_mut().filter(|it| !it.gates.is_empty()) {
+        for TakenJob { job, gates, .. } in taken.iter_mut().filter(|it| !it.gates.is_empty()) {
             let is_scarce = gates.iter().any(|at| scarce.contains(at));
             job.permit = if is_scarce { Permit::Scarce } else { Permit::Spare };
         }
@@ -353,7 +358,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
             taken
                 .sort_by_key(|it| (Reverse(it.job.spec.priority), it.job.permit != Permit::Scarce));
         }
-        for Taken { seq, job, .. } in taken.iter_mut().take(request.start) {
+        for TakenJob { seq, job, .. } in taken.iter_mut().take(request.start) {
             if request.except.may_start(job) {
                 store.start(*seq)?;
                 job.started_in = Some(request.owner.generation);
@@ -365,7 +370,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
 }
 
 /// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
-fn opens_at(reading: &Reading, unparked: u64, now_ms: u64) -> u64 {
+fn opens_at(reading: &GateUsage, unparked: u64, now_ms: u64) -> u64 {
     let reserved = reading.unstarted + unparked;
     // A reserved job may never start, so recheck after a bounded time.
     let fallback = if reserved > 0 { now_ms + WAKE_FALLBACK_MS } else { ON_PERMIT - 1 };

@@ -14,7 +14,7 @@ use crate::store::requests::Insert;
 
 /// How an insert treats a new job under the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Admission {
+pub enum InsertAdmission {
     /// If the job has gates, only a later claim may take it.
     #[default]
     ByClaim,
@@ -37,8 +37,8 @@ pub fn admit_insert<R: GateRows>(
     rows: &R,
     insert: &Insert,
     now_ms: u64,
-) -> Result<Vec<Admission>, R::Error> {
-    let mut admissions = vec![Admission::ByClaim; insert.jobs.len()];
+) -> Result<Vec<InsertAdmission>, R::Error> {
+    let mut admissions = vec![InsertAdmission::ByClaim; insert.jobs.len()];
     if rules.is_empty() {
         return Ok(admissions);
     }
@@ -49,7 +49,7 @@ pub fn admit_insert<R: GateRows>(
     for (key, nths) in by_key {
         if rules.limit(LimitScope::Key, key).is_some_and(|it| nths.len() as u64 > size_of_limit(it))
         {
-            nths.into_iter().for_each(|nth| admissions[nth] = Admission::Parked);
+            nths.into_iter().for_each(|nth| admissions[nth] = InsertAdmission::Parked);
         }
     }
     if !insert.jobs.iter().any(|job| job.claim) || !insert.is_plain() {
@@ -65,7 +65,7 @@ pub fn admit_insert<R: GateRows>(
     };
     for (admission, gates) in admissions.iter_mut().zip(&gates) {
         if !gates.is_empty() && gates.iter().all(is_open) {
-            *admission = Admission::Granted;
+            *admission = InsertAdmission::Granted;
         }
     }
     Ok(admissions)

@@ -22,7 +22,7 @@ pub trait GateRows {
 
 /// The current usage of one gate.
 #[derive(Clone, Debug)]
-pub(super) struct Reading {
+pub(super) struct GateUsage {
     pub(super) gate: Gate,
     limit: Limit,
     /// The number of claimed and running jobs.
@@ -33,7 +33,7 @@ pub(super) struct Reading {
     pub(super) tokens: Option<Tokens>,
 }
 
-impl Reading {
+impl GateUsage {
     /// Returns how many more jobs the concurrency limit admits.
     pub(super) fn free_permits(&self) -> u64 {
         self.limit.concurrency.map_or(u64::MAX, |most| u64::from(most).saturating_sub(self.held))
@@ -65,7 +65,7 @@ pub(super) struct Meter<'a> {
     is_counted: bool,
     /// The position of each name's reading, by scope.
     positions: [HashMap<Arc<str>, usize>; 4],
-    pub(super) readings: Vec<Reading>,
+    pub(super) readings: Vec<GateUsage>,
 }
 
 impl<'a> Meter<'a> {
@@ -106,7 +106,7 @@ impl<'a> Meter<'a> {
             let (name, at) = (Arc::<str>::from(name), self.readings.len());
             positions.insert(name.clone(), at);
             let gate = (scope, name);
-            self.readings.push(Reading { gate, limit, held: 0, unstarted: 0, tokens: None });
+            self.readings.push(GateUsage { gate, limit, held: 0, unstarted: 0, tokens: None });
             at
         })
     }
@@ -124,7 +124,7 @@ pub fn closed_gate<'a, R: GateRows>(
     move |names| {
         let positions = meter.read(rows, names)?;
         let closed = positions.iter().map(|at| &meter.readings[*at]).find(|it| it.room() == 0);
-        Ok(closed.map(|Reading { gate: (scope, name), .. }| (*scope, name.to_string())))
+        Ok(closed.map(|GateUsage { gate: (scope, name), .. }| (*scope, name.to_string())))
     }
 }
 

@@ -8,17 +8,17 @@ use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::meter::{GateRows, Reading};
-use crate::fair::AtLimit;
+use super::meter::{GateRows, GateUsage};
+use crate::fair::ClaimFilter;
 use crate::id::Tenant;
 use crate::queue::{HandlerQueue, queue_name};
 use crate::store::affinity::Rival;
-use crate::store::claims::{Affinity, DueJobs};
+use crate::store::claims::{AffinityFilter, DueJobs};
 use crate::store::limits::RIVALS_MAX;
 use crate::store::mesh_limits::LimitScope;
 
 /// The priority, due time and seq of a waiting job. The lowest sort key goes first.
-pub type Place = (Reverse<i16>, u64, u64);
+pub type JobSortKey = (Reverse<i16>, u64, u64);
 
 /// The waiting jobs of all nodes, in queues that are not paused.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
@@ -28,8 +28,12 @@ pub trait WaitingJobs: GateRows {
     fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Self::Error>;
 
     /// Returns the first `max` parked jobs of a key in a lane.
-    fn parked(&self, lane: &HandlerQueue, key: &str, max: usize)
-    -> Result<Vec<Place>, Self::Error>;
+    fn parked(
+        &self,
+        lane: &HandlerQueue,
+        key: &str,
+        max: usize,
+    ) -> Result<Vec<JobSortKey>, Self::Error>;
 
     /// Returns the result of [`first_queued`] for a lane.
     fn queued(
@@ -37,7 +41,7 @@ pub trait WaitingJobs: GateRows {
         lane: &HandlerQueue,
         tenant: Option<&Tenant>,
         max: usize,
-    ) -> Result<Vec<Place>, Self::Error>;
+    ) -> Result<Vec<JobSortKey>, Self::Error>;
 }
 
 /// Returns up to `max` queued jobs of `tenant` in a lane, highest priority first. Without a
@@ -50,27 +54,28 @@ pub fn first_queued<D: DueJobs>(
     lane: D::Handler,
     tenant: Option<&Tenant>,
     max: usize,
-) -> Result<Vec<Place>, D::Error> {
-    let (mut places, mut level) = (Vec::new(), Some(i16::MAX));
-    while let Some(priority) = level.filter(|_| places.len() < max) {
+) -> Result<Vec<JobSortKey>, D::Error> {
+    let (mut sort_keys, mut level) = (Vec::new(), Some(i16::MAX));
+    while let Some(priority) = level.filter(|_| sort_keys.len() < max) {
         let tenant = match tenant {
             Some(tenant) => Some(tenant.clone()),
             None => due.head(lane, priority, None)?.map(|job| job.tenant),
         };
         if let Some(tenant) = tenant {
-            let jobs = due.jobs(Affinity::Any, lane, priority, &tenant, max - places.len())?;
-            places.extend(jobs.iter().map(|job| (Reverse(priority), job.due_ms, job.seq)));
+            let jobs =
+                due.jobs(AffinityFilter::Any, lane, priority, &tenant, max - sort_keys.len())?;
+            sort_keys.extend(jobs.iter().map(|job| (Reverse(priority), job.due_ms, job.seq)));
         }
         level = due.level(lane, priority)?;
     }
-    Ok(places)
+    Ok(sort_keys)
 }
 
 /// The rivals of one claim. Gates are named by their positions in the claim's meter.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// The sorted rivals at each gate checked so far.
-    at_gate: BTreeMap<usize, Vec<(Place, HandlerQueue)>>,
+    at_gate: BTreeMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
     /// The gates at which the claim has left a permit for a rival.
     pub(super) contested: BTreeSet<usize>,
     /// The lanes for which the claim has left permits, each with its first job.
@@ -82,9 +87,9 @@ impl Rivals {
     pub(super) fn fill<S: WaitingJobs>(
         &mut self,
         store: &S,
-        except: &AtLimit,
-        (gate, reading): (usize, &Reading),
-        place: Place,
+        except: &ClaimFilter,
+        (gate, reading): (usize, &GateUsage),
+        sort_key: JobSortKey,
     ) -> Result<bool, S::Error> {
         let room = usize::try_from(reading.room()).unwrap_or(usize::MAX);
         let Some(overtaken) = except.yields_except.as_ref().filter(|_| room <= RIVALS_MAX) else {
@@ -94,7 +99,7 @@ impl Rivals {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(entry) => entry.insert(find(store, except, overtaken, reading, room)?),
         };
-        let is_filled = rivals.partition_point(|(rival, _)| *rival < place) >= room;
+        let is_filled = rivals.partition_point(|(rival, _)| *rival < sort_key) >= room;
         for &((Reverse(priority), _, seq), ref lane) in
             rivals.iter().take(room).filter(|_| is_filled)
         {
@@ -107,16 +112,16 @@ impl Rivals {
 
 fn find<S: WaitingJobs>(
     store: &S,
-    except: &AtLimit,
+    except: &ClaimFilter,
     overtaken: &BTreeSet<HandlerQueue>,
-    Reading { gate: (scope, name), .. }: &Reading,
+    GateUsage { gate: (scope, name), .. }: &GateUsage,
     max: usize,
-) -> Result<Vec<(Place, HandlerQueue)>, S::Error> {
+) -> Result<Vec<(JobSortKey, HandlerQueue)>, S::Error> {
     let mut rivals = Vec::new();
     for (lane, is_served) in store.waiting_lanes((*scope == LimitScope::Key).then_some(name))? {
         let is_excluded =
             except.handlers.contains(&lane.handler) || except.queues.contains(&lane.queue);
-        let places = match scope {
+        let sort_keys = match scope {
             _ if (is_served && !is_excluded) || overtaken.contains(&lane) => continue,
             LimitScope::Key => store.parked(&lane, name, max)?,
             LimitScope::Tenant => store.queued(&lane, Tenant::new(name).ok().as_ref(), max)?,
@@ -124,7 +129,7 @@ fn find<S: WaitingJobs>(
             LimitScope::Handler if lane.handler.as_str() != &**name => continue,
             LimitScope::Queue | LimitScope::Handler => store.queued(&lane, None, max)?,
         };
-        rivals.extend(places.into_iter().map(|place| (place, lane.clone())));
+        rivals.extend(sort_keys.into_iter().map(|sort_key| (sort_key, lane.clone())));
     }
     rivals.sort_unstable();
     Ok(rivals)

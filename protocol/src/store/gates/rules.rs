@@ -35,23 +35,23 @@ pub struct Rules {
 /// The rules of one scope.
 #[derive(Clone, Debug, Default)]
 struct Patterns {
-    exact: BTreeMap<Box<str>, Rule>,
-    prefixes: BTreeMap<Box<str>, Rule>,
+    exact: BTreeMap<Box<str>, LimitRule>,
+    prefixes: BTreeMap<Box<str>, LimitRule>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Rule {
+struct LimitRule {
     target: LimitTarget,
     limit: Limit,
     is_default: bool,
 }
 
 impl Patterns {
-    fn rules(&self) -> impl Iterator<Item = &Rule> {
+    fn rules(&self) -> impl Iterator<Item = &LimitRule> {
         self.exact.values().chain(self.prefixes.values())
     }
 
-    fn matching(&self, mut name: &str) -> Option<&Rule> {
+    fn matching(&self, mut name: &str) -> Option<&LimitRule> {
         if let Some(rule) = self.exact.get(name) {
             return Some(rule);
         }
@@ -94,7 +94,7 @@ impl Rules {
         };
         let old = rules.get(name);
         let new =
-            limit.map(|limit| Rule { target: target.clone(), limit, is_default: *is_default });
+            limit.map(|limit| LimitRule { target: target.clone(), limit, is_default: *is_default });
         if old == new.as_ref() || (*is_default && old.is_some_and(|old| !old.is_default)) {
             return false;
         }
@@ -146,7 +146,7 @@ impl Rules {
     pub fn statuses(&self) -> Vec<LimitStatus> {
         let rules = self.scopes.iter().flat_map(Patterns::rules);
         let status =
-            |rule: &Rule| LimitStatus::new(rule.target.clone(), rule.limit, rule.is_default);
+            |rule: &LimitRule| LimitStatus::new(rule.target.clone(), rule.limit, rule.is_default);
         let mut statuses: Vec<LimitStatus> = rules.map(status).collect();
         statuses.sort_unstable_by(|a, b| a.target.cmp(&b.target));
         statuses

@@ -3,10 +3,10 @@
 //! All conditions of a turn are checked before its first write, so a refusal has nothing to undo.
 
 use super::order::first_due;
-use super::rows::{ActorRows, Stored, Timer};
+use super::rows::{ActorRows, StoredMessage, StoredTimer};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::store::actors::{Answer, CloseTurn, CloseTurns, Closed};
+use crate::store::actors::{CloseOutcome, CloseTurn, CloseTurns, MessageOutcome};
 use crate::store::limits::UNREAD_SIGNALS_MAX;
 use crate::store::mailbox::{PostSignal, Posted};
 use crate::store::requests::NewJob;
@@ -18,12 +18,12 @@ use crate::store::requests::NewJob;
 pub fn close_turns<R: ActorRows>(
     rows: &mut R,
     request: &CloseTurns,
-) -> Result<Vec<Closed>, R::Error> {
+) -> Result<Vec<CloseOutcome>, R::Error> {
     let closed = request.turns.iter().map(|turn| close(rows, turn));
-    let mut closed: Vec<Closed> = closed.collect::<Result<_, _>>()?;
+    let mut closed: Vec<CloseOutcome> = closed.collect::<Result<_, _>>()?;
     rows.settle()?;
     for (turn, closed) in request.turns.iter().zip(&mut closed) {
-        if let Closed::Done { has_more, .. } = closed
+        if let CloseOutcome::Done { has_more, .. } = closed
             && (turn.leader.is_some() || turn.fires.is_some() || !turn.jobs.is_empty())
         {
             *has_more = !rows.line(&turn.key, 1)?.is_empty()
@@ -36,35 +36,35 @@ pub fn close_turns<R: ActorRows>(
 /// The rows that a turn changes.
 struct Changes<'a> {
     /// The followers, and then the leader.
-    answered: Vec<(Stored, &'a Answer)>,
+    answered: Vec<(StoredMessage, &'a MessageOutcome)>,
     /// The timers that fire or are deleted.
-    timers: Vec<Timer>,
+    timers: Vec<StoredTimer>,
     /// The front message that a timer's message overtakes.
-    overtaken: Option<Stored>,
+    overtaken: Option<StoredMessage>,
 }
 
-fn close<R: ActorRows>(rows: &mut R, turn: &CloseTurn) -> Result<Closed, R::Error> {
+fn close<R: ActorRows>(rows: &mut R, turn: &CloseTurn) -> Result<CloseOutcome, R::Error> {
     let leader = match &turn.leader {
         Some((claim, _)) => rows.find(&turn.key, &claim.job)?.filter(|it| it.token == claim.token),
         None => None,
     };
     if leader.is_some_and(|it| it.state == JobState::Succeeded) {
-        return Ok(Closed::Done { has_more: false, undelivered: Vec::new() });
+        return Ok(CloseOutcome::Done { has_more: false, undelivered: Vec::new() });
     }
     if is_declined(rows, turn)? {
-        return Ok(Closed::Declined);
+        return Ok(CloseOutcome::Declined);
     }
-    let Some(changes) = changes(rows, turn, leader)? else { return Ok(Closed::Conflict) };
+    let Some(changes) = changes(rows, turn, leader)? else { return Ok(CloseOutcome::Conflict) };
     if let Some(job) = &turn.previous
         && rows
             .find(&turn.key, job)?
             .is_some_and(|it| it.state == JobState::Dead && it.is_interrupted)
     {
-        return Ok(Closed::Interrupted);
+        return Ok(CloseOutcome::Interrupted);
     }
     for signal in &turn.signals {
         if let Some((job, UNREAD_SIGNALS_MAX..)) = rows.unread_signals(&signal.to)? {
-            return Ok(Closed::Full(job));
+            return Ok(CloseOutcome::Full(job));
         }
     }
     commit(rows, turn, &changes)
@@ -85,14 +85,15 @@ fn is_declined<R: ActorRows>(rows: &R, turn: &CloseTurn) -> Result<bool, R::Erro
 fn changes<'a, R: ActorRows>(
     rows: &R,
     turn: &'a CloseTurn,
-    leader: Option<Stored>,
+    leader: Option<StoredMessage>,
 ) -> Result<Option<Changes<'a>>, R::Error> {
     let key = &turn.key;
     if rows.state(key, turn.known)?.version != turn.known {
         return Ok(None);
     }
     let Some(answered) = answered(rows, turn, leader)? else { return Ok(None) };
-    let needs_timers = turn.unread.is_some() || turn.fires.is_some() || !turn.voids.is_empty();
+    let needs_timers =
+        turn.unread.is_some() || turn.fires.is_some() || !turn.deleted_timers.is_empty();
     let mut timers = if needs_timers { rows.timers(key)? } else { Vec::new() };
     if let Some(count) = turn.unread
         && (timers.len() != count || !is_idle(rows, turn, &timers)?)
@@ -107,21 +108,23 @@ fn changes<'a, R: ActorRows>(
             return Ok(None);
         }
     }
-    timers.retain(|it| !it.has_fired && (Some(it.id) == fired || turn.voids.contains(&it.id)));
+    timers.retain(|it| {
+        !it.has_fired && (Some(it.id) == fired || turn.deleted_timers.contains(&it.id))
+    });
     Ok(Some(Changes { answered, timers, overtaken }))
 }
 
-type Answered<'a> = Vec<(Stored, &'a Answer)>;
+type AnsweredMessages<'a> = Vec<(StoredMessage, &'a MessageOutcome)>;
 
 /// Returns the followers and the leader with their answers, if all of them can succeed.
 fn answered<'a, R: ActorRows>(
     rows: &R,
     turn: &'a CloseTurn,
-    leader: Option<Stored>,
-) -> Result<Option<Answered<'a>>, R::Error> {
+    leader: Option<StoredMessage>,
+) -> Result<Option<AnsweredMessages<'a>>, R::Error> {
     let mut answered = Vec::new();
     for (job, answer) in &turn.followers {
-        let waits = |it: &Stored| it.state == JobState::Scheduled && it.is_behind;
+        let waits = |it: &StoredMessage| it.state == JobState::Scheduled && it.is_behind;
         answered.push(rows.find(&turn.key, job)?.filter(waits).zip(Some(answer)));
     }
     let leader = leader.filter(|it| it.state == JobState::Running);
@@ -130,7 +133,11 @@ fn answered<'a, R: ActorRows>(
 }
 
 /// Returns `true` if a call has nothing to wait for.
-fn is_idle<R: ActorRows>(rows: &R, turn: &CloseTurn, timers: &[Timer]) -> Result<bool, R::Error> {
+fn is_idle<R: ActorRows>(
+    rows: &R,
+    turn: &CloseTurn,
+    timers: &[StoredTimer],
+) -> Result<bool, R::Error> {
     Ok(!timers.iter().any(|it| it.was_due(rows.now(), turn.waited_ms))
         && rows.line(&turn.key, 1)?.is_empty()
         && !rows.has_hold(&turn.key)?)
@@ -138,8 +145,8 @@ fn is_idle<R: ActorRows>(rows: &R, turn: &CloseTurn, timers: &[Timer]) -> Result
 
 fn may_fire<R: ActorRows>(
     rows: &R,
-    timer: &Timer,
-    front: Option<&Stored>,
+    timer: &StoredTimer,
+    front: Option<&StoredMessage>,
 ) -> Result<bool, R::Error> {
     let Some(front) = front else { return Ok(timer.is_due(rows.now())) };
     Ok(rows.job(front.seq)?.is_some_and(|job| timer.overtakes(rows.now(), front, &job.spec)))
@@ -149,7 +156,7 @@ fn commit<R: ActorRows>(
     rows: &mut R,
     turn: &CloseTurn,
     changes: &Changes<'_>,
-) -> Result<Closed, R::Error> {
+) -> Result<CloseOutcome, R::Error> {
     let unclaimed = |job: &NewJob| NewJob { claim: false, start: false, ..job.clone() };
     if let Some(state) = &turn.state {
         rows.write_state(&turn.key, state)?;
@@ -175,5 +182,5 @@ fn commit<R: ActorRows>(
         let posted = rows.post(&PostSignal { start: None, ..signal.clone() })?;
         undelivered.extend((!matches!(posted, Posted::Stored(_))).then_some(nth));
     }
-    Ok(Closed::Done { has_more: false, undelivered })
+    Ok(CloseOutcome::Done { has_more: false, undelivered })
 }

@@ -8,4 +8,4 @@ mod rows;
 
 pub use close::close_turns;
 pub use open::open_turns;
-pub use rows::{ActorRows, Holder, Stored, Timer};
+pub use rows::{ActorRows, ClaimHolder, StoredMessage, StoredTimer};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::order::first_due;
-use super::rows::{ActorRows, Holder, Stored, Timer};
+use super::rows::{ActorRows, ClaimHolder, StoredMessage, StoredTimer};
 use crate::job::{ClaimedJob, JobSpec, JobState};
-use crate::store::actors::{Next, OpenTurn, OpenTurns, Opened};
+use crate::store::actors::{NextWork, OpenTurn, OpenTurns, OpenedTurn};
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::limits::{CHUNK_BYTES_MAX, LISTED_TIMERS_MAX, TIMER_RECHECK};
 use crate::time::micros;
@@ -18,7 +18,7 @@ use crate::time::micros;
 pub fn open_turns<R: ActorRows>(
     rows: &mut R,
     request: &OpenTurns,
-) -> Result<Vec<Opened>, R::Error> {
+) -> Result<Vec<OpenedTurn>, R::Error> {
     request.turns.iter().map(|turn| Opening { rows: &mut *rows, request, turn }.open()).collect()
 }
 
@@ -29,30 +29,30 @@ struct Opening<'a, R> {
 }
 
 impl<R: ActorRows> Opening<'_, R> {
-    fn open(mut self) -> Result<Opened, R::Error> {
+    fn open(mut self) -> Result<OpenedTurn, R::Error> {
         let (now, OpenTurn { key, known, probe, .. }) = (self.rows.now(), self.turn);
         let (timers, has_hold) = (self.rows.timers(key)?, self.rows.has_hold(key)?);
         let timer = first_due(now, &timers);
         // The job after the last follower shows whether the response is complete.
         let line = self.rows.line(key, self.turn.followers.saturating_add(2))?;
         let next = match (line.first(), timer) {
-            (Some(front), _) if front.is_behind => Next::Blocked,
+            (Some(front), _) if front.is_behind => NextWork::Blocked,
             (Some(front), _) => self.next_with(front, timer.filter(|_| !has_hold))?,
-            (None, _) if has_hold => Next::Blocked,
+            (None, _) if has_hold => NextWork::Blocked,
             (None, Some(timer)) => self.next_timer(timer, true)?,
-            (None, None) => Next::Nothing,
+            (None, None) => NextWork::Nothing,
         };
-        let leads = matches!(next, Next::Held | Next::Message(_));
+        let leads = matches!(next, NextWork::Held | NextWork::Message(_));
         let followers =
             if leads && !has_hold { self.followers(&line[1..], timer)? } else { Vec::new() };
-        let firing = timer.filter(|_| matches!(next, Next::Timer { .. })).map(|it| it.seq);
+        let firing = timer.filter(|_| matches!(next, NextWork::Timer { .. })).map(|it| it.seq);
         for timer in timers.iter().filter(|it| it.is_claimed && !it.has_fired) {
             if Some(timer.seq) != firing {
                 self.rows.postpone(key, timer, now.after(micros(TIMER_RECHECK) / 1_000))?;
             }
         }
         let has_all_messages = line.len() == usize::from(leads) + followers.len();
-        Ok(Opened {
+        Ok(OpenedTurn {
             state: self.rows.state(key, *known)?,
             timers: timers.iter().take(LISTED_TIMERS_MAX).map(|it| it.id).collect(),
             next,
@@ -67,24 +67,28 @@ impl<R: ActorRows> Opening<'_, R> {
     }
 
     /// Returns `true` if `job` arrived as a call before `timer` was due.
-    fn arrived_before(&self, job: &JobSpec, timer: &Timer) -> bool {
+    fn arrived_before(&self, job: &JobSpec, timer: &StoredTimer) -> bool {
         let mut arrivals = self.turn.arrivals.iter();
         arrivals.any(|(id, ago_ms)| *id == job.id && !timer.was_due(self.rows.now(), *ago_ms))
     }
 
-    fn next_timer(&self, timer: &Timer, is_alone: bool) -> Result<Next, R::Error> {
+    fn next_timer(&self, timer: &StoredTimer, is_alone: bool) -> Result<NextWork, R::Error> {
         let late = due_for(self.rows.now(), timer.due);
         let job = self.rows.job(timer.seq)?;
-        Ok(job.map_or(Next::Blocked, |job| Next::Timer { spec: job.spec, late, is_alone }))
+        Ok(job.map_or(NextWork::Blocked, |job| NextWork::Timer { spec: job.spec, late, is_alone }))
     }
 
     /// Chooses between the front of the key and the first due timer.
-    fn next_with(&mut self, front: &Stored, timer: Option<&Timer>) -> Result<Next, R::Error> {
-        let Some(mut job) = self.rows.job(front.seq)? else { return Ok(Next::Blocked) };
-        let is_own = front.holder == Holder::Owner;
+    fn next_with(
+        &mut self,
+        front: &StoredMessage,
+        timer: Option<&StoredTimer>,
+    ) -> Result<NextWork, R::Error> {
+        let Some(mut job) = self.rows.job(front.seq)? else { return Ok(NextWork::Blocked) };
+        let is_own = front.holder == ClaimHolder::Owner;
         let is_known = is_own && self.turn.held == Some(job.claim());
         if is_own && !is_known && !self.request.accepts.runs(&job.spec) {
-            return Ok(Next::Blocked);
+            return Ok(NextWork::Blocked);
         }
         let timer = timer.filter(|it| !self.arrived_before(&job.spec, it));
         if let Some(timer) = timer.filter(|it| it.overtakes(self.rows.now(), front, &job.spec)) {
@@ -97,23 +101,23 @@ impl<R: ActorRows> Opening<'_, R> {
             job.attempt -= 1;
             job.started_in = Some(self.request.owner.generation);
         }
-        Ok(if is_known { Next::Held } else { Next::Message(job) })
+        Ok(if is_known { NextWork::Held } else { NextWork::Message(job) })
     }
 
-    fn claim(&mut self, front: &Stored, job: ClaimedJob) -> Result<Next, R::Error> {
+    fn claim(&mut self, front: &StoredMessage, job: ClaimedJob) -> Result<NextWork, R::Error> {
         let now = self.rows.now();
         let is_due = front.state == JobState::Queued || now.until(front.due) == 0;
         let is_ready = is_due && !front.is_blocked && !front.is_expired;
         let is_wanted = self.turn.may_claim && self.request.accepts.runs(&job.spec);
-        if front.holder != Holder::Nobody
+        if front.holder != ClaimHolder::Nobody
             || !is_ready
             || !is_wanted
             || self.is_restricted(&job.spec)
         {
-            return Ok(Next::Blocked);
+            return Ok(NextWork::Blocked);
         }
         let starts = job.may_start_at_once();
-        Ok(Next::Message(ClaimedJob {
+        Ok(NextWork::Message(ClaimedJob {
             token: self.rows.claim(front, now.due_since(front.due), starts)?,
             due_for: due_for(now, front.due),
             started_in: starts.then_some(self.request.owner.generation),
@@ -123,11 +127,11 @@ impl<R: ActorRows> Opening<'_, R> {
 
     fn followers(
         &self,
-        behind: &[Stored],
-        timer: Option<&Timer>,
+        behind: &[StoredMessage],
+        timer: Option<&StoredTimer>,
     ) -> Result<Vec<Arc<JobSpec>>, R::Error> {
         let now = self.rows.now();
-        let is_next = |it: &&Stored| !it.is_blocked && now.until(it.due) == 0;
+        let is_next = |it: &&StoredMessage| !it.is_blocked && now.until(it.due) == 0;
         let (mut followers, mut bytes) = (Vec::new(), 0);
         for stored in behind.iter().take(self.turn.followers).take_while(is_next) {
             let Some(ClaimedJob { spec, .. }) = self.rows.job(stored.seq)? else { break };

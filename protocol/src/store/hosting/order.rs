@@ -1,45 +1,45 @@
 //! The order of an actor's timers among its stored messages.
 
-use super::rows::{Holder, Stored, Timer};
+use super::rows::{ClaimHolder, StoredMessage, StoredTimer};
 use crate::job::{JobSpec, fired_origin};
 use crate::store::clock::{DueTime, StoreTime};
 
 /// The monotonic time since which a job has been due, and its seq.
-type Place = (u64, u64);
+type SortKey = (u64, u64);
 
-fn place(now: StoreTime, due: DueTime, seq: u64) -> Option<Place> {
+fn sort_key(now: StoreTime, due: DueTime, seq: u64) -> Option<SortKey> {
     (now.until(due) == 0).then(|| (now.due_since(due).ms, seq))
 }
 
-impl Timer {
-    fn place(&self, now: StoreTime) -> Option<Place> {
-        place(now, self.due, self.seq).filter(|_| !self.has_fired)
+impl StoredTimer {
+    fn sort_key(&self, now: StoreTime) -> Option<SortKey> {
+        sort_key(now, self.due, self.seq).filter(|_| !self.has_fired)
     }
 
     pub(super) fn is_due(&self, now: StoreTime) -> bool {
-        self.place(now).is_some()
+        self.sort_key(now).is_some()
     }
 
     /// Returns `true` if the timer was already due `ago_ms` before `now`.
     pub(super) fn was_due(&self, now: StoreTime, ago_ms: u64) -> bool {
-        self.place(now).is_some_and(|(since_ms, _)| now.steady_ms - since_ms >= ago_ms)
+        self.sort_key(now).is_some_and(|(since_ms, _)| now.monotonic_ms - since_ms >= ago_ms)
     }
 
     /// Returns `true` if the timer is due, and became due before `message`.
-    pub(super) fn precedes(&self, now: StoreTime, message: &Stored) -> bool {
-        let other = place(now, message.due, message.seq);
-        self.place(now).is_some_and(|own| other.is_none_or(|other| own < other))
+    pub(super) fn precedes(&self, now: StoreTime, message: &StoredMessage) -> bool {
+        let other = sort_key(now, message.due, message.seq);
+        self.sort_key(now).is_some_and(|own| other.is_none_or(|other| own < other))
     }
 
     /// Returns `true` if the timer overtakes the key's front message. Assumes that the key has no
     /// hold.
-    pub(super) fn overtakes(&self, now: StoreTime, front: &Stored, spec: &JobSpec) -> bool {
+    pub(super) fn overtakes(&self, now: StoreTime, front: &StoredMessage, spec: &JobSpec) -> bool {
         let may_be_moved = match front.holder {
-            Holder::Nobody => true,
+            ClaimHolder::Nobody => true,
             // A job that is not a message is run by the job scheduler, so its handler may have
             // started.
-            Holder::Owner => spec.is_message(),
-            Holder::Other => false,
+            ClaimHolder::Owner => spec.is_message(),
+            ClaimHolder::Other => false,
         };
         may_be_moved
             && !front.has_error
@@ -49,6 +49,6 @@ impl Timer {
 }
 
 /// Returns the timer that has been due for longest.
-pub(super) fn first_due(now: StoreTime, timers: &[Timer]) -> Option<&Timer> {
-    timers.iter().filter(|it| it.is_due(now)).min_by_key(|it| it.place(now))
+pub(super) fn first_due(now: StoreTime, timers: &[StoredTimer]) -> Option<&StoredTimer> {
+    timers.iter().filter(|it| it.is_due(now)).min_by_key(|it| it.sort_key(now))
 }

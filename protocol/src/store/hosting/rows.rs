@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::id::{FencingToken, JobId};
 use crate::job::{ClaimedJob, JobSpec, JobState};
-use crate::store::actors::Answer;
+use crate::store::actors::MessageOutcome;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::mailbox::{PostSignal, Posted, Receiver};
 use crate::store::requests::NewJob;
@@ -12,7 +12,7 @@ use crate::store::turns::{State, StateKey};
 
 /// The node that has claimed a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum ClaimHolder {
     /// The job is neither claimed nor running.
     Nobody,
     /// The node that has sent the request.
@@ -21,7 +21,7 @@ pub enum Holder {
     Other,
 }
 
-impl Holder {
+impl ClaimHolder {
     /// Returns the holder of a job. `names_owner` is whether the job's owner is the sender of the
     /// request.
     pub fn of(state: JobState, names_owner: bool) -> Self {
@@ -35,7 +35,7 @@ impl Holder {
 
 /// A job of an actor's serial key.
 #[derive(Clone, Copy, Debug)]
-pub struct Stored {
+pub struct StoredMessage {
     /// The job's position in the order of insertion.
     pub seq: u64,
     /// The job's state.
@@ -43,7 +43,7 @@ pub struct Stored {
     /// The job's fencing token.
     pub token: FencingToken,
     /// The node that has claimed the job.
-    pub holder: Holder,
+    pub holder: ClaimHolder,
     /// When the job is or became due.
     pub due: DueTime,
     /// Whether the job is behind the front of the key, or behind a hold.
@@ -60,7 +60,7 @@ pub struct Stored {
 
 /// An unfinished job in the index of an actor's timers.
 #[derive(Clone, Copy, Debug)]
-pub struct Timer {
+pub struct StoredTimer {
     /// The job's position in the order of insertion.
     pub seq: u64,
     /// The job's id.
@@ -89,11 +89,11 @@ pub trait ActorRows {
     /// Reads a state, without its record if it has the `known` version.
     fn state(&self, key: &StateKey, known: i64) -> Result<State, Self::Error>;
     /// Reads all timers of an actor, newest first.
-    fn timers(&self, key: &StateKey) -> Result<Vec<Timer>, Self::Error>;
+    fn timers(&self, key: &StateKey) -> Result<Vec<StoredTimer>, Self::Error>;
     /// Reads the first `max` unfinished jobs of a key: its front, and then the others by insertion.
-    fn line(&self, key: &StateKey, max: usize) -> Result<Vec<Stored>, Self::Error>;
+    fn line(&self, key: &StateKey, max: usize) -> Result<Vec<StoredMessage>, Self::Error>;
     /// Reads a job in any state, if it has this serial key.
-    fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<Stored>, Self::Error>;
+    fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<StoredMessage>, Self::Error>;
     /// Returns `true` if any job has this id.
     fn exists(&self, job: &JobId) -> Result<bool, Self::Error>;
     /// Returns `true` if a flow holds the key.
@@ -107,26 +107,31 @@ pub trait ActorRows {
     /// Claims a waiting job that became due at `since`, and returns its new token.
     fn claim(
         &mut self,
-        job: &Stored,
+        job: &StoredMessage,
         since: DueTime,
         starts: bool,
     ) -> Result<FencingToken, Self::Error>;
     /// Reschedules a timer if the owner has claimed it. The index keeps the timer's current due
     /// time.
-    fn postpone(&mut self, key: &StateKey, timer: &Timer, to: DueTime) -> Result<(), Self::Error>;
+    fn postpone(
+        &mut self,
+        key: &StateKey,
+        timer: &StoredTimer,
+        to: DueTime,
+    ) -> Result<(), Self::Error>;
     /// Replaces a state, or deletes it if the new one has no record.
     fn write_state(&mut self, key: &StateKey, state: &State) -> Result<(), Self::Error>;
     /// Marks a job as having succeeded on the owner.
-    fn succeed(&mut self, job: &Stored, answer: &Answer) -> Result<(), Self::Error>;
+    fn succeed(&mut self, job: &StoredMessage, answer: &MessageOutcome) -> Result<(), Self::Error>;
     /// Inserts a job that has succeeded on the owner.
-    fn record(&mut self, call: &Arc<JobSpec>, answer: &Answer) -> Result<(), Self::Error>;
+    fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> Result<(), Self::Error>;
     /// Inserts unclaimed jobs, and notifies nobody.
     fn insert(&mut self, jobs: Vec<NewJob>) -> Result<(), Self::Error>;
     /// Moves a newly inserted job to the front of its key. The previous `front` moves behind it and
     /// loses its claim.
-    fn overtake(&mut self, job: &JobId, front: &Stored) -> Result<(), Self::Error>;
+    fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> Result<(), Self::Error>;
     /// Deletes timers. One that an unfinished job waits for is cancelled instead.
-    fn delete_timers(&mut self, timers: &[Timer]) -> Result<(), Self::Error>;
+    fn delete_timers(&mut self, timers: &[StoredTimer]) -> Result<(), Self::Error>;
     /// Posts a signal, however many unread ones its receiver has.
     fn post(&mut self, signal: &PostSignal) -> Result<Posted, Self::Error>;
     /// Releases the jobs that were waiting for a job that finished in this transaction.

@@ -85,7 +85,7 @@ fn an_operators_period_overrides_settings_until_it_is_removed() {
 }
 
 #[test]
-fn the_record_is_bounded_and_never_guessed() {
+fn record_is_bounded_and_rejected_if_damaged() {
     let mut policy = Policy::default();
     for n in 0..20 {
         observe(&mut policy, &[], n * KEPT_MS);
@@ -99,7 +99,7 @@ fn the_record_is_bounded_and_never_guessed() {
 }
 
 #[test]
-fn an_omitted_period_of_a_queue_has_its_default_only_if_none_is_stored() {
+fn omitted_queue_period_defaults_only_if_none_is_stored() {
     let default = Retention::new().dead;
     let mut assigned = Retention::new();
     assigned.dead = YEAR;
@@ -112,7 +112,7 @@ fn an_omitted_period_of_a_queue_has_its_default_only_if_none_is_stored() {
             let mut policy = Policy::default();
             declare(&mut policy, "a", stored.map(|age| (AUDIT, age)).as_slice());
             let rules = rules_of(RuleScope::Queue, "audit", retention);
-            let settings = NodeRetention::new(Declared::new(), &rules);
+            let settings = NodeRetention::new(DeclaredPeriods::new(), &rules);
             policy.declare(&"a".parse().unwrap(), &settings).unwrap();
             assert_eq!(status(&policy, AUDIT), (given.or(stored).unwrap_or(default), 0));
         }

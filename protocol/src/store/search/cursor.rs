@@ -11,7 +11,7 @@ use crate::store::requests::Request;
 /// An index that a search reads. A search reads the indexes in declaration order. Jobs move through
 /// them in the same order, so a job that advances during the search is not missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub enum SearchIndex {
     /// All jobs, in the order of their acceptance.
     Accepted,
     /// Failed, dead and cancelled jobs, in the order of their acceptance.
@@ -28,7 +28,7 @@ pub enum Source {
     Finished,
 }
 
-impl Source {
+impl SearchIndex {
     /// All sources, in order.
     pub const ALL: [Self; 7] = [
         Self::Accepted,
@@ -45,12 +45,12 @@ impl Source {
 ///
 /// Each store uses the fields that its index has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct IndexPosition {
     /// The index.
-    pub source: Source,
+    pub source: SearchIndex,
     /// The id of the lane: a handler in a queue.
     pub lane: i32,
-    /// The kind of wait in [`Source::Later`], and the negated priority in [`Source::Queued`].
+    /// The kind of wait in [`SearchIndex::Later`], and the negated priority in [`SearchIndex::Queued`].
     pub rank: i32,
     /// The job's tenant.
     pub tenant: String,
@@ -60,14 +60,14 @@ pub struct Place {
     pub seq: i64,
 }
 
-impl Place {
+impl IndexPosition {
     /// Returns the position before all entries of `source`.
-    pub const fn start(source: Source) -> Self {
+    pub const fn start(source: SearchIndex) -> Self {
         Self::start_of_lane(source, i32::MAX)
     }
 
     /// Returns the position before all entries of a lane.
-    pub const fn start_of_lane(source: Source, lane: i32) -> Self {
+    pub const fn start_of_lane(source: SearchIndex, lane: i32) -> Self {
         let tenant = String::new();
         Self { source, lane, rank: i32::MAX, tenant, due_ms: i64::MAX, seq: i64::MAX }
     }
@@ -120,14 +120,14 @@ impl Request for ReadHorizon {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchCursor {
     pub(super) horizon: Horizon,
-    pub(super) place: Place,
+    pub(super) position: IndexPosition,
 }
 
 impl SearchCursor {
     /// Returns the cursor that begins a search of the jobs within `horizon`.
     #[doc(hidden)]
     pub const fn start(horizon: Horizon) -> Self {
-        Self { horizon, place: Place::start(Source::Accepted) }
+        Self { horizon, position: IndexPosition::start(SearchIndex::Accepted) }
     }
 
     /// Returns the cursor that begins the same search again.
@@ -150,22 +150,22 @@ impl SearchCursor {
             at_ms: at_ms.parse().ok()?,
             accepted_ms: accepted_ms.parse().ok()?,
         };
-        let place = Place {
-            source: *Source::ALL.get(source.parse::<usize>().ok()?)?,
+        let position = IndexPosition {
+            source: *SearchIndex::ALL.get(source.parse::<usize>().ok()?)?,
             lane: lane.parse().ok()?,
             rank: rank.parse().ok()?,
             tenant: (!tenant.contains('\0')).then(|| tenant.to_owned())?,
             due_ms: due_ms.parse().ok()?,
             seq: seq.parse().ok()?,
         };
-        Some(Self { horizon, place })
+        Some(Self { horizon, position })
     }
 }
 
 impl fmt::Display for SearchCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Horizon { seq: newest, at_ms, accepted_ms } = self.horizon;
-        let Place { source, lane, rank, tenant, due_ms, seq } = &self.place;
+        let IndexPosition { source, lane, rank, tenant, due_ms, seq } = &self.position;
         let source = *source as u8;
         let text = format!(
             "{newest} {at_ms} {accepted_ms} {source} {lane} {rank} {due_ms} {seq} {tenant}"
@@ -202,10 +202,11 @@ mod tests {
     use crate::limits::NAME_BYTES_MAX;
 
     #[test]
-    fn the_longest_cursor_survives_as_text_and_other_text_is_refused() {
+    fn longest_cursor_round_trips_and_invalid_text_is_rejected() {
         let tenant = "é".repeat(NAME_BYTES_MAX + 1);
-        let place = Place { tenant, rank: i32::MIN, ..Place::start(Source::Queued) };
-        let cursor = SearchCursor { horizon: Horizon::NONE, place };
+        let position =
+            IndexPosition { tenant, rank: i32::MIN, ..IndexPosition::start(SearchIndex::Queued) };
+        let cursor = SearchCursor { horizon: Horizon::NONE, position };
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
         for text in ["", "7", "MSAy", "ü", &"A".repeat(1_000)] {
             assert!(text.parse::<SearchCursor>().is_err(), "{text}");

@@ -23,7 +23,7 @@ pub struct During {
 /// The facts about a job that [`During`] reads.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "described by the fields of `During`")]
-pub struct Life {
+pub struct JobLifecycle {
     pub state: JobState,
     pub is_scheduled: bool,
     pub finished_ms: Option<u64>,
@@ -31,7 +31,7 @@ pub struct Life {
 }
 
 impl During {
-    pub(super) fn matches(&self, accepted_ms: u64, job: &Life) -> bool {
+    pub(super) fn matches(&self, accepted_ms: u64, job: &JobLifecycle) -> bool {
         let has_succeeded = job.state == JobState::Succeeded
             && job.finished_ms.is_some_and(|ms| self.ms.contains(&ms));
         let was_unfinished = accepted_ms < self.ms.end

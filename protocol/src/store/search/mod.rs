@@ -15,13 +15,13 @@ mod text;
 mod waiting;
 mod walk;
 
-pub use cursor::{BadCursor, Horizon, Place, ReadHorizon, SearchCursor, Source};
-pub use during::{During, Life};
+pub use cursor::{BadCursor, Horizon, IndexPosition, ReadHorizon, SearchCursor, SearchIndex};
+pub use during::{During, JobLifecycle};
 pub use found::{BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, preview};
 pub use groups::{ErrorGroup, ErrorGroups, GroupId, Grouper};
 pub use query::{JobQuery, flow_version};
 pub use quotes::{before_quotes, before_quotes_pattern};
-pub use scan::{Body, Head, Scan, Scanned, Scanner};
+pub use scan::{Scan, ScanBody, ScanHead, Scanned, Scanner};
 pub use text::Needle;
 pub use waiting::{WaitFilter, suspension};
 pub use walk::Walk;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cursor::{Horizon, Place, Source};
-use super::during::{During, Life};
+use super::cursor::{Horizon, IndexPosition, SearchIndex};
+use super::during::{During, JobLifecycle};
 use super::found::Hit;
 use super::query::JobQuery;
 use super::text::Needle;
@@ -12,7 +12,7 @@ use super::waiting::WaitFilter;
 use crate::job::JobState;
 use crate::metadata::Metadata;
 use crate::store::clock::StoreTime;
-use crate::store::limits::{LIST_LOOK_MAX, LIST_MAX};
+use crate::store::limits::{LIST_MAX, LIST_SCAN_MAX};
 use crate::store::operator::{JobPage, ListJobs, ListPlace};
 use crate::store::requests::Request;
 use crate::store::status::{JobStatus, Readiness, is_halted};
@@ -26,10 +26,10 @@ pub struct Scan {
     /// The conditions.
     pub query: Arc<JobQuery>,
     /// The index, and the last entry that has been read.
-    pub from: Place,
+    pub from: IndexPosition,
     /// Excludes jobs that were accepted later.
     pub horizon: Horizon,
-    /// Reverses the order of [`Source::SetAside`].
+    /// Reverses the order of [`SearchIndex::SetAside`].
     pub is_oldest_first: bool,
     /// Excludes jobs that have stored a step between this time and now, on the store's wall clock.
     pub steps_until_ms: Option<i64>,
@@ -53,12 +53,12 @@ impl Request for Scan {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned {
     /// The jobs that match, each with its entry.
-    pub hits: Vec<(Place, Hit)>,
+    pub hits: Vec<(IndexPosition, Hit)>,
     /// Where to continue, or `None` at the end of the index. It is set if `max` was reached.
-    pub next: Option<Place>,
+    pub next: Option<IndexPosition>,
 }
 
-impl Source {
+impl SearchIndex {
     /// Returns `true` if a search reads this source for jobs with `status`. A job that is in two
     /// indexes is found in only one of them.
     fn has(self, status: JobStatus) -> bool {
@@ -121,17 +121,17 @@ impl Scan {
 impl From<&ListJobs> for Scan {
     fn from(list: &ListJobs) -> Self {
         let query = JobQuery::from(list.filter.clone());
-        let source = Source::of(&query)[0];
+        let source = SearchIndex::of(&query)[0];
         let seq = list.before.map_or(i64::MAX, |ListPlace(seq)| i64::try_from(seq).unwrap_or(-1));
         Self {
             query: query.into(),
-            from: Place { seq, ..Place::start(source) },
+            from: IndexPosition { seq, ..IndexPosition::start(source) },
             horizon: Horizon::NONE,
             is_oldest_first: false,
             steps_until_ms: None,
             has_previews: false,
             max: list.max.clamp(1, LIST_MAX),
-            rows: if source == Source::Accepted { LIST_LOOK_MAX } else { u64::MAX },
+            rows: if source == SearchIndex::Accepted { LIST_SCAN_MAX } else { u64::MAX },
             bytes: u64::MAX,
             time: Duration::MAX,
         }
@@ -141,14 +141,14 @@ impl From<&ListJobs> for Scan {
 impl From<Scanned> for JobPage {
     fn from(Scanned { hits, next }: Scanned) -> Self {
         let jobs = hits.into_iter().map(|(_, hit)| hit.summary).collect();
-        Self { jobs, next: next.map(|place| ListPlace(place.seq.unsigned_abs())) }
+        Self { jobs, next: next.map(|position| ListPlace(position.seq.unsigned_abs())) }
     }
 }
 
 /// The properties of a job that a store can read cheaply.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "described by the fields of `JobQuery`")]
-pub struct Head<'a> {
+pub struct ScanHead<'a> {
     pub seq: i64,
     pub state: JobState,
     pub readiness: Readiness,
@@ -160,10 +160,10 @@ pub struct Head<'a> {
     pub error: Option<&'a str>,
 }
 
-/// The properties of a job that a store reads only if its [`Head`] matches.
+/// The properties of a job that a store reads only if its [`ScanHead`] matches.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "described by the fields of `JobQuery` and `Hit`")]
-pub struct Body<'a> {
+pub struct ScanBody<'a> {
     pub key: Option<&'a str>,
     pub accepted_ms: u64,
     pub owner: Option<&'a str>,
@@ -176,7 +176,7 @@ pub struct Body<'a> {
     pub metadata: Option<&'a Metadata>,
     /// The sources of the job's open waits, one per line.
     pub awaits: &'a str,
-    pub life: Option<&'a Life>,
+    pub lifecycle: Option<&'a JobLifecycle>,
 }
 
 /// Executes a [`Scan`] for a store that passes it the entries of the index one by one.
@@ -187,8 +187,8 @@ pub struct Scanner<'a> {
     error: Option<Needle>,
     arguments: Option<Needle>,
     wait: Option<WaitFilter>,
-    hits: Vec<(Place, Hit)>,
-    place: Place,
+    hits: Vec<(IndexPosition, Hit)>,
+    position: IndexPosition,
     rows: u64,
     bytes: u64,
     is_late: bool,
@@ -204,7 +204,7 @@ impl<'a> Scanner<'a> {
             arguments: Needle::new(scan.query.arguments.as_deref()),
             wait: scan.query.wait_filter(),
             hits: Vec::new(),
-            place: scan.from.clone(),
+            position: scan.from.clone(),
             rows: 0,
             bytes: 0,
             is_late: false,
@@ -235,13 +235,13 @@ impl<'a> Scanner<'a> {
     }
 
     /// Notes that the store has reached `place`, at the cost of reading `rows` entries.
-    pub fn reach(&mut self, place: Place, rows: u64) {
-        self.place = place;
+    pub fn reach(&mut self, position: IndexPosition, rows: u64) {
+        self.position = position;
         self.rows += rows;
     }
 
     /// Returns `true` if the job at the current position may match.
-    pub fn matches_head(&mut self, job: &Head<'_>) -> bool {
+    pub fn matches_head(&mut self, job: &ScanHead<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
         let error =
             job.error.filter(|_| job.state != JobState::Scheduled).map(|it| query.visible(it));
@@ -258,11 +258,12 @@ impl<'a> Scanner<'a> {
     }
 
     /// Returns `true` if the job at the current position matches, given that its head does.
-    pub fn matches_body(&mut self, job: &Body<'_>) -> bool {
+    pub fn matches_body(&mut self, job: &ScanBody<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
         let nodes = [job.owner, job.failed_on];
-        let is_within =
-            |it: &During| job.life.is_some_and(|life| it.matches(job.accepted_ms, life));
+        let is_within = |it: &During| {
+            job.lifecycle.is_some_and(|lifecycle| it.matches(job.accepted_ms, lifecycle))
+        };
         self.bytes += job.arguments.len() as u64;
         !self.is_since(job.accepted_ms, scan.horizon.accepted_ms)
             && query.accepted_from_ms.is_none_or(|from| job.accepted_ms >= from)
@@ -281,12 +282,12 @@ impl<'a> Scanner<'a> {
 
     /// Adds the job at the current position to the response.
     pub fn add(&mut self, hit: Hit) {
-        self.hits.push((self.place.clone(), hit));
+        self.hits.push((self.position.clone(), hit));
     }
 
     /// Returns the response. `is_at_end` is whether the store has reached the end of the index.
     pub fn finish(self, is_at_end: bool) -> Scanned {
-        let next = (!is_at_end || self.is_full()).then_some(self.place);
+        let next = (!is_at_end || self.is_full()).then_some(self.position);
         Scanned { hits: self.hits, next }
     }
 }

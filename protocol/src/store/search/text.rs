@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_match_their_only_counterpart() {
+    fn case_is_ignored_only_for_one_to_one_mappings() {
         let is_in = |needle, text| Needle::new(Some(needle)).unwrap().is_in(text);
         assert!(is_in("éCOLE", "l'École") && is_in("ЖУК", "жук") && is_in("a\0", "A\0"));
         assert!(!is_in("ss", "ß") && !is_in("k", "\u{212a}") && !is_in("e", "é"));

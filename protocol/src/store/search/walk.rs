@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::cursor::{Horizon, Place, SearchCursor, Source};
+use super::cursor::{Horizon, IndexPosition, SearchCursor, SearchIndex};
 use super::groups::GroupId;
 use super::query::JobQuery;
 use super::scan::Scan;
@@ -18,29 +18,39 @@ use crate::store::status::JobStatus;
 pub struct Walk {
     query: Arc<JobQuery>,
     group: Option<GroupId>,
-    sources: Vec<Source>,
+    sources: Vec<SearchIndex>,
     horizon: Horizon,
     /// Whether the caller has asked for finished jobs only.
     is_of_finished: bool,
     action: Option<BulkAction>,
     /// The current position, or `None` at the end of the search.
-    place: Option<Place>,
+    position: Option<IndexPosition>,
 }
 
 impl Walk {
     /// Begins a search, or continues it at `cursor`.
     pub fn new(mut query: JobQuery, cursor: Option<SearchCursor>) -> Self {
-        let SearchCursor { horizon, place } = cursor.unwrap_or(SearchCursor::start(Horizon::NONE));
-        let sources = Source::of(&query);
-        let source = sources.iter().copied().find(|source| *source >= place.source);
-        let place = source.map(|it| if it == place.source { place } else { Place::start(it) });
+        let SearchCursor { horizon, position } =
+            cursor.unwrap_or(SearchCursor::start(Horizon::NONE));
+        let sources = SearchIndex::of(&query);
+        let source = sources.iter().copied().find(|source| *source >= position.source);
+        let position = source
+            .map(|it| if it == position.source { position } else { IndexPosition::start(it) });
         let group = query.error.as_mut().and_then(|filter| {
             let (text, group) = GroupId::split(filter);
             filter.truncate(text.len());
             group
         });
         let is_of_finished = is_of_finished(&query);
-        Self { query: query.into(), group, sources, horizon, is_of_finished, action: None, place }
+        Self {
+            query: query.into(),
+            group,
+            sources,
+            horizon,
+            is_of_finished,
+            action: None,
+            position,
+        }
     }
 
     /// Searches the jobs of `query` that `action` applies to.
@@ -57,7 +67,7 @@ impl Walk {
         let walk = Self::new(JobQuery { statuses, ..query.clone() }, Some(cursor));
         Self {
             action: Some(action),
-            place: walk.place.filter(|_| has_jobs),
+            position: walk.position.filter(|_| has_jobs),
             is_of_finished: is_of_finished(query),
             ..walk
         }
@@ -80,7 +90,7 @@ impl Walk {
     pub fn scan(&self, max: usize) -> Option<Scan> {
         Some(Scan {
             query: self.query.clone(),
-            from: self.place.clone()?,
+            from: self.position.clone()?,
             horizon: self.horizon,
             is_oldest_first: self.action == Some(BulkAction::Retry),
             steps_until_ms: (self.action == Some(BulkAction::RunNow)).then_some(self.horizon.at_ms),
@@ -93,17 +103,17 @@ impl Walk {
     }
 
     /// Advances to a response's `next` position, or to the next index if that is `None`.
-    pub fn advance(&mut self, next: Option<Place>) {
-        let current = self.place.take();
-        self.place = next.or_else(|| {
+    pub fn advance(&mut self, next: Option<IndexPosition>) {
+        let current = self.position.take();
+        self.position = next.or_else(|| {
             let current = current?.source;
-            self.sources.iter().copied().find(|source| *source > current).map(Place::start)
+            self.sources.iter().copied().find(|source| *source > current).map(IndexPosition::start)
         });
     }
 
     /// Returns the cursor that continues the search, or `None` at its end.
     pub fn cursor(&self) -> Option<SearchCursor> {
-        self.place.clone().map(|place| SearchCursor { horizon: self.horizon, place })
+        self.position.clone().map(|position| SearchCursor { horizon: self.horizon, position })
     }
 }
 

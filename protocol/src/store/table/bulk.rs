@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::bulk::{CancelUnstarted, Delete, RunNow};
@@ -13,7 +13,7 @@ use crate::store::status::{Readiness, is_halted};
 
 impl JobTable {
     fn run_now(&mut self, now: StoreTime, job: &JobId, only_halted: bool) -> bool {
-        let is_early = |row: &Row| {
+        let is_early = |row: &TableRow| {
             matches!(row.state, JobState::Scheduled | JobState::Failed)
                 && row.readiness(now) == Readiness::Early
                 && (!only_halted || is_halted(row.state, Duration::from_millis(now.until(row.due))))
@@ -49,7 +49,7 @@ impl Apply<RunNow> for JobTable {
 impl Apply<CancelUnstarted> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &CancelUnstarted) -> StoreResult<()> {
         let mut jobs = m.jobs.clone();
-        jobs.retain(|job| self.standing_of(job).is_some_and(|it| it.state != JobState::Running));
+        jobs.retain(|job| self.status_of(job).is_some_and(|it| it.state != JobState::Running));
         self.apply(now, &Cancel { jobs }).map(drop)
     }
 }

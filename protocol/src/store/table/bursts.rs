@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::row::{Row, UniqueKey};
+use super::row::{TableRow, UniqueKey};
 use super::sets::remove_from;
 use crate::id::JobId;
 use crate::job::JobState;
@@ -27,18 +27,18 @@ pub(super) struct Burst {
     pub(super) replaced: BTreeSet<u64>,
 }
 
-pub(super) fn key_of(row: &Row) -> Option<UniqueKey> {
+pub(super) fn key_of(row: &TableRow) -> Option<UniqueKey> {
     let key = row.spec.terms.debounce.as_ref()?.key.clone();
     Some((row.spec.handler.clone(), row.spec.tenant.clone(), key))
 }
 
-fn key_of_dead_leader(row: &Row) -> Option<UniqueKey> {
+fn key_of_dead_leader(row: &TableRow) -> Option<UniqueKey> {
     if row.state == JobState::Dead && row.replaced_by.is_none() { key_of(row) } else { None }
 }
 
 impl Bursts {
     /// Notes a row that enters the table.
-    pub(super) fn add(&mut self, seq: u64, row: &Row) {
+    pub(super) fn add(&mut self, seq: u64, row: &TableRow) {
         if let Some(key) = key_of_dead_leader(row) {
             self.dead.entry(key).or_default().insert(seq);
         } else if let Some(by) = row.replaced_by.filter(|_| row.state.is_final()) {
@@ -47,7 +47,7 @@ impl Bursts {
     }
 
     /// Notes a row that leaves the table.
-    pub(super) fn remove(&mut self, seq: u64, row: &Row) {
+    pub(super) fn remove(&mut self, seq: u64, row: &TableRow) {
         if let Some(key) = key_of_dead_leader(row) {
             remove_from(&mut self.dead, &key, &seq);
         } else if let Some(by) = row.replaced_by {

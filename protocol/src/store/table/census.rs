@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::QueueName;
 use crate::store::census::*;
 use crate::store::claims::DueSet;
@@ -19,24 +19,24 @@ pub(super) fn lane_id(of: &HandlerQueue) -> i64 {
     (BuildHasherDefault::<DefaultHasher>::default().hash_one(of) >> 1) as i64
 }
 
-fn queue(row: &Row) -> QueueName {
+fn queue(row: &TableRow) -> QueueName {
     row.spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue)
 }
 
-type Seqs<'a> = Box<dyn Iterator<Item = u64> + 'a>;
+type SeqIter<'a> = Box<dyn Iterator<Item = u64> + 'a>;
 
 impl JobTable {
-    fn tally(&self, now: StoreTime, seq: u64, by_tenant: bool) -> Option<Tally> {
+    fn tally(&self, now: StoreTime, seq: u64, by_tenant: bool) -> Option<JobTally> {
         let row = self.rows.get(&seq)?;
         let readiness = match now.until(row.due) {
             _ if row.waits_for_others() => Readiness::Blocked,
             0 => Readiness::Ready,
             _ => Readiness::Early,
         };
-        let is_distant = row.due.clock == ClockKind::Steady && row.due.ms > distant_ms(now);
-        let (part, status) = Part::of(row.state, readiness, row.is_parked, is_distant)?;
-        let has_key = matches!(part, Part::Parked | Part::Held);
-        Some(Tally {
+        let is_distant = row.due.clock == ClockKind::Monotonic && row.due.ms > distant_ms(now);
+        let (part, status) = CensusPart::of(row.state, readiness, row.is_parked, is_distant)?;
+        let has_key = matches!(part, CensusPart::Parked | CensusPart::Held);
+        Some(JobTally {
             lane: lane_id(&HandlerQueue::of(&row.spec)),
             part,
             status,
@@ -50,14 +50,20 @@ impl JobTable {
         })
     }
 
-    fn in_lane<'a>(&'a self, now: StoreTime, part: Part, of: &'a HandlerQueue) -> Seqs<'a> {
+    fn in_lane<'a>(
+        &'a self,
+        now: StoreTime,
+        part: CensusPart,
+        of: &'a HandlerQueue,
+    ) -> SeqIter<'a> {
         let timed = move || {
             let clocks = ClockKind::ALL.into_iter().rev().filter_map(move |clock| {
                 let at = |ms, seq| (DueTime { clock, ms }, seq);
-                let later_ms = if clock == ClockKind::Steady { distant_ms(now) } else { u64::MAX };
+                let later_ms =
+                    if clock == ClockKind::Monotonic { distant_ms(now) } else { u64::MAX };
                 let (from_ms, to_ms) = match part {
-                    Part::Overdue => (0, now.by(clock)),
-                    Part::Distant => (later_ms.checked_add(1)?, u64::MAX),
+                    CensusPart::Overdue => (0, now.by(clock)),
+                    CensusPart::Distant => (later_ms.checked_add(1)?, u64::MAX),
                     _ => (now.by(clock).saturating_add(1), later_ms),
                 };
                 Some(self.later.get(of)?.range(at(from_ms, 0)..=at(to_ms, u64::MAX)))
@@ -68,11 +74,11 @@ impl JobTable {
         let lots = lots.take_while(move |((lane, _), _)| lane == of).map(|(_, jobs)| jobs);
         let lines = self.due.get(of).into_iter().flat_map(DueSet::lines);
         match part {
-            Part::Queued => Box::new(lines.flatten().map(|(_, seq)| *seq)),
-            Part::Fronts => Box::new(lines.filter_map(BTreeSet::first).map(|(_, seq)| *seq)),
-            Part::Overdue | Part::Distant => Box::new(timed()),
-            Part::Parked => Box::new(lots.flatten().map(|(_, _, seq)| *seq)),
-            Part::Later => {
+            CensusPart::Queued => Box::new(lines.flatten().map(|(_, seq)| *seq)),
+            CensusPart::Fronts => Box::new(lines.filter_map(BTreeSet::first).map(|(_, seq)| *seq)),
+            CensusPart::Overdue | CensusPart::Distant => Box::new(timed()),
+            CensusPart::Parked => Box::new(lots.flatten().map(|(_, _, seq)| *seq)),
+            CensusPart::Later => {
                 let parked: usize = lots.map(BTreeSet::len).sum();
                 let behind = self.behind.get(of).into_iter().flat_map(move |behind| {
                     let is_blocked = move |seq: &&u64| !self.rows[*seq].is_parked;
@@ -80,7 +86,7 @@ impl JobTable {
                 });
                 Box::new(timed().chain(behind.copied()))
             }
-            Part::Held | Part::Dead => Box::new(std::iter::empty()),
+            CensusPart::Held | CensusPart::Dead => Box::new(std::iter::empty()),
         }
     }
 }
@@ -120,7 +126,7 @@ impl Apply<WriteCensus> for JobTable {
 }
 
 impl Apply<ReadBasis> for JobTable {
-    fn apply(&mut self, now: StoreTime, ReadBasis: &ReadBasis) -> StoreResult<Basis> {
+    fn apply(&mut self, now: StoreTime, ReadBasis: &ReadBasis) -> StoreResult<CensusBasis> {
         let live = self.nodes.iter().filter(|(_, lease)| !lease.reaped);
         let sets: BTreeSet<_> =
             live.filter_map(|(node, _)| Some(self.handlers.get(node)?.digest())).collect();
@@ -130,7 +136,7 @@ impl Apply<ReadBasis> for JobTable {
             limit: Some(limit),
             is_default,
         };
-        Ok(Basis {
+        Ok(CensusBasis {
             now_ms: now.unix_ms,
             seqs: (!self.rows.is_empty()).then(|| 0..=self.next_seq - 1),
             sets: sets.into_iter().collect(),
@@ -157,15 +163,15 @@ impl Apply<ListLanes> for JobTable {
 }
 
 impl Apply<ScanJobs> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ScanJobs) -> StoreResult<Vec<Tally>> {
+    fn apply(&mut self, now: StoreTime, m: &ScanJobs) -> StoreResult<Vec<JobTally>> {
         let lanes = m.lanes.iter().filter_map(|lane| {
             let queue = unless_default(lane.queue.clone()?);
             Some(HandlerQueue { handler: lane.handler.clone()?, queue })
         });
         let lanes: Vec<_> = lanes.collect();
-        let seqs: Seqs<'_> = match m.part {
-            Part::Held => Box::new(self.held.values().flatten().copied().take(m.max)),
-            Part::Dead => Box::new(self.dead.iter().rev().map(|(_, seq)| *seq).take(m.max)),
+        let seqs: SeqIter<'_> = match m.part {
+            CensusPart::Held => Box::new(self.held.values().flatten().copied().take(m.max)),
+            CensusPart::Dead => Box::new(self.dead.iter().rev().map(|(_, seq)| *seq).take(m.max)),
             part => Box::new(
                 lanes
                     .iter()
@@ -179,7 +185,7 @@ impl Apply<ScanJobs> for JobTable {
 }
 
 impl Apply<SampleJobs> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &SampleJobs) -> StoreResult<Sampled<Tally>> {
+    fn apply(&mut self, now: StoreTime, m: &SampleJobs) -> StoreResult<Sampled<JobTally>> {
         let found = m.0.iter().filter_map(|seq| Some((*seq, self.tally(now, *seq, true)?)));
         Ok(Sampled { tried: m.0.len(), found: found.collect() })
     }

@@ -47,7 +47,7 @@ impl JobTable {
             let seqs = self.select(now, m, &handlers, &BTreeSet::new());
             Claimed { jobs: self.claim_rows(now, m, seqs, m.start), ..Claimed::default() }
         };
-        Ok(Claimed { left: self.turns.end_claim(), ..claimed })
+        Ok(Claimed { left: self.rotation.end_claim(), ..claimed })
     }
 
     /// Selects the jobs that a claim takes, but none of the `closed` lanes.
@@ -61,7 +61,7 @@ impl JobTable {
         let node = &m.owner.node;
         let max = m.max.min(CLAIM_MAX);
         let except = &m.except.kinds;
-        let mut turns = std::mem::take(&mut self.turns);
+        let mut rotation = std::mem::take(&mut self.rotation);
         let none = BTreeSet::new();
         let skipped = if m.except.suspects { &self.suspects } else { &none };
         let mut due = InMemory {
@@ -78,8 +78,8 @@ impl JobTable {
                 && !m.except.queues.contains(&of.queue)
                 && !closed.contains(of)
         });
-        let Ok(seqs) = turns.take(&mut due, levels, &m.except, max, now.steady_ms);
-        self.turns = turns;
+        let Ok(seqs) = rotation.take(&mut due, levels, &m.except, max, now.monotonic_ms);
+        self.rotation = rotation;
         seqs
     }
 

@@ -4,29 +4,29 @@ use std::collections::BTreeSet;
 
 use super::JobTable;
 use super::bursts::{Burst, key_of};
-use super::row::{Row, UniqueKey};
+use super::row::{TableRow, UniqueKey};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
-use crate::store::debounce::{Leader, yields};
+use crate::store::debounce::{BurstLeader, yields};
 
 impl JobTable {
     /// Adds a newly inserted or manually retried job to its debounce key, if it has one.
-    pub(super) fn debounce(&mut self, now: StoreTime, seq: u64, is_replay: bool) {
+    pub(super) fn debounce(&mut self, now: StoreTime, seq: u64, is_retry: bool) {
         let row = &self.rows[&seq];
         let Some(key) = key_of(row) else { return };
         let max_ms = row.spec.terms.debounce.as_ref().and_then(|it| it.max_ms);
-        let deadline_ms = max_ms.filter(|_| !is_replay).map(|ms| now.after(ms).ms);
+        let deadline_ms = max_ms.filter(|_| !is_retry).map(|ms| now.after(ms).ms);
         let was_replaced = row.replaced_by.is_some();
         let own = Burst { leader: seq, deadline_ms, replaced: BTreeSet::new() };
         self.change(seq, |row| {
             (row.state, row.is_behind, row.replaced_by) = (JobState::Scheduled, true, None);
         });
         let mut bursts = self.bursts.of.remove(&key).unwrap_or_default();
-        match bursts.last_mut().filter(|last| self.leader(last).is_replaceable(now.steady_ms)) {
+        match bursts.last_mut().filter(|last| self.leader(last).is_replaceable(now.monotonic_ms)) {
             None => bursts.push(own),
             // A manual retry must not override newer arguments.
-            Some(last) if is_replay && (was_replaced || seq < last.leader) => {
+            Some(last) if is_retry && (was_replaced || seq < last.leader) => {
                 last.replaced.insert(seq);
                 self.replace(seq, last.leader);
             }
@@ -79,7 +79,7 @@ impl JobTable {
             let burst = bursts.into_iter().flatten().find(|burst| burst.leader == *seq);
             let replaced =
                 burst.map(|it| &it.replaced).or(self.bursts.finished.get(&leader.spec.id));
-            let end = |row: &Row| row.state.is_final().then_some((row.state, row.finished_ms));
+            let end = |row: &TableRow| row.state.is_final().then_some((row.state, row.finished_ms));
             let rows = replaced.into_iter().flatten().filter_map(|seq| self.rows.get(seq));
             all.extend(rows.filter(|row| end(row) == end(leader)).map(|row| row.spec.id));
         }
@@ -94,10 +94,10 @@ impl JobTable {
         Some(self.rows.get(&burst.leader)?.spec.id)
     }
 
-    fn leader(&self, burst: &Burst) -> Leader {
+    fn leader(&self, burst: &Burst) -> BurstLeader {
         let row = &self.rows[&burst.leader];
         let has_run = row.attempts > 0 || row.error.is_some();
-        Leader { state: row.state, has_run, deadline_ms: burst.deadline_ms }
+        BurstLeader { state: row.state, has_run, deadline_ms: burst.deadline_ms }
     }
 
     /// Makes the leader of `newer` replace the leader of `burst`.

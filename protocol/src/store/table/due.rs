@@ -3,7 +3,7 @@
 
 use super::JobTable;
 use crate::handlers::HandlerSet;
-use crate::job::{Cause, JobSpec, JobState};
+use crate::job::{FinalCause, JobSpec, JobState};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::limits::{EXPIRE_MAX, PROMOTE_MAX};
 use crate::store::queues::of_handler;
@@ -33,7 +33,7 @@ impl JobTable {
         for seq in seqs {
             self.change(seq, |row| {
                 row.wait(now, JobState::Cancelled);
-                row.cause = Some(Cause::Expired);
+                row.cause = Some(FinalCause::Expired);
             });
         }
         self.settle(now);

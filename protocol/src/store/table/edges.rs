@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::job::JobState;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Edges {
+pub(super) struct DependencyGraph {
     /// The prerequisites of each dependant, by the dependant's seq.
-    pub(super) of: HashMap<u64, Waits>,
+    pub(super) of: HashMap<u64, PrerequisiteList>,
     /// The dependants of each job, each with the job's position in that dependant's list.
     pub(super) awaited_by: HashMap<u64, BTreeSet<(u64, u32)>>,
     /// The finished jobs whose dependants have not been updated yet.
@@ -18,8 +18,8 @@ pub(super) struct Edges {
 
 /// A job's prerequisites, in the order in which the job lists them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Waits {
-    pub(super) edges: BTreeMap<u32, Edge>,
+pub(super) struct PrerequisiteList {
+    pub(super) edges: BTreeMap<u32, PrerequisiteEdge>,
     /// The number of unfinished prerequisites.
     pub(super) open: usize,
     /// Whether a required prerequisite was never stored, or was deleted without having succeeded.
@@ -27,13 +27,13 @@ pub(super) struct Waits {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Edge {
+pub(super) struct PrerequisiteEdge {
     pub(super) job: u64,
     pub(super) must_succeed: bool,
     pub(super) has_ended: bool,
 }
 
-impl Edges {
+impl DependencyGraph {
     /// Makes a retried job wait only for the prerequisites at the positions `open`, which must be
     /// sorted.
     pub(super) fn reopen(&mut self, seq: u64, open: &[u32]) {
@@ -66,7 +66,7 @@ impl Edges {
     /// Marks the `nth` prerequisite of job `waits` as finished. Returns whether that prerequisite
     /// must succeed, and how many remain unfinished. Returns `None` if it was already marked.
     pub(super) fn end(&mut self, waits: u64, nth: u32) -> Option<(bool, usize)> {
-        let Waits { edges, open, .. } = self.of.get_mut(&waits)?;
+        let PrerequisiteList { edges, open, .. } = self.of.get_mut(&waits)?;
         let edge = edges.get_mut(&nth).filter(|edge| !edge.has_ended)?;
         edge.has_ended = true;
         *open -= 1;

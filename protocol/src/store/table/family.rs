@@ -1,33 +1,33 @@
 //! Adds children and compensations to their parents' mailboxes in the in-memory table, and reports
 //! outcomes.
 
-use super::letters::{Content, Letter};
-use super::{Apply, JobTable, Row};
+use super::letters::{MailContent, MailEntry};
+use super::{Apply, JobTable, TableRow};
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::kin::{Kin, ReadKin};
-use crate::store::mailbox::{Parting, Source, Tie, outcome_json};
+use crate::store::kin::{Ancestry, ReadAncestry};
+use crate::store::mailbox::{ChildKind, CloseAction, MailSource, outcome_json};
 use crate::store::requests::{Inserted, NewJob};
 use crate::store::steps::SaveStep;
 
 impl JobTable {
     /// Adds the jobs of a new step to the mailbox of its job, and inserts them if they are children.
-    pub(super) fn tie_jobs(
+    pub(super) fn add_child_entries(
         &mut self,
         now: StoreTime,
         seq: u64,
         step: &SaveStep,
     ) -> StoreResult<Vec<Inserted>> {
-        let source = Source::of_step(&step.name, step.tie);
-        let letter = |content| {
+        let source = MailSource::of_step(&step.name, step.child_kind);
+        let mail_entry = |content| {
             let (source, at_ms) = (source.clone(), now.unix_ms);
-            Letter { source, at_ms, ready_ms: None, payload: None, content }
+            MailEntry { source, at_ms, ready_ms: None, payload: None, content }
         };
-        if step.tie == Tie::Undo {
+        if step.child_kind == ChildKind::Undo {
             for job in &step.jobs {
                 self.drop_same_compensation(seq, &source, job);
-                self.mail(seq).push(letter(Content::Undo(job.clone())));
+                self.mail(seq).push(mail_entry(MailContent::Undo(job.clone())));
             }
             return Ok(Vec::new());
         }
@@ -35,8 +35,12 @@ impl JobTable {
         let inserted = self.apply(now, &insert)?;
         for (id, outcome) in step.jobs.iter().map(|job| job.spec.id).zip(&inserted) {
             let Some(&child) = self.seqs.get(&id) else { continue };
-            let content = Content::Child { id, seq: child, is_attached: step.tie == Tie::Attached };
-            let nth = self.mail(seq).push(letter(content));
+            let content = MailContent::Child {
+                id,
+                seq: child,
+                is_attached: step.child_kind == ChildKind::Attached,
+            };
+            let nth = self.mail(seq).push(mail_entry(content));
             self.change(child, |child| child.parent = Some((seq, nth)));
             self.nudge_for(outcome.claim().is_none().then_some(child));
             if self.unwindings.is_undoer(seq) {
@@ -47,10 +51,15 @@ impl JobTable {
     }
 
     /// Drops the copy of a compensation that its step had registered before a rewind.
-    fn drop_same_compensation(&mut self, seq: u64, source: &Source, NewJob { spec, .. }: &NewJob) {
+    fn drop_same_compensation(
+        &mut self,
+        seq: u64,
+        source: &MailSource,
+        NewJob { spec, .. }: &NewJob,
+    ) {
         let mail = self.mail(seq);
         for nth in mail.next_of(source) {
-            if let Some(Letter { content: Content::Undo(old), .. }) = mail.get(nth)
+            if let Some(MailEntry { content: MailContent::Undo(old), .. }) = mail.get(nth)
                 && (&old.spec.handler, &old.spec.arguments) == (&spec.handler, &spec.arguments)
             {
                 mail.remove(nth);
@@ -59,8 +68,9 @@ impl JobTable {
     }
 
     /// Removes an entry from a mailbox. If it is a child's, the child becomes an independent job.
-    pub(super) fn untie(&mut self, seq: u64, nth: u64) {
-        if let Some(Letter { content: Content::Child { seq, .. }, .. }) = self.mail(seq).remove(nth)
+    pub(super) fn remove_entry(&mut self, seq: u64, nth: u64) {
+        if let Some(MailEntry { content: MailContent::Child { seq, .. }, .. }) =
+            self.mail(seq).remove(nth)
             && let Some(child) = self.rows.get_mut(&seq)
         {
             child.parent = None;
@@ -69,7 +79,7 @@ impl JobTable {
 
     /// Returns the seq of a child's parent, and the number and content of the child's mailbox
     /// entry.
-    fn entry_of(&self, child: &Row) -> Option<(u64, u64, &Letter)> {
+    fn entry_of(&self, child: &TableRow) -> Option<(u64, u64, &MailEntry)> {
         let (parent, nth) = child.parent?;
         Some((parent, nth, self.rows.get(&parent)?.mail.get(nth)?))
     }
@@ -87,18 +97,19 @@ impl JobTable {
     }
 
     /// Reattaches the attached children of a deleted job to their grandparent.
-    pub(super) fn hand_over(&mut self, deleted: &Row) {
+    pub(super) fn hand_over(&mut self, deleted: &TableRow) {
         let entry = self.entry_of(deleted).filter(|(.., entry)| entry.attached().is_some());
         let Some((parent, nth, entry)) = entry else { return };
         let source = entry.source.adopted();
         if entry.source.is_adopted() && !self.unwindings.has_waits(&deleted.spec.id) {
             self.mail(parent).remove(nth);
         }
-        for letter in deleted.mail.iter() {
-            let Some((child, id)) = letter.attached() else { continue };
+        for mail_entry in deleted.mail.iter() {
+            let Some((child, id)) = mail_entry.attached() else { continue };
             if self.rows.contains_key(&child) || self.unwindings.has_waits(&id) {
-                let letter = Letter { source: source.clone(), payload: None, ..letter.clone() };
-                let nth = self.mail(parent).push(letter);
+                let mail_entry =
+                    MailEntry { source: source.clone(), payload: None, ..mail_entry.clone() };
+                let nth = self.mail(parent).push(mail_entry);
                 self.rows.entry(child).and_modify(|child| child.parent = Some((parent, nth)));
             }
         }
@@ -114,35 +125,35 @@ impl JobTable {
                     self.wake(now, seq, None);
                     continue;
                 };
-                if let Some((parent, nth, Letter { source, ready_ms: None, .. })) =
+                if let Some((parent, nth, MailEntry { source, ready_ms: None, .. })) =
                     self.entry_of(row)
                 {
                     let source = source.clone();
-                    self.mail(parent).change(nth, |letter| {
-                        letter.ready_ms = Some(now.steady_ms);
-                        letter.payload = Some(outcome_json(&outcome));
+                    self.mail(parent).change(nth, |mail_entry| {
+                        mail_entry.ready_ms = Some(now.monotonic_ms);
+                        mail_entry.payload = Some(outcome_json(&outcome));
                     });
                     self.arrived(now, parent, &source);
                 }
-                self.part(now, seq);
+                self.apply_close_action(now, seq);
             }
         }
     }
 
-    fn part(&mut self, now: StoreTime, seq: u64) {
+    fn apply_close_action(&mut self, now: StoreTime, seq: u64) {
         self.unwindings.remove_undoer(seq);
         let row = &self.rows[&seq];
         let job = row.spec.id;
         let (numbers, compensations): (Vec<_>, _) =
             row.mail.registered().map(|(nth, job)| (nth, job.clone())).unzip();
-        match Parting::of(row.state, row.is_cancelled || row.mail.has_compensations()) {
-            Parting::Leave => {
-                numbers.into_iter().for_each(|nth| self.untie(seq, nth));
+        match CloseAction::of(row.state, row.is_cancelled || row.mail.has_compensations()) {
+            CloseAction::Leave => {
+                numbers.into_iter().for_each(|nth| self.remove_entry(seq, nth));
                 self.await_unwindings(seq, job);
             }
-            Parting::Unwind => {
+            CloseAction::Unwind => {
                 for nth in numbers {
-                    self.mail(seq).change(nth, |it| it.ready_ms = Some(now.steady_ms));
+                    self.mail(seq).change(nth, |it| it.ready_ms = Some(now.monotonic_ms));
                 }
                 self.unwind(now, seq, compensations);
             }
@@ -151,14 +162,14 @@ impl JobTable {
     }
 }
 
-impl Apply<ReadKin> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ReadKin) -> StoreResult<Kin> {
+impl Apply<ReadAncestry> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadAncestry) -> StoreResult<Ancestry> {
         let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
-            return Ok(Kin::default());
+            return Ok(Ancestry::default());
         };
         let key = row.serial_key().filter(|_| !row.state.is_final());
         let undo_keys = row.mail.registered().filter_map(|(_, it)| it.spec.terms.serial.as_deref());
-        Ok(Kin {
+        Ok(Ancestry {
             parent: self.entry_of(row).map(|(parent, ..)| self.rows[&parent].spec.id),
             is_attached: self.entry_of(row).is_some_and(|(.., it)| it.attached().is_some()),
             is_cancelled: row.state == JobState::Cancelled

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::row::Row;
+use super::row::TableRow;
 use super::{Apply, JobTable};
-use crate::fair::{AtLimit, HeldUp};
+use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::handlers::HandlerSet;
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, JobState};
@@ -16,8 +16,8 @@ use crate::store::claims::InMemory;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::gates::{
-    self, Bucket, Gate, GateRows, GatedJobs, Names, ON_PERMIT, Place, Rules, Starts, WaitingJobs,
-    Wake, first_queued,
+    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, Rules, Starts,
+    WaitingJobs, Wake, first_queued,
 };
 use crate::store::mesh_limits::{LimitScope, LimitStatus, ListLimits, SetLimit};
 use crate::store::queues::{HandlerQueue, of_handler};
@@ -39,8 +39,8 @@ impl JobTable {
     ) -> Claimed {
         self.gates.forget_full_buckets(now);
         let rules = self.gates.rules.clone();
-        let mut claiming = Claiming { table: self, now, request, handlers };
-        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, now.steady_ms);
+        let mut claiming = TableClaim { table: self, now, request, handlers };
+        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, now.monotonic_ms);
         let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
         self.debit(now, started.map(|job| job.spec.id), None);
         claimed
@@ -59,16 +59,16 @@ impl JobTable {
         if !self.gates.rules.has_rates() {
             return;
         }
-        let (mut starts, mut due_ms) = (Starts::default(), now.steady_ms);
+        let (mut starts, mut due_ms) = (Starts::default(), now.monotonic_ms);
         for row in jobs.filter_map(|job| self.rows.get(self.seqs.get(&job)?)) {
             starts.add(&self.gates.rules, Names::of(&row.spec));
             due_ms = due_ms.min(row.due.ms);
         }
         let since_ms = undone.map(|due_for| due_ms + micros(due_for) / 1_000);
-        let Ok(buckets) = starts.buckets(self, now.steady_ms, since_ms);
+        let Ok(buckets) = starts.buckets(self, now.monotonic_ms, since_ms);
         for (gate, bucket) in buckets {
             if let ((LimitScope::Key, key), Some(_)) = (&gate, undone) {
-                self.gates.wakes.move_all(key, now.steady_ms);
+                self.gates.wakes.move_all(key, now.monotonic_ms);
             }
             self.gates.set_bucket(gate, bucket);
         }
@@ -78,7 +78,7 @@ impl JobTable {
     pub(super) fn next_wake(&self, now: StoreTime, handlers: &HandlerSet) -> Option<u64> {
         let firsts = self.waking_lanes(handlers).filter_map(|(_, wakes)| wakes.first());
         let at_ms = firsts.map(|(at_ms, _)| *at_ms).min().filter(|at_ms| *at_ms != ON_PERMIT)?;
-        Some(at_ms.saturating_sub(now.steady_ms))
+        Some(at_ms.saturating_sub(now.monotonic_ms))
     }
 
     fn waking_lanes<'a>(
@@ -106,14 +106,14 @@ impl GateRows for JobTable {
 }
 
 /// The table during one claim.
-struct Claiming<'a> {
+struct TableClaim<'a> {
     table: &'a mut JobTable,
     now: StoreTime,
     request: &'a ClaimDue,
     handlers: &'a HandlerSet,
 }
 
-impl GateRows for Claiming<'_> {
+impl GateRows for TableClaim<'_> {
     type Error = Infallible;
 
     fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
@@ -125,7 +125,7 @@ impl GateRows for Claiming<'_> {
     }
 }
 
-impl WaitingJobs for Claiming<'_> {
+impl WaitingJobs for TableClaim<'_> {
     fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Infallible> {
         let lanes: Vec<&HandlerQueue> = match key {
             Some(key) => self.table.gates.wakes.lanes_of(key).collect(),
@@ -135,7 +135,12 @@ impl WaitingJobs for Claiming<'_> {
         Ok(open.map(|lane| (lane.clone(), self.handlers.runs_in(lane))).collect())
     }
 
-    fn parked(&self, lane: &HandlerQueue, key: &str, max: usize) -> Result<Vec<Place>, Infallible> {
+    fn parked(
+        &self,
+        lane: &HandlerQueue,
+        key: &str,
+        max: usize,
+    ) -> Result<Vec<JobSortKey>, Infallible> {
         let parked = self.table.gates.parked.get(&(lane.clone(), key.into()));
         Ok(parked.into_iter().flatten().take(max).copied().collect())
     }
@@ -145,18 +150,19 @@ impl WaitingJobs for Claiming<'_> {
         lane: &HandlerQueue,
         tenant: Option<&Tenant>,
         max: usize,
-    ) -> Result<Vec<Place>, Infallible> {
+    ) -> Result<Vec<JobSortKey>, Infallible> {
         let JobTable { due_of: own, due: any, keyed, .. } = &*self.table;
-        let (node, except, skipped) = (&self.request.owner.node, &HeldUp::new(), &BTreeSet::new());
+        let (node, except, skipped) =
+            (&self.request.owner.node, &BlockedKinds::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         first_queued(&mut due, lane, tenant, max)
     }
 }
 
-impl GatedJobs for Claiming<'_> {
+impl GatedJobs for TableClaim<'_> {
     fn wakes(&self, max: usize) -> Result<Vec<Wake>, Infallible> {
         let (lanes, wakes) = (self.table.waking_lanes(self.handlers), &self.table.gates.wakes);
-        Ok(lanes.flat_map(|(lane, _)| wakes.due(lane, self.now.steady_ms, max)).collect())
+        Ok(lanes.flat_map(|(lane, _)| wakes.due(lane, self.now.monotonic_ms, max)).collect())
     }
 
     fn set_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
@@ -183,7 +189,7 @@ impl GatedJobs for Claiming<'_> {
     }
 
     fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Infallible> {
-        let lot = (wake.lane.clone(), wake.key.clone());
+        let lane_key = (wake.lane.clone(), wake.key.clone());
         let Ok(parked) = self.parked(&wake.lane, &wake.key, max);
         let seqs: Vec<u64> = parked.iter().map(|(.., seq)| *seq).collect();
         for &seq in &seqs {
@@ -192,7 +198,7 @@ impl GatedJobs for Claiming<'_> {
                 row.affinity = self.request.owner.node.clone();
             });
         }
-        Ok((seqs.len(), self.table.gates.parked.contains_key(&lot)))
+        Ok((seqs.len(), self.table.gates.parked.contains_key(&lane_key)))
     }
 
     fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
@@ -201,7 +207,7 @@ impl GatedJobs for Claiming<'_> {
 
     fn select(
         &mut self,
-        except: &AtLimit,
+        except: &ClaimFilter,
         closed: &BTreeSet<HandlerQueue>,
         max: usize,
     ) -> Result<Vec<u64>, Infallible> {
@@ -210,7 +216,7 @@ impl GatedJobs for Claiming<'_> {
     }
 
     fn resume_after(&mut self, job: &JobSpec) {
-        self.table.turns.resume_after(job.priority, &job.tenant, self.now.steady_ms);
+        self.table.rotation.resume_after(job.priority, &job.tenant, self.now.monotonic_ms);
     }
 
     fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Infallible> {
@@ -252,7 +258,8 @@ impl Apply<SetLimit> for JobTable {
         }
         for (gate, bucket) in self.gates.buckets.clone() {
             let limit = rules.changed_limit(target, Names::only(gate.0, &gate.1));
-            if let Some(bucket) = limit.and_then(|limit| bucket.converted(limit, now.steady_ms)) {
+            if let Some(bucket) = limit.and_then(|limit| bucket.converted(limit, now.monotonic_ms))
+            {
                 self.gates.set_bucket(gate, bucket);
             }
         }
@@ -261,7 +268,7 @@ impl Apply<SetLimit> for JobTable {
             row.is_some_and(|row| rules.changed_limit(target, Names::of(&row.spec)).is_some())
         };
         for seq in self.held.values().flatten().filter(is_revoked).copied().collect::<Vec<_>>() {
-            self.change(seq, Row::release);
+            self.change(seq, TableRow::release);
         }
         Ok(true)
     }
@@ -312,7 +319,7 @@ mod tests {
             let mut job = super::super::tests::job(n);
             Arc::make_mut(&mut job.spec).terms.limit = Some(n.to_string().into());
             let owner = Owner { node: job.affinity.clone(), generation: Generation(1) };
-            table.insert_one(StoreTime::at(0), &owner, &job, gates::Admission::ByClaim);
+            table.insert_one(StoreTime::at(0), &owner, &job, gates::InsertAdmission::ByClaim);
             table.debit(StoreTime::at(0), [job.spec.id].into_iter(), None);
         }
         let left = [999, 1_000, 1_000].map(|ms| {

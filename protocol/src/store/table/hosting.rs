@@ -3,31 +3,33 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use super::row::{Row, SerialKey};
+use super::row::{SerialKey, TableRow};
 use super::{Apply, JobTable};
 use crate::id::{FencingToken, JobId, Owner};
-use crate::job::{Cause, ClaimedJob, JobSpec, JobState};
-use crate::store::actors::{Answer, CloseTurns, Closed, OpenTurns, Opened};
+use crate::job::{ClaimedJob, FinalCause, JobSpec, JobState};
+use crate::store::actors::{CloseOutcome, CloseTurns, MessageOutcome, OpenTurns, OpenedTurn};
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
-use crate::store::gates::Admission;
-use crate::store::hosting::{ActorRows, Holder, Stored, Timer, close_turns, open_turns};
+use crate::store::gates::InsertAdmission;
+use crate::store::hosting::{
+    ActorRows, ClaimHolder, StoredMessage, StoredTimer, close_turns, open_turns,
+};
 use crate::store::mailbox::{PostSignal, Posted, Receiver};
-use crate::store::requests::{Insert, NewJob, Run};
+use crate::store::requests::{AttemptDetails, Insert, NewJob};
 use crate::store::turns::{State, StateKey};
 
 impl Apply<OpenTurns> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &OpenTurns) -> StoreResult<Vec<Opened>> {
+    fn apply(&mut self, now: StoreTime, m: &OpenTurns) -> StoreResult<Vec<OpenedTurn>> {
         self.check_live(&m.owner)?;
-        let Ok(opened) = open_turns(&mut Hosting { table: self, now, owner: &m.owner }, m);
+        let Ok(opened) = open_turns(&mut TableTurns { table: self, now, owner: &m.owner }, m);
         Ok(opened)
     }
 }
 
 impl Apply<CloseTurns> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &CloseTurns) -> StoreResult<Vec<Closed>> {
+    fn apply(&mut self, now: StoreTime, m: &CloseTurns) -> StoreResult<Vec<CloseOutcome>> {
         self.check_live(&m.owner)?;
-        let Ok(closed) = close_turns(&mut Hosting { table: self, now, owner: &m.owner }, m);
+        let Ok(closed) = close_turns(&mut TableTurns { table: self, now, owner: &m.owner }, m);
         Ok(closed)
     }
 }
@@ -38,10 +40,10 @@ fn serial(key: &StateKey) -> SerialKey {
 
 impl JobTable {
     /// Returns the timers of an actor, newest first.
-    pub(super) fn timers_of(&self, now: StoreTime, key: &StateKey) -> Vec<Timer> {
+    pub(super) fn timers_of(&self, now: StoreTime, key: &StateKey) -> Vec<StoredTimer> {
         let timer = |&seq: &u64| {
             let row = &self.rows[&seq];
-            Some(Timer {
+            Some(StoredTimer {
                 seq,
                 id: row.spec.id,
                 due: now.earlier(row.timer_due?, row.due),
@@ -53,32 +55,32 @@ impl JobTable {
     }
 }
 
-struct Hosting<'a> {
+struct TableTurns<'a> {
     table: &'a mut JobTable,
     now: StoreTime,
     owner: &'a Owner,
 }
 
-impl Hosting<'_> {
-    fn stored(&self, seq: u64) -> Stored {
+impl TableTurns<'_> {
+    fn stored(&self, seq: u64) -> StoredMessage {
         let row = &self.table.rows[&seq];
-        Stored {
+        StoredMessage {
             seq,
             state: row.state,
             token: row.token,
-            holder: Holder::of(row.state, row.owner.as_ref() == Some(&self.owner.node)),
+            holder: ClaimHolder::of(row.state, row.owner.as_ref() == Some(&self.owner.node)),
             due: row.due,
             is_behind: row.is_behind,
             is_blocked: row.is_after || row.is_parked,
             is_expired: row.expires.is_some_and(|expires| self.now.until(expires) == 0),
             has_error: row.error.is_some(),
-            is_interrupted: row.cause == Some(Cause::Interrupted),
+            is_interrupted: row.cause == Some(FinalCause::Interrupted),
         }
     }
 }
 
-fn succeed(row: &mut Row, now: StoreTime, owner: &Owner, answer: &Answer) {
-    let ran_ms = Run::millis(answer.ran).into();
+fn succeed(row: &mut TableRow, now: StoreTime, owner: &Owner, answer: &MessageOutcome) {
+    let ran_ms = AttemptDetails::millis(answer.ran).into();
     if row.state != JobState::Running {
         row.started_ms = Some(now.unix_ms.saturating_sub(ran_ms));
         row.attempts += 1;
@@ -88,7 +90,7 @@ fn succeed(row: &mut Row, now: StoreTime, owner: &Owner, answer: &Answer) {
         (Some(owner.node.clone()), Some(ran_ms), now.unix_ms);
 }
 
-impl ActorRows for Hosting<'_> {
+impl ActorRows for TableTurns<'_> {
     type Error = Infallible;
 
     fn now(&self) -> StoreTime {
@@ -107,16 +109,16 @@ impl ActorRows for Hosting<'_> {
         Ok(self.table.read_state(key, known))
     }
 
-    fn timers(&self, key: &StateKey) -> Result<Vec<Timer>, Infallible> {
+    fn timers(&self, key: &StateKey) -> Result<Vec<StoredTimer>, Infallible> {
         Ok(self.table.timers_of(self.now, key))
     }
 
-    fn line(&self, key: &StateKey, max: usize) -> Result<Vec<Stored>, Infallible> {
+    fn line(&self, key: &StateKey, max: usize) -> Result<Vec<StoredMessage>, Infallible> {
         let jobs = self.table.serial.get(&serial(key)).into_iter().flatten();
         Ok(jobs.take(max).map(|(_, seq)| self.stored(*seq)).collect())
     }
 
-    fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<Stored>, Infallible> {
+    fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<StoredMessage>, Infallible> {
         let has_key = |seq: &u64| StateKey::of(&self.table.rows[seq].spec).as_ref() == Some(key);
         Ok(self.table.seqs.get(job).copied().filter(has_key).map(|seq| self.stored(seq)))
     }
@@ -142,7 +144,7 @@ impl ActorRows for Hosting<'_> {
 
     fn claim(
         &mut self,
-        job: &Stored,
+        job: &StoredMessage,
         since: DueTime,
         starts: bool,
     ) -> Result<FencingToken, Infallible> {
@@ -160,8 +162,13 @@ impl ActorRows for Hosting<'_> {
         Ok(self.table.rows[&job.seq].token)
     }
 
-    fn postpone(&mut self, _: &StateKey, timer: &Timer, to: DueTime) -> Result<(), Infallible> {
-        let is_own = |row: &Row| row.owner.as_ref() == Some(&self.owner.node);
+    fn postpone(
+        &mut self,
+        _: &StateKey,
+        timer: &StoredTimer,
+        to: DueTime,
+    ) -> Result<(), Infallible> {
+        let is_own = |row: &TableRow| row.owner.as_ref() == Some(&self.owner.node);
         self.table.change_if(&timer.id, is_own, |row| {
             row.release();
             (row.state, row.error) = (JobState::Scheduled, None);
@@ -175,15 +182,15 @@ impl ActorRows for Hosting<'_> {
         Ok(())
     }
 
-    fn succeed(&mut self, job: &Stored, answer: &Answer) -> Result<(), Infallible> {
+    fn succeed(&mut self, job: &StoredMessage, answer: &MessageOutcome) -> Result<(), Infallible> {
         self.table.change(job.seq, |row| succeed(row, self.now, self.owner, answer));
         Ok(())
     }
 
-    fn record(&mut self, call: &Arc<JobSpec>, answer: &Answer) -> Result<(), Infallible> {
+    fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> Result<(), Infallible> {
         let (spec, affinity) = (call.clone(), self.owner.node.clone());
         let job = NewJob { spec, affinity, claim: false, start: false };
-        self.table.insert_one(self.now, self.owner, &job, Admission::default());
+        self.table.insert_one(self.now, self.owner, &job, InsertAdmission::default());
         let (seq, floor) = (self.table.seqs[&call.id], self.table.token_floor);
         self.table.change(seq, |row| {
             row.issue_token(floor);
@@ -197,12 +204,12 @@ impl ActorRows for Hosting<'_> {
         Ok(())
     }
 
-    fn overtake(&mut self, job: &JobId, front: &Stored) -> Result<(), Infallible> {
+    fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> Result<(), Infallible> {
         self.table.change(self.table.seqs[job], |row| {
             (row.state, row.is_behind, row.due) = (JobState::Queued, false, self.now.after(0));
         });
         self.table.change(front.seq, |row| {
-            if front.holder != Holder::Nobody {
+            if front.holder != ClaimHolder::Nobody {
                 row.token = row.token.next();
             }
             row.attempts -= u32::from(row.state == JobState::Running);
@@ -212,7 +219,7 @@ impl ActorRows for Hosting<'_> {
         Ok(())
     }
 
-    fn delete_timers(&mut self, timers: &[Timer]) -> Result<(), Infallible> {
+    fn delete_timers(&mut self, timers: &[StoredTimer]) -> Result<(), Infallible> {
         for timer in timers {
             if self.table.is_awaited(timer.seq) {
                 self.table.change(timer.seq, |row| {

@@ -9,8 +9,8 @@ use crate::store::StoreError;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::requests::{
-    Foretell, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered, Renew,
-    Renewal, Retire,
+    DeclareLeaseEnd, Identify, LeaseOf, LeaseRow, Leases, Reap, Reaped, Register, Registered,
+    Renew, Renewal, Retire,
 };
 use crate::store::rules::{HeldJob, LeaseEnd, next_generation};
 
@@ -30,7 +30,7 @@ impl JobTable {
         });
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
-        let end = self.foretold.remove(node).unwrap_or(end);
+        let end = self.declared_ends.remove(node).unwrap_or(end);
         if let Some(notes) = self.notes.remove(node) {
             self.departed.insert(node.clone(), (notes.renewed_ms, end));
         }
@@ -55,7 +55,7 @@ impl JobTable {
                     row.expires = None;
                 }
                 if orphaned.state == JobState::Failed {
-                    row.due = now.after_lapse();
+                    row.due = now.after_lease_expiry();
                 }
             });
         }
@@ -73,7 +73,7 @@ impl Apply<Register> for JobTable {
             return Err(StoreError::Taken(m.node.clone(), Generation(previous)));
         }
         let generation = next_generation(previous, m.at_least)?;
-        let end = LeaseEnd::of_silent(m.ended);
+        let end = LeaseEnd::undeclared(m.ended);
         let Reaped { buffered, interrupted, dead } = self.orphan(now, &m.node, end);
         let lease = LeaseRow {
             owner: Owner { node: m.node.clone(), generation },
@@ -138,14 +138,14 @@ impl Apply<Reap> for JobTable {
         let lease = self.live_mut(&m.owner).filter(|lease| lease.renewals == m.renewals);
         let Some(lease) = lease else { return Ok(None) };
         lease.reaped = true;
-        Ok(Some(self.orphan(now, &m.owner.node, LeaseEnd::of_silent(m.ended))))
+        Ok(Some(self.orphan(now, &m.owner.node, LeaseEnd::undeclared(m.ended))))
     }
 }
 
-impl Apply<Foretell> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &Foretell) -> StoreResult<()> {
+impl Apply<DeclareLeaseEnd> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &DeclareLeaseEnd) -> StoreResult<()> {
         if self.live_mut(&m.owner).is_some() {
-            self.foretold.insert(m.owner.node.clone(), m.end);
+            self.declared_ends.insert(m.owner.node.clone(), m.end);
         }
         Ok(())
     }

@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use super::sets::remove_from;
 use crate::id::JobId;
-use crate::store::mailbox::{Source, Tie};
+use crate::store::mailbox::{ChildKind, MailSource};
 use crate::store::requests::NewJob;
 
 /// An entry of a mailbox.
 #[derive(Clone, Debug)]
-pub(super) struct Letter {
-    pub(super) source: Source,
+pub(super) struct MailEntry {
+    pub(super) source: MailSource,
     pub(super) at_ms: u64,
     /// When the signal arrived, the child finished or the compensation was enqueued.
     pub(super) ready_ms: Option<u64>,
     pub(super) payload: Option<Arc<str>>,
-    pub(super) content: Content,
+    pub(super) content: MailContent,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Content {
+pub(super) enum MailContent {
     Signal {
         id: Arc<str>,
         is_read: bool,
@@ -34,62 +34,62 @@ pub(super) enum Content {
     Undo(NewJob),
 }
 
-impl Letter {
+impl MailEntry {
     pub(super) fn is_read(&self) -> bool {
-        matches!(self.content, Content::Signal { is_read: true, .. })
+        matches!(self.content, MailContent::Signal { is_read: true, .. })
     }
 
     /// Returns the child's seq, if this is a child entry.
     pub(super) fn child(&self) -> Option<u64> {
-        let Content::Child { seq, .. } = self.content else { return None };
+        let MailContent::Child { seq, .. } = self.content else { return None };
         Some(seq)
     }
 
     /// Returns the child's seq and id, if this is the entry of an attached child.
     pub(super) fn attached(&self) -> Option<(u64, JobId)> {
-        let Content::Child { id, seq, is_attached: true } = self.content else { return None };
+        let MailContent::Child { id, seq, is_attached: true } = self.content else { return None };
         Some((seq, id))
     }
 
     /// Moves the entry to the adopted source, because the child's step was discarded.
     pub(super) fn adopt(&mut self) {
-        (self.source, self.payload) = (Source(Source::ADOPTED.into()), None);
+        (self.source, self.payload) = (MailSource(MailSource::ADOPTED.into()), None);
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Letters {
+pub(super) struct MailEntries {
     /// The entries, numbered in order of arrival. No number is reused.
-    letters: BTreeMap<u64, Letter>,
+    entries: BTreeMap<u64, MailEntry>,
     next: u64,
     /// The entries of each source except received signals, ordered by the time at which they became
     /// ready.
-    unread: BTreeMap<Source, BTreeSet<(Option<u64>, u64)>>,
-    signals: BTreeMap<(Source, Arc<str>), u64>,
+    unread: BTreeMap<MailSource, BTreeSet<(Option<u64>, u64)>>,
+    signals: BTreeMap<(MailSource, Arc<str>), u64>,
     unread_signals: usize,
     compensations: BTreeSet<u64>,
 }
 
-impl Letters {
+impl MailEntries {
     /// Returns `true` if the mailbox has ever had an entry.
     pub(super) fn is_used(&self) -> bool {
         self.next > 0
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Letter> {
-        self.letters.values()
+    pub(super) fn iter(&self) -> impl Iterator<Item = &MailEntry> {
+        self.entries.values()
     }
 
     /// Returns the numbers of the entries that are wanted, oldest first.
-    pub(super) fn numbers(&self, is_wanted: impl Fn(&Letter) -> bool) -> Vec<u64> {
-        self.letters.iter().filter(|(_, it)| is_wanted(it)).map(|(nth, _)| *nth).collect()
+    pub(super) fn numbers(&self, is_wanted: impl Fn(&MailEntry) -> bool) -> Vec<u64> {
+        self.entries.iter().filter(|(_, it)| is_wanted(it)).map(|(nth, _)| *nth).collect()
     }
 
-    pub(super) fn get(&self, nth: u64) -> Option<&Letter> {
-        self.letters.get(&nth)
+    pub(super) fn get(&self, nth: u64) -> Option<&MailEntry> {
+        self.entries.get(&nth)
     }
 
-    pub(super) fn signal(&self, source: &Source, id: &Arc<str>) -> Option<&Letter> {
+    pub(super) fn signal(&self, source: &MailSource, id: &Arc<str>) -> Option<&MailEntry> {
         self.get(*self.signals.get(&(source.clone(), id.clone()))?)
     }
 
@@ -104,14 +104,14 @@ impl Letters {
 
     /// Iterates over the compensations that are not enqueued, oldest first.
     pub(super) fn registered(&self) -> impl Iterator<Item = (u64, &NewJob)> {
-        self.compensations.iter().filter_map(|nth| match &self.letters[nth] {
-            Letter { content: Content::Undo(job), ready_ms: None, .. } => Some((*nth, job)),
+        self.compensations.iter().filter_map(|nth| match &self.entries[nth] {
+            MailEntry { content: MailContent::Undo(job), ready_ms: None, .. } => Some((*nth, job)),
             _ => None,
         })
     }
 
     /// Returns the time at which `source` became ready.
-    pub(super) fn ready_ms(&self, source: &Source) -> Option<u64> {
+    pub(super) fn ready_ms(&self, source: &MailSource) -> Option<u64> {
         let unread = self.unread.get(source)?;
         let first = unread.first()?.0?;
         if source.signal_name().is_some() { Some(first) } else { unread.last()?.0 }
@@ -119,7 +119,7 @@ impl Letters {
 
     /// Returns the time and number of each unread signal of `source`. For a source of jobs that
     /// have all finished, returns the latest time and the highest number.
-    pub(super) fn arrivals(&self, source: &Source) -> Vec<(u64, u64)> {
+    pub(super) fn arrivals(&self, source: &MailSource) -> Vec<(u64, u64)> {
         let unread = self.unread.get(source).into_iter().flatten();
         if source.signal_name().is_some() {
             return unread.filter_map(|&(ms, nth)| Some((ms?, nth))).collect();
@@ -129,7 +129,7 @@ impl Letters {
 
     /// Returns the numbers of the entries that a wait on `source` reads: the oldest unread signal,
     /// or all jobs in order.
-    pub(super) fn next_of(&self, source: &Source) -> Vec<u64> {
+    pub(super) fn next_of(&self, source: &MailSource) -> Vec<u64> {
         let count = if source.signal_name().is_some() { 1 } else { usize::MAX };
         let unread = self.unread.get(source).into_iter().flatten();
         let mut numbers: Vec<u64> = unread.take(count).map(|(_, nth)| *nth).collect();
@@ -140,53 +140,53 @@ impl Letters {
     /// Returns the entry numbers of a step's children, and of the descendants that they have handed
     /// over.
     pub(super) fn started_by(&self, step: &str) -> Vec<u64> {
-        let children = Source::of_step(step, Tie::Attached);
+        let children = MailSource::of_step(step, ChildKind::Attached);
         [children.adopted(), children].map(|it| self.next_of(&it)).concat()
     }
 
     /// Adds an entry, and returns its number.
-    pub(super) fn push(&mut self, letter: Letter) -> u64 {
+    pub(super) fn push(&mut self, entry: MailEntry) -> u64 {
         self.next += 1;
-        self.insert(self.next, letter);
+        self.insert(self.next, entry);
         self.next
     }
 
-    pub(super) fn change(&mut self, nth: u64, change: impl FnOnce(&mut Letter)) {
-        if let Some(mut letter) = self.remove(nth) {
-            change(&mut letter);
-            self.insert(nth, letter);
+    pub(super) fn change(&mut self, nth: u64, change: impl FnOnce(&mut MailEntry)) {
+        if let Some(mut entry) = self.remove(nth) {
+            change(&mut entry);
+            self.insert(nth, entry);
         }
     }
 
     /// Marks a signal as unread with `payload`, or as received if `payload` is `None`.
     pub(super) fn set_unread(&mut self, nth: u64, payload: Option<Arc<str>>) {
-        self.change(nth, |letter| {
-            if let Content::Signal { is_read, .. } = &mut letter.content {
-                (*is_read, letter.payload) = (payload.is_none(), payload);
+        self.change(nth, |entry| {
+            if let MailContent::Signal { is_read, .. } = &mut entry.content {
+                (*is_read, entry.payload) = (payload.is_none(), payload);
             }
         });
     }
 
-    pub(super) fn remove(&mut self, nth: u64) -> Option<Letter> {
-        let letter = self.letters.remove(&nth)?;
-        remove_from(&mut self.unread, &letter.source, &(letter.ready_ms, nth));
+    pub(super) fn remove(&mut self, nth: u64) -> Option<MailEntry> {
+        let entry = self.entries.remove(&nth)?;
+        remove_from(&mut self.unread, &entry.source, &(entry.ready_ms, nth));
         self.compensations.remove(&nth);
-        if let Content::Signal { id, is_read } = &letter.content {
-            self.signals.remove(&(letter.source.clone(), id.clone()));
+        if let MailContent::Signal { id, is_read } = &entry.content {
+            self.signals.remove(&(entry.source.clone(), id.clone()));
             self.unread_signals -= usize::from(!is_read);
         }
-        Some(letter)
+        Some(entry)
     }
 
-    fn insert(&mut self, nth: u64, letter: Letter) {
-        if !letter.is_read() {
-            self.unread.entry(letter.source.clone()).or_default().insert((letter.ready_ms, nth));
+    fn insert(&mut self, nth: u64, entry: MailEntry) {
+        if !entry.is_read() {
+            self.unread.entry(entry.source.clone()).or_default().insert((entry.ready_ms, nth));
         }
-        self.compensations.extend(matches!(letter.content, Content::Undo(_)).then_some(nth));
-        if let Content::Signal { id, is_read } = &letter.content {
-            self.signals.insert((letter.source.clone(), id.clone()), nth);
+        self.compensations.extend(matches!(entry.content, MailContent::Undo(_)).then_some(nth));
+        if let MailContent::Signal { id, is_read } = &entry.content {
+            self.signals.insert((entry.source.clone(), id.clone()), nth);
             self.unread_signals += usize::from(!is_read);
         }
-        self.letters.insert(nth, letter);
+        self.entries.insert(nth, entry);
     }
 }

@@ -4,30 +4,30 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::row::Row;
+use super::row::TableRow;
 use super::sets::remove_from;
-use super::wakes::Wakes;
+use super::wakes::WakeIndex;
 use crate::job::JobSpec;
 use crate::store::clock::StoreTime;
-use crate::store::gates::{Bucket, Gate, Place, Rules};
+use crate::store::gates::{Bucket, Gate, JobSortKey, Rules};
 use crate::store::limits::BUCKETS_FORGOTTEN_MAX;
 use crate::store::queues::HandlerQueue;
 
 /// A lane and a limit key.
-pub(super) type Lot = (HandlerQueue, Arc<str>);
+pub(super) type LaneKey = (HandlerQueue, Arc<str>);
 
 /// The table's state of mesh-wide limits.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gates {
+pub(super) struct LimitState {
     pub(super) rules: Arc<Rules>,
     pub(super) buckets: BTreeMap<Gate, Bucket>,
     /// The buckets by the time at which they are full.
     pub(super) filling: BTreeSet<(u64, Gate)>,
-    pub(super) parked: BTreeMap<Lot, BTreeSet<Place>>,
-    pub(super) wakes: Wakes,
+    pub(super) parked: BTreeMap<LaneKey, BTreeSet<JobSortKey>>,
+    pub(super) wakes: WakeIndex,
 }
 
-impl Gates {
+impl LimitState {
     /// Returns `true` if there are rules, or removed rules have left state for claims to clean up.
     pub(super) fn are_in_use(&self) -> bool {
         !(self.rules.is_empty() && self.wakes.is_empty() && self.buckets.is_empty())
@@ -39,15 +39,15 @@ impl Gates {
         key.is_some_and(|key| self.wakes.contains(&HandlerQueue::of(job), key))
     }
 
-    pub(super) fn add_parked(&mut self, seq: u64, row: &Row) {
-        if let Some((lot, place)) = parking(seq, row) {
-            self.parked.entry(lot).or_default().insert(place);
+    pub(super) fn add_parked(&mut self, seq: u64, row: &TableRow) {
+        if let Some((lane_key, sort_key)) = parking(seq, row) {
+            self.parked.entry(lane_key).or_default().insert(sort_key);
         }
     }
 
-    pub(super) fn remove_parked(&mut self, seq: u64, row: &Row) {
-        if let Some((lot, place)) = parking(seq, row) {
-            remove_from(&mut self.parked, &lot, &place);
+    pub(super) fn remove_parked(&mut self, seq: u64, row: &TableRow) {
+        if let Some((lane_key, sort_key)) = parking(seq, row) {
+            remove_from(&mut self.parked, &lane_key, &sort_key);
         }
     }
 
@@ -59,7 +59,7 @@ impl Gates {
     }
 
     pub(super) fn forget_full_buckets(&mut self, now: StoreTime) {
-        let is_full = |(at_us, _): &&(u64, Gate)| *at_us <= now.steady_ms.saturating_mul(1_000);
+        let is_full = |(at_us, _): &&(u64, Gate)| *at_us <= now.monotonic_ms.saturating_mul(1_000);
         let full = self.filling.iter().take_while(is_full).take(BUCKETS_FORGOTTEN_MAX).count();
         for (_, gate) in std::iter::from_fn(|| self.filling.pop_first()).take(full) {
             self.buckets.remove(&gate);
@@ -67,7 +67,7 @@ impl Gates {
     }
 }
 
-fn parking(seq: u64, row: &Row) -> Option<(Lot, Place)> {
-    let lot = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
-    Some((lot, (Reverse(row.spec.priority), row.due.ms, seq)))
+fn parking(seq: u64, row: &TableRow) -> Option<(LaneKey, JobSortKey)> {
+    let lane_key = (HandlerQueue::of(&row.spec), row.spec.terms.limit.clone()?);
+    Some((lane_key, (Reverse(row.spec.priority), row.due.ms, seq)))
 }

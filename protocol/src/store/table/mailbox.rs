@@ -1,8 +1,8 @@
 //! Adds signals to the mailboxes of the in-memory table, reads them, and wakes their jobs.
 
-use super::letters::{Content, Letter, Letters};
+use super::letters::{MailContent, MailEntries, MailEntry};
 use super::step_list::StoredStep;
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
@@ -11,36 +11,36 @@ use crate::store::limits::{
     CHECKED_SIGNALS_MAX, LISTED_MAIL_MAX, MAIL_NOTICES_MAX, UNREAD_SIGNALS_MAX,
 };
 use crate::store::mailbox::{
-    MailRecord, PeekSignals, PostSignal, Posted, ReadMailbox, Receiver, Source, first_ready,
+    MailRecord, MailSource, PeekSignals, PostSignal, Posted, ReadMailbox, Receiver, first_ready,
 };
 use crate::store::requests::{Insert, NewJob};
-use crate::store::resume::{Events, ReadEvents};
+use crate::store::resume::{FlowEventTimes, ReadEvents};
 
-impl Row {
+impl TableRow {
     /// Returns the source that answers a wait, if one is ready.
-    pub(super) fn answer_to<'a>(&self, wait: &'a StoredStep) -> Option<&'a Source> {
+    pub(super) fn answer_to<'a>(&self, wait: &'a StoredStep) -> Option<&'a MailSource> {
         let sources = wait.awaits.iter().map(|it| (it, self.mail.ready_ms(it)));
         first_ready(sources, wait.wakes.map(|due| due.ms))
     }
 
-    fn is_undelivered(&self, letter: &Letter) -> bool {
-        self.state.is_final() && matches!(letter.content, Content::Signal { is_read: false, .. })
+    fn is_undelivered(&self, entry: &MailEntry) -> bool {
+        self.state.is_final() && matches!(entry.content, MailContent::Signal { is_read: false, .. })
     }
 }
 
 impl JobTable {
     /// Returns the running jobs for which a source has become ready since the last call, each with the
-    /// [digest](Source::digest) of that source.
+    /// [digest](MailSource::digest) of that source.
     pub fn take_mail(&mut self) -> Vec<(JobId, u32)> {
         std::mem::take(&mut self.mail_notices)
     }
 
-    pub(super) fn mail(&mut self, seq: u64) -> &mut Letters {
+    pub(super) fn mail(&mut self, seq: u64) -> &mut MailEntries {
         &mut self.rows.get_mut(&seq).expect("the caller has found the job").mail
     }
 
     /// Wakes or notifies a job, if a signal or an outcome has made `source` ready.
-    pub(super) fn arrived(&mut self, now: StoreTime, seq: u64, source: &Source) {
+    pub(super) fn arrived(&mut self, now: StoreTime, seq: u64, source: &MailSource) {
         let row = &self.rows[&seq];
         if source.is_adopted() || row.mail.ready_ms(source).is_none() {
             return;
@@ -57,7 +57,7 @@ impl JobTable {
 
     /// Makes a snoozed job due if one of its waits can be answered. With `only`, tests just the waits
     /// that list this source.
-    pub(super) fn wake(&mut self, now: StoreTime, seq: u64, only: Option<&Source>) {
+    pub(super) fn wake(&mut self, now: StoreTime, seq: u64, only: Option<&MailSource>) {
         let row = &self.rows[&seq];
         let is_answered = |wait: &StoredStep| {
             only.is_none_or(|it| wait.awaits.contains(it)) && row.answer_to(wait).is_some()
@@ -86,7 +86,7 @@ impl JobTable {
     }
 
     fn post(&mut self, now: StoreTime, seq: u64, m: &PostSignal, unread_max: usize) -> Posted {
-        let (row, source) = (&self.rows[&seq], Source::signal(&m.signal));
+        let (row, source) = (&self.rows[&seq], MailSource::signal(&m.signal));
         let job = row.spec.id;
         if row.mail.signal(&source, &m.id).is_some_and(|it| !row.is_undelivered(it)) {
             return Posted::Stored(job);
@@ -97,12 +97,12 @@ impl JobTable {
         if row.mail.unread_signals() >= unread_max {
             return Posted::Full(job);
         }
-        let nth = self.mail(seq).push(Letter {
+        let nth = self.mail(seq).push(MailEntry {
             source: source.clone(),
             at_ms: now.unix_ms,
-            ready_ms: Some(now.steady_ms),
+            ready_ms: Some(now.monotonic_ms),
             payload: Some(m.payload.clone()),
-            content: Content::Signal { id: m.id.clone(), is_read: false },
+            content: MailContent::Signal { id: m.id.clone(), is_read: false },
         });
         if self.keyed_signals.len() == self.keyed_signals.capacity() {
             self.keyed_signals.retain(|_, (seq, nth)| {
@@ -167,17 +167,17 @@ impl Apply<ReadMailbox> for JobTable {
         let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
             return Ok(Vec::new());
         };
-        let record = |letter: &Letter| {
-            let (id, pending) = match &letter.content {
-                Content::Signal { id, is_read } => (id.to_string(), !is_read),
-                Content::Child { id, .. } => (id.to_string(), letter.ready_ms.is_none()),
-                Content::Undo(job) => (job.spec.id.to_string(), letter.ready_ms.is_none()),
+        let record = |entry: &MailEntry| {
+            let (id, pending) = match &entry.content {
+                MailContent::Signal { id, is_read } => (id.to_string(), !is_read),
+                MailContent::Child { id, .. } => (id.to_string(), entry.ready_ms.is_none()),
+                MailContent::Undo(job) => (job.spec.id.to_string(), entry.ready_ms.is_none()),
             };
-            let (source, undelivered) = (letter.source.clone(), row.is_undelivered(letter));
-            MailRecord { source, id, at_ms: letter.at_ms, pending, undelivered }
+            let (source, undelivered) = (entry.source.clone(), row.is_undelivered(entry));
+            MailRecord { source, id, at_ms: entry.at_ms, pending, undelivered }
         };
-        let letters = row.mail.iter().filter(|letter| !letter.source.is_adopted());
-        let mut records: Vec<_> = letters.map(record).collect();
+        let entries = row.mail.iter().filter(|entry| !entry.source.is_adopted());
+        let mut records: Vec<_> = entries.map(record).collect();
         records.sort_by_key(|record| !record.pending);
         records.truncate(LISTED_MAIL_MAX);
         Ok(records)
@@ -185,21 +185,21 @@ impl Apply<ReadMailbox> for JobTable {
 }
 
 impl Apply<ReadEvents> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ReadEvents) -> StoreResult<Events> {
+    fn apply(&mut self, now: StoreTime, m: &ReadEvents) -> StoreResult<FlowEventTimes> {
         let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
-            return Ok(Events::default());
+            return Ok(FlowEventTimes::default());
         };
         let mut arrivals = Vec::new();
         for source in &m.sources {
             arrivals.extend(row.mail.arrivals(source).into_iter().map(|it| (it, source)));
         }
         arrivals.sort_unstable();
-        let wall_ms = |ms| now.wall_ms(DueTime { clock: ClockKind::Steady, ms });
+        let wall_ms = |ms| now.wall_ms(DueTime { clock: ClockKind::Monotonic, ms });
         let arrivals = arrivals.into_iter().map(|((ms, _), it)| (it.clone(), wall_ms(ms)));
         let deadlines = m.steps.iter().filter_map(|name| {
             let deadline = row.steps.get(name)?.wakes.filter(|it| now.until(*it) == 0)?;
             Some((name.clone(), now.wall_ms(deadline)))
         });
-        Ok(Events { arrivals: arrivals.collect(), deadlines: deadlines.collect() })
+        Ok(FlowEventTimes { arrivals: arrivals.collect(), deadlines: deadlines.collect() })
     }
 }

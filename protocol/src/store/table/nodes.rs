@@ -45,7 +45,7 @@ impl Apply<ListNodes> for JobTable {
                 slots: *self.slots.get(node)?,
                 renewed_ms: notes.renewed_ms,
                 is_drain_requested: notes.is_drain_requested,
-                foretold: self.foretold.get(node).copied(),
+                declared_end: self.declared_ends.get(node).copied(),
                 report: notes.report.as_ref().map(|(at_ms, json)| (*at_ms, json.as_str())),
             })
         });

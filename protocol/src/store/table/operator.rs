@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
 use crate::store::attempts::{AttemptRecord, ReadAttempts};
@@ -11,9 +11,9 @@ use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::PRUNE_MAX;
 use crate::store::operator::{JobRecord, JobSummary, Prune, ReadJob, Shrink};
-use crate::store::retention_rules::{EndedJob, ListEnded, PruneListed, keeps_message};
+use crate::store::retention_rules::{ListEnded, PruneCandidate, PruneListed, keeps_message};
 
-impl Row {
+impl TableRow {
     fn is_kept(&self, now: StoreTime) -> bool {
         self.spec.is_message() && keeps_message(now, self.state, self.finished_ms)
     }
@@ -99,15 +99,15 @@ impl JobTable {
 }
 
 impl Apply<ListEnded> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ListEnded) -> StoreResult<Vec<EndedJob>> {
+    fn apply(&mut self, now: StoreTime, m: &ListEnded) -> StoreResult<Vec<PruneCandidate>> {
         let mut jobs = Vec::new();
         for seq in self.old(now, m.state, m.age, m.from_ms) {
-            let Row { spec, finished_ms, .. } = &*self.rows[&seq];
+            let TableRow { spec, finished_ms, .. } = &*self.rows[&seq];
             if m.is_full(&jobs, *finished_ms) {
                 break;
             }
             let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
-            jobs.push(EndedJob {
+            jobs.push(PruneCandidate {
                 finished_ms: *finished_ms,
                 id: spec.id,
                 handler: spec.handler.clone(),
@@ -120,8 +120,9 @@ impl Apply<ListEnded> for JobTable {
 
 impl Apply<PruneListed> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &PruneListed) -> StoreResult<Vec<JobId>> {
-        let is_old =
-            |row: &Row| row.state == m.state && row.finished_ms <= m.until_ms && !row.is_kept(now);
+        let is_old = |row: &TableRow| {
+            row.state == m.state && row.finished_ms <= m.until_ms && !row.is_kept(now)
+        };
         let jobs = m
             .jobs
             .iter()

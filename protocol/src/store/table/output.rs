@@ -1,18 +1,18 @@
 //! The output of jobs in the in-memory table.
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::output::{
-    AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
+    AppendOutput, Appended, OutputChunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
     revision_of,
 };
 
 impl JobTable {
     /// Returns the output of a job, if the job is known.
-    pub fn output(&self, job: &JobId) -> Option<&[Chunk]> {
+    pub fn output(&self, job: &JobId) -> Option<&[OutputChunk]> {
         Some(self.rows.get(self.seqs.get(job)?)?.output.as_slice())
     }
 }
@@ -20,8 +20,8 @@ impl JobTable {
 impl Apply<AppendOutput> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &AppendOutput) -> StoreResult<Vec<Appended>> {
         let answers = m.chunks.iter().map(|(claim, chunk)| {
-            let runs = |row: &Row| row.state == JobState::Running && row.token == claim.token;
-            let append = |row: &mut Row| {
+            let runs = |row: &TableRow| row.state == JobState::Running && row.token == claim.token;
+            let append = |row: &mut TableRow| {
                 if let Err(at) = row.output.binary_search_by_key(&chunk.next, |it| it.next) {
                     row.output.insert(at, chunk.clone());
                 }
@@ -36,21 +36,21 @@ impl Apply<AppendOutput> for JobTable {
 }
 
 impl Apply<ReadOutput> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ReadOutput) -> StoreResult<Vec<Chunk>> {
+    fn apply(&mut self, _: StoreTime, m: &ReadOutput) -> StoreResult<Vec<OutputChunk>> {
         Ok(m.wanted.select(self.output(&m.job).unwrap_or_default()))
     }
 }
 
 impl Apply<ReadOutputEnds> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &ReadOutputEnds) -> StoreResult<Vec<Option<u64>>> {
-        let end = |chunks: &[Chunk]| chunks.last().map_or(0, |it| it.next);
+        let end = |chunks: &[OutputChunk]| chunks.last().map_or(0, |it| it.next);
         Ok(m.jobs.iter().map(|job| self.output(job).map(end)).collect())
     }
 }
 
 impl Apply<ReadRevisions> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &ReadRevisions) -> StoreResult<Revisions> {
-        let revision = |row: &Row| {
+        let revision = |row: &TableRow| {
             revision_of((format!("{:?}", row.report()), row.output.last().map(|it| it.next)))
         };
         let rows = m.jobs.iter().map(|job| self.rows.get(self.seqs.get(job)?));

@@ -1,12 +1,12 @@
 //! Releases or cancels the dependants of a finished job in the in-memory table.
 
-use super::edges::{Edge, Waits};
-use super::{Apply, JobTable, Row};
-use crate::job::{Cause, JobState};
+use super::edges::{PrerequisiteEdge, PrerequisiteList};
+use super::{Apply, JobTable, TableRow};
+use crate::job::{FinalCause, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::PREREQUISITES_PAGE_MAX;
-use crate::store::prerequisites::{PrerequisitePage, ReadPrerequisites, Waiting};
+use crate::store::prerequisites::{NewDependant, PrerequisitePage, ReadPrerequisites};
 
 impl JobTable {
     /// Returns the highest priority of the jobs that became due since the last call because other
@@ -23,9 +23,9 @@ impl JobTable {
 
     /// Records the prerequisites of a newly inserted job. Cancels the job if a required one has
     /// already failed.
-    pub(super) fn wait_for(&mut self, now: StoreTime, Waiting { job, after }: &Waiting) {
+    pub(super) fn wait_for(&mut self, now: StoreTime, NewDependant { job, after }: &NewDependant) {
         let Some(&seq) = self.seqs.get(job) else { return };
-        let (mut waits, mut has_failed) = (Waits::default(), false);
+        let (mut waits, mut has_failed) = (PrerequisiteList::default(), false);
         for (nth, it) in (0..).zip(after) {
             let known = self.seqs.get(&it.job).and_then(|job| Some((*job, self.rows.get(job)?)));
             let known = known.filter(|(other, _)| *other < seq);
@@ -35,7 +35,10 @@ impl JobTable {
             waits.has_missing |= it.must_succeed && known.is_none();
             if let Some((job, _)) = known {
                 waits.open += usize::from(!has_ended);
-                waits.edges.insert(nth, Edge { job, must_succeed: it.must_succeed, has_ended });
+                waits.edges.insert(
+                    nth,
+                    PrerequisiteEdge { job, must_succeed: it.must_succeed, has_ended },
+                );
                 self.edges.awaited_by.entry(job).or_default().insert((seq, nth));
             }
         }
@@ -60,7 +63,7 @@ impl JobTable {
     fn fail(&mut self, now: StoreTime, seq: u64) {
         self.change(seq, |row| {
             row.state = JobState::Cancelled;
-            row.cause = Some(Cause::DependencyFailed);
+            row.cause = Some(FinalCause::DependencyFailed);
             row.finished_ms = now.unix_ms;
         });
     }
@@ -85,11 +88,11 @@ impl JobTable {
     /// it.
     fn keep(&mut self, seq: u64) {
         let Some(row) = self.rows.get(&seq).filter(|row| row.state.is_final()) else { return };
-        let place = (row.finished_ms, seq);
+        let sort_key = (row.finished_ms, seq);
         if self.is_awaited(seq) {
-            self.finished.remove(&place);
+            self.finished.remove(&sort_key);
         } else {
-            self.finished.insert(place);
+            self.finished.insert(sort_key);
         }
     }
 
@@ -114,13 +117,15 @@ impl JobTable {
                 let Some((must_succeed, open)) = self.edges.end(waits, nth) else {
                     continue;
                 };
-                let is_after = |row: &Row| row.state == JobState::Scheduled && row.is_after;
+                let is_after = |row: &TableRow| row.state == JobState::Scheduled && row.is_after;
                 if !self.rows.get(&waits).is_some_and(|row| is_after(row)) {
                     continue;
                 }
                 if must_succeed && state != JobState::Succeeded {
                     self.fail(now, waits);
-                } else if open == 0 && !self.unwindings.is_in_line(&self.rows[&waits].spec.id) {
+                } else if open == 0
+                    && !self.unwindings.is_queued_compensation(&self.rows[&waits].spec.id)
+                {
                     self.release(now, waits);
                 }
             }

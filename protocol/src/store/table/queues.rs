@@ -29,7 +29,7 @@ impl JobTable {
     }
 
     /// Returns `true` if the job's queue is paused.
-    pub fn is_held_back(&self, job: &JobId) -> bool {
+    pub fn is_in_paused_queue(&self, job: &JobId) -> bool {
         let row = self.seqs.get(job).and_then(|seq| self.rows.get(seq));
         row.is_some_and(|row| self.is_paused(row.spec.terms.queue.as_ref()))
     }

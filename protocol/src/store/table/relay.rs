@@ -14,13 +14,14 @@ impl Apply<SendHints> for JobTable {
 
 impl Apply<SwapParcels> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &SwapParcels) -> StoreResult<Vec<StoredParcel>> {
-        self.parcels.retain(|_, (at, _)| now.steady_ms.abs_diff(*at) < PARCEL_KEPT_MS);
+        self.parcels.retain(|_, (at, _)| now.monotonic_ms.abs_diff(*at) < PARCEL_KEPT_MS);
         for (number, (to, payload)) in (m.first..).zip(m.outgoing.clone()) {
             let parcel = StoredParcel { from: m.node.clone(), to, payload };
-            self.parcels.insert((m.node.clone(), number), (now.steady_ms, parcel));
+            self.parcels.insert((m.node.clone(), number), (now.monotonic_ms, parcel));
         }
         let is_taken = |(at, it): &(u64, StoredParcel)| {
-            it.to == m.node || it.from == m.node && now.steady_ms.abs_diff(*at) >= PARCEL_RETURN_MS
+            it.to == m.node
+                || it.from == m.node && now.monotonic_ms.abs_diff(*at) >= PARCEL_RETURN_MS
         };
         let count =
             batch_len(self.parcels.values().filter(|it| is_taken(it)).map(|it| it.1.payload.len()));

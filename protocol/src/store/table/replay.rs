@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::JobId;
-use crate::job::{Cause, JobState};
+use crate::job::{FinalCause, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::operator::ReadBursts;
 use crate::store::replay::{
-    CancelledDependants, Candidate, CheckReplay, Link, Plan, Refusal, Replay, Revival, plan,
+    CancelledDependants, CheckRetry, DependencyEdge, RequeuedJob, RetryCandidate, RetryJobs,
+    RetryPlan, RetryRefusal, plan,
 };
 use crate::store::rules::Charges;
 
 impl JobTable {
-    fn plan_replay(&self, jobs: &[JobId]) -> Plan {
+    fn plan_retry(&self, jobs: &[JobId]) -> RetryPlan {
         plan(self.with_bursts(jobs).into_iter().filter_map(|job| self.candidate(job)).collect())
     }
 
-    fn candidate(&self, id: JobId) -> Option<Candidate> {
+    fn candidate(&self, id: JobId) -> Option<RetryCandidate> {
         let seq = *self.seqs.get(&id)?;
         let row = self.rows.get(&seq)?;
         if !matches!(row.state, JobState::Dead | JobState::Cancelled) {
@@ -28,11 +29,11 @@ impl JobTable {
         let after = waits.into_iter().flat_map(|waits| &waits.edges).filter_map(|(nth, edge)| {
             let other = self.rows.get(&edge.job)?;
             let (job, state) = (other.spec.id, other.state);
-            Some(Link { nth: *nth, job, state, must_succeed: edge.must_succeed })
+            Some(DependencyEdge { nth: *nth, job, state, must_succeed: edge.must_succeed })
         });
-        let newer = row.replaced_by.and_then(|job| self.standing_of(&job));
+        let newer = row.replaced_by.and_then(|job| self.status_of(&job));
         let unique = spec.terms.unique.as_ref();
-        Some(Candidate {
+        Some(RetryCandidate {
             id,
             seq,
             unique: unique.map(|key| format!("{} {} {key}", spec.handler, spec.tenant)),
@@ -48,22 +49,22 @@ impl JobTable {
 
     /// Gives a replaced job the result of the job `by`.
     fn cover(&mut self, job: JobId, by: JobId) {
-        let Row { result, finished_ms, .. } = *self.rows[&self.seqs[&by]].clone();
+        let TableRow { result, finished_ms, .. } = *self.rows[&self.seqs[&by]].clone();
         self.change(self.seqs[&job], |row| {
             (row.state, row.result, row.finished_ms) = (JobState::Succeeded, result, finished_ms);
             (row.cause, row.error, row.replaced_by) = (None, None, Some(by));
         });
     }
 
-    fn revive(&mut self, now: StoreTime, Revival { seq, open, .. }: &Revival) {
+    fn requeue(&mut self, now: StoreTime, RequeuedJob { seq, open, .. }: &RequeuedJob) {
         self.edges.reopen(*seq, open);
         self.leave_burst(*seq);
         let serial = self.change(*seq, |row| {
             row.is_after = !open.is_empty();
             row.is_behind = row.spec.terms.serial.is_some();
             // A job that was cancelled only because of its prerequisite has not reached its start time.
-            let is_early =
-                row.cause == Some(Cause::DependencyFailed) && row.due.ms > now.by(row.due.clock);
+            let is_early = row.cause == Some(FinalCause::DependencyFailed)
+                && row.due.ms > now.by(row.due.clock);
             let waits = row.is_after || row.is_behind || is_early;
             row.state = if waits { JobState::Scheduled } else { JobState::Queued };
             row.is_cancelled = false;
@@ -86,33 +87,34 @@ impl JobTable {
     }
 }
 
-impl Apply<Replay> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &Replay) -> StoreResult<Vec<JobId>> {
+impl Apply<RetryJobs> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &RetryJobs) -> StoreResult<Vec<JobId>> {
         self.expire(now);
-        let plan = self.plan_replay(&m.jobs);
+        let plan = self.plan_retry(&m.jobs);
         plan.covered.iter().for_each(|&(job, by)| self.cover(job, by));
-        plan.revived.iter().for_each(|job| self.revive(now, job));
-        let mut seqs: Vec<u64> = plan.revived.iter().map(|job| job.seq).collect();
+        plan.requeued.iter().for_each(|job| self.requeue(now, job));
+        let mut seqs: Vec<u64> = plan.requeued.iter().map(|job| job.seq).collect();
         seqs.sort_by_key(|seq| self.rows[seq].replaced_by.is_some());
         seqs.into_iter().for_each(|seq| self.debounce(now, seq, true));
-        self.edges.released = self.edges.released.max(plan.revived.first().map(|_| i16::MIN));
+        self.edges.released = self.edges.released.max(plan.requeued.first().map(|_| i16::MIN));
         Ok(plan.response(m))
     }
 }
 
-impl Apply<CheckReplay> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &CheckReplay) -> StoreResult<Vec<(JobId, Refusal)>> {
-        Ok(self.plan_replay(&m.jobs).refusals(m))
+impl Apply<CheckRetry> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &CheckRetry) -> StoreResult<Vec<(JobId, RetryRefusal)>> {
+        Ok(self.plan_retry(&m.jobs).refusals(m))
     }
 }
 
 impl Apply<CancelledDependants> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &CancelledDependants) -> StoreResult<Vec<(u64, JobId)>> {
         let jobs = self.with_bursts(&m.jobs);
-        let links = jobs.iter().filter_map(|job| self.edges.awaited_by.get(self.seqs.get(job)?));
-        let cancelled = links.flatten().filter_map(|(seq, nth)| {
+        let dependants =
+            jobs.iter().filter_map(|job| self.edges.awaited_by.get(self.seqs.get(job)?));
+        let cancelled = dependants.flatten().filter_map(|(seq, nth)| {
             let (row, edge) = (self.rows.get(seq)?, self.edges.of.get(seq)?.edges.get(nth)?);
-            let has_failed = edge.must_succeed && row.cause == Some(Cause::DependencyFailed);
+            let has_failed = edge.must_succeed && row.cause == Some(FinalCause::DependencyFailed);
             has_failed.then_some((*seq, row.spec.id))
         });
         Ok(cancelled.collect::<BTreeMap<_, _>>().into_iter().take(m.max).collect())

@@ -9,15 +9,15 @@ use crate::id::Tenant;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
-use crate::store::roster::{ActorRow, ListKeys, Position, ReadActors, TimerRow};
+use crate::store::roster::{ActorRow, KeyPosition, ListKeys, ReadActors, TimerRow};
 use crate::store::turns::StateKey;
 
-fn position(tenant: &Tenant, key: &str) -> Position {
+fn position(tenant: &Tenant, key: &str) -> KeyPosition {
     (tenant.as_str().into(), key.into())
 }
 
 impl Apply<ListKeys> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ListKeys) -> StoreResult<Vec<(Position, bool)>> {
+    fn apply(&mut self, _: StoreTime, m: &ListKeys) -> StoreResult<Vec<(KeyPosition, bool)>> {
         let key = Arc::<str>::from(m.from.1.as_str());
         let from = Tenant::new(&m.from.0).map_or(Unbounded, |tenant| Included((tenant, key)));
         let first_state = from.clone().map(|(tenant, key)| StateKey { tenant, key });
@@ -26,7 +26,7 @@ impl Apply<ListKeys> for JobTable {
         let serial = self.serial.range((from, Unbounded)).filter_map(|((tenant, key), jobs)| {
             Some((position(tenant, key), self.rows[&jobs.first()?.1].spec.is_message()))
         });
-        let is_listed = |(key, _): &(Position, bool)| *key >= m.from;
+        let is_listed = |(key, _): &(KeyPosition, bool)| *key >= m.from;
         Ok(m.merge(
             states.filter(is_listed).take(m.max).chain(serial.filter(is_listed).take(m.max)),
         ))

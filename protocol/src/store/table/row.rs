@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::letters::Letters;
+use super::letters::MailEntries;
 use super::step_list::StepList;
 use crate::id::{FencingToken, HandlerName, JobId, NodeId, Tenant};
-use crate::job::{Cause, ClaimedJob, JobSpec, JobState, Permit};
+use crate::job::{ClaimedJob, FinalCause, JobSpec, JobState, Permit};
 use crate::progress::Progress;
-use crate::store::attempts::{AttemptRecord, Run};
+use crate::store::attempts::{AttemptDetails, AttemptRecord};
 use crate::store::claims::DueJob;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::defaults::Inherits;
 use crate::store::limits::ATTEMPT_ERRORS_MAX;
 use crate::store::operator::AttemptError;
-use crate::store::output::Chunk;
+use crate::store::output::OutputChunk;
 use crate::store::requests::JobRow;
 use crate::store::rules::{Charges, failure, outcome};
 
@@ -25,7 +25,7 @@ pub(super) type UniqueKey = (HandlerName, Tenant, Arc<str>);
 pub(super) type SerialKey = (Tenant, Arc<str>);
 
 #[derive(Clone, Debug)]
-pub(super) struct Row {
+pub(super) struct TableRow {
     pub(super) spec: Arc<JobSpec>,
     /// The options in `spec` that wait for the first registration of the handler.
     pub(super) inherits: Inherits,
@@ -66,7 +66,7 @@ pub(super) struct Row {
     /// The last error, or the reason for the snooze while the job is scheduled.
     pub(super) error: Option<String>,
     pub(super) result: Option<Arc<str>>,
-    pub(super) cause: Option<Cause>,
+    pub(super) cause: Option<FinalCause>,
     /// Whether the job was cancelled while it ran.
     pub(super) is_cancelled: bool,
     /// The wall-clock time at which the job finished.
@@ -85,14 +85,14 @@ pub(super) struct Row {
     /// The steps, in the order in which they were stored.
     pub(super) steps: StepList,
     /// The chunks of the job's output, oldest first.
-    pub(super) output: Vec<Chunk>,
+    pub(super) output: Vec<OutputChunk>,
     /// The job's mailbox, oldest first.
-    pub(super) mail: Letters,
+    pub(super) mail: MailEntries,
     /// The seq of the job's parent and the number of its entry there. The parent may have been deleted.
     pub(super) parent: Option<(u64, u64)>,
 }
 
-impl Row {
+impl TableRow {
     /// Returns an unstarted job to its queue.
     pub(super) fn release(&mut self) {
         (self.state, self.owner, self.token) = (JobState::Queued, None, self.token.next());
@@ -114,7 +114,7 @@ impl Row {
 
     /// Records the error of the attempt that is finishing. Call this before the owner and the
     /// attempt count change.
-    pub(super) fn fail(&mut self, now: StoreTime, error: &str, run: Option<&Run>) {
+    pub(super) fn fail(&mut self, now: StoreTime, error: &str, run: Option<&AttemptDetails>) {
         self.error = Some(error.into());
         let Some(node) = self.owner.clone() else { return };
         if self.errors.len() == ATTEMPT_ERRORS_MAX {
@@ -133,7 +133,7 @@ impl Row {
     }
 
     /// Returns when the handler of the latest attempt began.
-    pub(super) fn began_ms(&self, run: Option<&Run>) -> Option<u64> {
+    pub(super) fn began_ms(&self, run: Option<&AttemptDetails>) -> Option<u64> {
         Some(self.started_ms? + run.map_or(0, |it| u64::from(it.ahead_ms)))
     }
 
@@ -143,7 +143,7 @@ impl Row {
     }
 
     pub(super) fn claimed(&self, now: StoreTime) -> ClaimedJob {
-        let due_for = Duration::from_millis(now.steady_ms.saturating_sub(self.due.ms));
+        let due_for = Duration::from_millis(now.monotonic_ms.saturating_sub(self.due.ms));
         let attempt = self.attempts + 1;
         let (spec, token, is_suspect) = (self.spec.clone(), self.token, self.is_suspect);
         ClaimedJob {

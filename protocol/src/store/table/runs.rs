@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use super::letters::Letter;
+use super::letters::MailEntry;
 use super::step_list::{StepList, StoredStep};
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::UNREAD_SIGNALS_MAX;
-use crate::store::replay::{CheckReplay, Refusal, Replay};
+use crate::store::replay::{CheckRetry, RetryJobs, RetryRefusal};
 use crate::store::resume::{FlowChanges, ResumeFlow};
 use crate::store::rules::Charges;
 use crate::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
 
-impl Row {
+impl TableRow {
     /// Makes an unfinished job due, and resets its attempts.
     fn restart(&mut self, now: StoreTime) {
         (self.state, self.due, self.owner) = (JobState::Scheduled, now.after(0), None);
@@ -28,7 +28,7 @@ impl Row {
 impl JobTable {
     /// Returns the lowest id among the busy descendants of the step `from` and later ones.
     fn busy_descendant(&self, seq: u64, from: &str) -> Option<JobId> {
-        let Row { steps, mail, .. } = &*self.rows[&seq];
+        let TableRow { steps, mail, .. } = &*self.rows[&seq];
         let steps = steps.iter().skip_while(|step| *step.name != *from);
         let entries = steps.flat_map(|step| mail.started_by(&step.name));
         let family = self.family(entries.filter_map(|nth| mail.get(nth)?.attached()).collect());
@@ -41,11 +41,11 @@ impl JobTable {
         let mut attached = Vec::new();
         for step in steps {
             for nth in self.mail(seq).started_by(&step.name) {
-                if let Some(child) = self.mail(seq).get(nth).and_then(Letter::attached) {
+                if let Some(child) = self.mail(seq).get(nth).and_then(MailEntry::attached) {
                     attached.push(child);
-                    self.mail(seq).change(nth, Letter::adopt);
+                    self.mail(seq).change(nth, MailEntry::adopt);
                 } else {
-                    self.untie(seq, nth);
+                    self.remove_entry(seq, nth);
                 }
             }
             for (nth, payload) in step.into_signals() {
@@ -79,7 +79,7 @@ impl Apply<ResumeFlow> for JobTable {
             steps: steps.clone().map(|step| step.record(now)).collect(),
         };
         let quiet = steps.filter(|step| step.is_quiet).map(|step| step.name.clone()).collect();
-        Ok(FlowChanges { flow, is_partial: since.is_some(), now_ms: now.steady_ms, quiet })
+        Ok(FlowChanges { flow, is_partial: since.is_some(), now_ms: now.monotonic_ms, quiet })
     }
 }
 
@@ -91,9 +91,9 @@ impl Apply<Continue> for JobTable {
         if let Some(refusal) = m.refusal(row.run, is_owner, row.is_cancelled) {
             return Ok(refusal);
         }
-        let tied = row.mail.numbers(|letter| letter.source.signal_name().is_none());
-        let old = row.mail.numbers(Letter::is_read).into_iter().rev().skip(UNREAD_SIGNALS_MAX);
-        old.chain(tied).for_each(|nth| self.untie(seq, nth));
+        let job_entries = row.mail.numbers(|letter| letter.source.signal_name().is_none());
+        let old = row.mail.numbers(MailEntry::is_read).into_iter().rev().skip(UNREAD_SIGNALS_MAX);
+        old.chain(job_entries).for_each(|nth| self.remove_entry(seq, nth));
         self.change(seq, |row| {
             row.restart(now);
             row.run += 1;
@@ -118,15 +118,15 @@ impl Apply<Rewind> for JobTable {
             return Ok(Rewound::NoSuchStep);
         }
         if let Some(newer) = row.replaced_by {
-            return Ok(Rewound::Refused(Refusal::Replaced(newer)));
+            return Ok(Rewound::Refused(RetryRefusal::Replaced(newer)));
         }
-        let refusal = self.apply(now, &CheckReplay { jobs: vec![m.job] })?.pop().map(|it| it.1);
-        let busy = || self.busy_descendant(seq, &m.from).map(Refusal::DescendantBusy);
+        let refusal = self.apply(now, &CheckRetry { jobs: vec![m.job] })?.pop().map(|it| it.1);
+        let busy = || self.busy_descendant(seq, &m.from).map(RetryRefusal::DescendantBusy);
         if let Some(refusal) = refusal.or_else(busy) {
             return Ok(Rewound::Refused(refusal));
         }
         if self.rows[&seq].state.is_final() {
-            self.apply(now, &Replay { jobs: vec![m.job] })?;
+            self.apply(now, &RetryJobs { jobs: vec![m.job] })?;
         } else {
             self.change(seq, |row| {
                 row.restart(now);

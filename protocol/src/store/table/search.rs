@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::{NodeId, QueueName};
 use crate::job::{JobState, Prerequisite};
 use crate::options::EnqueueOptions;
@@ -11,12 +11,12 @@ use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::operator::{JobPage, ListJobs, ReadOptions};
 use crate::store::search::{
-    Body, Describe, FoundJob, Head, Hit, Horizon, Life, Place, ReadHorizon, Scan, Scanned, Scanner,
-    Source, flow_version, preview, suspension,
+    Describe, FoundJob, Hit, Horizon, IndexPosition, JobLifecycle, ReadHorizon, Scan, ScanBody,
+    ScanHead, Scanned, Scanner, SearchIndex, flow_version, preview, suspension,
 };
 use crate::store::status::{JobStatus, Readiness};
 
-impl Row {
+impl TableRow {
     pub(super) fn readiness(&self, now: StoreTime) -> Readiness {
         if self.waits_for_others() {
             Readiness::Blocked
@@ -27,16 +27,16 @@ impl Row {
         }
     }
 
-    fn is_in(&self, source: Source) -> bool {
+    fn is_in(&self, source: SearchIndex) -> bool {
         use JobState::{Cancelled, Claimed, Dead, Failed, Queued, Running, Scheduled};
         match source {
-            Source::Accepted => true,
-            Source::SetAside => matches!(self.state, Failed | Dead | Cancelled),
-            Source::Later => matches!(self.state, Scheduled | Failed),
-            Source::Queued => self.state == Queued,
-            Source::Held => matches!(self.state, Claimed | Running),
-            Source::Keyed => !self.state.is_final() && self.spec.terms.unique.is_some(),
-            Source::Finished => self.state.is_final(),
+            SearchIndex::Accepted => true,
+            SearchIndex::SetAside => matches!(self.state, Failed | Dead | Cancelled),
+            SearchIndex::Later => matches!(self.state, Scheduled | Failed),
+            SearchIndex::Queued => self.state == Queued,
+            SearchIndex::Held => matches!(self.state, Claimed | Running),
+            SearchIndex::Keyed => !self.state.is_final() && self.spec.terms.unique.is_some(),
+            SearchIndex::Finished => self.state.is_final(),
         }
     }
 
@@ -54,7 +54,7 @@ impl Row {
 
     fn matches(&self, now: StoreTime, seq: i64, scanner: &mut Scanner<'_>) -> bool {
         let spec = &self.spec;
-        let head = Head {
+        let head = ScanHead {
             seq,
             state: self.state,
             readiness: self.readiness(now),
@@ -69,13 +69,13 @@ impl Row {
         }
         let sources = self.steps.iter().flat_map(|step| &step.awaits);
         let awaits = sources.map(|it| it.0.as_str()).collect::<Vec<_>>().join("\n");
-        let life = Life {
+        let lifecycle = JobLifecycle {
             state: self.state,
             is_scheduled: JobStatus::of(self.state, head.readiness) == JobStatus::Scheduled,
             finished_ms: self.state.is_final().then_some(self.finished_ms),
             failed_ms: self.errors.iter().map(|(error, _)| error.at_ms).collect(),
         };
-        let body = Body {
+        let body = ScanBody {
             key: spec.key.as_deref(),
             accepted_ms: spec.enqueued_ms,
             owner: self.owner.as_ref().map(NodeId::as_str),
@@ -85,7 +85,7 @@ impl Row {
             unique: spec.terms.unique.as_deref(),
             metadata: spec.terms.metadata.as_ref(),
             awaits: &awaits,
-            life: Some(&life),
+            lifecycle: Some(&lifecycle),
         };
         scanner.matches_body(&body)
     }
@@ -96,15 +96,16 @@ impl Row {
 impl Apply<Scan> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Scan) -> StoreResult<Scanned> {
         let source = m.from.source;
-        let is_ascending = m.is_oldest_first && source == Source::SetAside;
+        let is_ascending = m.is_oldest_first && source == SearchIndex::SetAside;
         let follows =
             |seq| if is_ascending { seq > m.from.seq_ascending() } else { seq < m.from.seq };
-        let has_status = |row: &Row| m.has_status(JobStatus::of(row.state, row.readiness(now)));
+        let has_status =
+            |row: &TableRow| m.has_status(JobStatus::of(row.state, row.readiness(now)));
         let entries = self.rows.iter().map(|(seq, row)| (seq.cast_signed(), &**row));
-        let mut entries: Vec<(i64, &Row)> = entries
+        let mut entries: Vec<(i64, &TableRow)> = entries
             .filter(|(seq, row)| follows(*seq) && row.is_in(source) && has_status(row))
             .collect();
-        let order = |(seq, _): &(i64, &Row)| if is_ascending { *seq } else { -*seq };
+        let order = |(seq, _): &(i64, &TableRow)| if is_ascending { *seq } else { -*seq };
         if let Some(rows) = usize::try_from(m.rows).ok().filter(|rows| *rows < entries.len()) {
             entries.select_nth_unstable_by_key(rows, order);
             entries.truncate(rows + 1);
@@ -115,7 +116,7 @@ impl Apply<Scan> for JobTable {
             if scanner.is_spent() {
                 return Ok(scanner.finish(false));
             }
-            scanner.reach(Place { seq, ..Place::start(source) }, 1);
+            scanner.reach(IndexPosition { seq, ..IndexPosition::start(source) }, 1);
             let has_step_after = |ms| row.steps.iter().any(|step| scanner.is_since(step.at_ms, ms));
             if !m.steps_until_ms.is_some_and(has_step_after) && row.matches(now, seq, &mut scanner)
             {
@@ -168,8 +169,8 @@ impl Apply<Describe> for JobTable {
                 edges.map(|edge| edge.job).take(*max).collect()
             }
             Describe::Dependants { of, max } => {
-                let links = self.seqs.get(of).and_then(|seq| self.edges.awaited_by.get(seq));
-                let seqs = links.into_iter().flatten().map(|(seq, _)| *seq).take(*max);
+                let dependants = self.seqs.get(of).and_then(|seq| self.edges.awaited_by.get(seq));
+                let seqs = dependants.into_iter().flatten().map(|(seq, _)| *seq).take(*max);
                 seqs.collect::<BTreeSet<_>>().into_iter().collect()
             }
         };

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::JobTable;
-use super::row::Row;
+use super::row::TableRow;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, JobSpec, JobState};
 use crate::store::clock::StoreTime;
@@ -18,7 +18,7 @@ struct Unclaimed<'a> {
 }
 
 impl Unclaimed<'_> {
-    fn is_released(&self, row: &Row) -> bool {
+    fn is_released(&self, row: &TableRow) -> bool {
         row.state == JobState::Claimed && row.owner.as_ref().is_some_and(self.is_up)
     }
 }
@@ -61,7 +61,7 @@ impl JobTable {
         has_begun: impl Fn(Claim) -> bool,
     ) -> Vec<(&'a JobSpec, Vec<LimitScope>)> {
         let rows = Unclaimed { table: self, is_up };
-        let is_due = |row: &Row| match row.state {
+        let is_due = |row: &TableRow| match row.state {
             JobState::Queued => true,
             JobState::Claimed => rows.is_released(row) && !row.spec.pinned,
             JobState::Running => {
@@ -73,15 +73,15 @@ impl JobTable {
             }
             _ => false,
         };
-        let is_free = |row: &Row| {
+        let is_free = |row: &TableRow| {
             let is_expired = row.expires().is_some_and(|expires| now.until(expires) == 0);
             !(is_expired || row.is_suspect || self.is_paused(row.spec.terms.queue.as_ref()))
         };
         let mut due: Vec<_> =
             self.rows.iter().filter(|(_, row)| is_due(row) && is_free(row)).collect();
         due.sort_unstable_by_key(|(seq, _)| **seq);
-        let mut closed = closed_gate(&self.gates.rules, &rows, now.steady_ms);
-        let mut with_scopes = |row: &'a Row| {
+        let mut closed = closed_gate(&self.gates.rules, &rows, now.monotonic_ms);
+        let mut with_scopes = |row: &'a TableRow| {
             let is_closed = |scope: &LimitScope| {
                 let names = scope.of(&row.spec).map(|name| Names::only(*scope, name));
                 names.is_some_and(|names| closed(names).is_ok_and(|gate| gate.is_some()))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::id::FencingToken;
 use crate::store::bulk::skipped_ms;
 use crate::store::clock::{DueTime, StoreTime};
-use crate::store::mailbox::{Arrival, Source};
+use crate::store::mailbox::{Arrival, MailSource};
 use crate::store::steps::StepRecord;
 
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub(super) struct StoredStep {
     /// The deadline of a sleep or an open wait.
     pub(super) wakes: Option<DueTime>,
     /// The sources of an open wait.
-    pub(super) awaits: Vec<Source>,
+    pub(super) awaits: Vec<MailSource>,
     /// The token under which the step was last changed or polled.
     pub(super) token: FencingToken,
     /// Whether this is a [quiet](crate::store::resume) wait.
@@ -44,7 +44,7 @@ impl StoredStep {
     pub(super) fn record(&self, now: StoreTime) -> StepRecord {
         let left_ms = self.wakes.map(|due| now.until(due));
         StepRecord::new(self.name.clone(), self.attempt, self.at_ms, self.result.clone(), left_ms)
-            .awaiting(Some(&Source::join(&self.awaits)))
+            .awaiting(Some(&MailSource::join(&self.awaits)))
     }
 }
 
@@ -75,7 +75,7 @@ impl StepList {
     }
 
     /// Rouses the quiet waits for a source that has become ready.
-    pub(super) fn rouse(&mut self, source: &Source, token: FencingToken) {
+    pub(super) fn rouse(&mut self, source: &MailSource, token: FencingToken) {
         let open = self.open_waits.iter().map(|(_, nth)| &self.steps[nth]);
         let quiet: Vec<_> =
             open.filter(|it| it.is_quiet && it.awaits.contains(source)).cloned().collect();

@@ -4,19 +4,19 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::step_list::StoredStep;
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::mailbox::{Arrival, Source, TIMED_OUT, answer_values};
+use crate::store::mailbox::{Arrival, MailSource, TIMED_OUT, answer_values};
 use crate::store::steps::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
 
-impl Row {
+impl TableRow {
     fn poll(
         &mut self,
         now: StoreTime,
         wait: &mut StoredStep,
-        sources: &[Source],
+        sources: &[MailSource],
         room: usize,
     ) -> Saved {
         if let Some(result) = &wait.result {
@@ -74,7 +74,7 @@ impl Row {
 
 impl Apply<SaveStep> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &SaveStep) -> StoreResult<Saved> {
-        let runs = |row: &Row| row.state == JobState::Running && row.token == m.claim.token;
+        let runs = |row: &TableRow| row.state == JobState::Running && row.token == m.claim.token;
         let seq = self.seqs.get(&m.claim.job).copied().filter(|seq| runs(&self.rows[seq]));
         let Some(seq) = seq else { return Ok(Saved::NotOwner) };
         let known = self.rows[&seq].steps.get(&m.name).cloned();
@@ -82,7 +82,7 @@ impl Apply<SaveStep> for JobTable {
             return Ok(Saved::Cancelled);
         }
         let has_new_jobs = known.is_none() && !m.jobs.is_empty();
-        let children = if has_new_jobs { self.tie_jobs(now, seq, m)? } else { Vec::new() };
+        let children = if has_new_jobs { self.add_child_entries(now, seq, m)? } else { Vec::new() };
         if let Some(key) = self.rows[&seq].serial_key().filter(|_| m.takes_hold()) {
             self.unwindings.hold(m.claim.job, key);
         }

@@ -1,22 +1,22 @@
 //! Implements [`FindStuck`] for the in-memory table.
 
 use super::census::lane_id;
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::job::JobState;
 use crate::store::census::distant_ms;
 use crate::store::claims::DueSet;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::queues::{HandlerQueue, unless_default};
-use crate::store::stuck::{FindStuck, Stop, Suspect};
+use crate::store::stuck::{FindStuck, StuckCandidate, StuckReason};
 
 /// The table has no index of failed jobs, so it checks this many of the newest jobs per requested
 /// failed job.
 const TRIES_PER_FAILED: usize = 32;
 
-fn suspect(row: &Row, text: &str, is_behind: bool) -> Suspect {
+fn suspect(row: &TableRow, text: &str, is_behind: bool) -> StuckCandidate {
     let serial = row.spec.terms.serial.as_deref();
-    Suspect {
+    StuckCandidate {
         job: row.spec.id,
         lane: lane_id(&HandlerQueue::of(&row.spec)),
         attempts: row.attempts,
@@ -29,8 +29,8 @@ fn suspect(row: &Row, text: &str, is_behind: bool) -> Suspect {
 }
 
 impl Apply<FindStuck> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &FindStuck) -> StoreResult<Vec<Suspect>> {
-        let at = |ms: u64, seq: u64| (DueTime { clock: ClockKind::Steady, ms }, seq);
+    fn apply(&mut self, now: StoreTime, m: &FindStuck) -> StoreResult<Vec<StuckCandidate>> {
+        let at = |ms: u64, seq: u64| (DueTime { clock: ClockKind::Monotonic, ms }, seq);
         let (halted_ms, mut found) = (distant_ms(now), Vec::new());
         let backs_off = |seq: &u64| {
             self.rows
@@ -40,12 +40,14 @@ impl Apply<FindStuck> for JobTable {
         let newest = (0..=self.next_seq).rev().take(TRIES_PER_FAILED * m.failed_max);
         let mut seqs: Vec<u64> = newest.filter(backs_off).take(m.failed_max).collect();
         seqs.extend(self.held.values().flatten().take(m.held_max));
-        let stopped = |seq: &u64, state: JobState, stop: Stop| {
+        let stopped = |seq: &u64, state: JobState, stop: StuckReason| {
             let row = self.rows.get(seq).filter(|row| row.state == state)?;
-            Some(Suspect { stop: Some(stop), ..suspect(row, m.text, false) })
+            Some(StuckCandidate { stop: Some(stop), ..suspect(row, m.text, false) })
         };
         let died = self.unwindings.died.iter().rev().take(m.compensations_max);
-        found.extend(died.filter_map(|seq| stopped(seq, JobState::Dead, Stop::DeadCompensation)));
+        found.extend(
+            died.filter_map(|seq| stopped(seq, JobState::Dead, StuckReason::DeadCompensation)),
+        );
         for (handler, queue) in
             m.lanes.iter().filter_map(|it| it.handler.clone().zip(it.queue.clone()))
         {
@@ -66,7 +68,7 @@ impl Apply<FindStuck> for JobTable {
             found.extend(
                 distant
                     .take(m.depth)
-                    .filter_map(|(_, seq)| stopped(seq, JobState::Failed, Stop::Halted)),
+                    .filter_map(|(_, seq)| stopped(seq, JobState::Failed, StuckReason::Halted)),
             );
             for seq in self.behind.get(&of).into_iter().flatten().take(m.depth) {
                 let row = &self.rows[seq];

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::letters::{Content, Letter};
+use super::letters::{MailContent, MailEntry};
 use super::step_list::StoredStep;
 use super::{Apply, JobTable};
 use crate::id::JobId;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::{TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
-use crate::store::mailbox::Source;
+use crate::store::mailbox::MailSource;
 use crate::store::trace::{
-    FindBusySteps, FindCompensated, ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome,
+    ChildEntry, FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes, StepTimes,
+    state_of_outcome,
 };
 
 impl Apply<ReadStepTimes> for JobTable {
@@ -38,36 +39,36 @@ impl Apply<ReadStepTimes> for JobTable {
     }
 }
 
-impl Apply<ReadTies> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ReadTies) -> StoreResult<Vec<Tied>> {
+impl Apply<ReadChildEntries> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ReadChildEntries) -> StoreResult<Vec<ChildEntry>> {
         let Some(seq) = self.seqs.get(&m.job) else { return Ok(Vec::new()) };
-        let tied = |letter: &Letter| {
-            let child = letter.child().and_then(|seq| self.rows.get(&seq));
-            let outcome = letter.child().and(letter.payload.as_deref());
-            Tied {
-                source: letter.source.clone(),
-                id: match &letter.content {
-                    Content::Signal { id, .. } => id.to_string(),
-                    Content::Child { id, .. } => id.to_string(),
-                    Content::Undo(job) => job.spec.id.to_string(),
+        let child_entry = |entry: &MailEntry| {
+            let child = entry.child().and_then(|seq| self.rows.get(&seq));
+            let outcome = entry.child().and(entry.payload.as_deref());
+            ChildEntry {
+                source: entry.source.clone(),
+                id: match &entry.content {
+                    MailContent::Signal { id, .. } => id.to_string(),
+                    MailContent::Child { id, .. } => id.to_string(),
+                    MailContent::Undo(job) => job.spec.id.to_string(),
                 },
-                at_ms: letter.at_ms,
-                ready_ms: letter
+                at_ms: entry.at_ms,
+                ready_ms: entry
                     .ready_ms
-                    .map(|ms| now.wall_ms(DueTime { clock: ClockKind::Steady, ms })),
-                is_read: letter.is_read(),
-                is_attached: letter.attached().is_some() && letter.ready_ms.is_none(),
+                    .map(|ms| now.wall_ms(DueTime { clock: ClockKind::Monotonic, ms })),
+                is_read: entry.is_read(),
+                is_attached: entry.attached().is_some() && entry.ready_ms.is_none(),
                 state: child.map(|row| row.state).or_else(|| outcome.map(state_of_outcome)),
                 is_halted: child.is_some_and(|row| row.summary(now).is_halted()),
             }
         };
-        let letters = self.rows[seq].mail.iter().filter(|letter| !letter.source.is_adopted());
-        Ok(letters.take(TRACED_MAIL_MAX).map(tied).collect())
+        let entries = self.rows[seq].mail.iter().filter(|entry| !entry.source.is_adopted());
+        Ok(entries.take(TRACED_MAIL_MAX).map(child_entry).collect())
     }
 }
 
 impl Apply<FindBusySteps> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &FindBusySteps) -> StoreResult<BTreeSet<Source>> {
+    fn apply(&mut self, _: StoreTime, m: &FindBusySteps) -> StoreResult<BTreeSet<MailSource>> {
         let mut busy = BTreeSet::new();
         let Some(seq) = self.seqs.get(&m.job) else { return Ok(busy) };
         let mut family: VecDeque<_> = self.rows[seq]
@@ -93,7 +94,7 @@ impl Apply<FindBusySteps> for JobTable {
 impl Apply<FindCompensated> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &FindCompensated) -> StoreResult<Option<JobId>> {
         let is_entry =
-            |it: &Letter| matches!(&it.content, Content::Undo(job) if job.spec.id == m.job);
+            |it: &MailEntry| matches!(&it.content, MailContent::Undo(job) if job.spec.id == m.job);
         let flow = self.seqs.iter().find(|&(id, seq)| {
             id.unix_ms() == m.job.unix_ms() && self.rows[seq].mail.iter().any(is_entry)
         });

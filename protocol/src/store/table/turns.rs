@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Apply, JobTable, Row};
+use super::{Apply, JobTable, TableRow};
 use crate::id::JobId;
 use crate::job::{JobSpec, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::CHUNK_BYTES_MAX;
-use crate::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use crate::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk, State, StateKey};
 
 impl JobTable {
     /// Returns a state, without its record if it has the `known` version.
@@ -26,8 +26,12 @@ impl JobTable {
     }
 }
 
-impl Apply<ReadTurn> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ReadTurn) -> StoreResult<(State, Vec<Arc<JobSpec>>)> {
+impl Apply<ReadSerialChunk> for JobTable {
+    fn apply(
+        &mut self,
+        now: StoreTime,
+        m: &ReadSerialChunk,
+    ) -> StoreResult<(State, Vec<Arc<JobSpec>>)> {
         let state = self.read_state(&m.key, m.known);
         let (key, mut bytes) = ((m.key.tenant.clone(), m.key.key.clone()), 0);
         let jobs = self.serial.get(&key).filter(|_| self.unwindings.holder(&key).is_none());
@@ -41,15 +45,15 @@ impl Apply<ReadTurn> for JobTable {
     }
 }
 
-impl Apply<CommitTurn> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &CommitTurn) -> StoreResult<Committed> {
+impl Apply<CommitSerialChunk> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &CommitSerialChunk) -> StoreResult<Committed> {
         let not_in = |state| -> Vec<JobId> {
-            let is_other = |job: &JobId| self.standing_of(job).is_none_or(|it| it.state != state);
+            let is_other = |job: &JobId| self.status_of(job).is_none_or(|it| it.state != state);
             m.followers.iter().map(|(job, _)| *job).filter(is_other).collect()
         };
         let mut owner = None;
         if let Some((claim, _)) = &m.leader {
-            match self.standing_of(&claim.job).filter(|it| it.token == claim.token) {
+            match self.status_of(&claim.job).filter(|it| it.token == claim.token) {
                 Some(leader) if leader.state == JobState::Running => owner = leader.owner,
                 Some(leader) if leader.state == JobState::Succeeded => {
                     return Ok(Committed::Done { skipped: not_in(JobState::Succeeded) });
@@ -68,7 +72,7 @@ impl Apply<CommitTurn> for JobTable {
             m.leader.as_ref().and_then(|(claim, _)| self.rows[&self.seqs[&claim.job]].started_ms);
         let leader = m.leader.iter().map(|(claim, result)| (claim.job, result.clone()));
         for (job, result) in m.followers.iter().cloned().chain(leader) {
-            let succeed = |row: &mut Row| {
+            let succeed = |row: &mut TableRow| {
                 (row.state, row.result, row.error) = (JobState::Succeeded, Some(result), None);
                 (row.attempts, row.finished_ms) = (row.attempts.max(1), now.unix_ms);
                 (row.owner, row.started_ms) = (owner.clone(), started_ms);

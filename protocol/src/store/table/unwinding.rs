@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::JobTable;
-use super::letters::Letter;
+use super::letters::MailEntry;
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
@@ -18,7 +18,7 @@ impl JobTable {
             if family.insert(seq, id).is_none()
                 && let Some(row) = self.rows.get(&seq)
             {
-                children.extend(row.mail.iter().filter_map(Letter::attached));
+                children.extend(row.mail.iter().filter_map(MailEntry::attached));
             }
         }
         family
@@ -38,7 +38,7 @@ impl JobTable {
         if !self.unwindings.has_hold(&flow) {
             return;
         }
-        let children = self.rows[&seq].mail.iter().filter_map(Letter::attached).collect();
+        let children = self.rows[&seq].mail.iter().filter_map(MailEntry::attached).collect();
         for (member, id) in self.family(children) {
             // A descendant that failed in the same request may not have unwound yet.
             let state = self.rows.get(&member).map(|row| row.state);
@@ -69,7 +69,7 @@ impl JobTable {
     pub(super) fn unwind(&mut self, now: StoreTime, seq: u64, compensations: Vec<NewJob>) {
         let (row, has_compensations) = (&self.rows[&seq], !compensations.is_empty());
         let (flow, children) =
-            (row.spec.id, row.mail.iter().filter_map(Letter::attached).collect());
+            (row.spec.id, row.mail.iter().filter_map(MailEntry::attached).collect());
         let family = self.cancel_family(now, children, has_compensations);
         if !has_compensations && !self.unwindings.has_hold(&flow) {
             return;
@@ -85,13 +85,13 @@ impl JobTable {
         let insert = Insert::by_store(chain(compensations, &running, now.unix_ms));
         self.insert_all(now, &insert);
         for NewJob { spec, .. } in &insert.jobs {
-            self.line_up(flow, spec.id);
+            self.queue_compensation(flow, spec.id);
             self.edges.released = self.edges.released.max(Some(spec.priority));
         }
     }
 
     /// Adds a compensation to the undo waits of its flow, and blocks it unless it is the first.
-    fn line_up(&mut self, flow: JobId, job: JobId) {
+    fn queue_compensation(&mut self, flow: JobId, job: JobId) {
         let seq = self.seqs[&job];
         if !matches!(self.rows[&seq].state, JobState::Scheduled | JobState::Queued) {
             return;
@@ -107,7 +107,7 @@ impl JobTable {
     /// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
     /// releases its hold and advances the flows that wait for it.
     pub(super) fn advance(&mut self, now: StoreTime, job: JobId) {
-        if self.unwindings.is_in_line(&job)
+        if self.unwindings.is_queued_compensation(&job)
             && let Some(&seq) = self.seqs.get(&job)
             && self.rows[&seq].state == JobState::Dead
         {
@@ -115,7 +115,7 @@ impl JobTable {
         }
         let mut flows = BTreeSet::from([job]);
         while let Some(flow) = flows.pop_first() {
-            if let Some(compensation) = self.unwindings.turn(&flow) {
+            if let Some(compensation) = self.unwindings.next_compensation(&flow) {
                 self.admit_undoer(now, &compensation);
             } else if !self.unwindings.has_waits(&flow) {
                 if let Some(key) = self.unwindings.release(&flow) {
@@ -133,7 +133,7 @@ impl JobTable {
         while let Some(seq) = jobs.pop_first() {
             let row = self.rows.get(&seq).filter(|row| !row.state.is_final());
             let Some(row) = row.filter(|_| !self.unwindings.is_undoer(seq)) else { continue };
-            jobs.extend(row.mail.iter().filter_map(Letter::child));
+            jobs.extend(row.mail.iter().filter_map(MailEntry::child));
             let key = row.serial_key();
             self.unwindings.add_undoer(seq, key.clone());
             if row.is_after {

@@ -73,13 +73,13 @@ impl Unwindings {
     }
 
     /// Returns the next compensation of `flow`, unless the flow still waits for a descendant.
-    pub(super) fn turn(&self, flow: &JobId) -> Option<JobId> {
+    pub(super) fn next_compensation(&self, flow: &JobId) -> Option<JobId> {
         let (nth, job) = *self.waits.get(flow)?.first()?;
         (nth != DESCENDANT).then_some(job)
     }
 
     /// Returns `true` if `job` is a compensation that stays blocked until it is next.
-    pub(super) fn is_in_line(&self, job: &JobId) -> bool {
+    pub(super) fn is_queued_compensation(&self, job: &JobId) -> bool {
         self.awaited.get(job).and_then(BTreeSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
     }
 

@@ -8,26 +8,27 @@ use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::gates::{Names, closed_gate};
 use crate::store::mesh_limits::LimitScope;
-use crate::store::waits::{ReadWaits, Wait, Waits};
+use crate::store::waits::{ReadWaits, WaitReason, WaitReasons};
 
 impl JobTable {
     fn waits(
         &self,
         job: &JobId,
         closed_gate: impl FnOnce(Names<'_>) -> Option<(LimitScope, String)>,
-    ) -> Option<Waits> {
+    ) -> Option<WaitReasons> {
         let seq = self.seqs.get(job)?;
         let row = self.rows.get(seq)?;
         if !matches!(row.state, JobState::Scheduled | JobState::Queued | JobState::Failed) {
             return None;
         }
         let id = |seq: u64| self.rows.get(&seq).map(|row| row.spec.id);
-        let links = self.edges.of.get(seq).filter(|_| row.is_after);
-        let open = links.and_then(|links| links.edges.values().find(|edge| !edge.has_ended));
+        let prerequisites = self.edges.of.get(seq).filter(|_| row.is_after);
+        let open = prerequisites
+            .and_then(|prerequisites| prerequisites.edges.values().find(|edge| !edge.has_ended));
         let serial = row.serial_key().filter(|_| row.is_behind);
         let (handler, queue) = (&row.spec.handler, row.spec.terms.queue.as_ref());
         let has_handler = self.any_live(|set| set.contains(handler));
-        Some(Waits {
+        Some(WaitReasons {
             prerequisite: open.and_then(|edge| id(edge.job)),
             serial_key: serial.and_then(|key| {
                 let first = self.rows.get(&self.serial.get(&key)?.first()?.1)?;
@@ -56,8 +57,12 @@ impl JobTable {
 }
 
 impl Apply<ReadWaits> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &ReadWaits) -> StoreResult<Vec<(JobId, Vec<Wait>)>> {
-        let mut closed = closed_gate(&self.gates.rules, self, now.steady_ms);
+    fn apply(
+        &mut self,
+        now: StoreTime,
+        m: &ReadWaits,
+    ) -> StoreResult<Vec<(JobId, Vec<WaitReason>)>> {
+        let mut closed = closed_gate(&self.gates.rules, self, now.monotonic_ms);
         let entry = |job: &JobId| self.waits(job, |names| closed(names).ok()?)?.entry(*job);
         Ok(m.jobs.iter().filter_map(entry).collect())
     }

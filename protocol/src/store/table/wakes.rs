@@ -8,12 +8,12 @@ use crate::store::gates::{ON_PERMIT, Wake};
 use crate::store::queues::HandlerQueue;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wakes {
+pub(super) struct WakeIndex {
     by_key: BTreeMap<Arc<str>, BTreeMap<HandlerQueue, u64>>,
     pub(super) by_lane: BTreeMap<HandlerQueue, BTreeSet<(u64, Arc<str>)>>,
 }
 
-impl Wakes {
+impl WakeIndex {
     pub(super) fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }

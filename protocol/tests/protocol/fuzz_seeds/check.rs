@@ -5,7 +5,7 @@ use meshwork_protocol::id::{Generation, NodeId, StoreId};
 use meshwork_protocol::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, FRAME_BYTES_MAX,
 };
-use meshwork_protocol::live::frame::Frame;
+use meshwork_protocol::live::frame::HubFrame;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::{Initiator, Local, Port, Responder};
@@ -14,7 +14,7 @@ use meshwork_protocol::wire::codec;
 use meshwork_protocol::wire::datagram::{
     Addressee, MeshId, MeshIdentity, Sender, decode, from_clear, to_clear,
 };
-use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt};
+use meshwork_protocol::wire::parcel::{ParcelFrame, ParcelReceipt};
 use meshwork_protocol::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, Hello, RequestReader, ResponseReader, StealFrame,
     decode_frame, encode_frame, frame_len,
@@ -101,25 +101,25 @@ pub fn frames(mut bytes: &[u8]) {
         let Some((payload, rest)) = rest.split_at_checked(length) else { return };
         bytes = rest;
         let _ = decode_frame::<Hello>(payload);
-        let _ = decode_frame::<Receipt>(payload);
+        let _ = decode_frame::<ParcelReceipt>(payload);
         if let Ok(frame) = decode_frame::<ParcelFrame>(payload) {
-            reads_back(&frame);
+            assert_round_trips(&frame);
         }
-        if let Some(frame) = Frame::decode(payload) {
-            assert_eq!(Frame::decode(&codec::encode(&frame)), Some(frame));
+        if let Some(frame) = HubFrame::decode(payload) {
+            assert_eq!(HubFrame::decode(&codec::encode(&frame)), Some(frame));
         }
         if let Ok(frame) = decode_frame::<StealFrame>(payload) {
-            reads_back(&frame);
+            assert_round_trips(&frame);
         }
         if let Ok(frame) = decode_frame::<GossipFrame>(payload) {
-            reads_back(&frame);
+            assert_round_trips(&frame);
             let _ = requests.frame(frame.clone());
             let _ = responses.frame(frame);
         }
     }
 }
 
-fn reads_back<T>(frame: &T)
+fn assert_round_trips<T>(frame: &T)
 where
     T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug,
 {

@@ -2,29 +2,29 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::durable::host::Request;
+use meshwork_protocol::durable::host::HostRequest;
 use meshwork_protocol::durable::message_of_timer;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sim::jobs::{Act, Call, Deed, Kind};
-use meshwork_protocol::sim::{Order, Path, Wanted, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, JobKind, LedgerOp, SimStoreCall};
+use meshwork_protocol::sim::{JobPlan, Path, SubmittedJob, World, for_seeds};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::{CountJobs, CrashRule};
 
 use super::actors::{check, job, mesh, receipt, to};
 use super::jobs_common::{ms, small};
 
-fn wanted(world: &World, job: JobId) -> &Wanted {
+fn wanted(world: &World, job: JobId) -> &SubmittedJob {
     world.wanted().find(|(id, _)| **id == job).unwrap().1
 }
 
 fn is_in(world: &World, job: JobId, state: JobState) -> bool {
-    world.standing_of(&job).is_some_and(|it| it.state == state)
+    world.status_of(&job).is_some_and(|it| it.state == state)
 }
 
 /// Sends a message, and returns the time until its client has the outcome.
-fn ask(world: &mut World, host: usize, path: Path, order: Order) -> Duration {
-    let (since, job) = (world.now(), world.message(host, path, order, Deed::Write));
+fn ask(world: &mut World, host: usize, path: Path, order: JobPlan) -> Duration {
+    let (since, job) = (world.now(), world.message(host, path, order, LedgerOp::Write));
     while wanted(world, job).outcome.is_none() && world.now() < since + ms(5_000) {
         world.run_for(ms(1));
     }
@@ -34,11 +34,11 @@ fn ask(world: &mut World, host: usize, path: Path, order: Order) -> Duration {
 /// Returns the hosts' requests since the last call.
 fn requests(world: &mut World) -> Vec<&'static str> {
     let name = |(_, _, call)| match call {
-        Call::Host(Request::Open(_)) => Some("open"),
-        Call::Host(Request::Close(_)) => Some("close"),
-        Call::Host(Request::Insert(..)) | Call::Insert(..) => Some("insert"),
-        Call::Host(Request::Claim(_)) => Some("claim"),
-        Call::Host(_) => Some("other"),
+        SimStoreCall::Host(HostRequest::Open(_)) => Some("open"),
+        SimStoreCall::Host(HostRequest::Close(_)) => Some("close"),
+        SimStoreCall::Host(HostRequest::Insert(..)) | SimStoreCall::Insert(..) => Some("insert"),
+        SimStoreCall::Host(HostRequest::Claim(_)) => Some("claim"),
+        SimStoreCall::Host(_) => Some("other"),
         _ => None,
     };
     world.take_requests().into_iter().filter_map(name).collect()
@@ -75,18 +75,18 @@ fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
         let mut world = quiet_mesh(seed);
         let flood = |world: &mut World, calls: usize| {
             for n in 0..calls {
-                world.message(n % 3, Path::Call, to(0, 0), Deed::Read);
+                world.message(n % 3, Path::Call, to(0, 0), LedgerOp::Read);
                 world.run_for(ms(1));
             }
             requests(world)
         };
-        // With `Act::Retry`, the calls are stored while the enqueued message waits for its retry.
-        for (act, calls) in [(Act::Succeed, 30), (Act::Retry, 300)] {
+        // With `AttemptAction::Retry`, the calls are stored while the enqueued message waits for its retry.
+        for (act, calls) in [(AttemptAction::Succeed, 30), (AttemptAction::Retry, 300)] {
             let mut order = to(0, 0);
             order.play.attempts.insert(0, (ms(0), act));
-            world.message(0, Path::Enqueue, order, Deed::Write);
+            world.message(0, Path::Enqueue, order, LedgerOp::Write);
             let inserts = flood(&mut world, calls).into_iter().filter(|it| *it == "insert").count();
-            assert_eq!(inserts == 1, act == Act::Succeed);
+            assert_eq!(inserts == 1, act == AttemptAction::Succeed);
             let mut later = flood(&mut world, 30);
             later.dedup();
             assert_eq!(later, ["close"]);
@@ -98,11 +98,13 @@ fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
 #[test]
 fn slow_actors_and_backlogs_delay_no_other_actor() {
     type Add<'a> = &'a dyn Fn(&mut World, usize) -> JobId;
-    let other = |order| Order { tenant: "other".parse().unwrap(), ..order };
+    let other = |order| JobPlan { tenant: "other".parse().unwrap(), ..order };
     let loads: [(usize, Add<'_>); 3] = [
         (300, &|world, n| world.submit(n % 3, job(10_000))),
-        (60, &|world, n| world.message(n % 3, Path::Call, to(10 + n, 10_000), Deed::Write)),
-        (1_200, &|world, n| world.message(n % 3, Path::Enqueue, other(to(n, 10_000)), Deed::Write)),
+        (60, &|world, n| world.message(n % 3, Path::Call, to(10 + n, 10_000), LedgerOp::Write)),
+        (1_200, &|world, n| {
+            world.message(n % 3, Path::Enqueue, other(to(n, 10_000)), LedgerOp::Write)
+        }),
     ];
     for (len, add) in loads {
         let mut world = mesh(1, small());
@@ -125,7 +127,7 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
             world.set_limit(LimitTarget::tenant("default"), limit);
             for n in 0..60 {
                 world.submit(n % 3, job(50));
-                world.message(n % 3, Path::Call, to(n, 50), Deed::Write);
+                world.message(n % 3, Path::Call, to(n, 50), LedgerOp::Write);
                 world.run_for(ms(10));
             }
             world.run_for(ms(2_400));
@@ -133,7 +135,7 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
             let begun = |kind| {
                 world.wanted().filter(|(_, it)| it.order.kind == kind && it.begun.is_some()).count()
             };
-            let begun = [Kind::Common, Kind::Message].map(begun);
+            let begun = [JobKind::Common, JobKind::Message].map(begun);
             assert!(begun.iter().all(|it| *it >= 18), "{begun:?} under {limit:?}");
             check(&mut world);
         }
@@ -151,8 +153,8 @@ fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
         {
             let (mut world, key) = (mesh(seed, small()), seed as usize);
             let mut orders = vec![to(key, 1); 2 * ahead + 1];
-            orders[ahead].play.attempts[0].1 = Act::Crash;
-            let send = |order| world.message(0, path, order, Deed::Write);
+            orders[ahead].play.attempts[0].1 = AttemptAction::Crash;
+            let send = |order| world.message(0, path, order, LedgerOp::Write);
             let mut sent: Vec<_> = orders.into_iter().map(send).collect();
             let (poison, mut crashes) = (sent.remove(ahead), 0);
             while !is_in(&world, poison, JobState::Dead) {
@@ -181,7 +183,7 @@ fn idle_hosts_only_poll() {
     // each host once per second.
     for (jobs, max) in [(0, 45), (100, 130)] {
         let mut world = mesh(1, small());
-        world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600_000, ticks: 1 });
+        world.message(0, Path::Call, to(0, 0), LedgerOp::Arm { name: 0, ms: 600_000, ticks: 1 });
         (0..jobs).for_each(|n| _ = world.submit(n % 3, job(5_000)));
         world.run_for(ms(3_000));
         let timeouts =
@@ -194,7 +196,7 @@ fn idle_hosts_only_poll() {
 }
 
 #[test]
-fn calls_and_a_timer_run_in_the_order_of_their_times() {
+fn calls_and_timer_run_in_chronological_order() {
     for_seeds(20, |seed| {
         // The timer is due during the first call. A call of over a second is stored while it runs.
         // So are the calls that share its turn or wait behind it.
@@ -202,16 +204,20 @@ fn calls_and_a_timer_run_in_the_order_of_their_times() {
             [&[800][..], &[800, 0, 0], &[1_500], &[200, 600, 600], &[1_500, 0, 0], &[700; 5]]
         {
             let mut world = mesh(seed, small());
-            let arm =
-                world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600, ticks: 1 });
+            let arm = world.message(
+                0,
+                Path::Call,
+                to(0, 0),
+                LedgerOp::Arm { name: 0, ms: 600, ticks: 1 },
+            );
             let mut order = vec![arm];
             for takes_ms in takes_ms {
                 world.run_for(ms(50));
-                order.push(world.message(0, Path::Call, to(0, *takes_ms), Deed::Write));
+                order.push(world.message(0, Path::Call, to(0, *takes_ms), LedgerOp::Write));
             }
             world.run_for(ms(650));
             order.push(message_of_timer(arm.child("timer")));
-            order.push(world.message(0, Path::Call, to(0, 0), Deed::Write));
+            order.push(world.message(0, Path::Call, to(0, 0), LedgerOp::Write));
             check(&mut world);
             for (position, job) in order.into_iter().enumerate() {
                 assert_eq!(receipt(&mut world, job).unwrap().position, position, "{takes_ms:?}");
@@ -224,11 +230,12 @@ fn calls_and_a_timer_run_in_the_order_of_their_times() {
 fn stored_calls_stay_ahead_of_a_timer_while_their_read_is_repeated() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, small());
-        let arm = world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600, ticks: 1 });
+        let arm =
+            world.message(0, Path::Call, to(0, 0), LedgerOp::Arm { name: 0, ms: 600, ticks: 1 });
         world.run_for(ms(50));
-        let slow = world.message(0, Path::Call, to(0, 1_500), Deed::Write);
+        let slow = world.message(0, Path::Call, to(0, 1_500), LedgerOp::Write);
         world.run_for(ms(50));
-        let waiting = world.message(0, Path::Call, to(0, 0), Deed::Write);
+        let waiting = world.message(0, Path::Call, to(0, 0), LedgerOp::Write);
         // The slow call finishes during the outage. The outage lasts longer than the interval
         // between sending that call and the timer's due time.
         world.run_for(ms(1_400));
@@ -244,8 +251,8 @@ fn stored_calls_stay_ahead_of_a_timer_while_their_read_is_repeated() {
 #[test]
 fn repeating_timer_backs_off_while_its_messages_die_in_crashes() {
     let mut world = mesh(1, small());
-    let order = Order { max_attempts: 1, ..to(0, 300) };
-    world.message(0, Path::Call, order, Deed::Arm { name: 0, ms: 1_000, ticks: 2 });
+    let order = JobPlan { max_attempts: 1, ..to(0, 300) };
+    world.message(0, Path::Call, order, LedgerOp::Arm { name: 0, ms: 1_000, ticks: 2 });
     let mut since = world.now();
     for (delay_s, crashes) in [(0, true), (30, true), (300, false), (0, true), (30, false)] {
         world.run_for(ms(500));

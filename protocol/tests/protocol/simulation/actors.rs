@@ -4,22 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use meshwork_protocol::durable::{Record, address, message_of_timer};
+use meshwork_protocol::durable::{StoredActor, address, message_of_timer};
 use meshwork_protocol::fair::{Limits, Sharing, TenantOptions};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Recorded};
 use meshwork_protocol::sim::jobs::{
-    Act, Actors, Call, Deed, JobsConfig, Kind, Ledger, Play, Receipt, Version,
+    Actors, AttemptAction, AttemptScript, JobKind, JobsConfig, Ledger, LedgerOp, LedgerReply,
+    SimStoreCall, Version,
 };
 use meshwork_protocol::sim::{
-    Faults, HostIx, Order, Path, RUNS, StoreFaults, Wanted, World, for_seeds,
+    Faults, HostIx, JobPlan, Path, RUNS, StoreFaults, SubmittedJob, World, for_seeds,
 };
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::turns::{ReadTurn, StateKey};
+use meshwork_protocol::store::turns::{ReadSerialChunk, StateKey};
 
 use super::jobs_common::{calm, mail, ms, settle_store, small, swim, unlink};
 
-const KINDS: [Kind; 3] = [Kind::Common, Kind::Message, Kind::OtherMessage];
+const KINDS: [JobKind; 3] = [JobKind::Common, JobKind::Message, JobKind::OtherMessage];
 const VERSIONS: [Version; 3] = [Version::First, Version::NewField, Version::NewFormat];
 const NODES: usize = 4;
 const KEYS: usize = 3;
@@ -43,14 +44,17 @@ fn mesh_with(seed: u64, config: JobsConfig, mut prepare: impl FnMut(&mut World, 
 }
 
 /// Returns a job that succeeds after `takes_ms`.
-pub(crate) fn job(takes_ms: u64) -> Order {
-    Order { play: Play { attempts: vec![(ms(takes_ms), Act::Succeed)] }, ..Order::default() }
+pub(crate) fn job(takes_ms: u64) -> JobPlan {
+    JobPlan {
+        play: AttemptScript { attempts: vec![(ms(takes_ms), AttemptAction::Succeed)] },
+        ..JobPlan::default()
+    }
 }
 
 /// Returns a message to the actor `key` that succeeds after `takes_ms`.
-pub(crate) fn to(key: usize, takes_ms: u64) -> Order {
+pub(crate) fn to(key: usize, takes_ms: u64) -> JobPlan {
     let key = Some(address(Ledger::NAME, &key.to_string()));
-    Order { key, kind: Kind::Message, max_attempts: 20, ..job(takes_ms) }
+    JobPlan { key, kind: JobKind::Message, max_attempts: 20, ..job(takes_ms) }
 }
 
 /// A mesh with random limits, code versions, workload and faults.
@@ -97,25 +101,25 @@ impl Scenario {
     fn send(&mut self, host: HostIx, key: usize) {
         let rng = &mut self.rng;
         let mut order = to(key, rng.u64(..3));
-        let deed = match rng.u8(..10) {
-            0 | 1 => Deed::Read,
-            2 | 3 => Deed::Pay(to(rng.usize(..KEYS), 0).key.unwrap().into()),
-            4 | 5 => Deed::Arm { name: rng.u8(..2), ms: rng.u64(1..900), ticks: rng.u8(..4) },
-            _ => Deed::Write,
+        let action = match rng.u8(..10) {
+            0 | 1 => LedgerOp::Read,
+            2 | 3 => LedgerOp::Pay(to(rng.usize(..KEYS), 0).key.unwrap().into()),
+            4 | 5 => LedgerOp::Arm { name: rng.u8(..2), ms: rng.u64(1..900), ticks: rng.u8(..4) },
+            _ => LedgerOp::Write,
         };
         match rng.u8(..40) {
-            0 if deed == Deed::Write => order.play.attempts[0].0 = ms(rng.u64(900..2_500)),
+            0 if action == LedgerOp::Write => order.play.attempts[0].0 = ms(rng.u64(900..2_500)),
             1 => order.play.attempts[0].0 = ms(rng.u64(..200)),
-            2 => order.play.attempts[0].1 = Act::Fail,
-            3 => order.play.attempts.insert(0, (ms(rng.u64(..20)), Act::Retry)),
-            4 if deed == Deed::Write => order.terms.at_most_once = true,
+            2 => order.play.attempts[0].1 = AttemptAction::Fail,
+            3 => order.play.attempts.insert(0, (ms(rng.u64(..20)), AttemptAction::Retry)),
+            4 if action == LedgerOp::Write => order.terms.at_most_once = true,
             5..=7 => order.terms.queue = Some(mail()),
-            8..=12 => order.kind = Kind::OtherMessage,
+            8..=12 => order.kind = JobKind::OtherMessage,
             13..=15 => order.tenant = "other".parse().unwrap(),
             _ => {}
         }
         let path = if rng.u8(..4) == 0 { Path::Enqueue } else { Path::Call };
-        self.sent.push(self.world.message(host, path, order, deed));
+        self.sent.push(self.world.message(host, path, order, action));
     }
 
     fn work(&mut self) {
@@ -146,10 +150,10 @@ impl Scenario {
             0 => world.crash(host),
             1 => world.pause(host),
             2 => world.drain(host),
-            3 => world.cut_off(&[host]),
+            3 => world.partition_from_rest(&[host]),
             4 => world.cut(host, rng.usize(..NODES)),
             5 => world.set_store_reachable(host, false),
-            6 => world.set_time_of_day(host, rng.i64(-3_000..3_000)),
+            6 => world.set_wall_clock(host, rng.i64(-3_000..3_000)),
             7 | 8 => world.network.unblock_all(),
             9..=11 => (0..NODES).for_each(|host| world.set_store_reachable(host, true)),
             12..=15 => world.set_paused(mail(), rng.u8(..4) == 0),
@@ -189,15 +193,15 @@ fn await_idle(world: &mut World, host: HostIx) {
 pub(crate) fn check(world: &mut World) {
     settle_store(world);
     (0..NODES).for_each(|host| await_idle(world, host));
-    let mut sent = BTreeMap::<StateKey, Vec<(JobId, Wanted)>>::new();
+    let mut sent = BTreeMap::<StateKey, Vec<(JobId, SubmittedJob)>>::new();
     let mut payments = BTreeMap::new();
     for (job, wanted) in world.wanted() {
-        let Some((_, deed)) = &wanted.message else { continue };
+        let Some((_, action)) = &wanted.message else { continue };
         let key = |key: &str| StateKey { tenant: wanted.order.tenant.clone(), key: key.into() };
         sent.entry(key(wanted.order.key.as_ref().unwrap()))
             .or_default()
             .push((*job, wanted.clone()));
-        if let Deed::Pay(to) = deed {
+        if let LedgerOp::Pay(to) = action {
             sent.entry(key(to)).or_default();
             payments.insert(*job, key(to));
         }
@@ -223,7 +227,7 @@ fn is_lost(world: &mut World, job: JobId) -> bool {
     matches!(world.row_of(job).and_then(|row| row.recorded), Some(Recorded::Interrupted { .. }))
 }
 
-pub(crate) fn receipt(world: &mut World, job: JobId) -> Option<Receipt> {
+pub(crate) fn receipt(world: &mut World, job: JobId) -> Option<LedgerReply> {
     let Recorded::Succeeded(reply) = world.row_of(job)?.recorded? else { return None };
     Some(serde_json::from_str(&reply).unwrap())
 }
@@ -231,8 +235,10 @@ pub(crate) fn receipt(world: &mut World, job: JobId) -> Option<Receipt> {
 /// Returns an actor's ledger entries, after checking their replies, the field added by
 /// `Version::NewField`, and the actor's timers.
 fn checked_entries(world: &mut World, key: &StateKey) -> Vec<JobId> {
-    let Some(record) = world.ask(&ReadTurn::state(key.clone())).0.record else { return Vec::new() };
-    let record: Record = serde_json::from_str(&record).unwrap();
+    let Some(record) = world.ask(&ReadSerialChunk::state(key.clone())).0.record else {
+        return Vec::new();
+    };
+    let record: StoredActor = serde_json::from_str(&record).unwrap();
     let ledger: Ledger = serde_json::from_str(record.state.get()).unwrap();
     assert!(!ledger.entries.is_empty(), "a read has created {key:?}");
     let mut marks = 0..;
@@ -253,20 +259,24 @@ fn checked_entries(world: &mut World, key: &StateKey) -> Vec<JobId> {
 
 /// Checks that each successful message is in `entries`, and follows all messages that were
 /// acknowledged before it was sent.
-fn check_order(world: &mut World, sent: &[(JobId, Wanted)], entries: &[JobId]) {
+fn check_order(world: &mut World, sent: &[(JobId, SubmittedJob)], entries: &[JobId]) {
     let mut handled = Vec::new();
     for (job, wanted) in sent {
         if let Some(Recorded::Dead { error, .. }) = &wanted.outcome {
-            assert_eq!(wanted.order.play.attempts[0].1, Act::Fail, "{job} is dead: {error}");
+            assert_eq!(
+                wanted.order.play.attempts[0].1,
+                AttemptAction::Fail,
+                "{job} is dead: {error}"
+            );
         }
-        let Some(Receipt { position, .. }) = receipt(world, *job) else { continue };
-        let writes = !matches!(wanted.message, Some((_, Deed::Read)));
+        let Some(LedgerReply { position, .. }) = receipt(world, *job) else { continue };
+        let writes = !matches!(wanted.message, Some((_, LedgerOp::Read)));
         assert_eq!(entries.get(position) == Some(job), writes, "the entry of {job}");
         handled.push((job, wanted, (position, writes)));
     }
-    for (first, Wanted { accepted, .. }, place) in &handled {
+    for (first, SubmittedJob { accepted, .. }, sort_key) in &handled {
         let overtaker =
-            handled.iter().find(|(_, it, other)| *accepted < Some(it.sent) && other < place);
+            handled.iter().find(|(_, it, other)| *accepted < Some(it.sent) && other < sort_key);
         assert!(overtaker.is_none(), "{first} was overtaken by {overtaker:?}");
     }
 }
@@ -274,11 +284,11 @@ fn check_order(world: &mut World, sent: &[(JobId, Wanted)], entries: &[JobId]) {
 /// Returns the kinds of turn that the hosts have sent to the store.
 fn paths(world: &mut World) -> BTreeSet<&'static str> {
     let requests = world.take_requests();
-    let of_hosts = requests.iter().filter(|it| matches!(it.2, Call::Host(_))).count();
+    let of_hosts = requests.iter().filter(|it| matches!(it.2, SimStoreCall::Host(_))).count();
     let allowed = 20 * world.wanted().count() + (world.now().as_micros() / 20_000) as usize;
     assert!(of_hosts < allowed, "the hosts have sent {of_hosts} requests");
     let has_succeeded =
-        |job| world.standing_of(&job).is_some_and(|it| it.state == JobState::Succeeded);
+        |job| world.status_of(&job).is_some_and(|it| it.state == JobState::Succeeded);
     // A call that was stored and then ran first in a turn was claimed, so it does not count as
     // direct.
     let led: BTreeSet<_> =
@@ -292,7 +302,7 @@ fn paths(world: &mut World) -> BTreeSet<&'static str> {
             ("stored message", turn.leader.iter().any(|it| has_succeeded(it.0.job))),
             ("follower", !turn.followers.is_empty()),
             ("fired timer", turn.fires.is_some()),
-            ("voided timer", !turn.voids.is_empty()),
+            ("voided timer", !turn.deleted_timers.is_empty()),
         ]
     });
     paths.filter(|(_, is_taken)| *is_taken).map(|(name, _)| name).collect()

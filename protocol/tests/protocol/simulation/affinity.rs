@@ -7,8 +7,10 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::limits::{AFFINITY_WAIT, ANNOUNCE_EVERY};
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, Order, World};
+use meshwork_protocol::sim::jobs::{
+    AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
+};
+use meshwork_protocol::sim::{Faults, JobPlan, World};
 use meshwork_protocol::time::Instant;
 
 use super::jobs_common::{ms, settle, small, swim};
@@ -17,7 +19,7 @@ const SLOTS: usize = 8;
 
 /// How a job is enqueued.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum EnqueueSource {
     Node,
     /// The command line knows the key's owner, but cannot nudge it.
     CommandLine,
@@ -38,7 +40,7 @@ impl Mesh {
         let mut world = World::mesh_with_jobs(1, swim(), config, Faults::none(), 0);
         for host in 0..nodes {
             world.add(&format!("n{host}"), &["10.0.0.1:7946"]);
-            world.deploy(host, &[Kind::Common]);
+            world.deploy(host, &[JobKind::Common]);
             world.start(host);
         }
         world.run_for(ms(3_000));
@@ -58,17 +60,17 @@ impl Mesh {
         keys.find(|key| self.ring.owner_of(key) == Some(owner)).expect("the keys never end")
     }
 
-    fn enqueue(&mut self, way: Way, key: Option<&str>, length: Duration) {
-        let play = Play { attempts: vec![(length, Act::Succeed)] };
-        let order = Order { play, key: key.map(str::to_owned), ..Order::default() };
+    fn enqueue(&mut self, source: EnqueueSource, key: Option<&str>, length: Duration) {
+        let play = AttemptScript { attempts: vec![(length, AttemptAction::Succeed)] };
+        let order = JobPlan { play, key: key.map(str::to_owned), ..JobPlan::default() };
         let owner = key.and_then(|key| self.ring.owner_of(key)).cloned();
-        let affinity = match way {
-            Way::Node => {
+        let affinity = match source {
+            EnqueueSource::Node => {
                 self.world.submit(self.rng.usize(..self.ring.len()), order);
                 return;
             }
-            Way::CommandLine => owner,
-            Way::Sql => None,
+            EnqueueSource::CommandLine => owner,
+            EnqueueSource::Sql => None,
         };
         self.world.import(order, affinity.unwrap_or_else(|| NodeId::new("sql").expect("a name")));
         if self.world.now() >= self.announced_at + ANNOUNCE_EVERY {
@@ -79,11 +81,17 @@ impl Mesh {
 
     /// Enqueues jobs that take 50 ms on average, at random intervals chosen to keep the fraction
     /// `load` of the slots busy.
-    fn offer(&mut self, way: Way, jobs: usize, load: f64, key: impl Fn(&mut Self) -> String) {
+    fn offer(
+        &mut self,
+        source: EnqueueSource,
+        jobs: usize,
+        load: f64,
+        key: impl Fn(&mut Self) -> String,
+    ) {
         let gap = ms(50).div_f64(load * (self.ring.len() * SLOTS) as f64);
         for _ in 0..jobs {
             let (key, length) = (key(self), ms(self.rng.u64(25..=75)));
-            self.enqueue(way, Some(&key), length);
+            self.enqueue(source, Some(&key), length);
             self.world.run_for(gap.mul_f64(-(1.0 - self.rng.f64()).ln()));
         }
         settle(&mut self.world);
@@ -122,13 +130,13 @@ fn node(host: usize) -> NodeId {
     NodeId::new(format!("n{host}")).expect("a name")
 }
 
-fn assert_hit_rates(way: Way) {
+fn assert_hit_rates(source: EnqueueSource) {
     let loads = [(0.05, 100, 0.98), (0.5, 300, 0.85), (0.9, 500, 0.8), (1e6, 700, 0.8)];
     let misses = loads.map(|(load, jobs, target)| {
         let mut mesh = Mesh::new(4);
-        mesh.offer(way, jobs, load, Mesh::any_key);
+        mesh.offer(source, jobs, load, Mesh::any_key);
         let (hits, busy, wait) = (mesh.share_on_first(1), mesh.utilisation(), mesh.longest_wait());
-        println!("{way:?}, load {load}: {hits:.3} hits, {busy:.2} busy, longest wait {wait:?}");
+        println!("{source:?}, load {load}: {hits:.3} hits, {busy:.2} busy, longest wait {wait:?}");
         hits < target || busy < 0.85 * load.min(1.0)
     });
     assert_eq!(misses, [false; 4]);
@@ -136,26 +144,26 @@ fn assert_hit_rates(way: Way) {
 
 #[test]
 fn jobs_from_a_node_run_on_their_owners() {
-    assert_hit_rates(Way::Node);
+    assert_hit_rates(EnqueueSource::Node);
 }
 
 #[test]
 fn jobs_from_the_command_line_run_on_their_owners() {
-    assert_hit_rates(Way::CommandLine);
+    assert_hit_rates(EnqueueSource::CommandLine);
 }
 
 #[test]
 fn jobs_from_sql_run_on_their_owners() {
-    assert_hit_rates(Way::Sql);
+    assert_hit_rates(EnqueueSource::Sql);
 }
 
 #[test]
 fn a_backlog_of_one_key_uses_every_node() {
-    for way in [Way::Node, Way::Sql] {
+    for source in [EnqueueSource::Node, EnqueueSource::Sql] {
         let mut mesh = Mesh::new(6);
-        mesh.offer(way, 900, 1e6, |_| "hot".into());
+        mesh.offer(source, 900, 1e6, |_| "hot".into());
         let busy = mesh.utilisation();
-        println!("{way:?}: {busy:.2} busy");
+        println!("{source:?}: {busy:.2} busy");
         assert!(mesh.hosts_used() == 6 && busy >= 0.8);
     }
 }
@@ -163,7 +171,7 @@ fn a_backlog_of_one_key_uses_every_node() {
 #[test]
 fn a_key_that_needs_two_nodes_overflows_to_the_next_on_the_ring() {
     let mut mesh = Mesh::new(8);
-    mesh.offer(Way::Node, 400, 1.5 / 8.0, |_| "warm".into());
+    mesh.offer(EnqueueSource::Node, 400, 1.5 / 8.0, |_| "warm".into());
     let (near, wait) = (mesh.share_on_first(3), mesh.longest_wait());
     println!("{near:.3} on three nodes, longest wait {wait:?}");
     assert!(near >= 0.9 && wait <= 4 * AFFINITY_WAIT);
@@ -171,14 +179,14 @@ fn a_key_that_needs_two_nodes_overflows_to_the_next_on_the_ring() {
 
 #[test]
 fn jobs_of_a_busy_owner_start_elsewhere_after_the_wait() {
-    for way in [Way::Node, Way::CommandLine, Way::Sql] {
+    for source in [EnqueueSource::Node, EnqueueSource::CommandLine, EnqueueSource::Sql] {
         let mut mesh = Mesh::new(4);
         for _ in 0..3 * SLOTS {
-            mesh.enqueue(way, Some("hot"), ms(2_000));
+            mesh.enqueue(source, Some("hot"), ms(2_000));
         }
         settle(&mut mesh.world);
         let wait = mesh.longest_wait();
-        println!("{way:?}: longest wait {wait:?}");
+        println!("{source:?}: longest wait {wait:?}");
         let starts: Vec<_> = mesh.world.wanted().map(|(_, it)| (it.begun, it.begun_on)).collect();
         assert!(wait <= 3 * AFFINITY_WAIT, "{starts:?}");
     }
@@ -189,7 +197,7 @@ fn jobs_of_a_crashed_owner_start_elsewhere_after_the_wait() {
     let mut mesh = Mesh::new(4);
     let key = mesh.key_of(&node(3));
     mesh.world.crash(3);
-    mesh.world.import(Order { key: Some(key), ..Order::default() }, node(3));
+    mesh.world.import(JobPlan { key: Some(key), ..JobPlan::default() }, node(3));
     mesh.world.announce(0);
     settle(&mut mesh.world);
     let keyed = mesh.world.wanted().find(|(_, job)| job.order.key.is_some()).expect("a job").1;
@@ -200,7 +208,7 @@ fn jobs_of_a_crashed_owner_start_elsewhere_after_the_wait() {
 fn a_job_that_is_enqueued_while_its_owner_leaves_waits_for_no_poll() {
     for enqueued_at in 0..20 {
         let mut mesh = Mesh::new(4);
-        let order = Order { key: Some(mesh.key_of(&node(3))), ..Order::default() };
+        let order = JobPlan { key: Some(mesh.key_of(&node(3))), ..JobPlan::default() };
         // Prevent further nudges from reaching the owner.
         (0..3).for_each(|host| mesh.world.cut(host, 3));
         for tick in 0..20 {
@@ -224,8 +232,8 @@ fn thieves_take_jobs_without_a_key_first() {
     let key = mesh.key_of(&node(0));
     for key in [Some(key), None] {
         for _ in 0..2 * SLOTS {
-            let play = Play { attempts: vec![(ms(200), Act::Succeed)] };
-            mesh.world.submit(0, Order { play, key: key.clone(), ..Order::default() });
+            let play = AttemptScript { attempts: vec![(ms(200), AttemptAction::Succeed)] };
+            mesh.world.submit(0, JobPlan { play, key: key.clone(), ..JobPlan::default() });
         }
     }
     settle(&mut mesh.world);
@@ -237,8 +245,10 @@ fn jobs_without_a_key_are_never_routed() {
     let mut mesh = Mesh::new(4);
     mesh.world.take_requests();
     for _ in 0..100 {
-        mesh.enqueue(Way::Sql, None, ms(20));
+        mesh.enqueue(EnqueueSource::Sql, None, ms(20));
     }
     settle(&mut mesh.world);
-    assert!(!mesh.world.take_requests().iter().any(|(.., call)| matches!(call, Call::Route(_))));
+    assert!(
+        !mesh.world.take_requests().iter().any(|(.., call)| matches!(call, SimStoreCall::Route(_)))
+    );
 }

@@ -11,8 +11,10 @@ use meshwork_protocol::jobs::polling::PollConfig;
 use meshwork_protocol::jobs::quarantine::QuarantineChange;
 use meshwork_protocol::member::MemberState;
 use meshwork_protocol::membership::SwimConfig;
-use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, HostIx, Order, World, for_seeds};
+use meshwork_protocol::sim::jobs::{
+    AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
+};
+use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World, for_seeds};
 
 use super::jobs_common::{ms, settle, small};
 
@@ -31,20 +33,20 @@ fn mesh(seed: u64, nodes: usize, slots: usize) -> World {
     let mut world = World::mesh_with_jobs(seed, SwimConfig::default(), config, Faults::none(), 0);
     for host in 0..nodes {
         world.add(&format!("n{host}"), &["10.0.0.1:7946"]);
-        world.deploy(host, &[Kind::Common]);
+        world.deploy(host, &[JobKind::Common]);
         world.start(host);
     }
     world.run_for(ms(3_000 + seed * 337 % 5_000));
     world
 }
 
-fn job(length_ms: u64, act: Act) -> Order {
-    let play = Play { attempts: vec![(ms(length_ms), act)] };
-    Order { play, max_attempts: 5, ..Order::default() }
+fn job(length_ms: u64, act: AttemptAction) -> JobPlan {
+    let play = AttemptScript { attempts: vec![(ms(length_ms), act)] };
+    JobPlan { play, max_attempts: 5, ..JobPlan::default() }
 }
 
-fn of_tenant(name: &str, order: Order) -> Order {
-    Order { tenant: Tenant::new(name).unwrap(), ..order }
+fn of_tenant(name: &str, order: JobPlan) -> JobPlan {
+    JobPlan { tenant: Tenant::new(name).unwrap(), ..order }
 }
 
 fn failures(world: &World) -> usize {
@@ -59,7 +61,10 @@ fn ever_quarantined(world: &World) -> Vec<HostIx> {
 fn run_backlog(world: &mut World, at: HostIx, tenants: usize) -> Duration {
     let start = world.now();
     for n in 0..150 {
-        world.submit(at, of_tenant(&format!("t{}", n % tenants), job(1_000, Act::Succeed)));
+        world.submit(
+            at,
+            of_tenant(&format!("t{}", n % tenants), job(1_000, AttemptAction::Succeed)),
+        );
     }
     settle(world);
     world.now().saturating_since(start)
@@ -75,7 +80,7 @@ fn broken_nodes_kill_no_job_and_cost_little_throughput() {
         for case @ (broken, at, tenants) in cases {
             let without = run_backlog(&mut mesh(seed, 4 - broken.len(), 4), 0, tenants);
             let mut world = mesh(seed, 4, 4);
-            broken.iter().for_each(|host| world.set_defect(*host, Some(Act::Retry)));
+            broken.iter().for_each(|host| world.set_defect(*host, Some(AttemptAction::Retry)));
             let with = run_backlog(&mut world, at, tenants);
             assert_eq!(failures(&world), 0, "{case:?}");
             assert_eq!(ever_quarantined(&world), broken, "{case:?}");
@@ -85,10 +90,10 @@ fn broken_nodes_kill_no_job_and_cost_little_throughput() {
 }
 
 #[test]
-fn a_node_that_fails_jobs_permanently_kills_only_those_it_had_taken_and_its_probes() {
+fn permanently_failing_node_kills_only_claimed_and_probe_jobs() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, 4, 4);
-        world.set_defect(3, Some(Act::Fail));
+        world.set_defect(3, Some(AttemptAction::Fail));
         run_backlog(&mut world, 0, 1);
         assert!(failures(&world) <= 40, "{} of 150", failures(&world));
         assert_eq!(ever_quarantined(&world), [3]);
@@ -100,7 +105,7 @@ fn a_quarantine_ends_when_the_node_is_repaired_or_alone() {
     for_seeds(20, |seed| {
         for is_repaired in [true, false] {
             let mut world = mesh(seed, 2, 8);
-            world.set_defect(0, Some(Act::Retry));
+            world.set_defect(0, Some(AttemptAction::Retry));
             run_backlog(&mut world, 0, 1);
             if is_repaired {
                 world.set_defect(0, None);
@@ -120,15 +125,17 @@ fn a_quarantine_ends_when_the_node_is_repaired_or_alone() {
 }
 
 #[test]
-fn jobs_that_fail_everywhere_take_no_node_out() {
-    let flaky = Play { attempts: vec![(ms(5), Act::Retry), (ms(5), Act::Succeed)] };
-    let flaky = Order { play: flaky, ..Order::default() };
+fn jobs_that_fail_everywhere_quarantine_no_node() {
+    let flaky = AttemptScript {
+        attempts: vec![(ms(5), AttemptAction::Retry), (ms(5), AttemptAction::Succeed)],
+    };
+    let flaky = JobPlan { play: flaky, ..JobPlan::default() };
     for_seeds(20, |seed| {
         for (bad, gap) in [
-            (job(5, Act::Retry), 0),
-            (job(5, Act::Fail), 0),
-            (job(5, Act::Fail), 50),
-            (job(400, Act::TimeOut), 200),
+            (job(5, AttemptAction::Retry), 0),
+            (job(5, AttemptAction::Fail), 0),
+            (job(5, AttemptAction::Fail), 50),
+            (job(400, AttemptAction::TimeOut), 200),
             (flaky.clone(), 20),
         ] {
             let mut world = mesh(seed, 4, 4);
@@ -136,7 +143,9 @@ fn jobs_that_fail_everywhere_take_no_node_out() {
             for n in 0..60 {
                 world.submit(0, of_tenant("bad", bad.clone()));
                 if n % 4 == 0 {
-                    good.push(world.submit(n / 4 % 4, of_tenant("good", job(20, Act::Succeed))));
+                    good.push(
+                        world.submit(n / 4 % 4, of_tenant("good", job(20, AttemptAction::Succeed))),
+                    );
                 }
                 world.run_for(ms(gap));
             }
@@ -148,12 +157,13 @@ fn jobs_that_fail_everywhere_take_no_node_out() {
 }
 
 #[test]
-fn random_failures_on_all_nodes_take_no_node_out() {
+fn random_failures_on_all_nodes_quarantine_no_node() {
     for_seeds(10, |seed| {
         for rate in [0.15, 0.4] {
             let (mut world, mut rng) = (mesh(seed, 4, 4), fastrand::Rng::with_seed(seed));
             for n in 0..400 {
-                let act = if rng.f64() < rate { Act::Fail } else { Act::Succeed };
+                let act =
+                    if rng.f64() < rate { AttemptAction::Fail } else { AttemptAction::Succeed };
                 world.submit(n % 4, job(100, act));
                 world.run_for(ms(15));
             }
@@ -168,10 +178,11 @@ fn a_retry_runs_on_a_node_that_has_not_failed_the_job() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, 4, 4);
         world.take_requests();
-        world.submit(seed as usize % 4, Order { max_attempts: 2, ..job(5, Act::Retry) });
+        world
+            .submit(seed as usize % 4, JobPlan { max_attempts: 2, ..job(5, AttemptAction::Retry) });
         settle(&mut world);
         let finishes = world.take_requests().into_iter();
-        let finishes = finishes.filter(|(.., call)| matches!(call, Call::Finish(..)));
+        let finishes = finishes.filter(|(.., call)| matches!(call, SimStoreCall::Finish(..)));
         assert_eq!(finishes.map(|(_, host, _)| host).collect::<BTreeSet<_>>().len(), 2);
     });
 }
@@ -188,13 +199,13 @@ fn new_jobs_do_not_wait_for_the_reruns_after_a_crash() {
         let (victim, mut world) = (seed as usize % 4, mesh(seed, 4, 16));
         world.share_one_machine();
         for _ in 0..12 {
-            world.submit(victim, job(3_000, Act::Succeed));
+            world.submit(victim, job(3_000, AttemptAction::Succeed));
         }
         world.run_for(ms(1_000));
         world.crash(victim);
         let mut new = Vec::new();
         for n in 0..120 {
-            new.push(world.submit((victim + 1 + n % 3) % 4, job(3_000, Act::Succeed)));
+            new.push(world.submit((victim + 1 + n % 3) % 4, job(3_000, AttemptAction::Succeed)));
             world.run_for(ms(166));
         }
         settle(&mut world);
@@ -204,34 +215,34 @@ fn new_jobs_do_not_wait_for_the_reruns_after_a_crash() {
 }
 
 #[test]
-fn suspects_run_even_if_the_node_that_should_rerun_them_cannot() {
+fn crash_suspects_run_even_if_designated_node_is_unavailable() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, 3, 4);
         world.share_one_machine();
         for _ in 0..3 {
-            world.submit(0, job(1_000, Act::Succeed));
+            world.submit(0, job(1_000, AttemptAction::Succeed));
         }
         world.run_for(ms(500));
         world.set_store_reachable(2, false);
         world.crash(0);
         world.run_for(3 * TERM);
-        let mut standings = world.wanted().filter_map(|(job, _)| world.standing_of(job));
-        assert!(standings.all(|it| it.state == JobState::Succeeded));
+        let mut statuses = world.wanted().filter_map(|(job, _)| world.status_of(job));
+        assert!(statuses.all(|it| it.state == JobState::Succeeded));
     });
 }
 
 /// Returns the number of the host's jobs that are in `state`.
 fn held(world: &World, host: HostIx, state: JobState) -> usize {
-    let standings = world.wanted().filter_map(|(job, _)| world.standing_of(job));
+    let statuses = world.wanted().filter_map(|(job, _)| world.status_of(job));
     let node = Some(&world.hosts()[host].id);
-    standings.filter(|it| it.state == state && it.owner.as_ref() == node).count()
+    statuses.filter(|it| it.state == state && it.owner.as_ref() == node).count()
 }
 
 /// Crashes one of four saturated nodes, and returns it.
 fn crash_under_load(world: &mut World, seed: u64) -> HostIx {
     let victim = seed as usize % 4;
     for n in 0..32 {
-        world.submit(n % 4, job(60_000, Act::Succeed));
+        world.submit(n % 4, job(60_000, AttemptAction::Succeed));
     }
     world.run_for(ms(2_000 + seed * 733 % 5_000));
     assert!(
@@ -242,7 +253,7 @@ fn crash_under_load(world: &mut World, seed: u64) -> HostIx {
 }
 
 #[test]
-fn unstarted_jobs_move_when_gossip_declares_the_death_and_running_ones_after_the_term() {
+fn claimed_jobs_move_on_declared_death_and_running_jobs_on_lease_expiry() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, 4, 4);
         let victim = crash_under_load(&mut world, seed);

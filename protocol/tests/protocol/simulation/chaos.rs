@@ -4,35 +4,35 @@ use std::time::Duration;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{Due, Prerequisite, Terms};
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, Order, StoreFaults, World};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind, JobsConfig};
+use meshwork_protocol::sim::{Faults, JobPlan, StoreFaults, World};
 
 use super::jobs_common::{TERM, calm, mail, ms, small, swim, unlink_some};
 
 /// Returns a random job. Most jobs get a limit key if the mesh has limits.
-fn order(rng: &mut fastrand::Rng, has_limits: bool) -> Order {
+fn order(rng: &mut fastrand::Rng, has_limits: bool) -> JobPlan {
     let tenant = ["one", "slow", "patient"][rng.usize(..3)];
     let attempts = (0..rng.usize(1..4)).map(|_| {
         let takes = if rng.u32(0..10) == 0 { ms(rng.u64(100..800)) } else { ms(rng.u64(0..60)) };
         let act = match rng.u32(0..20) {
-            0 | 1 => Act::Retry,
-            2 => Act::TimeOut,
-            3 => Act::Fail,
-            4 => Act::Block,
-            _ => Act::Succeed,
+            0 | 1 => AttemptAction::Retry,
+            2 => AttemptAction::TimeOut,
+            3 => AttemptAction::Fail,
+            4 => AttemptAction::Block,
+            _ => AttemptAction::Succeed,
         };
         (takes, act)
     });
-    Order {
+    JobPlan {
         tenant: tenant.parse().expect("a valid name"),
-        play: Play { attempts: attempts.collect() },
+        play: AttemptScript { attempts: attempts.collect() },
         key: (rng.u32(0..3) == 0).then(|| rng.u32(0..5).to_string()),
         priority: i16::try_from(rng.u32(0..3)).expect("a small number"),
         due_after: if rng.u32(0..6) == 0 { ms(rng.u64(0..3_000)) } else { Duration::ZERO },
-        by_time_of_day: rng.u32(0..4) == 0,
+        by_wall_clock: rng.u32(0..4) == 0,
         max_attempts: rng.u32(1..4),
         pinned: rng.u32(0..10) == 0,
-        kind: if rng.u32(0..10) == 0 { Kind::Rare } else { Kind::Common },
+        kind: if rng.u32(0..10) == 0 { JobKind::Rare } else { JobKind::Common },
         terms: Terms {
             at_most_once: rng.u32(0..6) == 0,
             unique: (rng.u32(0..5) == 0).then(|| "one".into()),
@@ -107,8 +107,8 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
             11 => world.set_store_reachable(host, false),
             12 => (0..nodes).for_each(|host| world.set_store_reachable(host, rng.u32(0..4) > 0)),
             13 => {
-                world.set_time_of_day(host, rng.i64(-5_000..5_000));
-                world.set_store_time_of_day(rng.i64(-3_600_000..3_600_000));
+                world.set_wall_clock(host, rng.i64(-5_000..5_000));
+                world.set_store_wall_clock(rng.i64(-3_600_000..3_600_000));
             }
             14 => world.set_paused(mail(), rng.bool()),
             15 if !jobs.is_empty() => world.cancel(jobs[rng.usize(..jobs.len())]),

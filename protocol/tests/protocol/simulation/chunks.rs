@@ -1,10 +1,10 @@
 //! Tests batch handlers under limits, crashes, pauses, partitions and a flaky store.
 
-use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, Tenants};
+use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::job::{Due, JobState};
 use meshwork_protocol::jobs::executor::ChunkRule;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, Order, RUNS, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind, JobsConfig};
+use meshwork_protocol::sim::{Faults, JobPlan, RUNS, World, for_seeds};
 
 use super::chaos::chaos_with;
 use super::jobs_common::{mail, ms, settle, settle_store, small, swim};
@@ -15,11 +15,11 @@ fn config(max_jobs: usize, wait_ms: u64) -> JobsConfig {
 }
 
 /// Returns a job for the batch handler.
-fn order(takes_ms: u64, act: Act) -> Order {
-    Order {
-        play: Play { attempts: vec![(ms(takes_ms), act)] },
-        kind: Kind::Rare,
-        ..Order::default()
+fn order(takes_ms: u64, act: AttemptAction) -> JobPlan {
+    JobPlan {
+        play: AttemptScript { attempts: vec![(ms(takes_ms), act)] },
+        kind: JobKind::Rare,
+        ..JobPlan::default()
     }
 }
 
@@ -30,7 +30,10 @@ fn every_invariant_holds_for_jobs_that_run_in_chunks() {
             for n in 0..60 {
                 world.submit(
                     0,
-                    Order { due_after: ms(n / 6 * 900), ..order(n % 7 * 60, Act::Succeed) },
+                    JobPlan {
+                        due_after: ms(n / 6 * 900),
+                        ..order(n % 7 * 60, AttemptAction::Succeed)
+                    },
                 );
             }
         });
@@ -45,21 +48,22 @@ fn every_invariant_holds_for_mixed_chunks_under_the_limits_of_a_node() {
         let others = TenantOptions::new().concurrency(rng.u32(1..7)).rate(20, ms(1_000));
         let limits = Limits { concurrency: Some(rng.u32(2..12)), rate: None };
         let sharing = Sharing {
-            tenants: Tenants { others, ..Tenants::default() },
+            tenants: TenantOptionsMap { others, ..TenantOptionsMap::default() },
             handlers: [("rare".parse().unwrap(), limits)].into(),
             queues: [(Some(mail()), 1)].into(),
         };
         let config = JobsConfig { sharing, ..config(4, 150 * rng.u64(..3)) };
         let mut world = chaos_with(config, seed, |world| {
             for n in 0..80 {
-                let act = [Act::Retry, Act::Block].get(rng.usize(..16)).copied();
-                let mut job = order(rng.u64(..200), act.unwrap_or(Act::Succeed));
+                let act =
+                    [AttemptAction::Retry, AttemptAction::Block].get(rng.usize(..16)).copied();
+                let mut job = order(rng.u64(..200), act.unwrap_or(AttemptAction::Succeed));
                 job.tenant = ["one", "slow"][rng.usize(..2)].parse().unwrap();
                 (job.priority, job.max_attempts) = (rng.i16(0..2), rng.u32(1..4));
                 job.terms.queue = rng.bool().then(mail);
                 let due_ms = n / 16 * 1_500;
                 job.terms.expires = (n % 7 == 0).then_some(Due::After { ms: due_ms + 100 });
-                world.submit(0, Order { due_after: ms(due_ms), ..job });
+                world.submit(0, JobPlan { due_after: ms(due_ms), ..job });
             }
         });
         settle(&mut world);
@@ -67,17 +71,17 @@ fn every_invariant_holds_for_mixed_chunks_under_the_limits_of_a_node() {
 }
 
 #[test]
-fn a_crash_while_a_chunk_fills_costs_its_jobs_nothing() {
+fn crash_while_chunk_fills_consumes_no_attempts() {
     for_seeds(RUNS / 16, |seed| {
         let mut world =
             World::mesh_with_jobs(seed, swim(), config(50, 2_500), Faults::lossy(0.0), 1);
         world.run_for(ms(1_000));
         // Half of the jobs are inserted already claimed, and the others are claimed from the store
         // later.
-        let job = |n: u64| Order {
+        let job = |n: u64| JobPlan {
             max_attempts: 1,
             due_after: ms(n % 2 * 100),
-            ..order(10, Act::Succeed)
+            ..order(10, AttemptAction::Succeed)
         };
         let jobs: Vec<_> = (0..30).map(|n| world.submit(0, job(n))).collect();
         world.run_for(ms(1_500));

@@ -54,7 +54,7 @@ pub(crate) fn chaos(seed: u64) -> World {
         }
         world.run_for(Duration::from_millis(rng.u64(0..2_000)));
     }
-    world.calm();
+    world.clear_faults();
     for host in 0..nodes {
         let it = &world.hosts()[host];
         if it.leaving {

@@ -2,15 +2,15 @@
 //! invariant after every step.
 
 use meshwork_protocol::job::{Debounce, Prerequisite, Terms};
-use meshwork_protocol::sim::jobs::{Act, Play};
-use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript};
+use meshwork_protocol::sim::{Faults, JobPlan, RUNS, StoreFaults, World, for_seeds};
 
 use super::jobs_common::{calm, ms, settle, small, swim, unlink_some};
 
-fn edit(key: &str, quiet_ms: u64, max_ms: Option<u64>) -> Order {
+fn edit(key: &str, quiet_ms: u64, max_ms: Option<u64>) -> JobPlan {
     let debounce = Some(Debounce { key: key.into(), quiet_ms, max_ms });
     let terms = Terms { debounce, ..Terms::default() };
-    Order { due_after: ms(quiet_ms), by_time_of_day: false, terms, ..Order::default() }
+    JobPlan { due_after: ms(quiet_ms), by_wall_clock: false, terms, ..JobPlan::default() }
 }
 
 #[test]
@@ -35,15 +35,20 @@ fn debounced_jobs_keep_their_guarantees_under_faults() {
                     let job = jobs[rng.usize(..jobs.len())];
                     let after = Some([Prerequisite { job, must_succeed: true }].into());
                     let terms = Terms { after, ..Terms::default() };
-                    world.submit(host, Order { terms, ..Order::default() });
+                    world.submit(host, JobPlan { terms, ..JobPlan::default() });
                 }
                 _ => {
-                    let acts = [Act::Succeed, Act::Succeed, Act::Retry, Act::Fail];
+                    let acts = [
+                        AttemptAction::Succeed,
+                        AttemptAction::Succeed,
+                        AttemptAction::Retry,
+                        AttemptAction::Fail,
+                    ];
                     let attempt = |_| (ms(rng.u64(..600)), acts[rng.usize(..4)]);
-                    let play = Play { attempts: (0..2).map(attempt).collect() };
+                    let play = AttemptScript { attempts: (0..2).map(attempt).collect() };
                     let max_ms = rng.bool().then_some(400);
                     let order = edit(["x", "y"][rng.usize(..2)], rng.u64(1..300), max_ms);
-                    jobs.push(world.submit(host, Order { play, ..order }));
+                    jobs.push(world.submit(host, JobPlan { play, ..order }));
                 }
             }
             world.run_for(ms(rng.u64(..250)));
@@ -57,7 +62,7 @@ fn debounced_jobs_keep_their_guarantees_under_faults() {
 }
 
 #[test]
-fn a_debounced_stream_runs_at_its_longest_delay_and_once_at_its_end() {
+fn debounced_stream_runs_at_max_delay_and_after_last_job() {
     for (max_ms, expected) in [(None, vec![34]), (Some(1_050), vec![10, 21, 32, 34])] {
         let mut world = World::mesh_with_jobs(1, swim(), small(), Faults::none(), 3);
         world.run_for(ms(2_000));

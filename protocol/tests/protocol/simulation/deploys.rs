@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::jobs::deque::ServiceChange;
-use meshwork_protocol::sim::jobs::{Act, Kind, Play};
-use meshwork_protocol::sim::{Faults, HostIx, Order, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobKind};
+use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World, for_seeds};
 use meshwork_protocol::time::Instant;
 
 use super::jobs_common::{ms, settle, small, swim};
@@ -16,8 +16,8 @@ use super::jobs_common::{ms, settle, small, swim};
 const HOSTS: usize = 6;
 
 /// The job types of the old and the new version of the application.
-const OLD: &[Kind] = &[Kind::Common, Kind::Rare];
-const NEW: &[Kind] = &[Kind::Rare, Kind::New];
+const OLD: &[JobKind] = &[JobKind::Common, JobKind::Rare];
+const NEW: &[JobKind] = &[JobKind::Rare, JobKind::New];
 
 /// The longest delay that a lost nudge can cause: one poll interval plus jitter.
 const WAITS_AT_MOST: Duration = Duration::from_millis(1_200);
@@ -39,16 +39,16 @@ fn upgrade(world: &mut World, host: HostIx) {
     world.start(host);
 }
 
-fn submit(world: &mut World, rng: &mut fastrand::Rng, kind: Kind) {
+fn submit(world: &mut World, rng: &mut fastrand::Rng, kind: JobKind) {
     let key = (rng.u32(0..3) == 0).then(|| format!("k{}", rng.u32(..)));
-    let play = Play { attempts: vec![(ms(rng.u64(1..10)), Act::Succeed)] };
-    let order = Order { kind, key, play, ..Order::default() };
+    let play = AttemptScript { attempts: vec![(ms(rng.u64(1..10)), AttemptAction::Succeed)] };
+    let order = JobPlan { kind, key, play, ..JobPlan::default() };
     world.submit(rng.usize(0..HOSTS), order);
 }
 
 /// Returns the longest time that a job of `kind` waited to start, measured from its acceptance or
 /// from `served`, whichever is later.
-fn longest_wait(world: &World, kind: Kind, served: Instant) -> Duration {
+fn longest_wait(world: &World, kind: JobKind, served: Instant) -> Duration {
     let jobs = world.wanted().filter(|(_, wanted)| wanted.order.kind == kind);
     let waits = jobs.map(|(job, wanted)| {
         let from = wanted.accepted.expect("it was accepted").max(served);
@@ -60,7 +60,7 @@ fn longest_wait(world: &World, kind: Kind, served: Instant) -> Duration {
 }
 
 #[test]
-fn a_rolling_deployment_loses_no_job_and_none_waits_longer_than_for_its_node() {
+fn rolling_deployment_runs_every_job_once_its_handler_is_available() {
     let mut longest = Duration::ZERO;
     for_seeds(100, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -70,10 +70,10 @@ fn a_rolling_deployment_loses_no_job_and_none_waits_longer_than_for_its_node() {
             for _ in 0..12 {
                 // Stop submitting jobs of the old type before the last old host is upgraded.
                 if host + 1 < HOSTS {
-                    submit(&mut world, &mut rng, Kind::Common);
+                    submit(&mut world, &mut rng, JobKind::Common);
                 }
-                submit(&mut world, &mut rng, Kind::Rare);
-                submit(&mut world, &mut rng, Kind::New);
+                submit(&mut world, &mut rng, JobKind::Rare);
+                submit(&mut world, &mut rng, JobKind::New);
                 world.run_for(ms(rng.u64(10..60)));
             }
             if host + 1 == HOSTS {
@@ -89,9 +89,9 @@ fn a_rolling_deployment_loses_no_job_and_none_waits_longer_than_for_its_node() {
         settle(&mut world);
         let from = new_runs.expect("the first upgrade");
         let waits = [
-            longest_wait(&world, Kind::Common, Instant::ZERO),
-            longest_wait(&world, Kind::Rare, Instant::ZERO),
-            longest_wait(&world, Kind::New, from),
+            longest_wait(&world, JobKind::Common, Instant::ZERO),
+            longest_wait(&world, JobKind::Rare, Instant::ZERO),
+            longest_wait(&world, JobKind::New, from),
         ];
         assert!(waits.iter().all(|wait| *wait <= WAITS_AT_MOST), "{waits:?}");
         longest = longest.max(waits.into_iter().max().unwrap_or_default());
@@ -100,26 +100,26 @@ fn a_rolling_deployment_loses_no_job_and_none_waits_longer_than_for_its_node() {
 }
 
 #[test]
-fn jobs_that_nobody_runs_cost_nobody_anything_and_start_when_somebody_can() {
+fn unserved_jobs_delay_no_others_and_start_once_served() {
     for_seeds(20, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = old_mesh(seed);
         for _ in 0..60 {
-            submit(&mut world, &mut rng, Kind::New);
-            submit(&mut world, &mut rng, Kind::Common);
+            submit(&mut world, &mut rng, JobKind::New);
+            submit(&mut world, &mut rng, JobKind::Common);
         }
         world.run_for(Duration::from_secs(10));
         let waiting = world.wanted().filter(|(_, wanted)| wanted.outcome.is_none());
         let waiting: Vec<_> = waiting.map(|(job, wanted)| (*job, wanted.order.kind)).collect();
         assert_eq!(waiting.len(), 60, "the others are done");
         for (job, kind) in waiting {
-            let token = world.standing_of(&job).expect("it is in the store").token.0;
-            assert_eq!((kind, token), (Kind::New, 0), "nobody has ever claimed it");
+            let token = world.status_of(&job).expect("it is in the store").token.0;
+            assert_eq!((kind, token), (JobKind::New, 0), "nobody has ever claimed it");
         }
         upgrade(&mut world, 3);
         let arrived = world.now();
         settle(&mut world);
-        let first = world.wanted().filter(|(_, wanted)| wanted.order.kind == Kind::New);
+        let first = world.wanted().filter(|(_, wanted)| wanted.order.kind == JobKind::New);
         let first = first.filter_map(|(_, wanted)| wanted.begun).min().expect("all have begun");
         assert!(first.saturating_since(arrived) <= ms(100), "{first:?}");
         let told = world.service_changes(0);

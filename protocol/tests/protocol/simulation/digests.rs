@@ -16,7 +16,7 @@ use meshwork_test_support::sized;
 const SEEDS: u64 = 200;
 
 /// Runs each seed, and compares its digest with the file `golden` in `tests/golden`.
-fn hold(golden: &str, mut run: impl FnMut(u64) -> World) {
+fn assert_golden(golden: &str, mut run: impl FnMut(u64) -> World) {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(golden);
     let mut digests = String::new();
     let bless = std::env::var_os("MESHWORK_BLESS").is_some();
@@ -38,8 +38,8 @@ fn hold(golden: &str, mut run: impl FnMut(u64) -> World) {
 }
 
 #[test]
-fn the_runs_of_200_seeds_are_as_they_were() {
-    hold("sim_digests.txt", |seed| {
+fn membership_runs_match_golden_file() {
+    assert_golden("sim_digests.txt", |seed| {
         let mut world = super::common::chaos(seed);
         world.run_for(Duration::from_secs(5));
         world
@@ -47,8 +47,8 @@ fn the_runs_of_200_seeds_are_as_they_were() {
 }
 
 #[test]
-fn the_runs_of_200_seeds_with_jobs_are_as_they_were() {
-    hold("sim_jobs_digests.txt", |seed| {
+fn job_runs_match_golden_file() {
+    assert_golden("sim_jobs_digests.txt", |seed| {
         let mut world = super::chaos::chaos(seed, |_| ());
         super::jobs_common::settle(&mut world);
         world

@@ -5,8 +5,8 @@ use std::panic::catch_unwind;
 use meshwork_protocol::job::Terms;
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::sim::invariants::finished;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
-use meshwork_protocol::sim::{Faults, Order, Sabotage, StoreFaults, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
+use meshwork_protocol::sim::{Faults, JobPlan, Sabotage, StoreFaults, World, for_seeds};
 
 use super::jobs_common::{TERM, calm, ms, settle, small, swim, unlink_some};
 
@@ -22,11 +22,14 @@ fn mesh(seed: u64, config: JobsConfig) -> World {
 /// Submits jobs with random durations and options for about `duration_ms`.
 fn load(world: &mut World, rng: &mut fastrand::Rng, duration_ms: u64) {
     for _ in 0..duration_ms / 50 {
-        let act = if rng.u32(..8) == 0 { Act::Retry } else { Act::Succeed };
-        let attempts = vec![(ms(rng.u64(..300)), act), (ms(10), Act::Succeed)];
+        let act = if rng.u32(..8) == 0 { AttemptAction::Retry } else { AttemptAction::Succeed };
+        let attempts = vec![(ms(rng.u64(..300)), act), (ms(10), AttemptAction::Succeed)];
         let terms = Terms { at_most_once: rng.u32(..4) == 0, ..Terms::default() };
-        let (play, max_attempts) = (Play { attempts }, rng.u32(1..4));
-        world.submit(rng.usize(..NODES), Order { play, max_attempts, terms, ..Order::default() });
+        let (play, max_attempts) = (AttemptScript { attempts }, rng.u32(1..4));
+        world.submit(
+            rng.usize(..NODES),
+            JobPlan { play, max_attempts, terms, ..JobPlan::default() },
+        );
         world.run_for(ms(rng.u64(..100)));
     }
 }
@@ -64,12 +67,12 @@ fn commits_in_doubt_and_a_lossless_failover_strand_no_job() {
 }
 
 #[test]
-fn a_loss_of_commits_that_the_store_does_not_detect_strands_no_job() {
+fn undetected_commit_loss_strands_no_job() {
     for_seeds(200, |seed| finish(&mut undetected_loss(seed, None)).unwrap());
 }
 
 #[test]
-fn both_strand_jobs_if_running_jobs_are_not_audited() {
+fn failover_scenarios_strand_jobs_without_audit_of_running_jobs() {
     for scenario in [commits_in_doubt, undetected_loss] {
         let strands = |seed| {
             let run = catch_unwind(|| finish(&mut scenario(seed, Some(Sabotage::UnlistedRuns))));
@@ -82,7 +85,7 @@ fn both_strand_jobs_if_running_jobs_are_not_audited() {
 }
 
 #[test]
-fn after_each_step_back_in_time_tokens_are_new_and_the_surviving_jobs_finish() {
+fn lossy_failovers_reuse_no_token_and_surviving_jobs_finish() {
     for_seeds(200, |seed| {
         let (mut world, mut rng) = (mesh(seed, small()), fastrand::Rng::with_seed(seed));
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
@@ -113,10 +116,10 @@ fn with_the_default_lease_work_resumes_within_5_s_of_a_promotion() {
         world.run_for(ms(rng.u64(..25_000)));
         world.fail_over(true);
         (0..NODES).for_each(|host| world.set_store_reachable(host, true));
-        let jobs: Vec<_> = (0..NODES).map(|host| world.submit(host, Order::default())).collect();
+        let jobs: Vec<_> = (0..NODES).map(|host| world.submit(host, JobPlan::default())).collect();
         world.run_for(ms(5_000));
         for job in &jobs {
-            assert!(world.standing_of(job).is_some_and(|standing| standing.state.is_final()));
+            assert!(world.status_of(job).is_some_and(|status| status.state.is_final()));
         }
     });
 }

@@ -8,8 +8,8 @@ use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Terms};
 use meshwork_protocol::sim::invariants::finished;
-use meshwork_protocol::sim::jobs::{Act, Play};
-use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript};
+use meshwork_protocol::sim::{Faults, JobPlan, RUNS, StoreFaults, World, for_seeds};
 use meshwork_protocol::store::mailbox::{Arrival, PostSignal, Posted, ReadMailbox, Receiver};
 use meshwork_protocol::store::mesh_limits::Limit;
 use meshwork_protocol::store::{CountJobs, ReadJob, ReadSteps, RunNow};
@@ -41,8 +41,11 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
                     }
                 }
                 _ => {
-                    let play = Play { attempts: vec![(ms(0), Act::Flow)] };
-                    sent.insert(world.submit(host, Order { play, ..Order::default() }), [].into());
+                    let play = AttemptScript { attempts: vec![(ms(0), AttemptAction::Flow)] };
+                    sent.insert(
+                        world.submit(host, JobPlan { play, ..JobPlan::default() }),
+                        [].into(),
+                    );
                 }
             }
             // Some signals arrive after a flow has checked its mailbox, but before it is suspended.
@@ -69,10 +72,9 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
         let mut flows = Vec::new();
         for turn in 0..150 {
-            let (host, mut tied) = (rng.usize(..3), world.tied_jobs());
-            tied.retain(|job| world.standing_of(job).is_some());
-            let is_open =
-                |job: &JobId| world.standing_of(job).is_some_and(|it| !it.state.is_final());
+            let (host, mut tied) = (rng.usize(..3), world.child_jobs());
+            tied.retain(|job| world.status_of(job).is_some());
+            let is_open = |job: &JobId| world.status_of(job).is_some_and(|it| !it.state.is_final());
             let open: Vec<JobId> = flows.iter().chain(&tied).copied().filter(is_open).collect();
             match (rng.u32(..40), rng.choice(open), rng.choice(tied)) {
                 _ if world.hosts()[host].machines.is_none() => world.start(host),
@@ -80,8 +82,8 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
                     let serial = rng.choice(["a", "b"]).map(Into::into);
                     let terms =
                         Terms { serial, limit: rng.bool().then(|| "k".into()), ..Terms::default() };
-                    let play = Play { attempts: vec![(ms(0), Act::Flow)] };
-                    flows.push(world.submit(host, Order { play, terms, ..Order::default() }));
+                    let play = AttemptScript { attempts: vec![(ms(0), AttemptAction::Flow)] };
+                    flows.push(world.submit(host, JobPlan { play, terms, ..JobPlan::default() }));
                 }
                 (0, ..) => world.crash(host),
                 (1..=4, Some(job), _) => world.cancel(job),
@@ -95,7 +97,7 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
         }
         settle_flows(&mut world);
         for flow in flows {
-            let is_undone = |job: JobId| world.standing_of(&job.child("outer 0")).is_some();
+            let is_undone = |job: JobId| world.status_of(&job.child("outer 0")).is_some();
             if is_undone(flow) && is_undone(flow.child("parts 0")) {
                 nested_compensations.fetch_add(1, Ordering::Relaxed);
                 assert!(!world.retry(flow));
@@ -107,7 +109,7 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
 
 /// The simulator's invariants check the replays, the slots and the limits.
 #[test]
-fn generated_flows_rest_continue_halt_and_are_rewound_without_losing_a_signal() {
+fn generated_flows_lose_no_signal_across_suspend_continue_halt_and_rewind() {
     let seen = [const { AtomicU32::new(0) }; 4];
     let [resumed, continued, rewound, halted] = &seen;
     for_seeds(RUNS / 4, |seed| {
@@ -119,9 +121,8 @@ fn generated_flows_rest_continue_halt_and_are_rewound_without_losing_a_signal() 
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
         let (mut flows, mut sent) = (Vec::new(), BTreeMap::<JobId, BTreeSet<String>>::new());
         for turn in 0..150 {
-            let (host, tied) = (rng.usize(..3), world.tied_jobs());
-            let is_open =
-                |job: &JobId| world.standing_of(job).is_some_and(|it| !it.state.is_final());
+            let (host, tied) = (rng.usize(..3), world.child_jobs());
+            let is_open = |job: &JobId| world.status_of(job).is_some_and(|it| !it.state.is_final());
             let open: Vec<JobId> = flows.iter().chain(&tied).copied().filter(is_open).collect();
             match (rng.u32(..60), rng.choice(open), rng.choice(tied)) {
                 _ if world.hosts()[host].machines.is_none() => world.start(host),
@@ -129,8 +130,10 @@ fn generated_flows_rest_continue_halt_and_are_rewound_without_losing_a_signal() 
                     let serial = ["a", "b"].get(rng.usize(..6)).map(|it| (*it).into());
                     let terms =
                         Terms { serial, limit: rng.bool().then(|| "k".into()), ..Terms::default() };
-                    let play = Play { attempts: vec![(ms(0), Act::Script(rng.u32(..)))] };
-                    flows.push(world.submit(host, Order { play, terms, ..Order::default() }));
+                    let play = AttemptScript {
+                        attempts: vec![(ms(0), AttemptAction::Script(rng.u32(..)))],
+                    };
+                    flows.push(world.submit(host, JobPlan { play, terms, ..JobPlan::default() }));
                 }
                 (0, ..) => world.crash(host),
                 (1, ..) if !world.is_paused(host) => world.pause(host),
@@ -163,7 +166,7 @@ fn generated_flows_rest_continue_halt_and_are_rewound_without_losing_a_signal() 
 }
 
 fn resume_halted(world: &mut World) -> u32 {
-    let jobs = world.wanted().map(|(job, _)| *job).chain(world.tied_jobs()).collect();
+    let jobs = world.wanted().map(|(job, _)| *job).chain(world.child_jobs()).collect();
     let resumed = world.ask(&RunNow { jobs, only_halted: true });
     if !resumed.is_empty() {
         world.announce(0);
@@ -210,7 +213,7 @@ fn check_signals(world: &mut World, job: JobId, sent: &BTreeSet<String>) {
 fn check(world: &mut World, job: JobId, sent: &BTreeSet<String>) -> JobState {
     check_signals(world, job, sent);
     let steps = world.ask(&ReadSteps::all(job));
-    let state = world.standing_of(&job).unwrap().state;
+    let state = world.status_of(&job).unwrap().state;
     let mut ends = Vec::new();
     for name in ["parts", "inner", "outer"] {
         let record = world.ask(&ReadJob { job: job.child(&format!("{name} 0")) });

@@ -7,35 +7,35 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
-use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, Tenants};
+use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
-use meshwork_protocol::sim::{Faults, Order, RUNS, Sabotage, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
+use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
 use meshwork_protocol::store::limits::CRASH_BUDGET;
 
 use super::chaos::{chaos, chaos_with};
 use super::jobs_common::{calm, ms, settle, small, swim};
 
 #[test]
-fn a_node_alone_runs_what_it_is_given() {
+fn single_node_runs_all_submitted_jobs() {
     for_seeds(5, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 1);
         for _ in 0..40 {
-            world.submit(0, Order::default());
+            world.submit(0, JobPlan::default());
         }
         settle(&mut world);
     });
 }
 
 #[test]
-fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
+fn no_job_is_lost_or_has_two_owners_under_chaos() {
     let begun = Instant::now();
     let (mut seeds, mut steps, mut not_unique) = (0_u32, BTreeSet::new(), 0);
     for_seeds(RUNS, |seed| {
         let mut world = chaos(seed, |_| ());
         settle(&mut world);
         seeds += 1;
-        steps.extend(world.steal_steps().iter().map(|(_, _, step)| *step));
+        steps.extend(world.steal_phases().iter().map(|(_, _, step)| *step));
         not_unique += world.wanted().filter(|(job, wanted)| wanted.awaits != **job).count();
     });
     println!("{seeds} seeds, {:.1} a second", f64::from(seeds) / begun.elapsed().as_secs_f64());
@@ -48,7 +48,7 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
         println!("further seed {seeds}");
         let mut world = chaos(u64::from(seeds), |_| ());
         settle(&mut world);
-        steps.extend(world.steal_steps().iter().map(|(_, _, step)| *step));
+        steps.extend(world.steal_phases().iter().map(|(_, _, step)| *step));
     }
     // Check the coverage: a case that never occurred was not tested.
     assert!(seeds < 200 || steps.len() == possible, "steps of a steal that were seen: {steps:?}");
@@ -56,7 +56,7 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
 }
 
 #[test]
-fn runs_beyond_the_default_that_have_failed_once() {
+fn regression_seeds_pass() {
     // These seeds cover two cases: the store's clock is ahead when a prerequisite finishes, and one
     // claim both expires a job and starts its dependant.
     for seed in [3_667, 8_870] {
@@ -71,10 +71,10 @@ fn the_job_of_a_tick_runs_once_although_each_node_submits_it() {
         // By the wall clocks of the other two nodes, the tick is only due after its job has
         // finished.
         for (host, ahead_ms) in [5_000, 0, -5_000].into_iter().enumerate() {
-            world.set_time_of_day(host, ahead_ms);
+            world.set_wall_clock(host, ahead_ms);
         }
-        world.set_store_time_of_day(5_000);
-        let job = world.tick(Order::default());
+        world.set_store_wall_clock(5_000);
+        let job = world.tick(JobPlan::default());
         world.run_for(ms(1_000));
         let ended = world.row_of(job);
         assert!(ended.as_ref().is_some_and(|row| row.state == JobState::Succeeded), "{ended:?}");
@@ -85,11 +85,11 @@ fn the_job_of_a_tick_runs_once_although_each_node_submits_it() {
 }
 
 #[test]
-fn a_running_job_that_is_cancelled_ends_at_once_or_where_no_word_comes_by_the_next_renewal() {
+fn running_job_is_cancelled_by_hint_or_by_next_renewal() {
     for_seeds(50, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 2);
-        let play = Play { attempts: vec![(ms(60_000), Act::Succeed)] };
-        let order = Order { play, ..Order::default() };
+        let play = AttemptScript { attempts: vec![(ms(60_000), AttemptAction::Succeed)] };
+        let order = JobPlan { play, ..JobPlan::default() };
         let jobs = [0, 0, 1].map(|host| world.submit(host, order.clone()));
         world.run_for(ms(1_500));
         let state = |world: &mut World, job| world.row_of(job).expect("it is stored").state;
@@ -106,7 +106,7 @@ fn a_running_job_that_is_cancelled_ends_at_once_or_where_no_word_comes_by_the_ne
 }
 
 #[test]
-fn what_is_cancelled_while_it_runs_is_not_begun_again_whatever_becomes_of_its_node() {
+fn cancelled_running_job_never_restarts_after_node_fault() {
     for_seeds(100, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);
@@ -115,8 +115,14 @@ fn what_is_cancelled_while_it_runs_is_not_begun_again_whatever_becomes_of_its_no
             .map(|nth| {
                 // The job requests a retry either before the cancellation can reach its node, or
                 // long after.
-                let attempts = vec![(ms(rng.u64(400..900)), Act::Retry), (ms(10), Act::Succeed)];
-                world.submit(nth % 3, Order { play: Play { attempts }, ..Order::default() })
+                let attempts = vec![
+                    (ms(rng.u64(400..900)), AttemptAction::Retry),
+                    (ms(10), AttemptAction::Succeed),
+                ];
+                world.submit(
+                    nth % 3,
+                    JobPlan { play: AttemptScript { attempts }, ..JobPlan::default() },
+                )
             })
             .collect();
         world.run_for(ms(350));
@@ -136,21 +142,21 @@ fn what_is_cancelled_while_it_runs_is_not_begun_again_whatever_becomes_of_its_no
 }
 
 #[test]
-fn a_job_that_ends_its_nodes_is_dead_and_no_crash_is_charged_to_those_beside_it() {
+fn crashing_job_dies_without_charging_concurrent_jobs() {
     for_seeds(100, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);
         world.allow_false_deaths();
         let mut submit = |nth: usize, takes, act| {
-            let play = Play { attempts: vec![(ms(takes), act)] };
-            world.submit(nth % 3, Order { play, max_attempts: 20, ..Order::default() })
+            let play = AttemptScript { attempts: vec![(ms(takes), act)] };
+            world.submit(nth % 3, JobPlan { play, max_attempts: 20, ..JobPlan::default() })
         };
-        let poison = submit(rng.usize(..3), rng.u64(..200), Act::Crash);
+        let poison = submit(rng.usize(..3), rng.u64(..200), AttemptAction::Crash);
         let others: Vec<_> =
-            (0..20).map(|nth| submit(nth, rng.u64(1..400), Act::Succeed)).collect();
-        let standing = |world: &World, job| world.standing_of(job).expect("it is stored");
-        while !world.standing_of(&poison).is_some_and(|poison| poison.state.is_final()) {
-            assert!(world.now().as_micros() < 60_000_000, "{:?}", standing(&world, &poison));
+            (0..20).map(|nth| submit(nth, rng.u64(1..400), AttemptAction::Succeed)).collect();
+        let status = |world: &World, job| world.status_of(job).expect("it is stored");
+        while !world.status_of(&poison).is_some_and(|poison| poison.state.is_final()) {
+            assert!(world.now().as_micros() < 60_000_000, "{:?}", status(&world, &poison));
             world.run_for(ms(250));
             for host in 0..3 {
                 if world.hosts()[host].machines.is_none() {
@@ -159,11 +165,11 @@ fn a_job_that_ends_its_nodes_is_dead_and_no_crash_is_charged_to_those_beside_it(
             }
         }
         settle(&mut world);
-        let dead = standing(&world, &poison);
+        let dead = status(&world, &poison);
         assert_eq!((dead.state, dead.crashes), (JobState::Dead, CRASH_BUDGET));
         for job in &others {
-            let standing = standing(&world, job);
-            assert_eq!((standing.state, standing.crashes), (JobState::Succeeded, 0));
+            let status = status(&world, job);
+            assert_eq!((status.state, status.crashes), (JobState::Succeeded, 0));
         }
     });
 }
@@ -180,12 +186,12 @@ fn limits() -> Sharing {
     let named = named.map(|(name, options)| (name.parse().expect("a valid name"), options));
     let one = Limits { concurrency: Some(1), rate: None };
     let rare = "rare".parse().expect("a valid name");
-    let tenants = Tenants { named: named.into(), ..Tenants::default() };
+    let tenants = TenantOptionsMap { named: named.into(), ..TenantOptionsMap::default() };
     Sharing { tenants, handlers: [(rare, one)].into(), ..Sharing::default() }
 }
 
 #[test]
-fn whatever_happens_limits_hold_and_every_job_ends() {
+fn node_limits_hold_and_jobs_finish_under_chaos() {
     for_seeds(200, |seed| {
         let config = JobsConfig { sharing: limits(), ..small() };
         settle(&mut chaos_with(config, seed, |_| ()));
@@ -193,13 +199,13 @@ fn whatever_happens_limits_hold_and_every_job_ends() {
 }
 
 #[test]
-fn what_a_limit_held_up_begins_without_waiting_for_a_poll() {
+fn job_blocked_by_limit_starts_without_waiting_for_poll() {
     for_seeds(20, |seed| {
         let config = JobsConfig { sharing: limits(), ..small() };
         let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), 1);
         for _ in 0..40 {
             let tenant = "one".parse().expect("a valid name");
-            world.submit(0, Order { tenant, ..Order::default() });
+            world.submit(0, JobPlan { tenant, ..JobPlan::default() });
         }
         let start = world.now();
         settle(&mut world);
@@ -213,7 +219,7 @@ fn what_a_limit_held_up_begins_without_waiting_for_a_poll() {
 /// the defect.
 ///
 /// The seed `likely` is tried first. It only saves time, so it may go stale when the simulator changes.
-fn assert_seen(sabotage: Sabotage, by: &str, likely: u64) {
+fn assert_detected(sabotage: Sabotage, by: &str, likely: u64) {
     let seen = std::iter::once(likely).chain(1..=400).find(|&seed| {
         let run = || settle(&mut chaos(seed, |world| world.sabotage_store(sabotage)));
         let panic = catch_unwind(AssertUnwindSafe(run)).err();
@@ -225,16 +231,16 @@ fn assert_seen(sabotage: Sabotage, by: &str, likely: u64) {
 }
 
 #[test]
-fn a_store_that_does_not_compare_tokens_is_seen() {
-    assert_seen(Sabotage::StaleTokens, "no stale write", 53);
+fn invariants_detect_store_that_ignores_tokens() {
+    assert_detected(Sabotage::StaleTokens, "no stale write", 53);
 }
 
 #[test]
-fn a_store_that_loses_what_it_accepted_is_seen() {
-    assert_seen(Sabotage::LostInserts, "nothing that was accepted is lost", 1);
+fn invariants_detect_store_that_loses_inserts() {
+    assert_detected(Sabotage::LostInserts, "nothing that was accepted is lost", 1);
 }
 
 #[test]
-fn a_store_that_does_not_renew_leases_is_seen() {
-    assert_seen(Sabotage::LostRenewals, "two runs of a job do not overlap", 40);
+fn invariants_detect_store_that_loses_renewals() {
+    assert_detected(Sabotage::LostRenewals, "two runs of a job do not overlap", 40);
 }

@@ -90,13 +90,13 @@ pub(crate) fn mail() -> QueueName {
 
 /// Ends every fault.
 pub(crate) fn calm(world: &mut World) {
-    world.calm();
+    world.clear_faults();
     *world.store_faults() = StoreFaults::none();
     for host in 0..world.hosts().len() {
         world.set_store_reachable(host, true);
-        world.set_time_of_day(host, 0);
+        world.set_wall_clock(host, 0);
     }
-    world.set_store_time_of_day(0);
+    world.set_store_wall_clock(0);
     world.set_paused(mail(), false);
 }
 

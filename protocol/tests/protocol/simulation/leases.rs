@@ -1,6 +1,6 @@
 //! Tests which nodes watch the leases, and how soon they reap a crashed node's lease.
 
-use meshwork_protocol::sim::jobs::Call;
+use meshwork_protocol::sim::jobs::SimStoreCall;
 use meshwork_protocol::sim::{Faults, HostIx, World, for_seeds};
 
 use super::jobs_common::{TERM, ms, small, swim};
@@ -21,8 +21,9 @@ fn in_an_idle_mesh_two_nodes_scan_every_period_and_audits_are_rare() {
     let requests = world.take_requests();
     for host in 0..NODES {
         let own = || requests.iter().filter(|(_, by, _)| *by == host);
-        let scans = own().filter(|(.., call)| matches!(call, Call::Leases(_))).count();
-        let audits = own().filter(|(.., call)| matches!(call, Call::ListClaims(..))).count();
+        let scans = own().filter(|(.., call)| matches!(call, SimStoreCall::Leases(_))).count();
+        let audits =
+            own().filter(|(.., call)| matches!(call, SimStoreCall::ListClaims(..))).count();
         let expected = if host < 2 { 36..=48 } else { 3..=5 };
         assert!(expected.contains(&scans), "n{host}: {scans} scans");
         assert!((2..=3).contains(&audits), "n{host}: {audits} audits");
@@ -30,7 +31,7 @@ fn in_an_idle_mesh_two_nodes_scan_every_period_and_audits_are_rare() {
 }
 
 #[test]
-fn a_crashed_node_is_reaped_as_soon_as_if_every_node_scanned() {
+fn two_scanners_reap_crashed_node_without_extra_delay() {
     let cases: [(&[HostIx], bool); 6] = [
         (&[5], false),
         (&[0], false),
@@ -59,7 +60,7 @@ fn a_crashed_node_is_reaped_as_soon_as_if_every_node_scanned() {
             let requests = world.take_requests();
             for host in crashed {
                 let node = &world.hosts()[*host].id;
-                let reaps = |call: &Call| matches!(call, Call::Reap(it) if it.owner.node == *node);
+                let reaps = |call: &SimStoreCall| matches!(call, SimStoreCall::Reap(it) if it.owner.node == *node);
                 assert!(
                     requests.iter().any(|(.., call)| reaps(call)),
                     "{crashed:?}, {is_partitioned}"

@@ -27,7 +27,7 @@ fn false_deaths(parts: Parts) -> u64 {
 }
 
 #[test]
-fn each_part_of_lifeguard_saves_healthy_members_and_all_of_it_nearly_all() {
+fn each_lifeguard_component_reduces_false_positives() {
     let plain = Parts::SWIM;
     let parts = [
         ("SWIM", plain),

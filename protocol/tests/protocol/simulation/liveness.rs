@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use meshwork_protocol::fair::{Sharing, TenantOptions, Tenants};
+use meshwork_protocol::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Terms;
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Play};
-use meshwork_protocol::sim::{Faults, Order, RUNS, Sabotage, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig, SimStoreCall};
+use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
 use meshwork_protocol::store::QueueSet;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 
@@ -42,14 +42,17 @@ fn starting_mesh(seed: u64, nodes: &str, slots: usize, sharing: Sharing) -> Worl
     world
 }
 
-fn order(length_ms: u64) -> Order {
-    Order { play: Play { attempts: vec![(ms(length_ms), Act::Succeed)] }, ..Order::default() }
+fn order(length_ms: u64) -> JobPlan {
+    JobPlan {
+        play: AttemptScript { attempts: vec![(ms(length_ms), AttemptAction::Succeed)] },
+        ..JobPlan::default()
+    }
 }
 
 /// Returns a job of the tenant `acme` with the limit key `k`.
-fn limited(length_ms: u64, is_mail: bool) -> Order {
+fn limited(length_ms: u64, is_mail: bool) -> JobPlan {
     let terms = Terms { limit: Some("k".into()), queue: is_mail.then(mail), ..Terms::default() };
-    Order { terms, tenant: "acme".parse().unwrap(), ..order(length_ms) }
+    JobPlan { terms, tenant: "acme".parse().unwrap(), ..order(length_ms) }
 }
 
 /// Returns the limit targets that all [`limited`] jobs match.
@@ -57,7 +60,7 @@ fn targets() -> [LimitTarget; 3] {
     [LimitTarget::key("k"), LimitTarget::tenant("acme"), LimitTarget::handler("*")]
 }
 
-fn flood(world: &mut World, jobs: usize, order: &Order) {
+fn flood(world: &mut World, jobs: usize, order: &JobPlan) {
     (0..jobs).for_each(|_| _ = world.submit(0, order.clone()));
 }
 
@@ -66,7 +69,7 @@ fn begun(world: &World) -> usize {
 }
 
 /// Submits a job, and returns how long it waits to start.
-fn wait_of(world: &mut World, order: Order) -> Duration {
+fn wait_of(world: &mut World, order: JobPlan) -> Duration {
     let (submitted, job) = (world.now(), world.submit(0, order));
     let has_begun =
         |world: &World, job: JobId| world.wanted().any(|(id, it)| *id == job && it.begun.is_some());
@@ -87,7 +90,7 @@ fn any_limit(rng: &mut fastrand::Rng) -> (LimitTarget, Limit) {
     (targets[rng.usize(..targets.len())].clone(), limit)
 }
 
-fn any_order(rng: &mut fastrand::Rng) -> Order {
+fn any_order(rng: &mut fastrand::Rng) -> JobPlan {
     let length_ms = [0, 20, 100, 300][rng.usize(..4)];
     let terms = Terms {
         limit: [None, Some("k"), Some("k"), Some("other")][rng.usize(..4)].map(Into::into),
@@ -97,7 +100,7 @@ fn any_order(rng: &mut fastrand::Rng) -> Order {
     };
     let tenant = ["acme", "acme", "other"][rng.usize(..3)].parse().unwrap();
     let key = (rng.u32(0..6) == 0).then(|| rng.u32(0..3).to_string());
-    Order { terms, tenant, key, priority: rng.i16(0..3), ..order(length_ms) }
+    JobPlan { terms, tenant, key, priority: rng.i16(0..3), ..order(length_ms) }
 }
 
 /// These runs inject no faults, because the liveness invariant is not checked during a fault.
@@ -139,7 +142,7 @@ fn the_invariant_notices_a_store_that_withholds_jobs_or_ignores_other_lanes() {
             world.sabotage_store(sabotage);
             flood(&mut world, 200, &limited(100, false));
             world.run_for(SECOND);
-            wait_of(&mut world, Order { priority: 9, ..limited(10, true) });
+            wait_of(&mut world, JobPlan { priority: 9, ..limited(10, true) });
         });
         let message = run.expect_err("a job has starved").downcast::<String>().unwrap();
         assert!(message.contains(broken), "{message}");
@@ -151,10 +154,10 @@ fn an_urgent_job_overtakes_a_backlog_from_any_node() {
     for_seeds(10, |seed| {
         for nodes in ["d", "md"] {
             let mut world = mesh(seed, nodes, 2);
-            flood(&mut world, 500, &Order { max_attempts: 5, ..order(20) });
+            flood(&mut world, 500, &JobPlan { max_attempts: 5, ..order(20) });
             world.run_for(ms(100 + 37 * seed % 1_000));
             let before = begun(&world);
-            wait_of(&mut world, Order { priority: 100, ..order(1) });
+            wait_of(&mut world, JobPlan { priority: 100, ..order(1) });
             // Up to six jobs can start first: both slots may be refilled before the urgent job
             // arrives, and two more jobs per slot are started in advance.
             let urgent = world.wanted().last().unwrap().1.begun.unwrap();
@@ -166,7 +169,7 @@ fn an_urgent_job_overtakes_a_backlog_from_any_node() {
 }
 
 #[test]
-fn an_urgent_job_gets_the_next_place_from_a_node_of_another_queue() {
+fn urgent_job_in_another_queue_gets_next_permit() {
     for_seeds(10, |seed| {
         for target in targets() {
             for limit in [Limit::new().concurrency(1), Limit::new().rate(10, SECOND).burst(1)] {
@@ -174,7 +177,7 @@ fn an_urgent_job_gets_the_next_place_from_a_node_of_another_queue() {
                 world.set_limit(target.clone(), limit);
                 flood(&mut world, 100, &limited(100, false));
                 world.run_for(ms(1_000 + 7 * seed % 100));
-                let wait = wait_of(&mut world, Order { priority: 9, ..limited(10, true) });
+                let wait = wait_of(&mut world, JobPlan { priority: 9, ..limited(10, true) });
                 assert!(wait <= ms(250), "{target}, {limit:?}: {wait:?}");
             }
         }
@@ -182,20 +185,20 @@ fn an_urgent_job_gets_the_next_place_from_a_node_of_another_queue() {
 }
 
 #[test]
-fn a_tenant_whose_long_job_has_finished_is_not_skipped_for_its_place() {
+fn tenant_gets_next_permit_after_its_long_job_finishes() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "b", 2);
         world.set_limit(LimitTarget::key("k"), Limit::new().concurrency(1));
-        flood(&mut world, 30, &Order { tenant: "other".parse().unwrap(), ..limited(100, false) });
+        flood(&mut world, 30, &JobPlan { tenant: "other".parse().unwrap(), ..limited(100, false) });
         world.run_for(ms(500));
-        wait_of(&mut world, Order { priority: 9, ..limited(3_000, false) });
-        let wait = wait_of(&mut world, Order { priority: 9, ..limited(10, false) });
+        wait_of(&mut world, JobPlan { priority: 9, ..limited(3_000, false) });
+        let wait = wait_of(&mut world, JobPlan { priority: 9, ..limited(10, false) });
         assert!(wait <= ms(3_050), "{wait:?}");
     });
 }
 
 #[test]
-fn a_node_that_skips_a_tenant_lets_a_peer_give_it_the_place() {
+fn node_that_skips_tenant_leaves_permit_to_peer() {
     for_seeds(10, |seed| {
         for nodes in ["bd", "bb"] {
             let mut world = mesh(seed, nodes, 2);
@@ -203,30 +206,30 @@ fn a_node_that_skips_a_tenant_lets_a_peer_give_it_the_place() {
             flood(
                 &mut world,
                 60,
-                &Order { tenant: "other".parse().unwrap(), ..limited(200, true) },
+                &JobPlan { tenant: "other".parse().unwrap(), ..limited(200, true) },
             );
             // The node that runs this job keeps its second slot for other tenants.
-            let long = Order { tenant: "acme".parse().unwrap(), ..order(20_000) };
+            let long = JobPlan { tenant: "acme".parse().unwrap(), ..order(20_000) };
             world.submit(
                 0,
-                Order { terms: Terms { queue: Some(mail()), ..Terms::default() }, ..long },
+                JobPlan { terms: Terms { queue: Some(mail()), ..Terms::default() }, ..long },
             );
             world.run_for(SECOND);
-            let wait = wait_of(&mut world, Order { priority: 9, ..limited(10, false) });
+            let wait = wait_of(&mut world, JobPlan { priority: 9, ..limited(10, false) });
             assert!(wait <= 2 * SECOND, "{nodes}: {wait:?}");
         }
     });
 }
 
 #[test]
-fn a_node_without_a_free_slot_keeps_no_place_from_a_node_that_has_one() {
+fn busy_node_does_not_withhold_permit_from_idle_node() {
     for_seeds(10, |seed| {
         for target in &targets()[..2] {
             let mut world = mesh(seed, "dm", 1);
             world.set_limit(target.clone(), Limit::new().concurrency(1));
             world.submit(0, order(60_000));
             world.run_for(ms(100));
-            flood(&mut world, 5, &Order { priority: 9, ..limited(10, false) });
+            flood(&mut world, 5, &JobPlan { priority: 9, ..limited(10, false) });
             world.run_for(ms(100));
             let wait = wait_of(&mut world, limited(10, true));
             assert!(wait <= ms(500), "{target}: {wait:?}");
@@ -235,13 +238,13 @@ fn a_node_without_a_free_slot_keeps_no_place_from_a_node_that_has_one() {
 }
 
 #[test]
-fn a_node_without_a_free_slot_does_not_retake_a_place_for_its_priority() {
+fn busy_node_does_not_reclaim_permit_for_higher_priority() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "dm", 1);
         world.set_limit(LimitTarget::key("k"), Limit::new().concurrency(1));
         flood(&mut world, 3, &order(20_000));
         world.run_for(ms(100));
-        flood(&mut world, 3, &Order { priority: 9, ..limited(10, false) });
+        flood(&mut world, 3, &JobPlan { priority: 9, ..limited(10, false) });
         flood(&mut world, 30, &limited(10, true));
         world.run_for(3 * SECOND);
         assert_eq!(begun(&world), 31);
@@ -252,7 +255,7 @@ fn a_node_without_a_free_slot_does_not_retake_a_place_for_its_priority() {
 }
 
 #[test]
-fn a_place_is_used_although_other_claims_come_between_the_checks_of_a_rival() {
+fn permit_is_used_despite_other_claims_between_rival_checks() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "dm", 1);
         world.set_limit(LimitTarget::tenant("acme"), Limit::new().concurrency(5));
@@ -261,7 +264,11 @@ fn a_place_is_used_although_other_claims_come_between_the_checks_of_a_rival() {
         flood(&mut world, 20, &limited(10, false));
         for tenant in ["a", "b", "c", "d", "e", "f", "g", "h"] {
             let terms = Terms { queue: Some(mail()), ..Terms::default() };
-            flood(&mut world, 100, &Order { tenant: tenant.parse().unwrap(), terms, ..order(20) });
+            flood(
+                &mut world,
+                100,
+                &JobPlan { tenant: tenant.parse().unwrap(), terms, ..order(20) },
+            );
         }
         world.run_for(SECOND);
         let wait = wait_of(&mut world, limited(10, true));
@@ -270,10 +277,10 @@ fn a_place_is_used_although_other_claims_come_between_the_checks_of_a_rival() {
 }
 
 #[test]
-fn a_job_behind_a_long_one_is_stolen_by_a_node_that_was_busy_when_it_arrived() {
+fn blocked_job_is_stolen_once_peer_becomes_idle() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 1);
-        let pinned = |length_ms| Order { pinned: true, ..order(length_ms) };
+        let pinned = |length_ms| JobPlan { pinned: true, ..order(length_ms) };
         world.submit(0, pinned(60_000));
         world.submit(1, pinned(300 + 50 * seed % 1_000));
         world.run_for(ms(100));
@@ -283,12 +290,12 @@ fn a_job_behind_a_long_one_is_stolen_by_a_node_that_was_busy_when_it_arrived() {
 }
 
 #[test]
-fn a_job_behind_a_long_one_is_stolen_although_earlier_jobs_were_too_short_to_steal() {
+fn blocked_job_is_stolen_even_after_short_jobs() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 1);
-        flood(&mut world, 20, &Order { pinned: true, ..order(0) });
+        flood(&mut world, 20, &JobPlan { pinned: true, ..order(0) });
         world.run_for(SECOND);
-        world.submit(0, Order { pinned: true, ..order(60_000) });
+        world.submit(0, JobPlan { pinned: true, ..order(60_000) });
         // Submit more jobs than the node starts in advance, because it would release those without
         // a steal.
         flood(&mut world, 6, &order(0));
@@ -298,13 +305,13 @@ fn a_job_behind_a_long_one_is_stolen_although_earlier_jobs_were_too_short_to_ste
 }
 
 #[test]
-fn a_job_that_is_kept_out_of_a_free_slot_is_stolen_although_earlier_jobs_were_short() {
+fn job_excluded_from_reserved_slot_is_stolen_even_after_short_jobs() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 2);
         // These jobs make the node reserve a slot for their tenant.
-        flood(&mut world, 20, &Order { pinned: true, ..limited(0, false) });
+        flood(&mut world, 20, &JobPlan { pinned: true, ..limited(0, false) });
         world.run_for(ms(700));
-        world.submit(0, Order { pinned: true, ..order(60_000) });
+        world.submit(0, JobPlan { pinned: true, ..order(60_000) });
         flood(&mut world, 1, &order(60_000));
         let wait = wait_of(&mut world, order(0));
         assert!(wait <= 2 * SECOND, "{wait:?}");
@@ -315,7 +322,10 @@ fn a_job_that_is_kept_out_of_a_free_slot_is_stolen_although_earlier_jobs_were_sh
 fn a_job_at_a_per_node_limit_moves_to_a_busier_node_that_can_start_it() {
     let tenant = |options| {
         let named = [("acme".parse().unwrap(), options)].into();
-        Sharing { tenants: Tenants { named, ..Tenants::default() }, ..Sharing::default() }
+        Sharing {
+            tenants: TenantOptionsMap { named, ..TenantOptionsMap::default() },
+            ..Sharing::default()
+        }
     };
     let limits = [
         tenant(TenantOptions::new().concurrency(1)),
@@ -325,9 +335,10 @@ fn a_job_at_a_per_node_limit_moves_to_a_busier_node_that_can_start_it() {
     for_seeds(10, |seed| {
         for (sharing, others) in limits.iter().flat_map(|it| [0, 1, 5].map(|jobs| (it, jobs))) {
             let mut world = mesh_with(seed, "bb", 8, sharing.clone());
-            (0..others).for_each(|_| _ = world.submit(1, Order { pinned: true, ..order(60_000) }));
+            (0..others)
+                .for_each(|_| _ = world.submit(1, JobPlan { pinned: true, ..order(60_000) }));
             world.run_for(SECOND);
-            world.submit(0, Order { pinned: true, ..limited(60_000, true) });
+            world.submit(0, JobPlan { pinned: true, ..limited(60_000, true) });
             let wait = wait_of(&mut world, limited(60_000, true));
             assert!(wait <= ms(1_200), "{sharing:?} beside {others} jobs: {wait:?}");
         }
@@ -335,7 +346,7 @@ fn a_job_at_a_per_node_limit_moves_to_a_busier_node_that_can_start_it() {
 }
 
 #[test]
-fn a_new_limit_applies_within_a_second_to_the_jobs_that_nodes_hold() {
+fn new_limit_applies_to_claimed_jobs_within_a_second() {
     for_seeds(10, |seed| {
         for (target, length_ms) in targets().into_iter().zip([1_000, 300, 20]) {
             let mut world = mesh(seed, "bb", 4);
@@ -369,10 +380,11 @@ fn a_rate_token_is_spent_only_by_a_job_that_runs() {
 fn a_quiet_tenant_gets_the_next_slot_beside_a_backlog() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "b", 8);
-        flood(&mut world, 2_000, &Order { max_attempts: 5, ..order(20) });
+        flood(&mut world, 2_000, &JobPlan { max_attempts: 5, ..order(20) });
         world.run_for(SECOND);
         for _ in 0..10 {
-            let wait = wait_of(&mut world, Order { tenant: "quiet".parse().unwrap(), ..order(1) });
+            let wait =
+                wait_of(&mut world, JobPlan { tenant: "quiet".parse().unwrap(), ..order(1) });
             assert!(wait <= ms(30), "{wait:?}");
             world.run_for(ms(100 + seed % 20));
         }
@@ -380,9 +392,9 @@ fn a_quiet_tenant_gets_the_next_slot_beside_a_backlog() {
 }
 
 #[test]
-fn jobs_of_one_serial_key_or_one_place_cost_one_commit_each() {
+fn jobs_sharing_serial_key_or_permit_cost_one_commit_each() {
     let serial =
-        Order { terms: Terms { serial: Some("s".into()), ..Terms::default() }, ..order(1) };
+        JobPlan { terms: Terms { serial: Some("s".into()), ..Terms::default() }, ..order(1) };
     for_seeds(10, |seed| {
         for (nodes, order) in [("b", &serial), ("bbb", &serial), ("bbb", &limited(1, false))] {
             let mut world = mesh(seed, nodes, 4);
@@ -392,7 +404,10 @@ fn jobs_of_one_serial_key_or_one_place_cost_one_commit_each() {
             world.take_requests();
             settle(&mut world);
             let writes = world.take_requests().into_iter().filter(|(.., call)| {
-                matches!(call, Call::Claim(_) | Call::Start(..) | Call::Finish(..))
+                matches!(
+                    call,
+                    SimStoreCall::Claim(_) | SimStoreCall::Start(..) | SimStoreCall::Finish(..)
+                )
             });
             let commits = writes.map(|(at, host, _)| (at, host)).collect::<BTreeSet<_>>().len();
             assert!(commits <= 220, "{nodes}: {commits} commits");

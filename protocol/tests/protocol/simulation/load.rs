@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, HostIx, Order, World};
+use meshwork_protocol::sim::jobs::{
+    AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
+};
+use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World};
 use meshwork_protocol::time::Instant;
 
 use super::jobs_common::{ms, settle, small, swim};
@@ -13,7 +15,7 @@ use super::jobs_common::{ms, settle, small, swim};
 const SLOTS: usize = 8;
 
 /// The requests that a node sends within this time share a round trip.
-const ONE_MOMENT: Duration = Duration::from_millis(1);
+const BATCH_WINDOW: Duration = Duration::from_millis(1);
 
 /// Returns an idle mesh whose nodes have the same handlers and have discovered each other.
 fn mesh(nodes: usize, round_trip: Duration, faults: Faults) -> World {
@@ -21,7 +23,7 @@ fn mesh(nodes: usize, round_trip: Duration, faults: Faults) -> World {
     let mut world = World::mesh_with_jobs(1, swim(), config, faults, 0);
     for host in 0..nodes {
         world.add(&format!("n{host}"), &["10.0.0.1:7946"]);
-        world.deploy(host, &[Kind::Common]);
+        world.deploy(host, &[JobKind::Common]);
         world.start(host);
     }
     world.store_faults().delay = round_trip / 2..=round_trip / 2;
@@ -32,19 +34,19 @@ fn mesh(nodes: usize, round_trip: Duration, faults: Faults) -> World {
 
 /// Statistics of the steady state: the period after the nodes have measured their jobs, and before
 /// the backlog runs out.
-struct Steady {
+struct SteadyState {
     jobs: usize,
     /// The fraction of slot time that was spent on jobs.
     utilisation: f64,
     /// The claims, starts, completions and other requests that depend on the number of jobs.
-    requests: Vec<(Instant, HostIx, Call)>,
+    requests: Vec<(Instant, HostIx, SimStoreCall)>,
 }
 
-impl Steady {
+impl SteadyState {
     fn of(mut world: World, lengths: impl Iterator<Item = Duration>) -> Self {
         for length in lengths {
-            let play = Play { attempts: vec![(length, Act::Succeed)] };
-            world.submit(0, Order { play, ..Order::default() });
+            let play = AttemptScript { attempts: vec![(length, AttemptAction::Succeed)] };
+            world.submit(0, JobPlan { play, ..JobPlan::default() });
         }
         settle(&mut world);
         let runs = world.wanted().map(|(_, job)| (job.begun, job.order.play.attempts[0].0));
@@ -60,19 +62,21 @@ impl Steady {
         let jobs = runs.iter().filter(|(at, _)| (from..to).contains(at)).count();
         let mut requests = world.take_requests();
         requests.retain(|(at, _, call)| {
-            let is_upkeep =
-                matches!(call, Call::Renew(..) | Call::Leases(_) | Call::ListClaims(..));
-            (from..to).contains(at) && !is_upkeep && !matches!(call, Call::Lookup(_))
+            let is_maintenance = matches!(
+                call,
+                SimStoreCall::Renew(..) | SimStoreCall::Leases(_) | SimStoreCall::ListClaims(..)
+            );
+            (from..to).contains(at) && !is_maintenance && !matches!(call, SimStoreCall::Lookup(_))
         });
         Self { jobs, utilisation, requests }
     }
 
     fn round_trips(&self) -> usize {
         let mut open_until = BTreeMap::new();
-        let opens = |(at, host, _): &&(Instant, HostIx, Call)| {
+        let opens = |(at, host, _): &&(Instant, HostIx, SimStoreCall)| {
             let is_new = open_until.get(host).is_none_or(|until| at > until);
             if is_new {
-                open_until.insert(*host, *at + ONE_MOMENT);
+                open_until.insert(*host, *at + BATCH_WINDOW);
             }
             is_new
         };
@@ -84,7 +88,7 @@ fn assert_batched(nodes: usize, round_trip: Duration, lengths_ms: std::ops::Rang
     let case = format!("{nodes} nodes, {round_trip:?} to the store, jobs of {lengths_ms:?} ms");
     let mut rng = fastrand::Rng::with_seed(1);
     let lengths = (0..nodes * SLOTS * 30).map(|_| ms(rng.u64(lengths_ms.clone())));
-    let run = Steady::of(mesh(nodes, round_trip, Faults::none()), lengths);
+    let run = SteadyState::of(mesh(nodes, round_trip, Faults::none()), lengths);
     let (jobs, trips, requests) = (run.jobs, run.round_trips(), run.requests.len());
     let utilisation = run.utilisation;
     println!(
@@ -109,15 +113,16 @@ fn a_backlog_on_16_nodes_costs_one_round_trip_per_six_jobs() {
 }
 
 #[test]
-fn empty_jobs_are_claimed_started_and_completed_by_the_hundred() {
+fn empty_jobs_are_claimed_started_and_completed_in_large_batches() {
     let mailbox = Duration::from_micros(1)..=Duration::from_micros(50);
     let world = mesh(1, ms(4), Faults { mailbox, ..Faults::none() });
-    let run = Steady::of(world, std::iter::repeat_n(Duration::ZERO, 6_000));
-    let count = |is: fn(&Call) -> bool| run.requests.iter().filter(|(.., call)| is(call)).count();
+    let run = SteadyState::of(world, std::iter::repeat_n(Duration::ZERO, 6_000));
+    let count =
+        |is: fn(&SimStoreCall) -> bool| run.requests.iter().filter(|(.., call)| is(call)).count();
     let counts = [
-        count(|call| matches!(call, Call::Claim(_))),
-        count(|call| matches!(call, Call::Start(..))),
-        count(|call| matches!(call, Call::Finish(..))),
+        count(|call| matches!(call, SimStoreCall::Claim(_))),
+        count(|call| matches!(call, SimStoreCall::Start(..))),
+        count(|call| matches!(call, SimStoreCall::Finish(..))),
     ];
     println!("{} jobs in {counts:?} claims, starts and completions", run.jobs);
     assert!(counts.iter().all(|requests| run.jobs >= 250 * requests));
@@ -128,17 +133,18 @@ fn an_idle_mesh_polls_little_and_all_nodes_claim_from_a_new_backlog_at_once() {
     let mut world = mesh(8, ms(1), Faults::none());
     world.run_for(ms(20_000));
     let requests = world.take_requests();
-    let polls =
-        requests.iter().filter(|(.., call)| matches!(call, Call::Claim(_) | Call::NextDue(_)));
+    let polls = requests
+        .iter()
+        .filter(|(.., call)| matches!(call, SimStoreCall::Claim(_) | SimStoreCall::NextDue(_)));
     // The polling node claims once per second, and checks twice for the next due job. Each other
     // node claims twice.
     assert!(polls.count() <= 20 + 2 * 2 + 7 * 2, "{requests:?}");
     for _ in 0..300 {
-        world.submit(3, Order::default());
+        world.submit(3, JobPlan::default());
     }
     world.run_for(ms(10));
     let mut requests = world.take_requests();
-    requests.retain(|(.., call)| matches!(call, Call::Claim(_)));
+    requests.retain(|(.., call)| matches!(call, SimStoreCall::Claim(_)));
     assert!(
         (0..8).filter(|host| *host != 3).all(|host| requests.iter().any(|(_, by, _)| *by == host))
     );

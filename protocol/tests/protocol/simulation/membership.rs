@@ -11,7 +11,7 @@ use meshwork_protocol::member::MemberState;
 use meshwork_protocol::membership::dissemination::send_limit;
 use meshwork_protocol::membership::{Change, SwimConfig, suspicion};
 use meshwork_protocol::sim::invariants::converged;
-use meshwork_protocol::sim::{End, Faults, HostIx, RUNS, World, for_seeds};
+use meshwork_protocol::sim::{Faults, HostExit, HostIx, RUNS, World, for_seeds};
 
 use super::common::{PERIOD, fast};
 
@@ -43,7 +43,7 @@ fn deaths(world: &World, host: HostIx) -> Vec<NodeId> {
     events.filter(|e| e.change == Change::Died).map(|e| e.member.id.clone()).collect()
 }
 
-fn everybody_says(world: &World, of: &NodeId, state: MemberState) -> bool {
+fn all_report_state(world: &World, of: &NodeId, state: MemberState) -> bool {
     let up = world.hosts().iter().filter(|host| host.machines.is_some() && host.id != *of);
     up.map(|host| host.state_of(of)).all(|seen| seen == Some(state))
 }
@@ -60,7 +60,7 @@ fn death_bound(config: &SwimConfig, nodes: usize) -> Duration {
 }
 
 #[test]
-fn meshes_of_5_16_and_64_see_all_within_two_seconds() {
+fn meshes_of_5_16_and_64_converge_within_two_seconds() {
     for nodes in [5, 16, 64] {
         let mut times = Vec::new();
         for_seeds(8, |seed| {
@@ -77,7 +77,7 @@ fn meshes_of_5_16_and_64_see_all_within_two_seconds() {
 }
 
 #[test]
-fn a_mesh_forms_over_a_network_that_loses_repeats_and_reorders() {
+fn mesh_forms_despite_loss_duplication_and_reordering() {
     for_seeds(8, |seed| {
         let mut world = World::mesh(seed, fast(), Faults::lossy(0.2), 16);
         let full = |world: &World| {
@@ -91,7 +91,7 @@ fn a_mesh_forms_over_a_network_that_loses_repeats_and_reorders() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn same_seed_reproduces_run() {
     let run = |seed| {
         let mut world = World::mesh(seed, fast(), Faults::lossy(0.1), 8);
         world.run_for(secs(5));
@@ -115,7 +115,7 @@ fn a_crash_is_known_to_all_within_the_bound() {
             let first = world.run_until(death_bound(&fast(), nodes), suspected);
             let first = first.expect("somebody suspects it");
             periods.push(first.as_secs_f64() / PERIOD.as_secs_f64());
-            let all = |world: &World| everybody_says(world, &victim, MemberState::Dead);
+            let all = |world: &World| all_report_state(world, &victim, MemberState::Dead);
             let took = world.run_until(death_bound(&fast(), nodes), all);
             assert!(took.is_some(), "{nodes} nodes: {:?}", converged(&world));
             converge(&mut world, secs(1));
@@ -130,7 +130,7 @@ fn a_crash_is_known_to_all_within_the_bound() {
 }
 
 #[test]
-fn a_node_that_pauses_for_less_than_a_suspicion_refutes_and_is_alive_everywhere() {
+fn briefly_paused_node_refutes_suspicion() {
     for_seeds(16, |seed| {
         let mut world = settled(seed, 8);
         let lasts = suspicion::timeout(4, 8, PERIOD);
@@ -148,11 +148,11 @@ fn a_node_that_pauses_for_less_than_a_suspicion_refutes_and_is_alive_everywhere(
 }
 
 #[test]
-fn a_node_that_pauses_for_longer_than_a_suspicion_comes_back_as_the_same_process() {
+fn paused_node_declared_dead_rejoins_with_same_generation() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 8);
         world.pause(3);
-        let dead = |w: &World| everybody_says(w, &id("n3"), MemberState::Dead);
+        let dead = |w: &World| all_report_state(w, &id("n3"), MemberState::Dead);
         // The paused node's own view is frozen: it knows nothing of its death.
         world.run_until(death_bound(&fast(), 8), dead).expect("it is dead to all others");
         world.resume(3);
@@ -190,14 +190,14 @@ fn a_stalled_node_does_not_accuse_the_healthy() {
 /// The node sends its probes on time, but processes the replies after they have timed out (consul
 /// 916).
 #[test]
-fn a_node_that_takes_in_late_what_comes_costs_nobody_its_life() {
+fn lagging_node_causes_no_false_deaths() {
     for_seeds(16, |seed| {
         let mut world = settled(seed, 8);
         for periods in [3, 12, 40] {
             world.set_lag(3, periods * PERIOD);
             world.run_for(60 * PERIOD);
         }
-        world.calm();
+        world.clear_faults();
         converge(&mut world, secs(10));
         for host in (0..8).filter(|host| *host != 3) {
             let dead = deaths(&world, host);
@@ -209,7 +209,7 @@ fn a_node_that_takes_in_late_what_comes_costs_nobody_its_life() {
 /// During the partition, the node suspects members that the normal probe order would only reach
 /// again after their suspicion has timed out.
 #[test]
-fn a_node_that_is_cut_off_for_a_moment_takes_nobody_for_dead_later() {
+fn brief_partition_causes_no_later_false_deaths() {
     for_seeds(4, |seed| {
         let mut world = settled(seed, 100);
         let others: Vec<HostIx> = (1..100).collect();
@@ -226,7 +226,7 @@ fn a_node_that_is_cut_off_for_a_moment_takes_nobody_for_dead_later() {
 
 /// Indirect probes are disabled, and several consecutive probe targets are dead.
 #[test]
-fn who_asks_only_the_dead_does_not_take_itself_to_be_isolated() {
+fn node_probing_only_dead_members_does_not_report_isolation() {
     for_seeds(16, |seed| {
         let config = SwimConfig { indirect_ping_count: 0, ..fast() };
         let mut world = World::mesh(seed, config, Faults::none(), 10);
@@ -239,7 +239,7 @@ fn who_asks_only_the_dead_does_not_take_itself_to_be_isolated() {
 }
 
 #[test]
-fn a_bad_link_between_two_is_nobodys_death() {
+fn one_way_link_failure_causes_no_false_deaths() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
         // Datagrams and streams from n1 to n2 are lost. The opposite direction still works.
@@ -253,7 +253,7 @@ fn a_bad_link_between_two_is_nobodys_death() {
 }
 
 #[test]
-fn round_trips_of_two_thirds_of_a_period_accuse_nobody() {
+fn round_trips_of_two_thirds_of_a_period_cause_no_suspicion() {
     let ms = Duration::from_millis;
     for_seeds(4, |seed| {
         let wide = Faults { delay: ms(80)..=ms(160), ..Faults::none() };
@@ -274,7 +274,7 @@ fn suspicions(world: &World) -> usize {
 
 /// The latency rises to 300 ms each way, with a protocol period of 500 ms.
 #[test]
-fn a_mesh_whose_links_become_far_loses_nobody_and_soon_accuses_nobody() {
+fn mesh_adapts_to_higher_latency_without_false_deaths() {
     let ms = Duration::from_millis;
     for_seeds(8, |seed| {
         let mut world = World::mesh(seed, SwimConfig::default(), Faults::none(), 8);
@@ -290,13 +290,13 @@ fn a_mesh_whose_links_become_far_loses_nobody_and_soon_accuses_nobody() {
 }
 
 #[test]
-fn every_load_is_known_to_all_and_young() {
+fn all_nodes_have_recent_load_reports() {
     for nodes in [5, 64] {
         for_seeds(2, |seed| {
             let mut world = settled(seed, nodes);
-            for turn in 1..=30 {
+            for round in 1..=30 {
                 for host in 0..nodes {
-                    let load = Load { version: turn, queued: 7, ..Load::default() };
+                    let load = Load { version: round, queued: 7, ..Load::default() };
                     world.set_load(host, load);
                 }
                 world.run_for(PERIOD);
@@ -324,7 +324,7 @@ fn every_load_is_known_to_all_and_young() {
 /// The test runs for ten minutes at the default period (1,200 rounds), and for one minute at a
 /// fifth of that period (600 rounds). In the second case, a retransmission always arrives too late.
 #[test]
-fn twenty_percent_loss_kills_nobody() {
+fn twenty_percent_loss_causes_no_false_deaths() {
     for (config, time) in [(SwimConfig::default(), secs(600)), (fast(), secs(60))] {
         for_seeds(1, |seed| {
             let mut world = World::mesh(seed, config.clone(), Faults::none(), 8);
@@ -334,7 +334,7 @@ fn twenty_percent_loss_kills_nobody() {
             for host in 0..8 {
                 assert_eq!(deaths(&world, host), []);
             }
-            world.calm();
+            world.clear_faults();
             converge(&mut world, secs(10));
         });
     }
@@ -357,7 +357,7 @@ fn a_node_restarts_under_its_name_after_its_death_is_known() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
         world.crash(2);
-        let dead = |w: &World| everybody_says(w, &id("n2"), MemberState::Dead);
+        let dead = |w: &World| all_report_state(w, &id("n2"), MemberState::Dead);
         world.run_until(death_bound(&fast(), 6), dead).expect("its death is known");
         world.start(2);
         converge(&mut world, secs(3));
@@ -378,7 +378,7 @@ fn same_name_new_address_is_admitted_at_once() {
 }
 
 #[test]
-fn a_process_whose_store_forgot_its_generation_registers_above_what_the_mesh_knows() {
+fn node_registers_above_gossiped_generation_if_store_lost_it() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
         for _ in 0..3 {
@@ -388,7 +388,7 @@ fn a_process_whose_store_forgot_its_generation_registers_above_what_the_mesh_kno
             world.run_for(secs(1));
         }
         world.crash(2);
-        let dead = |w: &World| everybody_says(w, &id("n2"), MemberState::Dead);
+        let dead = |w: &World| all_report_state(w, &id("n2"), MemberState::Dead);
         world.run_until(death_bound(&fast(), 6), dead).expect("its death is known");
         world.forget_generations(2);
         world.start(2);
@@ -399,11 +399,11 @@ fn a_process_whose_store_forgot_its_generation_registers_above_what_the_mesh_kno
 }
 
 #[test]
-fn a_node_that_left_is_gone_at_once_and_the_same_id_may_come_again() {
+fn departure_spreads_quickly_and_id_can_rejoin() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 8);
         world.leave(3);
-        let left = |w: &World| everybody_says(w, &id("n3"), MemberState::Left);
+        let left = |w: &World| all_report_state(w, &id("n3"), MemberState::Left);
         let took = world.run_until(secs(5), left).expect("everybody hears of the departure");
         assert!(took < PERIOD * send_limit(4, 8), "{took:?}: news travels in log time");
         world.crash(3);
@@ -458,7 +458,7 @@ fn a_mass_restart_leaves_nobody_dead() {
 }
 
 #[test]
-fn a_zombie_is_not_revived_by_the_table_of_one_who_slept() {
+fn stale_table_does_not_revive_dead_member() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 8);
         world.pause(5);
@@ -490,7 +490,7 @@ fn a_newcomer_with_the_name_of_a_live_node_is_refused() {
         let newcomer = world.add("n3", &["10.0.0.1:7946"]);
         world.start(newcomer);
         world.run_for(secs(3));
-        assert_eq!(world.hosts()[newcomer].end, Some(End::Refused(holder)));
+        assert_eq!(world.hosts()[newcomer].end, Some(HostExit::Refused(holder)));
         converge(&mut world, Duration::ZERO);
         assert_eq!(world.hosts()[3].me().generation, Generation(1), "the holder is untouched");
     });
@@ -502,12 +502,12 @@ fn a_newcomer_with_the_name_of_its_own_seed_is_refused() {
     let newcomer = world.add("n0", &["10.0.0.1:7946"]);
     world.start(newcomer);
     world.run_for(secs(3));
-    assert_eq!(world.hosts()[newcomer].end, Some(End::Refused(world.hosts()[0].addr)));
+    assert_eq!(world.hosts()[newcomer].end, Some(HostExit::Refused(world.hosts()[0].addr)));
     converge(&mut world, Duration::ZERO);
 }
 
 #[test]
-fn of_two_live_processes_of_one_name_that_meet_the_older_stops() {
+fn older_of_two_nodes_with_same_name_stops() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
         // A second node named n5 starts on the other side of a partition, where n5 is considered
@@ -521,7 +521,7 @@ fn of_two_live_processes_of_one_name_that_meet_the_older_stops() {
         assert!(world.hosts()[twin].machines.is_some() && world.hosts()[5].machines.is_some());
         world.network.unblock_all();
         converge(&mut world, secs(15));
-        assert_eq!(world.hosts()[5].end, Some(End::Fenced(Generation(2))));
+        assert_eq!(world.hosts()[5].end, Some(HostExit::Fenced(Generation(2))));
         assert_eq!(world.hosts()[twin].end, None);
     });
 }
@@ -543,7 +543,7 @@ fn a_seed_that_is_down_is_reported_once_and_joined_when_it_comes_up() {
 }
 
 #[test]
-fn seeds_by_name_and_a_seed_that_is_oneself_are_fine() {
+fn seed_may_be_hostname_or_own_address() {
     for_seeds(4, |seed| {
         let mut world = World::new(seed, fast(), Faults::none());
         world.add("a", &["mesh.example:7946"]);
@@ -561,7 +561,7 @@ fn seeds_by_name_and_a_seed_that_is_oneself_are_fine() {
 }
 
 #[test]
-fn whatever_happens_tables_converge_once_it_stops() {
+fn member_tables_converge_after_chaos() {
     for_seeds(RUNS, |seed| {
         converge(&mut super::common::chaos(seed), secs(60));
     });

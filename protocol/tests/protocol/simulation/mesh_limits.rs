@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use meshwork_protocol::job::Terms;
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, Order, RUNS, Sabotage, World, for_seeds};
+use meshwork_protocol::sim::jobs::{
+    AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
+};
+use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::time::Instant;
 
@@ -34,25 +36,29 @@ fn mesh(seed: u64, target: LimitTarget, limit: Limit) -> World {
     world
 }
 
-fn order(length_ms: u64) -> Order {
-    Order { play: Play { attempts: vec![(ms(length_ms), Act::Succeed)] }, ..Order::default() }
+fn order(length_ms: u64) -> JobPlan {
+    JobPlan {
+        play: AttemptScript { attempts: vec![(ms(length_ms), AttemptAction::Succeed)] },
+        ..JobPlan::default()
+    }
 }
 
 /// Returns a job with the limit key `k`.
-fn keyed(length_ms: u64) -> Order {
-    Order { terms: Terms { limit: Some("k".into()), ..Terms::default() }, ..order(length_ms) }
+fn keyed(length_ms: u64) -> JobPlan {
+    JobPlan { terms: Terms { limit: Some("k".into()), ..Terms::default() }, ..order(length_ms) }
 }
 
-fn flood(world: &mut World, jobs: usize, order: &Order) {
+fn flood(world: &mut World, jobs: usize, order: &JobPlan) {
     for n in 0..jobs {
         world.submit(n % NODES, order.clone());
     }
 }
 
 /// Returns the sorted start times of the jobs with the same options, tenant and type as `order`.
-fn begins(world: &World, order: &Order) -> Vec<Instant> {
-    let is_like =
-        |it: &Order| (&it.terms, &it.tenant, it.kind) == (&order.terms, &order.tenant, order.kind);
+fn begins(world: &World, order: &JobPlan) -> Vec<Instant> {
+    let is_like = |it: &JobPlan| {
+        (&it.terms, &it.tenant, it.kind) == (&order.terms, &order.tenant, order.kind)
+    };
     let jobs = world.wanted().filter(|(_, job)| is_like(&job.order));
     let mut begins: Vec<Instant> = jobs.filter_map(|(_, job)| job.begun).collect();
     begins.sort_unstable();
@@ -60,18 +66,18 @@ fn begins(world: &World, order: &Order) -> Vec<Instant> {
 }
 
 /// Runs the world for `time`, and returns how many jobs like `order` started per second.
-fn throughput(world: &mut World, order: &Order, time: Duration) -> f64 {
+fn throughput(world: &mut World, order: &JobPlan, time: Duration) -> f64 {
     let before = begins(world, order).len();
     world.run_for(time);
     (begins(world, order).len() - before) as f64 / time.as_secs_f64()
 }
 
 fn claims(world: &mut World) -> usize {
-    world.take_requests().iter().filter(|(.., call)| matches!(call, Call::Claim(_))).count()
+    world.take_requests().iter().filter(|(.., call)| matches!(call, SimStoreCall::Claim(_))).count()
 }
 
 #[test]
-fn limits_hold_whatever_happens() {
+fn limits_hold_under_chaos() {
     for_seeds(RUNS / 2, |seed| {
         let mut world = chaos(seed, |world| {
             world.set_limit("k*".into(), at_once(2));
@@ -122,13 +128,13 @@ fn the_invariants_notice_a_store_that_ignores_limits() {
 }
 
 #[test]
-fn a_reached_limit_is_used_to_90_percent() {
-    let tenant = Order { tenant: "acme".parse().unwrap(), ..order(100) };
+fn saturated_limit_has_90_percent_utilisation() {
+    let tenant = JobPlan { tenant: "acme".parse().unwrap(), ..order(100) };
     let queue = Some("mail".parse().unwrap());
-    let queue = Order { terms: Terms { queue, ..Terms::default() }, ..order(100) };
-    let rare = Order { kind: Kind::Rare, ..order(100) };
+    let queue = JobPlan { terms: Terms { queue, ..Terms::default() }, ..order(100) };
+    let rare = JobPlan { kind: JobKind::Rare, ..order(100) };
     let key = || LimitTarget::key("*");
-    let owned = |order: &Order| Order { key: Some("document".into()), ..order.clone() };
+    let owned = |order: &JobPlan| JobPlan { key: Some("document".into()), ..order.clone() };
     // The last two values are the jobs per second that the limit allows, and the duration in ms of
     // competing jobs without a limit.
     let cases = [
@@ -193,7 +199,7 @@ fn a_key_at_its_limit_delays_no_other_job_and_costs_no_claims_or_attempts() {
         assert_eq!(others.len(), 9);
         assert!(others[8] <= submitted + ms(10), "{submitted:?}: {others:?}");
         let jobs: Vec<_> = world.wanted().map(|(job, _)| *job).collect();
-        let tokens = jobs.iter().map(|job| world.standing_of(job).unwrap().token.0);
+        let tokens = jobs.iter().map(|job| world.status_of(job).unwrap().token.0);
         assert_eq!(tokens.filter(|token| *token > 0).count(), 2 + 9, "no other job was claimed");
         let attempts: u32 = jobs.iter().map(|job| world.row_of(*job).unwrap().attempts).sum();
         assert_eq!(attempts, 2 + 9);
@@ -215,7 +221,7 @@ fn an_unreached_limit_costs_no_throughput_and_few_requests() {
 }
 
 #[test]
-fn a_job_that_arrives_during_a_run_follows_it_without_a_poll() {
+fn waiting_job_gets_freed_permit_without_poll() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, "k".into(), at_once(1));
         world.submit(1, keyed(100));
@@ -234,12 +240,12 @@ fn the_permits_of_a_crashed_node_are_free_within_a_lease() {
         let first = world.submit(1, keyed(60_000));
         world.run_for(ms(100 + seed * 37 % 1_000));
         world.submit(0, keyed(10));
-        let owner = world.standing_of(&first).and_then(|it| it.owner).expect("the job runs");
+        let owner = world.status_of(&first).and_then(|it| it.owner).expect("the job runs");
         world.run_for(ms(100));
         world.crash(world.hosts().iter().position(|host| host.id == owner).unwrap());
         // The permit goes to the next job, or to the rerun of the first.
         let is_used_again = |world: &World| {
-            let holder = world.standing_of(&first).and_then(|it| it.owner);
+            let holder = world.status_of(&first).and_then(|it| it.owner);
             holder.is_some_and(|node| node != owner) || begins(world, &keyed(10)).len() == 2
         };
         // A peer sees the last renewal within one period, and then waits for the lease to expire.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::job::Terms;
 use meshwork_protocol::jobs::deque::ServiceChange;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
-use meshwork_protocol::sim::{Faults, Order, World, for_seeds};
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
+use meshwork_protocol::sim::{Faults, JobPlan, World, for_seeds};
 use meshwork_protocol::store::QueueSet;
 
 use super::chaos::chaos_with;
@@ -26,8 +26,8 @@ fn mesh(seed: u64, queues: &[QueueSet]) -> World {
     world
 }
 
-fn in_mail(order: Order) -> Order {
-    Order { terms: Terms { queue: Some(mail()), ..Terms::default() }, ..order }
+fn in_mail(order: JobPlan) -> JobPlan {
+    JobPlan { terms: Terms { queue: Some(mail()), ..Terms::default() }, ..order }
 }
 
 fn capped() -> JobsConfig {
@@ -65,7 +65,7 @@ fn a_job_is_placed_on_a_node_of_its_queue_without_waiting_for_a_poll() {
         let mut world =
             mesh(seed, &[only_default.clone(), only_mail.clone(), only_default, only_mail]);
         for n in 0..40 {
-            let order = Order { key: (n % 3 == 0).then(|| n.to_string()), ..Order::default() };
+            let order = JobPlan { key: (n % 3 == 0).then(|| n.to_string()), ..JobPlan::default() };
             world.submit(n % 4, if n % 5 < 2 { in_mail(order) } else { order });
             world.run_for(ms(150));
         }
@@ -79,9 +79,9 @@ fn a_job_is_placed_on_a_node_of_its_queue_without_waiting_for_a_poll() {
 fn jobs_of_a_queue_without_a_node_are_unserved_until_one_joins() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, &[[None].into(), [None].into()]);
-        let job = world.submit(0, in_mail(Order::default()));
+        let job = world.submit(0, in_mail(JobPlan::default()));
         world.run_for(Duration::from_secs(5));
-        assert_eq!(world.standing_of(&job).unwrap().token.0, 0, "no node has claimed it");
+        assert_eq!(world.status_of(&job).unwrap().token.0, 0, "no node has claimed it");
         world.crash(1);
         world.serve_only(1, [Some(mail())].into());
         world.start(1);
@@ -97,13 +97,13 @@ fn jobs_of_a_queue_without_a_node_are_unserved_until_one_joins() {
 fn the_backlog_of_a_capped_queue_does_not_delay_other_queues() {
     for_seeds(20, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), capped(), Faults::none(), 1);
-        let play = Play { attempts: vec![(ms(200), Act::Succeed)] };
+        let play = AttemptScript { attempts: vec![(ms(200), AttemptAction::Succeed)] };
         for _ in 0..50 {
-            world.submit(0, in_mail(Order { play: play.clone(), ..Order::default() }));
+            world.submit(0, in_mail(JobPlan { play: play.clone(), ..JobPlan::default() }));
         }
         for _ in 0..20 {
             world.run_for(ms(100));
-            world.submit(0, Order::default());
+            world.submit(0, JobPlan::default());
         }
         settle(&mut world);
         let [of_mail, of_others] = [true, false].map(|is_mail| longest_wait(&world, is_mail));

@@ -4,7 +4,9 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::schedule::ticks::job_id;
-use meshwork_protocol::schedule::{CatchUp, Definition, Record, Run, ScheduleSource};
+use meshwork_protocol::schedule::{
+    CatchUp, ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource,
+};
 use meshwork_protocol::sim::jobs::Periodic;
 use meshwork_protocol::sim::{Faults, StoreFaults, World, for_seeds};
 
@@ -14,7 +16,7 @@ const NODES: usize = 4;
 const SHORT: Periodic = Periodic { every_ms: 2_000, takes_ms: 20, is_unique: false };
 const ALL: CatchUp = CatchUp::All(1_000);
 
-fn mesh(seed: u64, declared: &[Definition]) -> World {
+fn mesh(seed: u64, declared: &[ScheduleDefinition]) -> World {
     let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), NODES);
     unlink_some(&mut world, seed);
     world.allow_false_deaths();
@@ -23,11 +25,13 @@ fn mesh(seed: u64, declared: &[Definition]) -> World {
     world
 }
 
-fn add(world: &mut World, definition: &Definition) {
-    world.edit_schedule(&definition.key(), |_, now| Some(Record::define(None, definition, now)));
+fn add(world: &mut World, definition: &ScheduleDefinition) {
+    world.edit_schedule(&definition.key(), |_, now| {
+        Some(ScheduleRecord::define(None, definition, now))
+    });
 }
 
-fn record(world: &mut World, definition: &Definition) -> Record {
+fn record(world: &mut World, definition: &ScheduleDefinition) -> ScheduleRecord {
     world.schedule_record(&definition.key()).expect("the schedule is stored")
 }
 
@@ -44,7 +48,7 @@ fn disturb(world: &mut World, rng: &mut fastrand::Rng, hosts: std::ops::Range<us
         }
         4 => world.network.unblock_all(),
         5 => world.set_store_reachable(host, false),
-        6 => world.set_time_of_day(host, rng.i64(-60_000..60_000)),
+        6 => world.set_wall_clock(host, rng.i64(-60_000..60_000)),
         _ => {
             world.set_store_reachable(host, true);
             if !is_up {
@@ -69,14 +73,14 @@ fn recover(world: &mut World) {
 
 /// Asserts that no tick since `from_ms` was skipped, and that the jobs of all but the last few have run.
 #[track_caller]
-fn assert_every_tick_ran(world: &mut World, definition: &Definition, from_ms: u64) {
-    let Record { cursor_ms, last_skipped_ms, .. } = record(world, definition);
+fn assert_every_tick_ran(world: &mut World, definition: &ScheduleDefinition, from_ms: u64) {
+    let ScheduleRecord { cursor_ms, last_skipped_ms, .. } = record(world, definition);
     let now_ms = world.store_time().unix_ms;
     assert!(cursor_ms + 2 * SHORT.every_ms > now_ms, "{} is behind", definition.name);
     assert_eq!(last_skipped_ms, None, "{}", definition.name);
     for n in from_ms / SHORT.every_ms + 1..cursor_ms / SHORT.every_ms - 1 {
         let job = job_id("common", &definition.name, n * SHORT.every_ms);
-        let state = world.standing_of(&job).map(|it| it.state);
+        let state = world.status_of(&job).map(|it| it.state);
         // A job is dead if the faults have interrupted it too often.
         let has_run = matches!(state, Some(JobState::Succeeded | JobState::Dead));
         assert!(has_run, "tick {n} of {}: {state:?}", definition.name);
@@ -100,7 +104,7 @@ fn every_tick_runs_despite_crashes_partitions_outages_and_failovers() {
                     (0..NODES).for_each(|host| world.crash(host));
                     world.run_for(ms(rng.u64(0..90_000)));
                 }
-                1 => world.set_store_time_of_day(rng.i64(-10_000..10_000)),
+                1 => world.set_store_wall_clock(rng.i64(-10_000..10_000)),
                 2 => world.detach_standby(),
                 3 => world.fail_over(true),
                 _ => {}
@@ -131,7 +135,7 @@ fn no_tick_is_skipped_while_one_node_reaches_the_store() {
 }
 
 #[test]
-fn operators_and_deployments_race_with_ticks() {
+fn schedule_stays_consistent_when_edits_and_deployments_race_with_ticks() {
     for_seeds(200, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let version = |rng: &mut fastrand::Rng| {
@@ -156,8 +160,9 @@ fn operators_and_deployments_race_with_ticks() {
                     Some(record)
                 }),
                 7 | 8 => world.edit_schedule(&key, |record, at_ms| {
-                    let trigger = Some(Run { at_ms, job: JobId::from_parts(at_ms, [0; 10]) });
-                    record.map(|it| Record { trigger: it.trigger.or(trigger), ..it })
+                    let trigger =
+                        Some(ScheduleRun { at_ms, job: JobId::from_parts(at_ms, [0; 10]) });
+                    record.map(|it| ScheduleRecord { trigger: it.trigger.or(trigger), ..it })
                 }),
                 9 => {
                     (0..NODES).for_each(|host| world.set_store_reachable(host, false));

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::sim::{Faults, HostIx, Order, StealStep, World, for_seeds};
+use meshwork_protocol::sim::{Faults, HostIx, JobPlan, StealPhase, World, for_seeds};
 
 use super::jobs_common::{TERM, calm, ms, settle, small, swim};
 
@@ -24,15 +24,15 @@ enum Fault {
     /// The host crashes, and restarts after the given time.
     Restarts(HostIx, Duration),
     /// The host's process is paused for the given time.
-    StandsStill(HostIx, Duration),
+    Stalls(HostIx, Duration),
     /// The two hosts are partitioned for the given time.
-    IsCutOff(Duration),
+    IsPartitioned(Duration),
     /// The host cannot reach the store for the given time.
     LosesTheStore(HostIx, Duration),
 }
 
 fn faults() -> Vec<Fault> {
-    let mut faults = vec![Fault::IsCutOff(ms(600)), Fault::IsCutOff(3 * TERM)];
+    let mut faults = vec![Fault::IsPartitioned(ms(600)), Fault::IsPartitioned(3 * TERM)];
     for side in [VICTIM, THIEF] {
         faults.extend([
             Fault::Dies(side),
@@ -41,8 +41,8 @@ fn faults() -> Vec<Fault> {
             Fault::Restarts(side, Duration::ZERO),
             Fault::Restarts(side, ms(700)),
             Fault::Restarts(side, 3 * TERM),
-            Fault::StandsStill(side, ms(700)),
-            Fault::StandsStill(side, 3 * TERM),
+            Fault::Stalls(side, ms(700)),
+            Fault::Stalls(side, 3 * TERM),
             Fault::LosesTheStore(side, ms(700)),
             Fault::LosesTheStore(side, 3 * TERM),
         ]);
@@ -50,7 +50,7 @@ fn faults() -> Vec<Fault> {
     faults
 }
 
-fn strike(world: &mut World, fault: Fault) {
+fn inject(world: &mut World, fault: Fault) {
     match fault {
         Fault::Dies(side) => world.crash(side),
         Fault::Restarts(side, after) => {
@@ -58,12 +58,12 @@ fn strike(world: &mut World, fault: Fault) {
             world.run_for(after);
             world.start(side);
         }
-        Fault::StandsStill(side, time) => {
+        Fault::Stalls(side, time) => {
             world.pause(side);
             world.run_for(time);
             world.resume(side);
         }
-        Fault::IsCutOff(time) => {
+        Fault::IsPartitioned(time) => {
             world.partition(&[VICTIM], &[THIEF]);
             world.run_for(time);
             world.network.unblock_all();
@@ -77,7 +77,7 @@ fn strike(world: &mut World, fault: Fault) {
 }
 
 /// Returns a world with an overloaded victim, in which a steal has just reached `step`.
-fn stopped_at(seed: u64, step: StealStep) -> World {
+fn stopped_at(seed: u64, step: StealPhase) -> World {
     let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 2);
     world.allow_false_deaths();
     world.run_for(Duration::from_secs(2));
@@ -86,24 +86,24 @@ fn stopped_at(seed: u64, step: StealStep) -> World {
         // Retry, because the thief may get its jobs by polling the store instead of stealing.
         let by = (0..10).find_map(|_| {
             for _ in 0..12 {
-                world.submit(VICTIM, Order::default());
+                world.submit(VICTIM, JobPlan::default());
             }
-            world.run_to_step(limit / 10, step, 1)
+            world.run_to_phase(limit / 10, step, 1)
         });
         assert!(by.is_some(), "seed {seed}: {step:?} did not come to pass");
     };
     match step {
         // These steps only occur after a message is lost.
-        StealStep::RetakeSent | StealStep::RetakeApplied => {
-            reach(StealStep::OfferSent);
+        StealPhase::RetakeSent | StealPhase::RetakeApplied => {
+            reach(StealPhase::OfferSent);
             world.partition(&[VICTIM], &[THIEF]);
-            assert!(world.run_to_step(limit, step, 1).is_some(), "seed {seed}: no retake");
+            assert!(world.run_to_phase(limit, step, 1).is_some(), "seed {seed}: no retake");
             world.network.unblock_all();
         }
-        StealStep::ReadBackSent => {
-            reach(StealStep::TransferSent);
+        StealPhase::ReadBackSent => {
+            reach(StealPhase::TransferSent);
             world.store_faults().losing = 1.0;
-            assert!(world.run_to_step(limit, step, 1).is_some(), "seed {seed}: no reading back");
+            assert!(world.run_to_phase(limit, step, 1).is_some(), "seed {seed}: no reading back");
             world.store_faults().losing = 0.0;
         }
         step => reach(step),
@@ -112,19 +112,19 @@ fn stopped_at(seed: u64, step: StealStep) -> World {
 }
 
 /// Asserts that each job has succeeded, and that its client was notified exactly once.
-fn assert_all_done(world: &World, seed: u64, step: StealStep, fault: Fault) {
+fn assert_all_done(world: &World, seed: u64, step: StealPhase, fault: Fault) {
     for (job, wanted) in world.wanted() {
         let succeeded = matches!(wanted.outcome, Some(Recorded::Succeeded(_)));
         assert!(succeeded, "seed {seed}, {step:?}, {fault:?}: {job} is {wanted:?}");
-        assert_eq!(wanted.told, 1, "seed {seed}, {step:?}, {fault:?}: {job}");
+        assert_eq!(wanted.outcomes_received, 1, "seed {seed}, {step:?}, {fault:?}: {job}");
     }
 }
 
-fn at_each_fault_after(step: StealStep) {
+fn at_each_fault_after(step: StealPhase) {
     for fault in faults() {
         for_seeds(2, |seed| {
             let mut world = stopped_at(seed, step);
-            strike(&mut world, fault);
+            inject(&mut world, fault);
             calm(&mut world);
             settle(&mut world);
             assert_all_done(&world, seed, step, fault);
@@ -137,17 +137,17 @@ macro_rules! each_step {
         $(
             #[test]
             fn $name() {
-                at_each_fault_after(StealStep::$step);
+                at_each_fault_after(StealPhase::$step);
             }
         )*
 
         /// Fails to compile if a step is missing from the list.
         #[test]
         fn every_step_has_its_test() {
-            let all = [$(StealStep::$step),*];
+            let all = [$(StealPhase::$step),*];
             for step in all {
                 match step {
-                    $(StealStep::$step => {})*
+                    $(StealPhase::$step => {})*
                 }
             }
         }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::fair::{Sharing, TenantOptions, Tenants};
+use meshwork_protocol::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
-use meshwork_protocol::sim::{Faults, HostIx, Order, World};
+use meshwork_protocol::sim::jobs::{
+    AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
+};
+use meshwork_protocol::sim::{Faults, HostIx, JobPlan, World};
 use meshwork_protocol::time::Instant;
 
 use super::jobs_common::{ms, small, swim};
@@ -24,7 +26,7 @@ fn mesh(nodes: usize, sharing: Sharing) -> World {
     let mut world = World::mesh_with_jobs(1, swim(), config, Faults::none(), 0);
     for host in 0..=nodes {
         world.add(&format!("n{host}"), &["10.0.0.1:7946"]);
-        world.deploy(host, if host == OUTSIDE { &[] } else { &[Kind::Common] });
+        world.deploy(host, if host == OUTSIDE { &[] } else { &[JobKind::Common] });
         world.start(host);
     }
     world.run_for(ms(3_000));
@@ -32,9 +34,9 @@ fn mesh(nodes: usize, sharing: Sharing) -> World {
 }
 
 fn submit(world: &mut World, host: HostIx, tenant: &str, length_ms: u64) -> JobId {
-    let play = Play { attempts: vec![(ms(length_ms), Act::Succeed)] };
+    let play = AttemptScript { attempts: vec![(ms(length_ms), AttemptAction::Succeed)] };
     let tenant = tenant.parse().expect("a valid name");
-    world.submit(host, Order { play, tenant, ..Order::default() })
+    world.submit(host, JobPlan { play, tenant, ..JobPlan::default() })
 }
 
 fn flood(world: &mut World, host: HostIx, tenant: &str, length_ms: u64, jobs: u64) {
@@ -95,7 +97,7 @@ fn a_single_tenant_causes_no_claim_while_the_deque_has_enough_jobs() {
     world.take_requests();
     world.run_for(ms(8_000));
     let mut claims = world.take_requests();
-    claims.retain(|(_, host, call)| *host == NODE && matches!(call, Call::Claim(_)));
+    claims.retain(|(_, host, call)| *host == NODE && matches!(call, SimStoreCall::Claim(_)));
     assert!(claims.is_empty(), "{claims:?}");
 }
 
@@ -108,7 +110,7 @@ fn used(world: &World, tenant: &str, from: Instant, to: Instant) -> f64 {
 
 fn with_options(named: impl IntoIterator<Item = (&'static str, TenantOptions)>) -> Sharing {
     let named = named.into_iter().map(|(name, it)| (name.parse().expect("a valid name"), it));
-    let tenants = Tenants { named: named.collect(), ..Tenants::default() };
+    let tenants = TenantOptionsMap { named: named.collect(), ..TenantOptionsMap::default() };
     Sharing { tenants, ..Sharing::default() }
 }
 
@@ -180,7 +182,7 @@ fn long_jobs_leave_room_for_a_recent_tenant_and_take_every_slot_when_alone() {
 }
 
 #[test]
-fn a_new_flood_of_long_jobs_leaves_room_too() {
+fn new_flood_of_long_jobs_leaves_slot_for_recent_tenant() {
     for host in [NODE, OUTSIDE] {
         let mut world = mesh(1, Sharing::default());
         waits_of_small_jobs(&mut world, host, 3);
@@ -191,7 +193,7 @@ fn a_new_flood_of_long_jobs_leaves_room_too() {
 }
 
 #[test]
-fn a_concurrency_limit_leaves_room_for_a_first_job() {
+fn concurrency_limit_leaves_slot_for_new_tenant() {
     let mut world = mesh(1, with_options([("long", TenantOptions::new().concurrency(7))]));
     flood(&mut world, NODE, "long", 10_000, 100);
     assert!(waits_of_small_jobs(&mut world, NODE, 1)[0] < ms(50));

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::links::Cause;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
-use meshwork_protocol::sim::{Faults, Firewall, Order, World, for_seeds};
+use meshwork_protocol::links::UnlinkCause;
+use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
+use meshwork_protocol::sim::{Faults, Firewall, JobPlan, World, for_seeds};
 
 use super::jobs_common::{ms, settle, small, swim, unlink};
 
@@ -23,9 +23,9 @@ fn mesh(seed: u64, is_linked: bool) -> World {
     world
 }
 
-fn job(length_ms: u64) -> Order {
-    let play = Play { attempts: vec![(ms(length_ms), Act::Succeed)] };
-    Order { play, max_attempts: 3, ..Order::default() }
+fn job(length_ms: u64) -> JobPlan {
+    let play = AttemptScript { attempts: vec![(ms(length_ms), AttemptAction::Succeed)] };
+    JobPlan { play, max_attempts: 3, ..JobPlan::default() }
 }
 
 fn flood(world: &mut World, jobs: usize, length_ms: u64) {
@@ -73,7 +73,7 @@ fn long_jobs_that_follow_short_ones_are_released() {
 fn retries_leave_a_broken_node() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, false);
-        world.set_defect(0, Some(Act::Retry));
+        world.set_defect(0, Some(AttemptAction::Retry));
         for _ in 0..40 {
             world.submit(0, job(10));
             world.run_for(ms(100));
@@ -88,7 +88,7 @@ fn all_nodes_agree_on_the_owner_of_a_key() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, false);
         for host in 0..3 {
-            world.submit(host, Order { key: Some(seed.to_string()), ..job(10) });
+            world.submit(host, JobPlan { key: Some(seed.to_string()), ..job(10) });
             settle(&mut world);
         }
         let hosts: BTreeSet<_> = world.wanted().map(|(_, it)| it.begun_on).collect();
@@ -99,9 +99,9 @@ fn all_nodes_agree_on_the_owner_of_a_key() {
 #[test]
 fn nodes_notice_a_firewall_and_its_removal() {
     let cases = [
-        (Firewall::Everything, Cause::NoMember),
-        (Firewall::Datagrams, Cause::NoDatagrams),
-        (Firewall::Streams, Cause::NoStreams),
+        (Firewall::Everything, UnlinkCause::NoMember),
+        (Firewall::Datagrams, UnlinkCause::NoDatagrams),
+        (Firewall::Streams, UnlinkCause::NoStreams),
     ];
     for_seeds(10, |seed| {
         for (firewall, cause) in cases {

@@ -9,7 +9,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX};
+use super::record::{NOT_TEXT, RECORD_BYTES_MAX, RecordLocation};
 use super::spool::Spool;
 
 /// The maximum size of one array item. An item that is merely too large for a job is skipped. This
@@ -18,8 +18,8 @@ const ITEM_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 
 /// Writes the items of one or more consecutive arrays to `spool`.
 pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
-    let progress = Progress::default();
-    let mut json = Deserializer::from_reader(Counted { input, progress: &progress });
+    let progress = ReadProgress::default();
+    let mut json = Deserializer::from_reader(CountingReader { input, progress: &progress });
     let mut items = Items { spool, progress: &progress, count: 0 };
     loop {
         json.deserialize_seq(&mut items).map_err(|e| match e.to_string() {
@@ -40,21 +40,21 @@ pub(super) fn split(input: impl Read, spool: &mut Spool) -> io::Result<()> {
 
 /// How far the parser has read.
 #[derive(Default)]
-struct Progress {
+struct ReadProgress {
     line_ends: Cell<u64>,
     /// The line of the last byte that is not whitespace.
     line: Cell<u64>,
     item_bytes: Cell<usize>,
 }
 
-struct Counted<'a, R> {
+struct CountingReader<'a, R> {
     input: R,
-    progress: &'a Progress,
+    progress: &'a ReadProgress,
 }
 
-impl<R: Read> Read for Counted<'_, R> {
+impl<R: Read> Read for CountingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Progress { line_ends, line, item_bytes } = self.progress;
+        let ReadProgress { line_ends, line, item_bytes } = self.progress;
         let length = self.input.read(buffer)?;
         for byte in &buffer[..length] {
             if *byte == b'\n' {
@@ -76,7 +76,7 @@ impl<R: Read> Read for Counted<'_, R> {
 
 struct Items<'a> {
     spool: &'a mut Spool,
-    progress: &'a Progress,
+    progress: &'a ReadProgress,
     count: u64,
 }
 
@@ -96,8 +96,8 @@ impl<'de> Visitor<'de> for &mut Items<'_> {
             self.count += 1;
             self.progress.item_bytes.set(0);
             let line = self.progress.line.get() - json.matches('\n').count() as u64;
-            let place = Place { line, item: Some(self.count) };
-            self.spool.push(place, self.count, json.as_bytes()).map_err(Error::custom)?;
+            let location = RecordLocation { line, item: Some(self.count) };
+            self.spool.push(location, self.count, json.as_bytes()).map_err(Error::custom)?;
         }
         Ok(())
     }

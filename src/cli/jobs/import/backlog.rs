@@ -7,7 +7,7 @@
 use meshwork::JobId;
 use rusqlite::{Connection, OptionalExtension, Result, Row};
 
-use super::record::Place;
+use super::record::RecordLocation;
 
 const SCHEMA: &str = "
     PRAGMA journal_mode = OFF;
@@ -26,7 +26,7 @@ const STILL_HELD: &str = "
     SELECT line, item, (SELECT min(id) FROM missing m WHERE m.position = held.position)
     FROM held ORDER BY position LIMIT ?1";
 
-pub(super) struct Backlog {
+pub(super) struct ImportBacklog {
     db: Connection,
     // The number of held records. With `has_holders`, this avoids queries while the tables are
     // empty, as they are in most imports.
@@ -34,7 +34,7 @@ pub(super) struct Backlog {
     has_holders: bool,
 }
 
-impl Backlog {
+impl ImportBacklog {
     pub(super) fn new() -> Result<Self> {
         let db = Connection::open("")?;
         db.execute_batch(SCHEMA)?;
@@ -68,10 +68,15 @@ impl Backlog {
     }
 
     /// Keeps a record until [`supply`](Self::supply) has been called for all `missing` jobs.
-    pub(super) fn hold(&mut self, place: Place, json: &[u8], missing: &[JobId]) -> Result<()> {
-        let (position, line) = (place.position().cast_signed(), place.line.cast_signed());
+    pub(super) fn hold(
+        &mut self,
+        location: RecordLocation,
+        json: &[u8],
+        missing: &[JobId],
+    ) -> Result<()> {
+        let (position, line) = (location.position().cast_signed(), location.line.cast_signed());
         let mut hold = self.db.prepare_cached("INSERT INTO held VALUES (?1, ?2, ?3, ?4)")?;
-        hold.execute((position, line, place.item.map(u64::cast_signed), json))?;
+        hold.execute((position, line, location.item.map(u64::cast_signed), json))?;
         let mut note = self.db.prepare_cached("INSERT OR IGNORE INTO missing VALUES (?1, ?2)")?;
         for id in missing {
             note.execute((id.as_bytes(), position))?;
@@ -92,7 +97,7 @@ impl Backlog {
     }
 
     /// Removes and returns the first held record whose prerequisites are all available.
-    pub(super) fn pop_ready(&mut self) -> Result<Option<(Place, Vec<u8>)>> {
+    pub(super) fn pop_ready(&mut self) -> Result<Option<(RecordLocation, Vec<u8>)>> {
         if self.held == 0 {
             return Ok(None);
         }
@@ -103,7 +108,7 @@ impl Backlog {
         self.held -= 1;
         self.db
             .prepare_cached("DELETE FROM held WHERE position = ?1 RETURNING line, item, json")?
-            .query_row([position], |row| Ok(Some((place(row)?, row.get(2)?))))
+            .query_row([position], |row| Ok(Some((location(row)?, row.get(2)?))))
     }
 
     /// Returns the number of records that are held.
@@ -112,26 +117,26 @@ impl Backlog {
     }
 
     /// Calls `visit` for each held record up to the position `last`, in order.
-    pub(super) fn each_held(&self, last: u64, mut visit: impl FnMut(Place)) -> Result<()> {
+    pub(super) fn each_held(&self, last: u64, mut visit: impl FnMut(RecordLocation)) -> Result<()> {
         self.db
             .prepare("SELECT line, item FROM held WHERE position <= ?1 ORDER BY position")?
-            .query_map([last.cast_signed()], place)?
-            .try_for_each(|place| place.map(&mut visit))
+            .query_map([last.cast_signed()], location)?
+            .try_for_each(|location| location.map(&mut visit))
     }
 
     /// Returns the first `max` held records, each with one of its missing prerequisites. Requires
     /// that no held record is ready.
-    pub(super) fn first_held(&self, max: u64) -> Result<Vec<(Place, JobId)>> {
+    pub(super) fn first_held(&self, max: u64) -> Result<Vec<(RecordLocation, JobId)>> {
         self.db
             .prepare_cached(STILL_HELD)?
             .query_map([max.cast_signed()], |row| {
-                Ok((place(row)?, JobId::from_bytes(row.get(2)?)))
+                Ok((location(row)?, JobId::from_bytes(row.get(2)?)))
             })?
             .collect()
     }
 }
 
-fn place(row: &Row<'_>) -> Result<Place> {
+fn location(row: &Row<'_>) -> Result<RecordLocation> {
     let (line, item): (i64, Option<i64>) = (row.get(0)?, row.get(1)?);
-    Ok(Place { line: line.cast_unsigned(), item: item.map(i64::cast_unsigned) })
+    Ok(RecordLocation { line: line.cast_unsigned(), item: item.map(i64::cast_unsigned) })
 }

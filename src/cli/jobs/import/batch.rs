@@ -2,7 +2,7 @@
 
 use meshwork_protocol::store::NewJob;
 
-use super::record::Place;
+use super::record::RecordLocation;
 
 /// The number of jobs in a full batch. Commits then cost little, and nodes that share the database are
 /// not kept waiting.
@@ -14,17 +14,17 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(super) const INVALID_MAX: u64 = 100;
 
 /// A job with the record that it was made from.
-pub(super) struct Entry {
-    pub(super) place: Place,
+pub(super) struct ImportEntry {
+    pub(super) location: RecordLocation,
     pub(super) json: Vec<u8>,
     pub(super) job: NewJob,
 }
 
 #[derive(Default)]
-pub(super) struct Batch {
-    pub(super) entries: Vec<Entry>,
+pub(super) struct ImportBatch {
+    pub(super) entries: Vec<ImportEntry>,
     /// The records that are not valid jobs, each with the reason.
-    pub(super) invalid: Vec<(Place, String)>,
+    pub(super) invalid: Vec<(RecordLocation, String)>,
     /// The position up to which the input has been read.
     pub(super) end: u64,
     /// Positions count the items of an array, rather than lines.
@@ -32,8 +32,8 @@ pub(super) struct Batch {
     bytes: usize,
 }
 
-impl Batch {
-    pub(super) fn push(&mut self, entry: Entry) {
+impl ImportBatch {
+    pub(super) fn push(&mut self, entry: ImportEntry) {
         self.bytes += entry.json.len();
         self.entries.push(entry);
     }

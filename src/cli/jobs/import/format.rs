@@ -5,8 +5,8 @@ use std::io::{self, BufRead, Read};
 use serde::de::IgnoredAny;
 
 use super::objects::Objects;
-use super::record::{RECORD_BYTES_MAX, Record};
-use super::table::{DELIMITERS, Layout};
+use super::record::{InputRecord, RECORD_BYTES_MAX};
+use super::table::{CsvLayout, DELIMITERS};
 use crate::cli::jobs::args::InputFormat;
 
 /// The number of non-blank lines that are examined. An import stops after as many invalid lines.
@@ -21,7 +21,7 @@ pub(super) enum Format {
     /// JSON objects, each of which starts on a new line.
     Objects,
     Array,
-    Table(Layout),
+    Table(CsvLayout),
 }
 
 /// Returns the format, and the text that was consumed to detect it.
@@ -81,7 +81,7 @@ pub(super) fn detect(
         Format::Array
     } else {
         let whole_lines = sample.iter().rposition(|byte| *byte == b'\n').filter(|_| !is_whole);
-        let layout = Layout::detect(&sample[..whole_lines.unwrap_or(sample.len())], is_declared);
+        let layout = CsvLayout::detect(&sample[..whole_lines.unwrap_or(sample.len())], is_declared);
         match layout {
             Some(layout) if layout.is_evident || is_declared || is_named_csv => {
                 Format::Table(layout)
@@ -111,7 +111,7 @@ fn confirm_objects(input: &mut impl BufRead, sample: &mut Vec<u8>) -> io::Result
             Some(line) => objects.push(line, false),
             None => [objects.finish(), None],
         };
-        for Record { place, json, .. } in records.into_iter().flatten() {
+        for InputRecord { location, json, .. } in records.into_iter().flatten() {
             // The import reports a record that is too long or is not text.
             let Ok(json) = json else { return Ok(()) };
             match serde_json::from_slice::<IgnoredAny>(&json) {
@@ -119,7 +119,7 @@ fn confirm_objects(input: &mut impl BufRead, sample: &mut Vec<u8>) -> io::Result
                 Ok(_) => {}
                 // The sample ends within this object.
                 Err(error) if error.is_eof() && start >= SAMPLE_BYTES => return Ok(()),
-                Err(_) => errors.push(place),
+                Err(_) => errors.push(location),
             }
         }
         let Some(line) = line else { break };

@@ -1,7 +1,7 @@
 //! Implements `meshwork enqueue --from`, which imports jobs from a file or stdin in bounded memory.
 //!
-//! A [`Reader`] on its own thread decodes the text, detects its format, and splits it into jobs. A
-//! [`Writer`] stores them in batches. JSON objects are stored as they arrive, and an invalid one is
+//! A [`ImportReader`] on its own thread decodes the text, detects its format, and splits it into jobs. A
+//! [`ImportWriter`] stores them in batches. JSON objects are stored as they arrive, and an invalid one is
 //! skipped. A JSON array or a CSV file is first read to its end, so that a malformed one stores nothing.
 
 mod array;
@@ -30,22 +30,23 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use meshwork_actors::store::messages::StoreHandle;
 use tokio::sync::mpsc;
 
-use self::backlog::Backlog;
-use self::reader::{Reader, Source};
-use self::report::Report;
-use self::writer::Writer;
+use self::backlog::ImportBacklog;
+use self::reader::{ImportReader, ImportSource};
+use self::report::ImportReport;
+use self::writer::ImportWriter;
 use crate::cli::jobs::args::EnqueueArgs;
-use crate::cli::jobs::spec::Maker;
-use crate::cli::signals::Signals;
+use crate::cli::jobs::spec::JobFactory;
+use crate::cli::signals::ShutdownSignals;
 
 /// Imports the jobs in `from`, and prints the counts.
 pub(super) async fn run(
     store: &StoreHandle,
-    maker: Maker,
+    maker: JobFactory,
     from: &Path,
     args: &EnqueueArgs,
 ) -> Result<ExitCode, String> {
-    let signals = Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
+    let signals =
+        ShutdownSignals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let (bytes, length): (Box<dyn Read + Send>, _) = if from.as_os_str() == "-" {
         (Box::new(io::stdin()), None)
     } else {
@@ -56,16 +57,18 @@ pub(super) async fn run(
     };
     let extension = from.extension().unwrap_or_default();
     let is_named_csv = ["csv", "tsv"].iter().any(|it| extension.eq_ignore_ascii_case(it));
-    let source = Source { bytes, encoding: args.encoding, format: args.format, is_named_csv };
-    let backlog = Backlog::new().map_err(|e| format!("cannot open a temporary database: {e}"))?;
+    let source = ImportSource { bytes, encoding: args.encoding, format: args.format, is_named_csv };
+    let backlog =
+        ImportBacklog::new().map_err(|e| format!("cannot open a temporary database: {e}"))?;
 
     let (maker, bar) = (Arc::new(maker), bar(length));
     let (sender, batches) = mpsc::channel(2);
-    let reader = Reader { maker: maker.clone(), bar: bar.clone(), batches: sender };
+    let reader = ImportReader { maker: maker.clone(), bar: bar.clone(), batches: sender };
     // The thread is detached, so that the program can exit while a read from stdin blocks.
     std::thread::spawn(move || reader.run(source));
-    let (released, report) = (BTreeMap::new(), Report::default());
-    let mut writer = Writer { store, maker, bar, signals, signal: None, backlog, released, report };
+    let (released, report) = (BTreeMap::new(), ImportReport::default());
+    let mut writer =
+        ImportWriter { store, maker, bar, signals, signal: None, backlog, released, report };
     let stopped = writer.run(batches).await.err();
     writer.bar.finish_and_clear();
     if stopped.is_some() {

@@ -2,7 +2,7 @@
 //!
 //! Only brackets are counted here, so that a malformed object does not affect the objects after it.
 
-use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX, Record};
+use super::record::{InputRecord, NOT_TEXT, RECORD_BYTES_MAX, RecordLocation};
 
 /// The byte order mark, which also occurs in the middle of concatenated files.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -11,11 +11,11 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 #[derive(Default)]
 pub(super) struct Objects {
     line: u64,
-    open: Option<Open>,
+    open: Option<OpenRecord>,
 }
 
 /// A record whose brackets are not all closed yet.
-struct Open {
+struct OpenRecord {
     line: u64,
     indent: usize,
     /// The first line has only the opening brace.
@@ -30,7 +30,7 @@ struct Open {
 impl Objects {
     /// Takes the next line, and returns the records that it completes. A line that `is_cut` was longer
     /// than [`RECORD_BYTES_MAX`].
-    pub(super) fn push(&mut self, line: &[u8], is_cut: bool) -> [Option<Record>; 2] {
+    pub(super) fn push(&mut self, line: &[u8], is_cut: bool) -> [Option<InputRecord>; 2] {
         let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
         let (content, indent) = (line.trim_ascii(), line.len() - line.trim_ascii_start().len());
         let is_object = content.starts_with(b"{");
@@ -41,7 +41,7 @@ impl Objects {
             return [None, None];
         }
         let is_within_object = is_object || self.open.is_some();
-        let open = self.open.get_or_insert_with(|| Open {
+        let open = self.open.get_or_insert_with(|| OpenRecord {
             line: self.line,
             indent,
             is_pretty: content == b"{",
@@ -60,8 +60,8 @@ impl Objects {
     }
 
     /// Ends the current record, if there is one.
-    pub(super) fn finish(&mut self) -> Option<Record> {
-        let Open { line, mut text, is_too_long, .. } = self.open.take()?;
+    pub(super) fn finish(&mut self) -> Option<InputRecord> {
+        let OpenRecord { line, mut text, is_too_long, .. } = self.open.take()?;
         // Objects that were copied out of an array keep their commas.
         if text.trim_ascii_end().ends_with(b"},") {
             text.truncate(text.trim_ascii_end().len() - 1);
@@ -74,7 +74,7 @@ impl Objects {
         } else {
             Ok(text)
         };
-        Some(Record { place: Place::line(line), end: self.line, json })
+        Some(InputRecord { location: RecordLocation::line(line), end: self.line, json })
     }
 
     /// Returns the last line that is not part of an unfinished record.
@@ -83,7 +83,7 @@ impl Objects {
     }
 }
 
-impl Open {
+impl OpenRecord {
     /// Returns `true` if an object that starts a line at `indent` is a value within this record.
     /// Otherwise this record is truncated, and the object is the next job.
     fn can_nest(&self, indent: usize) -> bool {

@@ -7,45 +7,45 @@ use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use tokio::sync::mpsc::Sender;
 
-use super::batch::{Batch, Entry};
+use super::batch::{ImportBatch, ImportEntry};
 use super::format::{Format, detect};
 use super::objects::Objects;
-use super::record::{RECORD_BYTES_MAX, Record};
+use super::record::{InputRecord, RECORD_BYTES_MAX};
 use super::spool::Spool;
-use super::text::Text;
+use super::text::TextDecoder;
 use super::{array, table};
 use crate::cli::jobs::args::InputFormat;
-use crate::cli::jobs::spec::Maker;
+use crate::cli::jobs::spec::JobFactory;
 use crate::cli::output;
 
 /// The input, with the command-line options that describe it.
-pub(super) struct Source {
+pub(super) struct ImportSource {
     pub(super) bytes: Box<dyn Read + Send>,
     pub(super) encoding: Option<&'static Encoding>,
     pub(super) format: Option<InputFormat>,
     pub(super) is_named_csv: bool,
 }
 
-pub(super) struct Reader {
-    pub(super) maker: Arc<Maker>,
+pub(super) struct ImportReader {
+    pub(super) maker: Arc<JobFactory>,
     pub(super) bar: ProgressBar,
-    pub(super) batches: Sender<io::Result<Batch>>,
+    pub(super) batches: Sender<io::Result<ImportBatch>>,
 }
 
-impl Reader {
+impl ImportReader {
     /// Reads until the input ends or fails, or until the import has stopped.
-    pub(super) fn run(&self, source: Source) {
+    pub(super) fn run(&self, source: ImportSource) {
         if let Err(error) = self.read(source) {
             // An import that has stopped does not need the error.
             let _ = self.batches.blocking_send(Err(error));
         }
     }
 
-    fn read(&self, source: Source) -> io::Result<()> {
-        let mut text = Text::new(self.bar.wrap_read(source.bytes), source.encoding)?;
+    fn read(&self, source: ImportSource) -> io::Result<()> {
+        let mut text = TextDecoder::new(self.bar.wrap_read(source.bytes), source.encoding)?;
         let (format, sample) = detect(&mut text, source.format, source.is_named_csv)?;
-        let json = |text: Text<_>| Cursor::new(sample).chain(text.into_rest());
-        let mut batch = Batch::default();
+        let json = |text: TextDecoder<_>| Cursor::new(sample).chain(text.into_rest());
+        let mut batch = ImportBatch::default();
         let spool = match format {
             Format::Objects => return self.stream(json(text)),
             Format::Array => {
@@ -78,8 +78,9 @@ impl Reader {
     }
 
     /// Sends JSON objects as they arrive.
-    fn stream(&self, mut input: Chain<Cursor<Vec<u8>>, Text<impl Read>>) -> io::Result<()> {
-        let (mut objects, mut batch, mut line) = (Objects::default(), Batch::default(), Vec::new());
+    fn stream(&self, mut input: Chain<Cursor<Vec<u8>>, TextDecoder<impl Read>>) -> io::Result<()> {
+        let (mut objects, mut batch, mut line) =
+            (Objects::default(), ImportBatch::default(), Vec::new());
         loop {
             line.clear();
             input.by_ref().take(RECORD_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
@@ -106,15 +107,17 @@ impl Reader {
         }
     }
 
-    fn add(&self, Record { place, end, json }: Record, batch: &mut Batch) {
+    fn add(&self, InputRecord { location, end, json }: InputRecord, batch: &mut ImportBatch) {
         batch.end = end;
-        match json.and_then(|json| Ok(Entry { job: self.maker.of_line(&json)?, place, json })) {
+        match json
+            .and_then(|json| Ok(ImportEntry { job: self.maker.of_line(&json)?, location, json }))
+        {
             Ok(entry) => batch.push(entry),
-            Err(error) => batch.invalid.push((place, error)),
+            Err(error) => batch.invalid.push((location, error)),
         }
     }
 
-    fn send(&self, batch: &mut Batch) -> io::Result<()> {
+    fn send(&self, batch: &mut ImportBatch) -> io::Result<()> {
         self.batches.blocking_send(Ok(batch.take())).map_err(|_| ErrorKind::BrokenPipe.into())
     }
 }

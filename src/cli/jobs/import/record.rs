@@ -12,13 +12,13 @@ pub(super) const NOT_TEXT: &str =
 
 /// Where a record starts in the input. Numbers count from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RecordLocation {
     pub(super) line: u64,
     /// The number of the item in a JSON array, whose items may share a line.
     pub(super) item: Option<u64>,
 }
 
-impl Place {
+impl RecordLocation {
     pub(super) fn line(line: u64) -> Self {
         Self { line, item: None }
     }
@@ -30,7 +30,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for RecordLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.item {
             Some(item) => write!(f, "item {item} (line {})", self.line),
@@ -41,8 +41,8 @@ impl fmt::Display for Place {
 
 /// One job of the input, not yet validated.
 #[derive(Debug)]
-pub(super) struct Record {
-    pub(super) place: Place,
+pub(super) struct InputRecord {
+    pub(super) location: RecordLocation,
     /// The position at which the record ends.
     pub(super) end: u64,
     /// The JSON text, or the reason why the record has none.

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::cli::{output, signals};
 
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct ImportReport {
     pub(super) stored: u64,
     /// The number of jobs whose id or unique key already existed. This includes jobs stored by an
     /// earlier insert whose response was lost.
@@ -22,13 +22,13 @@ pub(super) struct Report {
 }
 
 /// The reason why an import ends before its input does.
-pub(super) enum Stopped {
+pub(super) enum ImportStopped {
     Interrupted { signal: i32 },
     Unreadable(std::io::Error),
     Failed(String),
 }
 
-impl From<rusqlite::Error> for Stopped {
+impl From<rusqlite::Error> for ImportStopped {
     fn from(error: rusqlite::Error) -> Self {
         Self::Failed(format!(
             "cannot use a temporary file: {error}; set TMPDIR to another directory"
@@ -36,9 +36,9 @@ impl From<rusqlite::Error> for Stopped {
     }
 }
 
-impl Report {
+impl ImportReport {
     /// Prints the counts, and where to resume if the import stopped early.
-    pub(super) fn print(&self, stopped: Option<Stopped>, json: bool) -> ExitCode {
+    pub(super) fn print(&self, stopped: Option<ImportStopped>, json: bool) -> ExitCode {
         let Self { stored, duplicates, skipped, done, begun, counts_items } = *self;
         output::out(&if json {
             json!({ "stored": stored, "duplicates": duplicates, "left_out": skipped, "lines": done })
@@ -51,15 +51,15 @@ impl Report {
         });
         let (status, reason) = match stopped {
             None => return ExitCode::from(u8::from(skipped > 0)),
-            Some(Stopped::Unreadable(error)) if begun == 0 => {
+            Some(ImportStopped::Unreadable(error)) if begun == 0 => {
                 output::err(&format!("error: --from: {error}; nothing was stored"));
                 return ExitCode::FAILURE;
             }
-            Some(Stopped::Unreadable(error)) => (1, format!("--from: {error}")),
-            Some(Stopped::Interrupted { signal }) => {
+            Some(ImportStopped::Unreadable(error)) => (1, format!("--from: {error}")),
+            Some(ImportStopped::Interrupted { signal }) => {
                 (signals::exit_status(signal), "interrupted".into())
             }
-            Some(Stopped::Failed(reason)) => (1, reason),
+            Some(ImportStopped::Failed(reason)) => (1, reason),
         };
         let unit = if counts_items { "item" } else { "line" };
         let mut text = format!("error: {reason}; resume after {unit} {done}");

@@ -20,7 +20,7 @@ pub(super) fn invalid(line: u64, error: &str) -> io::Error {
 
 /// A row with at least one value.
 #[derive(Default)]
-pub(super) struct Row {
+pub(super) struct CsvRow {
     pub(super) line: u64,
     /// The last line, which is later if a value contains line breaks.
     pub(super) end: u64,
@@ -30,7 +30,7 @@ pub(super) struct Row {
     has_quoted: bool,
 }
 
-impl Row {
+impl CsvRow {
     /// Returns the number of values that are not empty.
     pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.is_empty()).count()
@@ -50,7 +50,7 @@ impl Row {
 
 /// The position within a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum CellState {
     /// No more than whitespace has been read.
     Start,
     Unquoted,
@@ -62,7 +62,7 @@ enum State {
 }
 
 /// Reads the rows that are not blank. A line ends with LF, CRLF or CR.
-pub(super) struct Rows<R> {
+pub(super) struct CsvRows<R> {
     input: io::Bytes<R>,
     /// Bytes to parse again, because an earlier quote on their line turned out not to open a quoted
     /// value.
@@ -75,7 +75,7 @@ pub(super) struct Rows<R> {
     has_ended: bool,
 }
 
-impl<R: BufRead> Rows<R> {
+impl<R: BufRead> CsvRows<R> {
     pub(super) fn new(input: R, delimiter: u8) -> Self {
         Self {
             input: input.bytes(),
@@ -88,9 +88,10 @@ impl<R: BufRead> Rows<R> {
         }
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Option<Row>> {
+    pub(super) fn next(&mut self) -> io::Result<Option<CsvRow>> {
         while !self.has_ended {
-            let (mut row, mut room) = (Row { line: self.line, ..Row::default() }, RECORD_BYTES_MAX);
+            let (mut row, mut room) =
+                (CsvRow { line: self.line, ..CsvRow::default() }, RECORD_BYTES_MAX);
             while self.read_cell(&mut row, &mut room)? {}
             if row.filled() > 0 {
                 self.is_in_comments &= row.cells[0].starts_with(b"# ");
@@ -101,9 +102,9 @@ impl<R: BufRead> Rows<R> {
     }
 
     /// Adds a value to `row`, and returns `true` if another one follows.
-    fn read_cell(&mut self, row: &mut Row, room: &mut usize) -> io::Result<bool> {
+    fn read_cell(&mut self, row: &mut CsvRow, room: &mut usize) -> io::Result<bool> {
         // `plain` is the value if it turns out to be unquoted.
-        let (mut state, mut plain, mut quoted) = (State::Start, Vec::new(), Vec::new());
+        let (mut state, mut plain, mut quoted) = (CellState::Start, Vec::new(), Vec::new());
         let (mut indent, mut has_more) = (0, false);
         let is_comment =
             self.is_in_comments && row.cells.first().is_some_and(|it| it.starts_with(b"# "));
@@ -112,14 +113,14 @@ impl<R: BufRead> Rows<R> {
             let byte = self.unread.pop_front().map(Ok).or_else(|| self.input.next()).transpose()?;
             // Treat a quote as literal text, such as a ditto mark, if it follows a space and is not
             // closed on its line. This does not apply if an earlier value of the row was quoted.
-            if state == State::Quoted
+            if state == CellState::Quoted
                 && indent > 0
                 && !row.has_quoted
                 && matches!(byte, None | Some(b'\r' | b'\n'))
             {
                 let rest = plain.drain(indent + 1..).chain(byte).collect::<Vec<_>>();
                 rest.into_iter().rev().for_each(|byte| self.unread.push_front(byte));
-                state = State::Unquoted;
+                state = CellState::Unquoted;
                 continue;
             }
             let Some(byte) = byte else {
@@ -132,41 +133,41 @@ impl<R: BufRead> Rows<R> {
             let is_line_end = matches!(byte, b'\r' | b'\n');
             self.line += u64::from(is_line_end && !ends_crlf);
             state = match (state, byte) {
-                (State::Quoted, b'"') => State::Quote,
-                (State::Quoted, _) | (State::Quote, b'"') => {
+                (CellState::Quoted, b'"') => CellState::Quote,
+                (CellState::Quoted, _) | (CellState::Quote, b'"') => {
                     quoted.push(byte);
-                    State::Quoted
+                    CellState::Quoted
                 }
                 _ if ends_crlf => continue,
                 _ if is_line_end || byte == self.delimiter => {
                     has_more = !is_line_end;
                     break;
                 }
-                (State::Start, b'"') if !is_comment => {
+                (CellState::Start, b'"') if !is_comment => {
                     indent = plain.len();
-                    State::Quoted
+                    CellState::Quoted
                 }
-                (State::Start, b' ' | b'\t') => State::Start,
-                (State::Quote | State::Closed, b' ' | b'\t') => State::Closed,
-                (State::Quote | State::Closed, _) => {
+                (CellState::Start, b' ' | b'\t') => CellState::Start,
+                (CellState::Quote | CellState::Closed, b' ' | b'\t') => CellState::Closed,
+                (CellState::Quote | CellState::Closed, _) => {
                     // In `a, "big" screen`, the quotes are part of an unquoted value.
                     if indent == 0 {
                         row.stray_quote.get_or_insert(self.line);
                     }
-                    State::Unquoted
+                    CellState::Unquoted
                 }
-                _ => State::Unquoted,
+                _ => CellState::Unquoted,
             };
             plain.push(byte);
             if plain == BYTE_ORDER_MARK {
-                (state, plain) = (State::Start, Vec::new());
+                (state, plain) = (CellState::Start, Vec::new());
             }
         }
-        row.has_quoted |= matches!(state, State::Quote | State::Closed);
+        row.has_quoted |= matches!(state, CellState::Quote | CellState::Closed);
         row.cells.push(match state {
-            State::Quoted => return Err(invalid(row.line, "a double quote is not closed")),
-            State::Quote | State::Closed => quoted,
-            State::Start | State::Unquoted => plain.trim_ascii().into(),
+            CellState::Quoted => return Err(invalid(row.line, "a double quote is not closed")),
+            CellState::Quote | CellState::Closed => quoted,
+            CellState::Start | CellState::Unquoted => plain.trim_ascii().into(),
         });
         Ok(has_more)
     }

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 
 use indicatif::ProgressBar;
 
-use super::record::{Place, Record};
+use super::record::{InputRecord, RecordLocation};
 
 pub(super) struct Spool(BufWriter<File>);
 
@@ -15,8 +15,13 @@ impl Spool {
         tempfile::tempfile().map(|file| Self(BufWriter::new(file))).map_err(|e| explained(&e))
     }
 
-    pub(super) fn push(&mut self, place: Place, end: u64, json: &[u8]) -> io::Result<()> {
-        let numbers = [place.line, place.item.unwrap_or(0), end, json.len() as u64];
+    pub(super) fn push(
+        &mut self,
+        location: RecordLocation,
+        end: u64,
+        json: &[u8],
+    ) -> io::Result<()> {
+        let numbers = [location.line, location.item.unwrap_or(0), end, json.len() as u64];
         let written = self.0.write_all(numbers.map(u64::to_le_bytes).as_flattened());
         written.and_then(|()| self.0.write_all(json)).map_err(|e| explained(&e))
     }
@@ -25,7 +30,7 @@ impl Spool {
     pub(super) fn into_records(
         self,
         bar: &ProgressBar,
-    ) -> io::Result<impl Iterator<Item = io::Result<Record>>> {
+    ) -> io::Result<impl Iterator<Item = io::Result<InputRecord>>> {
         let mut file = self.0.into_inner().map_err(|e| explained(e.error()))?;
         bar.set_length(file.stream_position()?);
         bar.set_position(0);
@@ -35,7 +40,7 @@ impl Spool {
     }
 }
 
-fn next(file: &mut BufReader<impl Read>) -> io::Result<Option<Record>> {
+fn next(file: &mut BufReader<impl Read>) -> io::Result<Option<InputRecord>> {
     if file.fill_buf()?.is_empty() {
         return Ok(None);
     }
@@ -44,8 +49,8 @@ fn next(file: &mut BufReader<impl Read>) -> io::Result<Option<Record>> {
     let [line, item, end, length] = numbers.map(u64::from_le_bytes);
     let mut json = vec![0; length as usize];
     file.read_exact(&mut json)?;
-    let place = Place { line, item: (item > 0).then_some(item) };
-    Ok(Some(Record { place, end, json: Ok(json) }))
+    let location = RecordLocation { line, item: (item > 0).then_some(item) };
+    Ok(Some(InputRecord { location, end, json: Ok(json) }))
 }
 
 fn explained(error: &io::Error) -> io::Error {

@@ -28,7 +28,7 @@ const LABELS: [&str; 14] = [
 const MISSING: [&str; 10] = ["", "-", "?", "n/a", "na", "nan", "null", "none", "tbd", "unknown"];
 
 #[derive(Clone, Copy, PartialEq)]
-enum Cell {
+enum CellKind {
     Missing,
     /// A value that has digits and no letters, except in an exponent. Holds the parsed amount,
     /// which is `None` for a date.
@@ -36,7 +36,7 @@ enum Cell {
     Text,
 }
 
-impl Cell {
+impl CellKind {
     fn of(value: &str) -> Self {
         if MISSING.iter().any(|it| value.eq_ignore_ascii_case(it)) {
             Self::Missing
@@ -69,19 +69,19 @@ struct Column {
 }
 
 impl Column {
-    fn add(&mut self, cell: Cell) {
+    fn add(&mut self, cell: CellKind) {
         match cell {
-            Cell::Missing => {}
-            Cell::Number(amount) => {
+            CellKind::Missing => {}
+            CellKind::Number(amount) => {
                 self.numbers += 1;
                 self.sum += amount.unwrap_or(f64::NAN);
             }
-            Cell::Text => self.texts += 1,
+            CellKind::Text => self.texts += 1,
         }
     }
 
-    fn is_summed_by(self, cell: Cell) -> bool {
-        matches!(cell, Cell::Number(Some(it)) if it != 0.0 && (it - self.sum).abs() < 0.011)
+    fn is_summed_by(self, cell: CellKind) -> bool {
+        matches!(cell, CellKind::Number(Some(it)) if it != 0.0 && (it - self.sum).abs() < 0.011)
     }
 
     fn is_numeric(self) -> bool {
@@ -90,11 +90,11 @@ impl Column {
 }
 
 /// A row's line, and the kinds of its values.
-type Shape = (u64, Vec<Cell>);
+type Shape = (u64, Vec<CellKind>);
 
 /// Examines the rows of one table, in bounded memory.
 #[derive(Default)]
-pub(super) struct Suspects {
+pub(super) struct SuspectRows {
     first: Option<Shape>,
     /// The latest row other than the first, and whether it has a label from `LABELS`, either as a
     /// whole value or at the start of its only text value.
@@ -107,11 +107,11 @@ pub(super) struct Suspects {
     unlisted: u64,
 }
 
-impl Suspects {
+impl SuspectRows {
     /// Takes the values of the next row.
     pub(super) fn add(&mut self, line: u64, values: &[&str]) {
-        let cells: Vec<Cell> = values.iter().map(|value| Cell::of(value.trim())).collect();
-        let mut texts = values.iter().zip(&cells).filter(|(_, cell)| **cell == Cell::Text);
+        let cells: Vec<CellKind> = values.iter().map(|value| CellKind::of(value.trim())).collect();
+        let mut texts = values.iter().zip(&cells).filter(|(_, cell)| **cell == CellKind::Text);
         let only_text = texts.next().filter(|_| texts.next().is_none());
         let only_text = only_text.map(|(text, _)| text.to_lowercase()).unwrap_or_default();
         let is_label = |word: Option<&str>| {
@@ -132,7 +132,7 @@ impl Suspects {
         // counts as the last.
         let mut numeric =
             self.columns.iter().zip(&cells).filter(|(it, _)| it.is_numeric()).peekable();
-        if numeric.peek().is_some() && numeric.all(|(_, cell)| *cell == Cell::Missing) {
+        if numeric.peek().is_some() && numeric.all(|(_, cell)| *cell == CellKind::Missing) {
             return;
         }
         self.rows += 1;
@@ -147,7 +147,7 @@ impl Suspects {
         }
     }
 
-    fn count(&mut self, cells: &[Cell]) {
+    fn count(&mut self, cells: &[CellKind]) {
         self.columns.iter_mut().zip(cells).for_each(|(column, cell)| column.add(*cell));
     }
 
@@ -170,12 +170,11 @@ impl Suspects {
             }
         }
         let numeric = self.columns.iter().zip(&first).filter(|(column, _)| column.is_numeric());
-        let numeric: Vec<Cell> = numeric.map(|(_, cell)| *cell).collect();
+        let numeric: Vec<CellKind> = numeric.map(|(_, cell)| *cell).collect();
         // A `1` may be the unit of a ratio or the first id. Count it as a unit only beside at least
         // two textual units.
-        let texts = numeric.iter().filter(|it| **it == Cell::Text).count();
-        let is_unit =
-            |cell: &Cell| !matches!(cell, Cell::Number(it) if *it != Some(1.0) || texts < 2);
+        let texts = numeric.iter().filter(|it| **it == CellKind::Text).count();
+        let is_unit = |cell: &CellKind| !matches!(cell, CellKind::Number(it) if *it != Some(1.0) || texts < 2);
         let is_units = texts > 0 && numeric.iter().all(is_unit);
         let units = is_units.then_some((first_line, "units"));
         let rows = units.into_iter().chain(self.totals.iter().map(|line| (*line, "totals")));
@@ -193,17 +192,17 @@ impl Suspects {
 
     /// Returns `true` if `last` adds up the rows above it. Ids such as 1, 2, 3 do that by chance, so a
     /// short table also needs a gap or a label where the other rows have none.
-    fn is_sum(&self, first: &[Cell], last: &[Cell]) -> bool {
+    fn is_sum(&self, first: &[CellKind], last: &[CellKind]) -> bool {
         let (mut sums, mut others, mut is_irregular) = (0, 0, false);
         for ((mut column, first), last) in self.columns.iter().copied().zip(first).zip(last) {
-            if *first != Cell::Text || !column.is_numeric() {
+            if *first != CellKind::Text || !column.is_numeric() {
                 column.add(*first);
             }
             match *last {
                 cell if column.numbers > 1 && column.is_summed_by(cell) => sums += 1,
-                Cell::Number(_) => others += 1,
-                Cell::Missing => is_irregular |= column.numbers + column.texts == self.rows - 1,
-                Cell::Text => is_irregular |= column.is_numeric(),
+                CellKind::Number(_) => others += 1,
+                CellKind::Missing => is_irregular |= column.numbers + column.texts == self.rows - 1,
+                CellKind::Text => is_irregular |= column.is_numeric(),
             }
         }
         sums > 0 && (is_irregular || others == 0 && self.rows > 3)

@@ -10,21 +10,21 @@ use std::io::{self, BufRead};
 
 use serde_json::Value;
 
-use super::record::Place;
-use super::rows::{Row, Rows, invalid};
+use super::record::RecordLocation;
+use super::rows::{CsvRow, CsvRows, invalid};
 use super::spool::Spool;
-use super::suspects::Suspects;
+use super::suspects::SuspectRows;
 
 /// The delimiters that are detected. Of those that fit equally well, the last is chosen, because a
 /// comma is the most likely to occur within values.
 pub(super) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
 
 /// The delimiter of a table, and the position of its header.
-pub(super) struct Layout {
+pub(super) struct CsvLayout {
     delimiter: u8,
     header_line: u64,
     /// Another line that could be the header. If there is one, the file is rejected.
-    rival_line: Option<u64>,
+    other_header_line: Option<u64>,
     /// A title or comments precede the header.
     has_title: bool,
     /// Whether to accept the header even if its names look like data.
@@ -34,7 +34,7 @@ pub(super) struct Layout {
     pub(super) is_evident: bool,
 }
 
-impl Layout {
+impl CsvLayout {
     /// Returns the layout that fits the first lines best, or `None` if they are not text.
     pub(super) fn detect(sample: &[u8], trusts_header: bool) -> Option<Self> {
         let first_line = sample.split(|byte| *byte == b'\n').next()?.trim_ascii_start();
@@ -48,9 +48,9 @@ impl Layout {
         };
         let candidates = named.map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
         let fits = candidates.into_iter().filter_map(|delimiter| {
-            let mut rows = Rows::new(sample, delimiter);
+            let mut rows = CsvRows::new(sample, delimiter);
             let rows = std::iter::from_fn(|| rows.next().ok().flatten());
-            let rows: Vec<Row> = rows.filter(|row| named.is_none() || row.line > 1).collect();
+            let rows: Vec<CsvRow> = rows.filter(|row| named.is_none() || row.line > 1).collect();
             let (at, rival) = find_header(&rows);
             let header = rows.get(at)?;
             let matching = rows[at..].iter().filter(|row| row.cells.len() == header.cells.len());
@@ -58,7 +58,7 @@ impl Layout {
             let layout = Self {
                 delimiter,
                 header_line: header.line,
-                rival_line: rival.map(|rival| rows[rival].line),
+                other_header_line: rival.map(|rival| rows[rival].line),
                 has_title: at > 0,
                 trusts_header,
                 is_evident: named.is_some() || columns > 1 && matching > 1,
@@ -84,12 +84,12 @@ impl Layout {
 /// A row with one value may be a title, or part of a single-column table. It counts as a title if
 /// it starts with `#` or is padded with delimiters. At most one unmarked row also counts as a
 /// title, if a blank line follows it.
-fn find_header(rows: &[Row]) -> (usize, Option<usize>) {
+fn find_header(rows: &[CsvRow]) -> (usize, Option<usize>) {
     let follows_blank = |at: usize| rows[at - 1].end + 1 < rows[at].line;
     let first = rows.iter().take_while(|row| is_comment(row)).count();
-    let is_wide = |row: &Row| !is_comment(row) && (row.filled() > 1 || row.cells[0].is_empty());
+    let is_wide = |row: &CsvRow| !is_comment(row) && (row.filled() > 1 || row.cells[0].is_empty());
     let wide = rows.iter().position(is_wide).unwrap_or(first);
-    let is_marked = |row: &Row| row.cells.len() > 1 || row.cells[0].starts_with(b"#");
+    let is_marked = |row: &CsvRow| row.cells.len() > 1 || row.cells[0].starts_with(b"#");
     let unmarked: Vec<usize> = (0..wide).filter(|at| !is_marked(&rows[*at])).collect();
     let at = match unmarked[..] {
         [.., last] if !(last + 1..=wide).any(follows_blank) => first,
@@ -106,17 +106,17 @@ fn find_header(rows: &[Row]) -> (usize, Option<usize>) {
 /// Writes one record per row to `spool`. Returns the warnings about rows that may not be jobs.
 pub(super) fn split(
     input: impl BufRead,
-    layout: &Layout,
+    layout: &CsvLayout,
     spool: &mut Spool,
 ) -> io::Result<Vec<String>> {
-    if let Some(rival) = layout.rival_line {
+    if let Some(rival) = layout.other_header_line {
         let (upper, lower) = (rival.min(layout.header_line), rival.max(layout.header_line));
         return Err(io::Error::other(format!(
             "the header could be line {upper} or line {lower}; start each line above the header \
              with \"# \", and remove blank lines below it"
         )));
     }
-    let mut rows = Rows::new(input, layout.delimiter);
+    let mut rows = CsvRows::new(input, layout.delimiter);
     let header = loop {
         match rows.next()? {
             Some(row) if row.line < layout.header_line => {}
@@ -130,7 +130,7 @@ pub(super) fn split(
         names.iter().map(|name| Value::from(name.as_str()).to_string()).collect();
     let columns = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
     let is_blank = |value: &str| value.trim_ascii().is_empty();
-    let mut suspects = Suspects::default();
+    let mut suspects = SuspectRows::default();
     while let Some(row) = rows.next()? {
         let values = row.texts()?;
         // Files that were concatenated repeat their header.
@@ -162,7 +162,7 @@ pub(super) fn split(
             }
         }
         let json = format!(r#"{{"arguments":{{{}}}}}"#, members.join(","));
-        spool.push(Place::line(row.line), row.end, json.as_bytes())?;
+        spool.push(RecordLocation::line(row.line), row.end, json.as_bytes())?;
     }
     Ok(suspects.finish())
 }
@@ -187,7 +187,7 @@ fn check_names(names: &[String], trusts_header: bool) -> Result<(), String> {
 
 /// Returns `true` if `row` is a comment. A `#` without a space can be a column name, as in `#,name`
 /// or `#id,name`.
-fn is_comment(row: &Row) -> bool {
+fn is_comment(row: &CsvRow) -> bool {
     row.cells[0].starts_with(b"# ") || row.cells[0] == b"#" && row.filled() == 1
 }
 

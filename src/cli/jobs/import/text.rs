@@ -1,4 +1,4 @@
-//! Decodes the input to UTF-8 as it arrives. Line ends become LF, except [for CSV](Text::into_verbatim).
+//! Decodes the input to UTF-8 as it arrives. Line ends become LF, except [for CSV](TextDecoder::into_verbatim).
 //!
 //! Invalid input stays invalid in the output. A job that contains it is then rejected with its line
 //! number, instead of being stored with replacement characters.
@@ -24,7 +24,7 @@ const SIGNATURES: [(&[u8], &str); 7] = [
 ];
 
 /// A reader of decoded text.
-pub(super) struct Text<R> {
+pub(super) struct TextDecoder<R> {
     input: R,
     /// `None` for UTF-8, which needs no decoding.
     decoder: Option<Decoder>,
@@ -38,7 +38,7 @@ pub(super) struct Text<R> {
     has_ended: bool,
 }
 
-impl<R: Read> Text<R> {
+impl<R: Read> TextDecoder<R> {
     /// Reads the first bytes to detect the encoding. A byte order mark overrides `declared`.
     pub(super) fn new(mut input: R, declared: Option<&'static Encoding>) -> io::Result<Self> {
         let (mut raw, mut length, mut has_ended) = (vec![0; BUFFER_BYTES], 0, false);
@@ -128,7 +128,7 @@ impl<R: Read> Text<R> {
     }
 }
 
-impl<R: Read> BufRead for Text<R> {
+impl<R: Read> BufRead for TextDecoder<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.consumed == self.decoded.len() && !self.has_ended {
             let length = read(&mut self.input, &mut self.raw)?;
@@ -143,7 +143,7 @@ impl<R: Read> BufRead for Text<R> {
     }
 }
 
-impl<R: Read> Read for Text<R> {
+impl<R: Read> Read for TextDecoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.fill_buf()?.read(buffer)?;
         self.consume(length);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a job is inserted only if each of its prerequisites is in the store or earlier in the same
 //! insert. The store would otherwise cancel the job, and a corrected input could not replace it. Such a job
-//! is held in the [`Backlog`] instead, and is rejected if the input ends without its prerequisites.
+//! is held in the [`ImportBacklog`] instead, and is rejected if the input ends without its prerequisites.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -20,13 +20,13 @@ use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{Insert, Inserted, Lookup, StoreError, StoreResult};
 use tokio::sync::mpsc::Receiver;
 
-use super::backlog::Backlog;
-use super::batch::{Batch, Entry, INVALID_MAX};
-use super::record::Place;
-use super::report::{Report, Stopped};
-use crate::cli::jobs::spec::Maker;
+use super::backlog::ImportBacklog;
+use super::batch::{INVALID_MAX, ImportBatch, ImportEntry};
+use super::record::RecordLocation;
+use super::report::{ImportReport, ImportStopped};
+use crate::cli::jobs::spec::JobFactory;
 use crate::cli::output;
-use crate::cli::signals::Signals;
+use crate::cli::signals::ShutdownSignals;
 
 /// The backoff after the first failure of an unavailable store. It doubles with each further failure.
 const BACKOFF: Duration = Duration::from_millis(50);
@@ -37,45 +37,47 @@ const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 /// database.
 const REJECTED_VALUE: &str = "PostgreSQL rejected a value";
 
-pub(super) struct Writer<'a> {
+pub(super) struct ImportWriter<'a> {
     pub(super) store: &'a StoreHandle,
-    pub(super) maker: Arc<Maker>,
+    pub(super) maker: Arc<JobFactory>,
     pub(super) bar: ProgressBar,
-    pub(super) signals: Signals,
+    pub(super) signals: ShutdownSignals,
     /// A signal that arrived during a request, and stops the import before the next one.
     pub(super) signal: Option<i32>,
-    pub(super) backlog: Backlog,
+    pub(super) backlog: ImportBacklog,
     /// The records that have left the backlog but are not stored yet, by position.
-    pub(super) released: BTreeMap<u64, Place>,
-    pub(super) report: Report,
+    pub(super) released: BTreeMap<u64, RecordLocation>,
+    pub(super) report: ImportReport,
 }
 
-impl Writer<'_> {
+impl ImportWriter<'_> {
     /// Stores batches until the input ends.
     pub(super) async fn run(
         &mut self,
-        mut batches: Receiver<io::Result<Batch>>,
-    ) -> Result<(), Stopped> {
+        mut batches: Receiver<io::Result<ImportBatch>>,
+    ) -> Result<(), ImportStopped> {
         loop {
             let batch = tokio::select! {
                 biased;
-                signal = self.signals.next() => return Err(Stopped::Interrupted { signal }),
+                signal = self.signals.next() => return Err(ImportStopped::Interrupted { signal }),
                 batch = batches.recv() => batch,
             };
             let Some(batch) = batch else { return self.reject_held() };
-            self.write(batch.map_err(Stopped::Unreadable)?).await?;
+            self.write(batch.map_err(ImportStopped::Unreadable)?).await?;
             if let Some(signal) = self.signal {
-                return Err(Stopped::Interrupted { signal });
+                return Err(ImportStopped::Interrupted { signal });
             }
             if self.report.skipped > INVALID_MAX {
                 let what = if self.report.counts_items { "items" } else { "lines" };
-                return Err(Stopped::Failed(format!("more than {INVALID_MAX} {what} are invalid")));
+                return Err(ImportStopped::Failed(format!(
+                    "more than {INVALID_MAX} {what} are invalid"
+                )));
             }
         }
     }
 
     /// Stores a batch, and then the held jobs that were waiting for it.
-    async fn write(&mut self, batch: Batch) -> Result<(), Stopped> {
+    async fn write(&mut self, batch: ImportBatch) -> Result<(), ImportStopped> {
         (self.report.begun, self.report.counts_items) = (batch.end, batch.counts_items);
         let mut entries = batch.entries;
         while !entries.is_empty() {
@@ -83,15 +85,15 @@ impl Writer<'_> {
             self.bar.set_message(format!("{} jobs", self.report.stored));
             entries = self.release()?;
         }
-        for (place, error) in batch.invalid {
-            self.skip(place, &error);
+        for (location, error) in batch.invalid {
+            self.skip(location, &error);
         }
         self.report.done = batch.end;
         Ok(())
     }
 
     /// Inserts the jobs whose prerequisites exist, and holds the others.
-    async fn insert(&mut self, entries: Vec<Entry>) -> Result<(), Stopped> {
+    async fn insert(&mut self, entries: Vec<ImportEntry>) -> Result<(), ImportStopped> {
         let mut parts = vec![entries];
         while let Some(part) = parts.pop() {
             let mut ready = self.hold_unready(part).await?;
@@ -104,22 +106,25 @@ impl Writer<'_> {
                 // The error does not name the job, so the batch is halved until that job is alone.
                 Err(StoreError::Unusable(error)) if error.starts_with(REJECTED_VALUE) => {
                     if let [entry] = &ready[..] {
-                        self.skip(entry.place, &error);
+                        self.skip(entry.location, &error);
                     } else {
                         parts.push(ready.split_off(ready.len() / 2));
                         parts.push(ready);
                     }
                 }
-                Err(error) => return Err(Stopped::Failed(error.to_string())),
+                Err(error) => return Err(ImportStopped::Failed(error.to_string())),
             }
         }
         Ok(())
     }
 
     /// Holds back the jobs that have a missing prerequisite, and returns the others.
-    async fn hold_unready(&mut self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, Stopped> {
+    async fn hold_unready(
+        &mut self,
+        mut entries: Vec<ImportEntry>,
+    ) -> Result<Vec<ImportEntry>, ImportStopped> {
         let mut wanted = HashSet::new();
-        for Entry { job, .. } in &mut entries {
+        for ImportEntry { job, .. } in &mut entries {
             if job.spec.terms.prerequisites().is_empty() {
                 continue;
             }
@@ -144,28 +149,32 @@ impl Writer<'_> {
                 known.insert(spec.id);
                 ready.push(entry);
             } else {
-                self.backlog.hold(entry.place, &entry.json, &missing)?;
-                self.released.remove(&entry.place.position());
+                self.backlog.hold(entry.location, &entry.json, &missing)?;
+                self.released.remove(&entry.location.position());
             }
         }
         Ok(ready)
     }
 
     /// Returns those of `ids` that are in the store.
-    async fn stored_of(&mut self, ids: &[JobId]) -> Result<HashSet<JobId>, Stopped> {
+    async fn stored_of(&mut self, ids: &[JobId]) -> Result<HashSet<JobId>, ImportStopped> {
         let mut stored = HashSet::new();
         // Look the jobs up in chunks, because the response includes their results.
         for jobs in ids.chunks(PREREQUISITES_PAGE_MAX) {
             let rows = self.call(Lookup { jobs: jobs.to_vec() }).await?;
-            let rows = rows.map_err(|error| Stopped::Failed(error.to_string()))?;
+            let rows = rows.map_err(|error| ImportStopped::Failed(error.to_string()))?;
             stored.extend(rows.iter().map(|row| row.id));
         }
         Ok(stored)
     }
 
-    fn count(&mut self, entries: &[Entry], outcomes: &[Inserted]) -> Result<(), Stopped> {
+    fn count(
+        &mut self,
+        entries: &[ImportEntry],
+        outcomes: &[Inserted],
+    ) -> Result<(), ImportStopped> {
         for (entry, outcome) in entries.iter().zip(outcomes) {
-            self.released.remove(&entry.place.position());
+            self.released.remove(&entry.location.position());
             let holder = if let Inserted::Another(holder) = outcome { Some(*holder) } else { None };
             if holder.is_some() || *outcome == Inserted::Duplicate {
                 self.report.duplicates += 1;
@@ -179,29 +188,29 @@ impl Writer<'_> {
     }
 
     /// Takes up to one batch of held jobs whose prerequisites have arrived.
-    fn release(&mut self) -> Result<Vec<Entry>, Stopped> {
-        let mut batch = Batch::default();
+    fn release(&mut self) -> Result<Vec<ImportEntry>, ImportStopped> {
+        let mut batch = ImportBatch::default();
         while !batch.is_full()
-            && let Some((place, json)) = self.backlog.pop_ready()?
+            && let Some((location, json)) = self.backlog.pop_ready()?
         {
-            self.released.insert(place.position(), place);
-            let job = self.maker.of_line(&json).map_err(Stopped::Failed)?;
+            self.released.insert(location.position(), location);
+            let job = self.maker.of_line(&json).map_err(ImportStopped::Failed)?;
             // This lets a chain of jobs share one insert. If the job is rejected after all, its
             // dependants are held again.
             self.backlog.supply(job.spec.id)?;
-            batch.push(Entry { place, json, job });
+            batch.push(ImportEntry { location, json, job });
         }
         Ok(batch.entries)
     }
 
     /// Reports the jobs whose prerequisites are still missing at the end of the input.
-    fn reject_held(&mut self) -> Result<(), Stopped> {
-        for (place, id) in self.backlog.first_held(INVALID_MAX)? {
+    fn reject_held(&mut self) -> Result<(), ImportStopped> {
+        for (location, id) in self.backlog.first_held(INVALID_MAX)? {
             let error = format!(
                 "after: job {id} is not in the database, and the input has no such job that could \
                  be stored first"
             );
-            self.skip(place, &error);
+            self.skip(location, &error);
         }
         let unnamed = self.backlog.held().saturating_sub(INVALID_MAX);
         if unnamed > 0 {
@@ -216,15 +225,18 @@ impl Writer<'_> {
     /// the position at which the import is resumed.
     pub(super) fn abandon_held(&mut self) {
         let done = self.report.done;
-        for place in std::mem::take(&mut self.released).into_values() {
-            if place.position() <= done {
-                self.skip(place, "the import stopped while storing this job; it may not be stored");
+        for location in std::mem::take(&mut self.released).into_values() {
+            if location.position() <= done {
+                self.skip(
+                    location,
+                    "the import stopped while storing this job; it may not be stored",
+                );
             }
         }
-        let listed = self.backlog.each_held(done, |place| {
+        let listed = self.backlog.each_held(done, |location| {
             self.report.skipped += 1;
             output::err(&format!(
-                "{place}: after: the import stopped while this job was held back"
+                "{location}: after: the import stopped while this job was held back"
             ));
         });
         if let Err(error) = listed {
@@ -232,21 +244,21 @@ impl Writer<'_> {
         }
     }
 
-    fn skip(&mut self, place: Place, error: &str) {
-        self.released.remove(&place.position());
+    fn skip(&mut self, location: RecordLocation, error: &str) {
+        self.released.remove(&location.position());
         self.report.skipped += 1;
-        self.bar.suspend(|| output::err(&format!("{place}: {error}")));
+        self.bar.suspend(|| output::err(&format!("{location}: {error}")));
     }
 
     /// Repeats a request for as long as the store is unavailable. Jobs have ids, so a repeated insert
     /// stores each of them once.
-    async fn call<R>(&mut self, request: R) -> Result<StoreResult<R::Response>, Stopped>
+    async fn call<R>(&mut self, request: R) -> Result<StoreResult<R::Response>, ImportStopped>
     where
         R: StoreRequest + Clone,
         R::Response: Send,
     {
         if let Some(signal) = self.signal {
-            return Err(Stopped::Interrupted { signal });
+            return Err(ImportStopped::Interrupted { signal });
         }
         let mut failures = 0;
         loop {
@@ -260,7 +272,7 @@ impl Writer<'_> {
                     self.signal = Some(signal);
                     return match timeout(RESPONSE_LIMIT, call).await {
                         Ok(Ok(response)) => Ok(Ok(response)),
-                        _ => Err(Stopped::Interrupted { signal }),
+                        _ => Err(ImportStopped::Interrupted { signal }),
                     };
                 }
             };
@@ -273,7 +285,7 @@ impl Writer<'_> {
                 response => return Ok(response),
             }
             tokio::select! {
-                signal = self.signals.next() => return Err(Stopped::Interrupted { signal }),
+                signal = self.signals.next() => return Err(ImportStopped::Interrupted { signal }),
                 () = sleep(backoff(BACKOFF, failures, BACKOFF_MAX)) => {}
             }
             failures += 1;

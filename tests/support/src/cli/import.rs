@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::jobs::{database_at, ids, lines, run, tell};
+use super::jobs::{database_at, ids, lines, run, run_ok};
 
 pub fn id(n: u32) -> String {
     format!("019b2a5e-3c1f-7000-8000-{n:012}")
@@ -27,7 +27,7 @@ fn with(mut job: Value, key: &str, value: &str) -> Value {
 pub fn import_dependencies(db: &[&str]) {
     let temp = database_at(db);
     let temp = temp.path();
-    let tell = |args: &[&str]| tell(temp, &[args, db].concat());
+    let tell = |args: &[&str]| run_ok(temp, &[args, db].concat());
     let import = |jobs: &[Value]| {
         std::fs::write(temp.join("jobs"), to_lines(jobs)).unwrap();
         run(temp, &[&["enqueue", "a", "--from", "jobs"], db].concat())

@@ -26,16 +26,16 @@ pub fn meshwork(temp: &Path, args: &[&str]) -> Command {
 
 /// Runs a command, and returns its stdout, stderr and exit status.
 pub fn run(temp: &Path, args: &[&str]) -> (String, String, Option<i32>) {
-    said(&meshwork(temp, args).output().expect("the binary runs"))
+    decode_output(&meshwork(temp, args).output().expect("the binary runs"))
 }
 
-pub fn said(output: &Output) -> (String, String, Option<i32>) {
+pub fn decode_output(output: &Output) -> (String, String, Option<i32>) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr), output.status.code())
 }
 
 /// Runs a command, asserts that it succeeds with an empty stderr, and returns its stdout.
-pub fn tell(temp: &Path, args: &[&str]) -> String {
+pub fn run_ok(temp: &Path, args: &[&str]) -> String {
     let (stdout, stderr, status) = run(temp, args);
     assert_eq!((&*stderr, status), ("", Some(0)), "{args:?}: {stdout}");
     stdout
@@ -47,7 +47,7 @@ pub fn lines(text: &str) -> Vec<Value> {
 
 /// Returns the ids that `meshwork jobs` lists for `args`.
 pub fn ids(temp: &Path, args: &[&str]) -> Vec<String> {
-    let listed = tell(temp, &[&["jobs", "--json"], args].concat());
+    let listed = run_ok(temp, &[&["jobs", "--json"], args].concat());
     lines(&listed).iter().map(|job| job["id"].as_str().expect("an id").into()).collect()
 }
 
@@ -87,20 +87,20 @@ pub fn database_at(db: &[&str]) -> tempfile::TempDir {
 pub fn manage_jobs(db: &[&str]) {
     let temp = database_at(db);
     let run = |args: &[&str]| run(temp.path(), &[args, db].concat());
-    let tell = |args: &[&str]| tell(temp.path(), &[args, db].concat());
+    let run_ok = |args: &[&str]| run_ok(temp.path(), &[args, db].concat());
     let ids = |args: &[&str]| ids(temp.path(), &[args, db].concat());
-    assert_eq!(tell(&["jobs"]), "no jobs\n");
-    assert_eq!(tell(&["dead"]), "no dead jobs\n");
+    assert_eq!(run_ok(&["jobs"]), "no jobs\n");
+    assert_eq!(run_ok(&["dead"]), "no dead jobs\n");
     let flags = ["--key", "k", "--tenant", "acme", "--priority", "-3", "--max-attempts", "2"];
     let args = [&["enqueue", "resize", "{\"b\": 1, \"a\": 2}", "--id", ID], &flags[..]].concat();
-    assert_eq!(tell(&args), format!("{ID}\n"));
+    assert_eq!(run_ok(&args), format!("{ID}\n"));
     let (stdout, stderr, status) = run(&args);
     assert_eq!((&*stdout, status), (&*format!("{ID}\n"), Some(0)));
     assert_eq!(stderr, "a job with this id already exists; nothing was stored\n");
     let later = ["enqueue", "report", "--at", "2100-01-01T00:00:00Z", "--json", "--id", OTHER];
-    assert_eq!(tell(&later), format!("{{\"duplicate\":false,\"id\":\"{OTHER}\"}}\n"));
+    assert_eq!(run_ok(&later), format!("{{\"duplicate\":false,\"id\":\"{OTHER}\"}}\n"));
 
-    let mut listed = lines(&tell(&["jobs", "--json"]));
+    let mut listed = lines(&run_ok(&["jobs", "--json"]));
     assert!(listed[0]["due_in_ms"].as_u64().is_some_and(|ms| ms > 1 << 40), "{listed:?}");
     for job in &mut listed {
         assert!(job["accepted_ms"].take().is_u64());
@@ -132,7 +132,7 @@ pub fn manage_jobs(db: &[&str]) {
     let (_, stderr, _) = run(&["jobs", "--limit", "1"]);
     assert_eq!(stderr, "more jobs match than the 1 shown; use --limit 0 to list all\n");
 
-    let shown = tell(&["jobs", ID]);
+    let shown = run_ok(&["jobs", ID]);
     let shown: Vec<&str> = shown.lines().filter(|line| !line.contains("accepted")).collect();
     assert_eq!(
         shown,
@@ -149,21 +149,21 @@ pub fn manage_jobs(db: &[&str]) {
         ]
     );
 
-    assert_eq!(tell(&["cancel", ID]), "cancelled: 1\n");
+    assert_eq!(run_ok(&["cancel", ID]), "cancelled: 1\n");
     let (stdout, stderr, status) = run(&["cancel", OTHER, ID, "--json"]);
     let told = format!("{{\"cancelled\":1,\"ids\":[\"{OTHER}\"]}}\n");
     assert_eq!((stdout, status), (told, Some(1)));
     let why = "only unfinished jobs can be cancelled";
     assert_eq!(stderr, format!("{ID} is cancelled: {why}\n"));
-    assert_eq!(tell(&["retry", ID]), "queued: 1\n");
+    assert_eq!(run_ok(&["retry", ID]), "queued: 1\n");
     let unknown = OTHER.replace('2', "3");
     let (stdout, stderr, status) = run(&["retry", ID, &unknown]);
     assert_eq!((&*stdout, status), ("queued: 0\n", Some(1)));
     let why = "only dead or cancelled jobs can be retried";
     assert_eq!(stderr, format!("{ID} is queued: {why}\n{unknown} was not found\n"));
-    assert_eq!(tell(&["prune", "--older-than", "1h"]), "removed: 0\n");
-    assert_eq!(tell(&["prune", "--older-than", "0s", "--state", "dead"]), "removed: 0\n");
-    assert_eq!(tell(&["prune", "--older-than", "0s"]), "removed: 1\n");
+    assert_eq!(run_ok(&["prune", "--older-than", "1h"]), "removed: 0\n");
+    assert_eq!(run_ok(&["prune", "--older-than", "0s", "--state", "dead"]), "removed: 0\n");
+    assert_eq!(run_ok(&["prune", "--older-than", "0s"]), "removed: 1\n");
     assert_eq!(ids(&[]), [ID]);
     retry_a_chain(temp.path(), db);
     count_a_burst(temp.path(), db);
@@ -171,50 +171,50 @@ pub fn manage_jobs(db: &[&str]) {
 
 /// Checks that cancelling or retrying a debounced job includes the jobs that it replaced.
 fn count_a_burst(temp: &Path, db: &[&str]) {
-    let tell = |args: &[&str]| tell(temp, &[args, db].concat());
+    let run_ok = |args: &[&str]| run_ok(temp, &[args, db].concat());
     let edit = ["enqueue", "edit", "--debounce", "page", "--debounce-for", "1h"];
-    let [first, second, third, last] = [(); 4].map(|()| tell(&edit).trim().to_owned());
-    assert_eq!(tell(&["cancel", &first]), "cancelled: 1\n");
-    assert_eq!(tell(&["cancel", &last]), "cancelled: 3\n");
-    assert_eq!(tell(&["retry", &last]), "queued: 3\n");
+    let [first, second, third, last] = [(); 4].map(|()| run_ok(&edit).trim().to_owned());
+    assert_eq!(run_ok(&["cancel", &first]), "cancelled: 1\n");
+    assert_eq!(run_ok(&["cancel", &last]), "cancelled: 3\n");
+    assert_eq!(run_ok(&["retry", &last]), "queued: 3\n");
     let all = json!({ "cancelled": 3, "ids": [last, second, third] });
-    assert_eq!(lines(&tell(&["cancel", &last, &second, "--json"])), [all]);
+    assert_eq!(lines(&run_ok(&["cancel", &last, &second, "--json"])), [all]);
 }
 
 /// Cancels the first of three jobs that depend on each other, and retries them in each way.
 fn retry_a_chain(temp: &Path, db: &[&str]) {
     let run = |args: &[&str]| run(temp, &[args, db].concat());
-    let tell = |args: &[&str]| tell(temp, &[args, db].concat());
-    let enqueue = |args: &[&str]| tell(&[&["enqueue", "step"], args].concat()).trim().to_owned();
+    let run_ok = |args: &[&str]| run_ok(temp, &[args, db].concat());
+    let enqueue = |args: &[&str]| run_ok(&[&["enqueue", "step"], args].concat()).trim().to_owned();
     let first = enqueue(&[]);
     let second = enqueue(&["--after", &first]);
     let third = enqueue(&["--after", &second]);
-    let cancel = || assert_eq!(tell(&["cancel", &first]), "cancelled: 1\n");
+    let cancel = || assert_eq!(run_ok(&["cancel", &first]), "cancelled: 1\n");
 
     cancel();
     let refusal = format!(
         "{second} is cancelled: its prerequisite {first} is cancelled; retry that job as well\n"
     );
     assert_eq!(run(&["retry", &second]), ("queued: 0\n".into(), refusal, Some(1)));
-    assert_eq!(tell(&["retry", "--dependants"]), "queued: 0\n");
+    assert_eq!(run_ok(&["retry", "--dependants"]), "queued: 0\n");
     let offer = "jobs that were cancelled because of the requeued jobs: 2; to requeue them too, run \
                  this command again with --dependants\n";
     assert_eq!(run(&["retry", &first]), ("queued: 1\n".into(), offer.into(), Some(0)));
-    assert_eq!(tell(&["retry", &first, "--dependants"]), "queued: 2\n");
-    let shown = tell(&["jobs", &third]);
+    assert_eq!(run_ok(&["retry", &first, "--dependants"]), "queued: 2\n");
+    let shown = run_ok(&["jobs", &third]);
     assert!(shown.contains(&format!("  waits for  prerequisite {second}\n")), "{shown}");
     assert!(!shown.contains("  due"), "{shown}");
-    assert!(tell(&["jobs"]).contains(&format!("waits for prerequisite {first}")));
-    let waits = lines(&tell(&["jobs", &third, "--json"]))[0]["waits_for"].take();
+    assert!(run_ok(&["jobs"]).contains(&format!("waits for prerequisite {first}")));
+    let waits = lines(&run_ok(&["jobs", &third, "--json"]))[0]["waits_for"].take();
     assert_eq!(waits[0], json!({ "kind": "prerequisite", "job": second }));
 
     cancel();
-    assert_eq!(tell(&["retry", &third, &second, &first]), "queued: 3\n");
+    assert_eq!(run_ok(&["retry", &third, &second, &first]), "queued: 3\n");
     cancel();
-    assert_eq!(tell(&["retry", &third, &first, "--dependants"]), "queued: 3\n");
+    assert_eq!(run_ok(&["retry", &third, &first, "--dependants"]), "queued: 3\n");
     cancel();
     assert_eq!(lines(&run(&["retry", &first, "--json"]).0)[0]["dependants"], 2);
-    assert_eq!(tell(&["retry", "--dependants"]), "queued: 2\n");
+    assert_eq!(run_ok(&["retry", "--dependants"]), "queued: 2\n");
 }
 
 /// Checks that an idle node runs enqueued jobs without polling for them.
@@ -226,7 +226,7 @@ pub fn enqueue_wakes_a_node(db: &[&str]) {
     for jobs in 1..=3 {
         // The node polls quickly for a moment after each announcement.
         std::thread::sleep(std::time::Duration::from_millis(300));
-        tell(temp, &[&["enqueue", "work"], db].concat());
+        run_ok(temp, &[&["enqueue", "work"], db].concat());
         let succeeded = || ids(temp, &[db, &["--state", "succeeded"]].concat()).len();
         crate::wait::until("the job has run", || succeeded() == jobs);
     }

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::cli::jobs::{database_at, lines, run, tell};
+use crate::cli::jobs::{database_at, lines, run, run_ok};
 
 /// Sets, lists and removes limits. The flags `db` select a new database.
 pub fn manage_limits(db: &[&str]) {
     let temp = database_at(db);
     let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();
-    let tell = |line| tell(temp.path(), &split(line));
+    let tell = |line| run_ok(temp.path(), &split(line));
     assert_eq!(tell("limits"), "no limits; add one with `meshwork limits set`\n");
 
     let set = "limits set partner/* --concurrency 2 --rate 10/s";

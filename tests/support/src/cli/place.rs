@@ -8,7 +8,7 @@ use crate::process::Process;
 use crate::program::meshwork_path;
 use crate::wait::until;
 
-pub struct Place(pub tempfile::TempDir);
+pub struct ShellDir(pub tempfile::TempDir);
 
 /// A node process, which is killed on drop.
 pub struct Node(Process);
@@ -26,13 +26,13 @@ impl Node {
     }
 }
 
-impl Default for Place {
+impl Default for ShellDir {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Place {
+impl ShellDir {
     pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -56,7 +56,7 @@ impl Place {
     }
 
     #[track_caller]
-    pub fn says(&self, status: i32, line: &str, words: &str) {
+    pub fn assert_prints(&self, status: i32, line: &str, words: &str) {
         let said = self.run(status, line);
         assert!(said.contains(words), "{line}: no {words:?} in {said}");
     }

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::cli::jobs::{database_at, ids, lines, run, tell};
+use crate::cli::jobs::{database_at, ids, lines, run, run_ok};
 
 /// Sets, lists and removes retention rules. The flags `db` select a new database.
 pub fn manage_retention(db: &[&str]) {
     let temp = database_at(&[db, &["--retention-rules", "cancelled:queue:audit=none"]].concat());
     let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();
-    let say = |line| tell(temp.path(), &split(line));
+    let say = |line| run_ok(temp.path(), &split(line));
     let audit = json!({
         "selector": "cancelled:queue:audit", "age_ms": null, "is_default": true, "disagreement": {},
     });
@@ -17,7 +17,7 @@ pub fn manage_retention(db: &[&str]) {
     say("enqueue hook --queue audit");
     say("enqueue hook");
     for job in ids(temp.path(), db) {
-        tell(temp.path(), &[&["cancel", job.as_str()], db].concat());
+        run_ok(temp.path(), &[&["cancel", job.as_str()], db].concat());
     }
     let kept = "kept forever: 1 (--include-forever deletes them)";
     for (line, expected) in [

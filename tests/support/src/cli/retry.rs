@@ -1,17 +1,17 @@
 //! Retries jobs whose prerequisites are not in the database.
 
 use super::import::id;
-use super::place::Place;
+use super::place::ShellDir;
 
 /// Checks `meshwork retry` in the new database at `db`. `sql` runs a statement there, with table names
 /// that start with `schema`.
 pub fn retry_without_prerequisites(db: &str, schema: &str, sql: impl Fn(&str)) {
-    let place = Place::new();
+    let dir = ShellDir::new();
     let command = |words: &str| format!("meshwork {words} --db '{db}'");
-    let run = |words: &str| place.run(0, &command(words));
+    let run = |words: &str| dir.run(0, &command(words));
     let until = |n, state: &str| {
         let show = command(&format!("jobs {} --json", id(n)));
-        place.until(&format!(r#"{show} | grep '"outcome":"{state}'"#));
+        dir.until(&format!(r#"{show} | grep '"outcome":"{state}'"#));
     };
     let pair = |first, second| {
         run(&format!("enqueue it --id {} --delay 1h", id(first)));
@@ -26,19 +26,19 @@ pub fn retry_without_prerequisites(db: &str, schema: &str, sql: impl Fn(&str)) {
         run("prune --older-than 1d");
     };
     run("migrate");
-    let _node = place.node(&format!("--run it=true --db '{db}'"));
+    let _node = dir.node(&format!("--run it=true --db '{db}'"));
 
     // Older versions delete the dependency edges to every job that they prune.
     pair(1, 2);
     prune(7);
     sql(&format!("DELETE FROM {schema}prerequisites"));
-    place.says(1, &command(&format!("retry {}", id(2))), "is not in the store");
+    dir.assert_prints(1, &command(&format!("retry {}", id(2))), "is not in the store");
 
     pair(3, 4);
     run(&format!("retry {}", id(3)));
     until(3, "succeeded");
     prune(4);
-    place.run(1, &command(&format!("jobs {}", id(3))));
+    dir.run(1, &command(&format!("jobs {}", id(3))));
     run(&format!("retry {}", id(4)));
     until(4, "succeeded");
 }

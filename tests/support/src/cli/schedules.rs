@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::place::Place;
+use super::place::ShellDir;
 
 const NIGHTLY: &str = r#"
 [schedule.nightly]
@@ -18,71 +18,83 @@ tenant = "acme"
 
 /// Declares, reloads, adds, pauses, triggers and removes schedules, with and without a node.
 pub fn manage_schedules(db: &str) {
-    let place = Place::new();
+    let dir = ShellDir::new();
     let settings = |schedules: &str| {
         let text = format!("[run]\nnote = \"cat >>notes; echo >>notes\"\n{schedules}");
-        fs::write(place.0.path().join("node.toml"), text).unwrap();
+        fs::write(dir.0.path().join("node.toml"), text).unwrap();
     };
     let schedules = |words: &str| format!("meshwork schedules {words} --db '{db}'");
     let listed = |name: &str| -> Value {
-        let lines = place.run(0, &schedules("--json"));
+        let lines = dir.run(0, &schedules("--json"));
         let mut all = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         all.find(|it| it["name"] == name).unwrap()
     };
     settings(NIGHTLY);
     let flags = format!("--config node.toml --db '{db}'");
-    let node = place.node(&flags);
-    place.says(0, &schedules(""), "30 2 1 1 * (Europe/Berlin)");
-    place.says(0, &schedules(""), "-01-01 02:30:00 CET");
-    place.says(1, &schedules("remove nightly"), "declared in the code or settings of node a");
-    place.says(1, &schedules("pause nightyl"), "there is no schedule `nightyl`");
-    assert_eq!(place.run(0, &schedules("pause nightly")), "nightly is paused\n");
-    let id = place.run(0, &schedules("trigger nightly"));
-    place.until(r#"grep -F '{"kind":"full","sizes":[1,2.5]}' notes"#);
+    let node = dir.node(&flags);
+    dir.assert_prints(0, &schedules(""), "30 2 1 1 * (Europe/Berlin)");
+    dir.assert_prints(0, &schedules(""), "-01-01 02:30:00 CET");
+    dir.assert_prints(
+        1,
+        &schedules("remove nightly"),
+        "declared in the code or settings of node a",
+    );
+    dir.assert_prints(1, &schedules("pause nightyl"), "there is no schedule `nightyl`");
+    assert_eq!(dir.run(0, &schedules("pause nightly")), "nightly is paused\n");
+    let id = dir.run(0, &schedules("trigger nightly"));
+    dir.until(r#"grep -F '{"kind":"full","sizes":[1,2.5]}' notes"#);
     assert_eq!(listed("nightly")["last_job"], id.trim());
 
     // After the handler is renamed, the old entry is not triggered, and removing it keeps the new
     // entry.
     settings(&NIGHTLY.replace("\"note\"", "\"other\""));
-    place.run(0, "meshwork reload a");
-    let id = place.run(0, &schedules("trigger nightly"));
-    place.says(
+    dir.run(0, "meshwork reload a");
+    let id = dir.run(0, &schedules("trigger nightly"));
+    dir.assert_prints(
         0,
         &format!("meshwork jobs {} --json --db '{db}'", id.trim()),
         r#""handler":"other""#,
     );
-    place.says(0, &schedules("remove nightly"), "is removed, except for the handler other,");
-    assert_eq!(place.run(0, &schedules("--json")).lines().count(), 1);
+    dir.assert_prints(0, &schedules("remove nightly"), "is removed, except for the handler other,");
+    assert_eq!(dir.run(0, &schedules("--json")).lines().count(), 1);
     assert_eq!(listed("nightly")["last_job"], id.trim());
 
     settings("[schedule.often]\ncron = \"* * * * * *\"\nhandler = \"note\"\narguments = \"often\"");
-    let reloaded = place.run(0, "meshwork reload a");
+    let reloaded = dir.run(0, "meshwork reload a");
     assert!(!reloaded.contains("restart"), "{reloaded}");
-    place.until("grep often notes");
-    place.says(0, &schedules(""), "nightly: no running node declares it");
-    assert_eq!(place.run(0, &schedules("remove nightly")), "nightly is removed\n");
+    dir.until("grep often notes");
+    dir.assert_prints(0, &schedules(""), "nightly: no running node declares it");
+    assert_eq!(dir.run(0, &schedules("remove nightly")), "nightly is removed\n");
 
     let add = schedules("add extra '* * * * * *' note '\"extra\"' --catch-up all:5 --timeout 1m");
-    assert_eq!(place.run(0, &add), "extra is added\n");
-    assert_eq!(place.run(0, &add), "extra is added (no change)\n");
-    place.until("grep extra notes");
+    assert_eq!(dir.run(0, &add), "extra is added\n");
+    assert_eq!(dir.run(0, &add), "extra is added (no change)\n");
+    dir.until("grep extra notes");
     drop(node);
 
     let extra = listed("extra");
     assert_eq!((&extra["source"], &extra["catch_up"]), (&"added".into(), &"all:5".into()));
     assert!(extra["last_run_ms"].as_u64().unwrap() < extra["next_run_ms"].as_u64().unwrap());
     // Without a node, a trigger stores its job, or returns the job that has the unique key.
-    place.run(0, &schedules("add once @yearly note --unique u"));
-    place.says(0, &schedules("--json"), r#""unique":"u""#);
-    let id = place.run(0, &schedules("trigger once"));
-    place.says(0, &format!("meshwork jobs {} --db '{db}'", id.trim()), "\n  tick ");
-    place.says(0, &schedules("trigger once"), &format!("{id}note: nothing was enqueued"));
-    place.says(0, &schedules("trigger once --json"), r#""outcome":"duplicate""#);
+    dir.run(0, &schedules("add once @yearly note --unique u"));
+    dir.assert_prints(0, &schedules("--json"), r#""unique":"u""#);
+    let id = dir.run(0, &schedules("trigger once"));
+    dir.assert_prints(0, &format!("meshwork jobs {} --db '{db}'", id.trim()), "\n  tick ");
+    dir.assert_prints(0, &schedules("trigger once"), &format!("{id}note: nothing was enqueued"));
+    dir.assert_prints(0, &schedules("trigger once --json"), r#""outcome":"duplicate""#);
 
-    place.says(1, &schedules("add x '*/90 * * * *' note"), "selects only minute 0");
-    place.says(1, &schedules("add x '0 0 0 1 1 * 2020' note"), "its last tick has passed");
-    place.says(2, &schedules("add x '61 * * * *' note"), "`61 * * * *` is not a valid schedule");
-    place.says(2, &schedules("add x @daily note --catch-up all:0"), "N from 1 to 1000");
-    place.says(1, &schedules("add x @daily note --zone Mars"), "--zone: `Mars`");
-    place.says(1, &schedules("add x @daily note --timeout soon"), "timeout: expected a length");
+    dir.assert_prints(1, &schedules("add x '*/90 * * * *' note"), "selects only minute 0");
+    dir.assert_prints(1, &schedules("add x '0 0 0 1 1 * 2020' note"), "its last tick has passed");
+    dir.assert_prints(
+        2,
+        &schedules("add x '61 * * * *' note"),
+        "`61 * * * *` is not a valid schedule",
+    );
+    dir.assert_prints(2, &schedules("add x @daily note --catch-up all:0"), "N from 1 to 1000");
+    dir.assert_prints(1, &schedules("add x @daily note --zone Mars"), "--zone: `Mars`");
+    dir.assert_prints(
+        1,
+        &schedules("add x @daily note --timeout soon"),
+        "timeout: expected a length",
+    );
 }

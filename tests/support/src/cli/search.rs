@@ -1,16 +1,16 @@
 //! Finds jobs by their text, and runs one before its time.
 
 use super::import::id;
-use super::place::Place;
+use super::place::ShellDir;
 
 /// Checks the filters of `jobs`, `dead` and `retry`, and `retry --now`, in the new database at `db`.
 pub fn search_and_run_now(db: &str) {
-    let place = Place::new();
+    let dir = ShellDir::new();
     let command = |words: &str| format!("meshwork {words} --db '{db}'");
-    let run = |words: &str| place.run(0, &command(words));
+    let run = |words: &str| dir.run(0, &command(words));
     let until = |n, state: &str| {
         let show = command(&format!("jobs {} --json", id(n)));
-        place.until(&format!(r#"{show} | grep '"outcome":"{state}'"#));
+        dir.until(&format!(r#"{show} | grep '"outcome":"{state}'"#));
     };
     let listed = |flags: &str| {
         let lines = run(&format!("jobs --json {flags}"));
@@ -21,7 +21,7 @@ pub fn search_and_run_now(db: &str) {
     run(&format!(r#"enqueue bad '"Bob"' --id {} --max-attempts 1"#, id(2)));
     run(&format!("enqueue good --id {} --delay 1h", id(3)));
     run(&format!("enqueue good --id {} --after {}", id(4), id(3)));
-    let _node = place.node(&format!("--run good=true --run 'bad=cat >&2; exit 1' --db '{db}'"));
+    let _node = dir.node(&format!("--run good=true --run 'bad=cat >&2; exit 1' --db '{db}'"));
     until(1, "dead");
     until(2, "dead");
 
@@ -31,19 +31,19 @@ pub fn search_and_run_now(db: &str) {
     assert_eq!(listed("--status scheduled"), [3, 4]);
     assert_eq!(run("dead --arguments nobody"), "no dead jobs\n");
     assert_eq!(run("retry --dead --arguments ada"), "queued: 1\n");
-    place.says(2, &command("retry --error ada"), "--dead");
-    place.run(2, &command(&format!("retry --error ada {}", id(1))));
-    place.run(2, &command("retry --dead --error ''"));
-    place.run(2, &command("retry --now --dead"));
+    dir.assert_prints(2, &command("retry --error ada"), "--dead");
+    dir.run(2, &command(&format!("retry --error ada {}", id(1))));
+    dir.run(2, &command("retry --dead --error ''"));
+    dir.run(2, &command("retry --now --dead"));
 
     let now = |n| command(&format!("retry --now {}", id(n)));
-    place.says(1, &now(4), &format!("it waits for prerequisite {}", id(3)));
-    place.says(1, &now(9), "was not found");
-    assert_eq!(place.run(0, &now(3)), "queued: 1\n");
+    dir.assert_prints(1, &now(4), &format!("it waits for prerequisite {}", id(3)));
+    dir.assert_prints(1, &now(9), "was not found");
+    assert_eq!(dir.run(0, &now(3)), "queued: 1\n");
     until(4, "succeeded");
 
     run(&format!("enqueue bad --id {} --backoff 1h --backoff-max 1h", id(5)));
-    place.until(&format!("{} | grep {}", command("jobs --json --state failed"), id(5)));
-    place.says(1, &command(&format!("retry {}", id(5))), "unless you run it now");
-    assert_eq!(place.run(0, &now(5)), "queued: 1\n");
+    dir.until(&format!("{} | grep {}", command("jobs --json --state failed"), id(5)));
+    dir.assert_prints(1, &command(&format!("retry {}", id(5))), "unless you run it now");
+    assert_eq!(dir.run(0, &now(5)), "queued: 1\n");
 }

@@ -90,7 +90,7 @@ pub struct Generator {
 
 /// The position of an operation.
 #[derive(Clone, Copy)]
-struct Place {
+struct OpPosition {
     depth: u32,
     may_break: bool,
     /// Whether a join depends on the order of its branches, which an await outside steps can change.
@@ -102,7 +102,7 @@ impl Generator {
         let mut it = Self { rng: Rng::with_seed(seed), mix, labels: 0 };
         let fails = it.rng.u8(..4) < if mix == Mix::Unruly { 3 } else { 1 };
         let may_break = matches!(mix, Mix::Faulty | Mix::Outages);
-        let mut ops = it.ops(Place { depth: 0, may_break, is_joined: false }, &mut 0);
+        let mut ops = it.ops(OpPosition { depth: 0, may_break, is_joined: false }, &mut 0);
         if mix != Mix::Unruly && it.rng.u8(..4) == 0 {
             let first = it.rng.usize(..ops.len());
             let repeated = ops.drain(first..=it.rng.usize(first..ops.len())).collect();
@@ -131,34 +131,37 @@ impl Generator {
         }
     }
 
-    fn ops(&mut self, place: Place, signals: &mut usize) -> Vec<(Label, Op)> {
-        let count = self.rng.usize(1..=if place.depth == 0 { 6 } else { 3 });
+    fn ops(&mut self, position: OpPosition, signals: &mut usize) -> Vec<(Label, Op)> {
+        let count = self.rng.usize(1..=if position.depth == 0 { 6 } else { 3 });
         let labelled = |_| {
             self.labels += 1;
-            (self.labels, self.op(place, signals))
+            (self.labels, self.op(position, signals))
         };
         (0..count).map(labelled).collect()
     }
 
-    fn op(&mut self, place: Place, signals: &mut usize) -> Op {
-        let (inner, mix) = (Place { depth: place.depth + 1, ..place }, self.mix);
-        match self.rng.u8(..if place.depth < 3 { 20 } else { 14 }) {
+    fn op(&mut self, position: OpPosition, signals: &mut usize) -> Op {
+        let (inner, mix) = (OpPosition { depth: position.depth + 1, ..position }, self.mix);
+        match self.rng.u8(..if position.depth < 3 { 20 } else { 14 }) {
             0 if mix != Mix::Smooth => Op::Flaky(self.rng.u8(..3)),
             1 | 2 => Op::Declined,
             3 => Op::Loop,
-            4 if !place.is_joined => Op::Fetch,
+            4 if !position.is_joined => Op::Fetch,
             5 | 6 => Op::Sleep(self.rng.u64(1..4)),
             7 | 8 if *signals < SIGNALS => {
                 *signals += 1;
                 let at = (self.rng.u8(..4) > 0).then(|| self.rng.u64(..6));
-                let is_malformed_first = at.is_some() && place.may_break && self.rng.u8(..3) == 0;
+                let is_malformed_first =
+                    at.is_some() && position.may_break && self.rng.u8(..3) == 0;
                 Op::Receive { name: *signals - 1, at, is_malformed_first }
             }
             9 => Op::Race,
             10 if mix != Mix::Outages => Op::Compensate,
             11 if mix != Mix::Outages => Op::WithUndo,
-            12 if place.may_break => Op::Broken { panics: mix == Mix::Faulty || self.rng.bool() },
-            12 if mix == Mix::Unruly && !place.is_joined => Op::Cancel,
+            12 if position.may_break => {
+                Op::Broken { panics: mix == Mix::Faulty || self.rng.bool() }
+            }
+            12 if mix == Mix::Unruly && !position.is_joined => Op::Cancel,
             14 => Op::Nested(self.ops(inner, signals)),
             15..=17 => {
                 let join = match self.rng.u8(..24) {
@@ -166,13 +169,13 @@ impl Generator {
                     1..12 => Join::All,
                     _ => Join::Try,
                 };
-                let inner = Place { is_joined: true, ..inner };
+                let inner = OpPosition { is_joined: true, ..inner };
                 Op::Join(join, (0..self.rng.u8(2..4)).map(|_| self.ops(inner, signals)).collect())
             }
             18 | 19 => {
                 let fails = self.rng.u8(..3) == 0;
-                let may_break = place.may_break && mix == Mix::Outages && !fails;
-                let ops = self.ops(Place { may_break, is_joined: false, ..inner }, &mut 0);
+                let may_break = position.may_break && mix == Mix::Outages && !fails;
+                let ops = self.ops(OpPosition { may_break, is_joined: false, ..inner }, &mut 0);
                 let is_awaited = mix != Mix::Unruly || self.rng.bool();
                 Op::Child { program: Program { ops, fails }, is_awaited }
             }

@@ -178,7 +178,7 @@ impl Server {
 
     /// Stops the server with a fast shutdown, or simulates a crash if `is_crash` is set.
     pub fn stop(&self, is_crash: bool) {
-        self.tell(if is_crash { "kill" } else { "stop" });
+        self.send_command(if is_crash { "kill" } else { "stop" });
         while self.sql("postgres", "SELECT 1").status.success() {
             thread::sleep(Duration::from_millis(5));
         }
@@ -186,11 +186,11 @@ impl Server {
 
     /// Restarts the stopped server on its existing data.
     pub fn restart(&self) {
-        self.tell("start");
+        self.send_command("start");
         self.await_ready();
     }
 
-    fn tell(&self, order: &str) {
+    fn send_command(&self, order: &str) {
         let mut keeper = self.keeper.lock().unwrap();
         writeln!(keeper.1, "{order}").unwrap();
     }

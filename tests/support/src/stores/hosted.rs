@@ -31,8 +31,8 @@ pub fn fired(n: u64, key: &str) -> JobSpec {
 }
 
 /// Returns the result `n`, with a duration of `n` milliseconds.
-pub fn answer(n: u64) -> Answer {
-    Answer { result: n.to_string().into(), ran: Duration::from_millis(n) }
+pub fn answer(n: u64) -> MessageOutcome {
+    MessageOutcome { result: n.to_string().into(), ran: Duration::from_millis(n) }
 }
 
 /// Returns a keyed state with this version. Version 0 has no record.
@@ -62,12 +62,12 @@ pub fn calling(n: u64, key: &str) -> CloseTurn {
     CloseTurn { calls: vec![(message(n, key).into(), answer(n))], ..CloseTurn::new(actor(key), 0) }
 }
 
-pub async fn open(store: &StoreHandle, owner: &Owner, turn: OpenTurn) -> Opened {
+pub async fn open(store: &StoreHandle, owner: &Owner, turn: OpenTurn) -> OpenedTurn {
     let request = OpenTurns { owner: owner.clone(), accepts: handlers(), turns: vec![turn] };
     ask(store, request).await.unwrap().remove(0)
 }
 
-pub async fn close(store: &StoreHandle, owner: &Owner, turn: CloseTurn) -> Closed {
+pub async fn close(store: &StoreHandle, owner: &Owner, turn: CloseTurn) -> CloseOutcome {
     let request = CloseTurns { owner: owner.clone(), turns: vec![Arc::new(turn)] };
     ask(store, request).await.unwrap().remove(0)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use meshwork_protocol::fair::{AtLimit, Reserve, TenantOptions, Tenants};
+use meshwork_protocol::fair::{ClaimFilter, Reserve, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{
@@ -15,14 +15,14 @@ use meshwork_protocol::job::{
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::defaults::{HandlerDefaults, Inherits};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitStatus, LimitTarget};
-use meshwork_protocol::store::replay::Refusal;
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::replay::RetryRefusal;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::TestRunner;
 
-use super::model_turns::{Plan, host, some_mail, some_plans};
+use super::model_turns::{TurnPlan, host, some_mail, some_plans};
 use crate::stores::*;
 
 /// A request or a clock change. Nodes, jobs and tokens come from small sets, so that steps often
@@ -30,7 +30,7 @@ use crate::stores::*;
 #[derive(Clone, Debug)]
 enum Step {
     Wait(u64),
-    SetTimeOfDay(i64),
+    ShiftWallClock(i64),
     Insert(Insert),
     Claim(ClaimDue),
     Start(Start),
@@ -44,9 +44,9 @@ enum Step {
     /// Appends this many entries to the job's output. With 0, it repeats the last chunk.
     Append(Claim, u64),
     /// Each running job with a serial key commits a serial chunk with up to this many followers.
-    Turns(usize),
+    SerialChunks(usize),
     /// The node opens and closes the turns of some actors.
-    Host(Owner, Vec<Plan>),
+    Host(Owner, Vec<TurnPlan>),
     Transfer(Transfer),
     Retake(Retake),
     Release(Release),
@@ -59,7 +59,7 @@ enum Step {
     ClaimsOf(ClaimsOf),
     Readopt(Readopt),
     Cancel(Cancel),
-    Replay(Replay),
+    RetryJobs(RetryJobs),
     Prune(Prune),
     RunNow(RunNow),
     CancelUnstarted(CancelUnstarted),
@@ -87,8 +87,8 @@ fn some_claims() -> impl Strategy<Value = Vec<Claim>> {
     proptest::collection::vec(some_claim(), 0..8)
 }
 
-fn some_aim() -> impl Strategy<Value = Aim> {
-    prop_oneof![2 => Just(Aim::Wild), 5 => Just(Aim::True), 2 => Just(Aim::Stale)]
+fn some_claim_choice() -> impl Strategy<Value = ClaimChoice> {
+    prop_oneof![2 => Just(ClaimChoice::Random), 5 => Just(ClaimChoice::Current), 2 => Just(ClaimChoice::Stale)]
 }
 
 fn some_jobs() -> impl Strategy<Value = Vec<JobId>> {
@@ -185,9 +185,9 @@ fn debounce_step() -> impl Strategy<Value = Step> {
                 Step::Claim(ClaimDue { owner: owner("a", 1), max: 2, start, except: Arc::default() })
             }),
             2 => some_end().prop_map(move |disposition| {
-                let ended = |claim| Ended { claim, disposition: disposition.clone() };
+                let ended = |claim| FinishedAttempt { claim, disposition: disposition.clone() };
                 let finish = Finish::new(all().into_iter().map(ended).collect());
-    let run = |n| Run { ahead_ms: n, ran_ms: n + 1, log: Some(format!("[{n}]").into()) };
+    let run = |n| AttemptDetails { ahead_ms: n, ran_ms: n + 1, log: Some(format!("[{n}]").into()) };
     Step::Finish(Finish { runs: (0..).map(run).take(finish.ended.len()).collect(), ..finish })
             }),
         ]
@@ -198,7 +198,11 @@ fn debounce_step() -> impl Strategy<Value = Step> {
 fn flow_step() -> impl Strategy<Value = Step> {
     let (a, few) = (|| owner("a", 1), || prop_oneof![3 => 0_u64..2, 1 => 0..JOBS]);
     let sources = subsequence(vec!["signal a", "signal b", "children x", "children y"], 1..4);
-    let ties = select(vec![mailbox::Tie::Attached, mailbox::Tie::Detached, mailbox::Tie::Undo]);
+    let ties = select(vec![
+        mailbox::ChildKind::Attached,
+        mailbox::ChildKind::Detached,
+        mailbox::ChildKind::Undo,
+    ]);
     let snooze = Disposition::Snoozed { delay: Duration::from_millis(30), reason: "waits".into() };
     prop_oneof![
         3 => step().prop_filter("a tied job has a new id", |step| !matches!(step, Step::Insert(_))),
@@ -212,12 +216,12 @@ fn flow_step() -> impl Strategy<Value = Step> {
             |(n, name, sources, ms, room)| Step::Save(SaveStep::new(claim(n, 1), &format!("w{name}"), wait(&sources, ms, room)))
         ),
         5 => (few(), select(vec!["x", "y", "z"]), ties, 1_usize..3, any::<bool>()).prop_map(|(n, name, tie, count, renews_attempts)| {
-            let jobs = vec![unclaimed(spec(0), "a"); if tie == mailbox::Tie::Undo { 1 } else { count }];
+            let jobs = vec![unclaimed(spec(0), "a"); if tie == mailbox::ChildKind::Undo { 1 } else { count }];
             let step = SaveStep::new(claim(n, 1), name, StepValue::Result("0".into()));
-            Step::Save(SaveStep { jobs, tie, renews_attempts, ..step })
+            Step::Save(SaveStep { jobs, child_kind: tie, renews_attempts, ..step })
         }),
         5 => (prop_oneof![few(), 2_u64..6], prop_oneof![some_end(), Just(snooze)]).prop_map(|(n, disposition)| {
-            Step::Finish(Finish::new(vec![Ended { claim: claim(n, 1), disposition }]))
+            Step::Finish(Finish::new(vec![FinishedAttempt { claim: claim(n, 1), disposition }]))
         }),
         1 => few().prop_map(|n| Step::Cancel(Cancel { jobs: vec![id(n)] })),
     ]
@@ -233,7 +237,7 @@ fn family_step() -> impl Strategy<Value = Step> {
             JobSpec { terms: Terms { serial: key.map(Into::into), ..Terms::default() }, ..spec(n) }
         })
     };
-    let ties = select(vec![mailbox::Tie::Attached, mailbox::Tie::Undo]);
+    let ties = select(vec![mailbox::ChildKind::Attached, mailbox::ChildKind::Undo]);
     let (version, forgets) = (proptest::option::of(0_u32..3), proptest::option::of(names()));
     prop_oneof![
         20 => flow_step(),
@@ -245,7 +249,7 @@ fn family_step() -> impl Strategy<Value = Step> {
         9 => (few(), names(), ties, job(), version, forgets).prop_map(|(n, name, tie, job, version, forgets)| {
             let step = SaveStep::new(claim(n, 1), name, StepValue::Result("0".into()));
             let forgets = forgets.into_iter().map(Into::into).collect();
-            Step::Save(SaveStep { jobs: vec![unclaimed(job, "a")], tie, version, forgets, ..step })
+            Step::Save(SaveStep { jobs: vec![unclaimed(job, "a")], child_kind: tie, version, forgets, ..step })
         }),
         2 => (job(), 0_u64..3, any::<bool>()).prop_map(|(mut job, n, starts)| {
             job.terms.unique = Some("k".into());
@@ -257,9 +261,9 @@ fn family_step() -> impl Strategy<Value = Step> {
             Step::Continue(runs::Continue { claim: claim(n, 1), run, arguments: run.to_string().into() })
         }),
         4 => (few(), run(), names()).prop_map(|(n, run, from)| Step::Rewind(runs::Rewind { job: id(n), run, from: from.into() })),
-        4 => (few(), some_end()).prop_map(|(n, disposition)| Step::Finish(Finish::new(vec![Ended { claim: claim(n, 1), disposition }]))),
+        4 => (few(), some_end()).prop_map(|(n, disposition)| Step::Finish(Finish::new(vec![FinishedAttempt { claim: claim(n, 1), disposition }]))),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
-        2 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
+        2 => some_jobs().prop_map(|jobs| Step::RetryJobs(RetryJobs { jobs })),
         2 => some_jobs().prop_map(|jobs| Step::Delete(Delete { jobs })),
     ]
 }
@@ -279,7 +283,7 @@ fn some_set() -> impl Strategy<Value = HandlerSet> {
 }
 
 /// Generates the exclusions of a claim, which are usually empty.
-fn some_at_limit() -> impl Strategy<Value = AtLimit> {
+fn some_at_limit() -> impl Strategy<Value = ClaimFilter> {
     let tenants = ["x", "y", "z"].map(|name| Tenant::new(name).unwrap());
     let handlers = ["archive", "digest", "rare"].map(handler);
     let kinds =
@@ -290,27 +294,27 @@ fn some_at_limit() -> impl Strategy<Value = AtLimit> {
         subsequence(handlers.to_vec(), 0..=1),
         subsequence(kinds, 0..=3),
     );
-    let some = some.prop_map(|(tenants, handlers, kinds)| AtLimit {
+    let some = some.prop_map(|(tenants, handlers, kinds)| ClaimFilter {
         queues: (kinds.len() == 1).then(|| "q".parse().ok()).into_iter().collect(),
         tenants: tenants.into_iter().collect(),
         handlers: handlers.into_iter().collect(),
         kinds: kinds.into_iter().collect(),
-        ..AtLimit::default()
+        ..ClaimFilter::default()
     });
-    prop_oneof![2 => Just(AtLimit::default()), 1 => some]
+    prop_oneof![2 => Just(ClaimFilter::default()), 1 => some]
 }
 
 /// Generates a claim with arbitrary exclusions, tenant weights and reserve.
 fn some_claim_due(owner: impl Strategy<Value = Owner>) -> impl Strategy<Value = Step> {
     let reserve = (select(vec![0, 3, 50]), 0_usize..4)
         .prop_map(|(ms, need)| Reserve { age: Duration::from_millis(ms), need });
-    let options = (1_u32..4, 1_u32..3).prop_map(|(of_x, of_others)| Tenants {
+    let options = (1_u32..4, 1_u32..3).prop_map(|(of_x, of_others)| TenantOptionsMap {
         named: [(Tenant::new("x").unwrap(), TenantOptions::new().weight(of_x))].into(),
         others: TenantOptions::new().weight(of_others),
     });
     let except = (some_at_limit(), any::<bool>(), proptest::option::of(reserve), options).prop_map(
         |(except, suspects, reserve, options)| {
-            Arc::new(AtLimit { suspects, reserve, options: options.into(), ..except })
+            Arc::new(ClaimFilter { suspects, reserve, options: options.into(), ..except })
         },
     );
     (owner, 0_usize..6, 0_usize..3, except)
@@ -354,12 +358,12 @@ fn chain_step() -> impl Strategy<Value = Step> {
     let end = prop_oneof![5 => Just(Disposition::Succeeded("1".into())), 1 => some_end()];
     prop_oneof![
         3 => step(),
-        1 => (0_usize..4).prop_map(Step::Turns),
+        1 => (0_usize..4).prop_map(Step::SerialChunks),
         2 => proptest::collection::vec(link, 1..6)
             .prop_map(|jobs| Step::Insert(Insert { owner: owner("a", 1), jobs })),
         8 => (end, due).prop_map(|(disposition, step)| {
             let Step::Claim(due) = step else { unreachable!("a claim was generated") };
-            let ended = |n| Ended { claim: claim(n, 1), disposition: disposition.clone() };
+            let ended = |n| FinishedAttempt { claim: claim(n, 1), disposition: disposition.clone() };
             Step::FinishAndClaim(Finish::new((0..JOBS).map(ended).collect()), due)
         }),
     ]
@@ -378,7 +382,7 @@ fn actor_step() -> impl Strategy<Value = Step> {
         4 => prop_oneof![6 => 1_u64..6, 1 => select(long_ms.to_vec())].prop_map(Step::Wait),
         3 => some_claim_due(live()),
         2 => (some_claims(), some_end()).prop_map(|(claims, disposition)| {
-            let ended = |claim| Ended { claim, disposition: disposition.clone() };
+            let ended = |claim| FinishedAttempt { claim, disposition: disposition.clone() };
             Step::Finish(Finish::new(claims.into_iter().map(ended).collect()))
         }),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
@@ -433,7 +437,7 @@ fn some_end() -> impl Strategy<Value = Disposition> {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         1 => (0_u64..12).prop_map(Step::Wait),
-        1 => (-20_i64..20).prop_map(Step::SetTimeOfDay),
+        1 => (-20_i64..20).prop_map(Step::ShiftWallClock),
         4 => (some_owner(), proptest::collection::vec(some_job(), 0..4))
             .prop_map(|(owner, jobs)| Step::Insert(Insert { owner, jobs })),
         4 => some_claim_due(some_owner()),
@@ -442,7 +446,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (some_owner(), some_claims())
             .prop_map(|(owner, claims)| Step::Unstart(Unstart { owner, claims, due_for: Some(Duration::ZERO) })),
         3 => (some_claims(), some_end()).prop_map(|(claims, disposition)| {
-            let ended = |claim| Ended { claim, disposition: disposition.clone() };
+            let ended = |claim| FinishedAttempt { claim, disposition: disposition.clone() };
             Step::Finish(Finish::new(claims.into_iter().map(ended).collect()))
         }),
         3 => (some_claim(), select(vec!["x", "y"]), 0_u64..20).prop_map(|(claim, name, n)| {
@@ -475,14 +479,14 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (some_owner(), some_claims())
             .prop_map(|(owner, claims)| Step::Readopt(Readopt { owner, claims })),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
-        1 => some_jobs().prop_map(|jobs| Step::Replay(Replay { jobs })),
+        1 => some_jobs().prop_map(|jobs| Step::RetryJobs(RetryJobs { jobs })),
         1 => some_jobs().prop_map(|jobs| Step::RunNow(RunNow { only_halted: jobs.len() == 1, jobs })),
         1 => some_jobs().prop_map(|jobs| Step::CancelUnstarted(CancelUnstarted { jobs })),
         1 => some_jobs().prop_map(|jobs| Step::Delete(Delete { jobs })),
         1 => subsequence(JobStatus::ALL.to_vec(), 0..4).prop_map(Step::Search),
         2 => subsequence((0..JOBS).map(id).collect::<Vec<_>>(), 4..=JOBS as usize)
             .prop_shuffle()
-            .prop_map(|jobs| Step::Replay(Replay { jobs })),
+            .prop_map(|jobs| Step::RetryJobs(RetryJobs { jobs })),
         2 => (select(vec!["q", "q", "r", "default"]), any::<bool>()).prop_map(
             |(queue, is_paused)| Step::SetPaused(SetPaused { queue: queue.parse().unwrap(), is_paused })
         ),
@@ -506,21 +510,21 @@ type Newest = BTreeMap<JobId, (Claim, Owner)>;
 
 /// How the claims of a step are chosen.
 #[derive(Clone, Copy, Debug)]
-enum Aim {
+enum ClaimChoice {
     /// Uses random claims.
-    Wild,
+    Random,
     /// Uses the claims and owners that the store has granted. With only random claims, hardly any
     /// job would finish.
-    True,
+    Current,
     /// Uses the granted claims, but with an outdated token.
     Stale,
 }
 
-fn aim(step: Step, how: Aim, newest: &Newest) -> Step {
+fn aim(step: Step, how: ClaimChoice, newest: &Newest) -> Step {
     let newest = match how {
-        Aim::Wild => return step,
-        Aim::True => newest.clone(),
-        Aim::Stale => {
+        ClaimChoice::Random => return step,
+        ClaimChoice::Current => newest.clone(),
+        ClaimChoice::Stale => {
             let mut stale = newest.clone();
             for (claim, _) in stale.values_mut() {
                 claim.token.0 = claim.token.0.saturating_sub(1);
@@ -566,7 +570,7 @@ fn aim(step: Step, how: Aim, newest: &Newest) -> Step {
             }
             Step::Finish(m)
         }
-        Step::FinishAndClaim(m, due) => match aim(Step::Finish(m), Aim::True, &newest) {
+        Step::FinishAndClaim(m, due) => match aim(Step::Finish(m), ClaimChoice::Current, &newest) {
             Step::Finish(m) => Step::FinishAndClaim(m, due),
             _ => unreachable!("a step keeps its kind"),
         },
@@ -619,9 +623,9 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             subject.clock.advance(Duration::from_millis(ms));
             vec![]
         }
-        Step::SetTimeOfDay(ms) => {
-            model.clock.set_time_of_day(ms);
-            subject.clock.set_time_of_day(ms);
+        Step::ShiftWallClock(ms) => {
+            model.clock.shift_wall_clock(ms);
+            subject.clock.shift_wall_clock(ms);
             vec![]
         }
         Step::Insert(m) => {
@@ -652,7 +656,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             for entry in mail.iter().flatten().filter(|it| it.source.signal_name().is_some()) {
                 let _unread = both!(mailbox::PeekSignals { job, source: entry.source.clone() });
             }
-            let _kin = both!(kin::ReadKin { job });
+            let _kin = both!(kin::ReadAncestry { job });
             let sources = mail.into_iter().flatten().map(|it| it.source);
             let sources: BTreeSet<_> = sources.filter(|it| !it.0.starts_with("undo ")).collect();
             let steps = both!(ReadSteps::all(job)).unwrap_or_default();
@@ -666,7 +670,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             let _stored = both!(output::AppendOutput {
                 chunks: vec![(held, output_chunk(next, next << 23))]
             });
-            changes_flow!(job, output::ReadOutput { job, wanted: output::Wanted::All(0) })
+            changes_flow!(job, output::ReadOutput { job, wanted: output::ChunkSelection::All(0) })
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),
@@ -674,17 +678,17 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             Some(job) => changes_flow!(job.spec.id, m.clone()),
             None => gives_nothing!(m),
         },
-        Step::Turns(max) => {
+        Step::SerialChunks(max) => {
             for running in
                 ask(&model.store, ClaimsOf { owner: owner("a", 1) }).await.unwrap().running
             {
                 let job =
                     ask(&model.store, ReadJob { job: running.claim.job }).await.unwrap().unwrap();
                 let Some(key) = turns::StateKey::of(&job.spec) else { continue };
-                let read = turns::ReadTurn { key: key.clone(), known: 0, max };
+                let read = turns::ReadSerialChunk { key: key.clone(), known: 0, max };
                 let (state, next) = ask(&model.store, read.clone()).await.unwrap();
                 let new = state.with((max > 0).then(|| max.to_string().into()), state.version + 2);
-                let commit = turns::CommitTurn {
+                let commit = turns::CommitSerialChunk {
                     leader: Some((running.claim, "1".into())),
                     followers: next.iter().map(|job| (job.id, "2".into())).collect(),
                     change: Some((key, state.version, new)),
@@ -729,7 +733,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         }
         Step::Unstart(m) => gives_nothing!(m),
         Step::Cancel(m) => gives_nothing!(m),
-        Step::Replay(m) => gives_nothing!(m),
+        Step::RetryJobs(m) => gives_nothing!(m),
         Step::Prune(m) => gives_nothing!(m),
         Step::RunNow(m) => gives_nothing!(m),
         Step::CancelUnstarted(m) => gives_nothing!(m),
@@ -807,30 +811,30 @@ async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overview {
     )
 }
 
-type Waits = Vec<(JobId, Vec<Wait>)>;
+type Waits = Vec<(JobId, Vec<WaitReason>)>;
 
 /// Returns the reasons why jobs wait, the reasons why they cannot be retried, and the cancelled
 /// dependants of the even-numbered jobs.
-async fn explanations(t: &Subject) -> (Waits, Vec<(JobId, Refusal)>, Vec<JobId>) {
+async fn explanations(t: &Subject) -> (Waits, Vec<(JobId, RetryRefusal)>, Vec<JobId>) {
     let jobs: Vec<JobId> = (0..JOBS).map(id).collect();
     let even = CancelledDependants { jobs: jobs.iter().copied().step_by(2).collect(), max: 99 };
     (
         ask(&t.store, ReadWaits { jobs: jobs.clone() }).await.unwrap(),
-        ask(&t.store, CheckReplay { jobs }).await.unwrap(),
+        ask(&t.store, CheckRetry { jobs }).await.unwrap(),
         ask(&t.store, even).await.unwrap().into_iter().map(|(_, job)| job).collect(),
     )
 }
 
 fn assert_no_cycle(waits: &Waits) {
-    let mut blocked: BTreeMap<JobId, &Vec<Wait>> =
+    let mut blocked: BTreeMap<JobId, &Vec<WaitReason>> =
         waits.iter().map(|(job, it)| (*job, it)).collect();
     for _ in 0..JOBS {
         let before = blocked.clone();
         blocked.retain(|_, waits| {
             waits.iter().any(|wait| match wait {
-                Wait::Prerequisite { job } | Wait::SerialKey { job } | Wait::Debounce { job } => {
-                    before.contains_key(job)
-                }
+                WaitReason::Prerequisite { job }
+                | WaitReason::SerialKey { job }
+                | WaitReason::Debounce { job } => before.contains_key(job),
                 _ => false,
             })
         });
@@ -900,7 +904,7 @@ async fn claim_alike(
     Some(expected.iter().flatten().map(|job| (job.claim(), m.owner.clone())).collect())
 }
 
-async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
+async fn run_sequence(subject: Subject, steps: Vec<(Step, ClaimChoice)>, parking: Parking) {
     let model = Subject::memory_with(CRASH_RULE);
     for t in [&model, &subject] {
         register(&t.store, ["a", "b"]).await;
@@ -913,7 +917,7 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
         let mut step = aim(step, how, &newest);
         if let (
             Step::Claim(ClaimDue { owner, .. }) | Step::Host(owner, _),
-            Aim::True | Aim::Stale,
+            ClaimChoice::Current | ClaimChoice::Stale,
         ) = (&mut step, how)
         {
             let lease = ask(&model.store, LeaseOf { node: owner.node.clone() }).await.unwrap();
@@ -966,7 +970,7 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
         let expected = explanations(&model).await;
         assert_eq!(explanations(&subject).await, expected, "after {step:?}");
         assert_no_cycle(&expected.0);
-        one_owner_a_claim(&model, &seen.0, &seen.2).await;
+        assert_one_owner_per_claim(&model, &seen.0, &seen.2).await;
     }
     if parking == Parking::AsTheModel {
         let all = (0..JOBS).map(id).collect();
@@ -980,7 +984,7 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
 }
 
 /// Asserts that each claimed or running job has exactly one live owner.
-async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
+async fn assert_one_owner_per_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
     let mut listed = Vec::new();
     for lease in leases {
         let claims = ask(&t.store, ClaimsOf { owner: lease.owner.clone() }).await.unwrap();
@@ -995,22 +999,22 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
 /// Checks that the stores from `open` respond to random request sequences as the memory store does.
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
     check_steps(&open, Parking::AsTheModel, |step| step);
-    let flows = proptest::collection::vec((flow_step(), some_aim()), 40..90);
-    check_conversations(&open, Parking::AsTheModel, &flows, crate::sized(2, 30));
+    let flows = proptest::collection::vec((flow_step(), some_claim_choice()), 40..90);
+    check_sequences(&open, Parking::AsTheModel, &flows, crate::sized(2, 30));
     check_families(open);
 }
 
 /// Runs the part of [`check`] in which families of flows are continued, rewound and undone.
 pub fn check_families(open: impl AsyncFn(CrashRule) -> Subject) {
-    let aim = prop_oneof![3 => Just(Aim::True), 1 => some_aim()];
+    let aim = prop_oneof![3 => Just(ClaimChoice::Current), 1 => some_claim_choice()];
     let families = proptest::collection::vec((family_step(), aim), 1..160);
-    check_conversations(open, Parking::AsTheModel, &families, crate::sized(3, 40));
+    check_sequences(open, Parking::AsTheModel, &families, crate::sized(3, 40));
 }
 
 /// Like [`check`], for the messages, timers and turns of actors.
 pub fn check_actors(open: impl AsyncFn(CrashRule) -> Subject) {
-    let turns = proptest::collection::vec((actor_step(), some_aim()), 1..120);
-    check_conversations(open, Parking::AsTheModel, &turns, crate::sized(4, 80));
+    let turns = proptest::collection::vec((actor_step(), some_claim_choice()), 1..120);
+    check_sequences(open, Parking::AsTheModel, &turns, crate::sized(4, 80));
 }
 
 /// Like [`check`], but also sets mesh-wide limits.
@@ -1030,24 +1034,25 @@ fn check_steps(
     parking: Parking,
     mix: fn(BoxedStrategy<Step>) -> BoxedStrategy<Step>,
 ) {
-    let conversations = prop_oneof![
-        2 => proptest::collection::vec((mix(step().boxed()), some_aim()), 1..80),
-        1 => proptest::collection::vec((mix(backlog_step().boxed()), some_aim()), 1..80),
-        1 => proptest::collection::vec((mix(chain_step().boxed()), some_aim()), 1..80),
-        1 => proptest::collection::vec((mix(debounce_step().boxed()), some_aim()), 1..80),
+    let sequences = prop_oneof![
+        2 => proptest::collection::vec((mix(step().boxed()), some_claim_choice()), 1..80),
+        1 => proptest::collection::vec((mix(backlog_step().boxed()), some_claim_choice()), 1..80),
+        1 => proptest::collection::vec((mix(chain_step().boxed()), some_claim_choice()), 1..80),
+        1 => proptest::collection::vec((mix(debounce_step().boxed()), some_claim_choice()), 1..80),
     ];
-    check_conversations(open, parking, &conversations, crate::sized(5, 140));
+    check_sequences(open, parking, &sequences, crate::sized(5, 140));
 }
 
-fn check_conversations(
+fn check_sequences(
     open: impl AsyncFn(CrashRule) -> Subject,
     parking: Parking,
-    conversations: &impl Strategy<Value = Vec<(Step, Aim)>>,
+    sequences: &impl Strategy<Value = Vec<(Step, ClaimChoice)>>,
     cases: u32,
 ) {
     let config = ProptestConfig { cases, source_file: Some(file!()), ..ProptestConfig::default() };
-    let checked = TestRunner::new(config).run(conversations, |steps| {
-        System::new().block_on(async { converse(open(CRASH_RULE).await, steps, parking).await });
+    let checked = TestRunner::new(config).run(sequences, |steps| {
+        System::new()
+            .block_on(async { run_sequence(open(CRASH_RULE).await, steps, parking).await });
         Ok(())
     });
     checked.unwrap_or_else(|failure| panic!("{failure}"));

@@ -18,13 +18,13 @@ const KEYS: [&str; 2] = ["s", "t"];
 
 /// How one actor's turn is opened and closed.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct TurnPlan {
     may_claim: bool,
     followers: usize,
     closes: bool,
     /// Whether the turn stores a call or fires a timer even though the store reported that
     /// something else is next.
-    is_rash: bool,
+    ignores_order: bool,
     is_stale: bool,
     state: Option<i64>,
     voids: usize,
@@ -47,7 +47,7 @@ pub(super) fn some_mail(ids: u64) -> impl Strategy<Value = JobSpec> {
     })
 }
 
-pub(super) fn some_plans(ids: u64) -> impl Strategy<Value = Vec<Plan>> {
+pub(super) fn some_plans(ids: u64) -> impl Strategy<Value = Vec<TurnPlan>> {
     let flags = [0.9, 0.8, 0.2, 0.1].map(weighted);
     let effects = (
         proptest::option::of(0_i64..4),
@@ -56,28 +56,38 @@ pub(super) fn some_plans(ids: u64) -> impl Strategy<Value = Vec<Plan>> {
         proptest::option::weighted(0.3, 0..ids),
     );
     let plan = (flags, 0_usize..4, effects).prop_map(|(flags, followers, effects)| {
-        let ([may_claim, closes, is_rash, is_stale], (state, voids, sends, signals)) =
+        let ([may_claim, closes, ignores_order, is_stale], (state, voids, sends, signals)) =
             (flags, effects);
-        Plan { may_claim, followers, closes, is_rash, is_stale, state, voids, sends, signals }
+        TurnPlan {
+            may_claim,
+            followers,
+            closes,
+            ignores_order,
+            is_stale,
+            state,
+            voids,
+            sends,
+            signals,
+        }
     });
     proptest::collection::vec(plan, 1..=KEYS.len())
 }
 
-impl Plan {
+impl TurnPlan {
     /// Returns the turn that follows `opened`. Its new jobs take their ids from `free`.
-    fn turn(&self, read: &OpenTurn, opened: &Opened, free: &mut Vec<u64>) -> CloseTurn {
+    fn turn(&self, read: &OpenTurn, opened: &OpenedTurn, free: &mut Vec<u64>) -> CloseTurn {
         let key = &*read.key.key;
         let mut turn = CloseTurn::new(actor(key), opened.state.version + i64::from(self.is_stale));
         turn.state = self.state.filter(|it| *it != turn.known).map(version);
-        turn.voids = opened.timers.iter().copied().take(self.voids).collect();
+        turn.deleted_timers = opened.timers.iter().copied().take(self.voids).collect();
         let (leader, timer) = match &opened.next {
-            _ if self.is_rash => {
+            _ if self.ignores_order => {
                 (None, opened.timers.first().copied().filter(|_| self.followers < 2))
             }
-            Next::Held => (read.held, None),
-            Next::Message(job) => (Some(job.claim()), None),
-            Next::Timer { spec, .. } => (None, Some(spec.id)),
-            Next::Nothing | Next::Blocked => (None, None),
+            NextWork::Held => (read.held, None),
+            NextWork::Message(job) => (Some(job.claim()), None),
+            NextWork::Timer { spec, .. } => (None, Some(spec.id)),
+            NextWork::Nothing | NextWork::Blocked => (None, None),
         };
         if let Some(timer) = timer {
             turn.fires = free.pop().map(|n| (timer, unclaimed(fired(n, key), "a")));
@@ -100,7 +110,7 @@ impl Plan {
 pub(super) async fn host(
     [model, subject]: [&Subject; 2],
     owner: &Owner,
-    plans: &[Plan],
+    plans: &[TurnPlan],
     ids: u64,
 ) -> Vec<Claim> {
     let held = async || {
@@ -108,7 +118,7 @@ pub(super) async fn host(
         held.running.iter().map(|it| it.claim).chain(held.unstarted).collect::<Vec<_>>()
     };
     let before = held().await;
-    let read = |(plan, key): (&Plan, &str)| OpenTurn {
+    let read = |(plan, key): (&TurnPlan, &str)| OpenTurn {
         key: actor(key),
         known: plan.state.unwrap_or_default(),
         held: before.first().copied(),
@@ -149,7 +159,9 @@ async fn close_alike(model: &Subject, subject: &Subject, request: CloseTurns) {
     let closed = ask(&subject.store, request.clone()).await.unwrap();
     for pair in expected.iter_mut().zip(&closed) {
         // A store may report more work although there is none.
-        if let (Closed::Done { has_more, .. }, Closed::Done { has_more: true, .. }) = pair {
+        if let (CloseOutcome::Done { has_more, .. }, CloseOutcome::Done { has_more: true, .. }) =
+            pair
+        {
             *has_more = true;
         }
     }

@@ -87,8 +87,11 @@ pub fn claim(n: u64, token: u64) -> Claim {
     Claim { job: id(n), token: FencingToken(token) }
 }
 
-pub fn succeeded(n: u64, token: u64) -> Ended {
-    Ended { claim: claim(n, token), disposition: Disposition::Succeeded(format!("{n}").into()) }
+pub fn succeeded(n: u64, token: u64) -> FinishedAttempt {
+    FinishedAttempt {
+        claim: claim(n, token),
+        disposition: Disposition::Succeeded(format!("{n}").into()),
+    }
 }
 
 /// Returns the id, token and next attempt number of each job.
@@ -143,7 +146,7 @@ pub async fn start(store: &StoreHandle, owner: &Owner, claims: Vec<Claim>) -> Ve
     ask(store, Start { owner: owner.clone(), claims }).await.unwrap()
 }
 
-pub async fn finish(store: &StoreHandle, ended: Vec<Ended>) -> Vec<bool> {
+pub async fn finish(store: &StoreHandle, ended: Vec<FinishedAttempt>) -> Vec<bool> {
     ask(store, Finish::new(ended)).await.unwrap()
 }
 
@@ -159,14 +162,14 @@ pub fn signal(job: u64, name: &str, n: u64) -> mailbox::PostSignal {
 }
 
 pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue {
-    let sources = sources.iter().map(|source| mailbox::Source((*source).into())).collect();
+    let sources = sources.iter().map(|source| mailbox::MailSource((*source).into())).collect();
     StepValue::Wait { sources, timeout_ms, room }
 }
 
 /// Returns a chunk of output, which belongs to the outline if `next` is even.
-pub fn output_chunk(next: u64, bytes: u64) -> output::Chunk {
+pub fn output_chunk(next: u64, bytes: u64) -> output::OutputChunk {
     let body = format!(r#"["meshwork.größe'", "\u0000", {next}]"#).into();
-    output::Chunk { next, bytes, is_outline: next.is_multiple_of(2), body }
+    output::OutputChunk { next, bytes, is_outline: next.is_multiple_of(2), body }
 }
 
 /// Appends one chunk to a job's output.

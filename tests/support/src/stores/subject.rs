@@ -53,10 +53,10 @@ impl TestClock {
     fn write(&self) {
         if let Some(path) = self.file.get() {
             let unix_ms = self.unix_ms.load(Ordering::Relaxed);
-            let steady_ms = START_MS + self.uptime_ms.load(Ordering::Relaxed) - UPTIME_MS;
+            let monotonic_ms = START_MS + self.uptime_ms.load(Ordering::Relaxed) - UPTIME_MS;
             // Replace the file atomically, because the server may read it at any moment.
             let new = path.with_extension("new");
-            fs::write(&new, format!("{unix_ms} {steady_ms}")).unwrap();
+            fs::write(&new, format!("{unix_ms} {monotonic_ms}")).unwrap();
             fs::rename(new, path).unwrap();
         }
     }
@@ -69,7 +69,7 @@ impl TestClock {
     }
 
     /// Shifts only the wall clock by this many milliseconds.
-    pub fn set_time_of_day(&self, by_ms: i64) {
+    pub fn shift_wall_clock(&self, by_ms: i64) {
         let set = |unix_ms: u64| Some(unix_ms.saturating_add_signed(by_ms));
         self.unix_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, set).unwrap();
         self.write();

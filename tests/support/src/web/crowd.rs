@@ -10,9 +10,9 @@ use meshwork::{HashRing, HealthReport, JobId, MemberState, Mesh, NodeId, Overvie
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::StoreResult;
 
-struct Crowd(Mesh, Mutex<Vec<Sample>>, Arc<HashRing>, Overviews);
+struct SyntheticMesh(Mesh, Mutex<Vec<Sample>>, Arc<HashRing>, Overviews);
 
-impl Source for Crowd {
+impl Source for SyntheticMesh {
     fn observe(&self) -> LocalBoxFuture<'_, Observation> {
         let (now_us, mut samples) = (self.0.sample().taken_us, self.1.lock().unwrap());
         let any = || fastrand::usize(..64);
@@ -76,7 +76,7 @@ pub async fn serve() -> Serving {
     let ring = HashRing::from_members(samples.iter().map(|it| it.node.clone()), 150);
     let overviews =
         Overviews::new(crate::stores::Subject::memory().store.clone(), Default::default);
-    let crowd = Arc::new(Crowd(mesh, Mutex::new(samples), Arc::new(ring), overviews));
+    let crowd = Arc::new(SyntheticMesh(mesh, Mutex::new(samples), Arc::new(ring), overviews));
     let listener = Listener::bind("127.0.0.1:0", &Access::local()).unwrap();
     meshwork::web::serve(&Dashboard::of_source(crowd, Access::local()).unwrap(), listener).unwrap()
 }

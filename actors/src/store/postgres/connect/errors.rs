@@ -7,13 +7,13 @@ use tokio_postgres::Error;
 
 /// The reason why a connection attempt failed.
 #[derive(Debug)]
-pub(in super::super) struct Failure {
+pub(in super::super) struct ConnectFailure {
     pub reason: String,
     /// Whether the server is down, starting or full, so that the same settings may work later.
     pub is_transient: bool,
 }
 
-impl Failure {
+impl ConnectFailure {
     pub(in super::super) fn transient(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), is_transient: true }
     }
@@ -23,7 +23,7 @@ impl Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for ConnectFailure {
     fn from(error: Error) -> Self {
         Self { reason: explain(&error), is_transient: is_transient(&error) }
     }
@@ -130,7 +130,7 @@ mod tests {
     use super::is_pooler_outage;
 
     #[test]
-    fn a_poolers_outages_differ_from_its_rejections() {
+    fn pooler_outages_are_distinguished_from_rejections() {
         for (message, expected) in [
             ("query_wait_timeout", true),
             ("server login has been failing, try again later (server_login_retry)", true),

@@ -14,20 +14,20 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::super::options::hosts::Host;
 use super::super::options::security::{Mode, Security};
 use super::super::options::{PASSWORD_VARIABLE, PostgresOptions};
-use super::errors::{Failure, explain_login, is_transient};
+use super::errors::{ConnectFailure, explain_login, is_transient};
 use super::{memory, tls};
 
 /// The future that does a connection's I/O. Unencrypted connections have the same type, so that the
 /// driver's generic code is compiled only once.
-type Driver = Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>;
+type ConnectionDriver = Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>;
 
 const PROBE: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(), \
                      pg_catalog.current_setting('transaction_read_only')";
 
 /// A new connection, whose driver has not been spawned yet.
-pub(super) struct Login {
+pub(super) struct NewConnection {
     pub client: Client,
-    pub driver: Box<Driver>,
+    pub driver: Box<ConnectionDriver>,
     pub tls: MakeRustlsConnect,
     pub is_pooled: bool,
     pub is_standby: bool,
@@ -39,7 +39,7 @@ pub(super) async fn log_in(
     options: &PostgresOptions,
     host: &Host,
     password: Option<&[u8]>,
-) -> Result<Login, Failure> {
+) -> Result<NewConnection, ConnectFailure> {
     let security = &options.security;
     let mut config = options.config.clone();
     config.host(&host.name).port(host.port).channel_binding(security.channel_binding);
@@ -58,14 +58,18 @@ pub(super) async fn log_in(
         ),
         (text, _) => text,
     };
-    let fail =
-        |error: &Error| Failure { reason: explain(error), is_transient: is_transient(error) };
+    let fail = |error: &Error| ConnectFailure {
+        reason: explain(error),
+        is_transient: is_transient(error),
+    };
 
     // As in libpq, a Unix socket is never encrypted.
     let mode = if host.is_socket() { Mode::Disable } else { security.mode };
     let (tls, negotiation) = match mode {
-        Mode::Disable => (tls::unused().map_err(Failure::permanent)?, SslNegotiation::Postgres),
-        _ => (tls::connector(security).map_err(Failure::permanent)?, security.negotiation),
+        Mode::Disable => {
+            (tls::unused().map_err(ConnectFailure::permanent)?, SslNegotiation::Postgres)
+        }
+        _ => (tls::connector(security).map_err(ConnectFailure::permanent)?, security.negotiation),
     };
     config.ssl_negotiation(negotiation).ssl_mode(match mode {
         Mode::Disable | Mode::Allow => SslMode::Disable,
@@ -76,13 +80,14 @@ pub(super) async fn log_in(
         Ok(connected) => connected,
         Err(error) => {
             let first = fail(&error);
-            let Some(other) = second_try(mode, security, &error) else { return Err(first) };
+            let Some(other) = fallback_ssl_mode(mode, security, &error) else { return Err(first) };
             let connected = config.ssl_mode(other).connect(tls.clone()).await;
             connected.map_err(|error| match fail(&error) {
                 second if second.reason == first.reason => first,
-                second => {
-                    Failure { reason: format!("{}; {}", first.reason, second.reason), ..second }
-                }
+                second => ConnectFailure {
+                    reason: format!("{}; {}", first.reason, second.reason),
+                    ..second
+                },
             })?
         }
     };
@@ -95,18 +100,19 @@ pub(super) async fn log_in(
             // A server that sends an error and closes the connection ends the driver first.
             let answer = futures_util::FutureExt::now_or_never(probe).and_then(Result::err);
             let error = answer.filter(|error| !error.is_closed()).or(ended.err());
-            Err(error.map_or(Failure::transient("the server closed the connection"), |error| {
-                fail(&error)
-            }))
+            Err(error
+                .map_or(ConnectFailure::transient("the server closed the connection"), |error| {
+                    fail(&error)
+                }))
         }
     };
     let (is_pooled, is_standby, is_read_only) = probed?;
-    Ok(Login { client, driver, tls, is_pooled, is_standby, is_read_only })
+    Ok(NewConnection { client, driver, tls, is_pooled, is_standby, is_read_only })
 }
 
 /// Returns the fallback TLS mode, if `mode` allows a fallback and `error` suggests that it may
 /// work.
-fn second_try(mode: Mode, security: &Security, error: &Error) -> Option<SslMode> {
+fn fallback_ssl_mode(mode: Mode, security: &Security, error: &Error) -> Option<SslMode> {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     let is_handshake = cause
         .and_then(io::Error::get_ref)

@@ -18,14 +18,14 @@ use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, CancelToken, Client};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-pub(super) use self::errors::{Failure, explain};
-use self::login::Login;
+pub(super) use self::errors::{ConnectFailure, explain};
+use self::login::NewConnection;
 pub(super) use self::pool::{cancel, pool, take};
 use super::options::PostgresOptions;
 use crate::store::limits::{CONNECT_WAIT, SERVER_MESSAGES_MAX};
 
 /// An open connection. It closes when `client` is dropped and all requests have been answered.
-pub(super) struct Connection {
+pub(super) struct RawConnection {
     pub client: Client,
     /// The server's notices and notifications. A notice arrives here before the reply that follows
     /// it, and is dropped if the channel is full. The channel closes when the connection ends.
@@ -58,8 +58,8 @@ impl Canceller {
 /// # Errors
 ///
 /// Returns the reason why each host failed. The text never contains the password.
-pub(super) async fn connect(options: &PostgresOptions) -> Result<Connection, Failure> {
-    let Login { client, mut driver, tls, is_pooled, .. } = search::search(options).await?;
+pub(super) async fn connect(options: &PostgresOptions) -> Result<RawConnection, ConnectFailure> {
+    let NewConnection { client, mut driver, tls, is_pooled, .. } = search::search(options).await?;
     let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
     actix_rt::spawn(async move {
         while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
@@ -76,5 +76,5 @@ pub(super) async fn connect(options: &PostgresOptions) -> Result<Connection, Fai
         }
     });
     let canceller = Canceller { token: client.cancel_token(), tls };
-    Ok(Connection { client, messages, is_pooled, canceller })
+    Ok(RawConnection { client, messages, is_pooled, canceller })
 }

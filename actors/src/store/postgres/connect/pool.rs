@@ -13,7 +13,7 @@ use tokio_postgres::{CancelToken, Client, Config, Error, SimpleQueryMessage};
 
 use super::super::options::PostgresOptions;
 use super::errors::explain;
-use super::login::Login;
+use super::login::NewConnection;
 use super::search::search;
 use super::{memory, tls};
 use crate::store::limits::CONNECT_WAIT;
@@ -70,7 +70,7 @@ impl Connect for PoolConnector {
     fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), Error>> {
         Box::pin(async {
             match search(&self.0).await {
-                Ok(Login { client, driver, .. }) => {
+                Ok(NewConnection { client, driver, .. }) => {
                     // The client's next request reports a broken connection.
                     Ok((client, actix_rt::spawn(async { drop(driver.await) })))
                 }

@@ -7,26 +7,30 @@ use futures_util::future::BoxFuture;
 use tokio::net::lookup_host;
 
 use super::super::options::PostgresOptions;
-use super::super::options::hosts::{Host, Outcome, Target};
-use super::errors::Failure;
-use super::login::{Login, log_in};
+use super::super::options::hosts::{ConnectOutcome, Host, Target};
+use super::errors::ConnectFailure;
+use super::login::{NewConnection, log_in};
 use crate::store::limits::CONNECT_WAIT;
 
 /// Returns a connection to the first suitable server, or the reason why each host failed.
 ///
 /// The future is boxed because it is large, and would otherwise be a part of every caller's future.
-pub(super) fn search(options: &PostgresOptions) -> BoxFuture<'_, Result<Login, Failure>> {
+pub(super) fn search(
+    options: &PostgresOptions,
+) -> BoxFuture<'_, Result<NewConnection, ConnectFailure>> {
     Box::pin(async move {
         let password = timeout(options.busy_wait, options.password.current()).await;
         let password = password.map_err(|_| {
             let limit = options.busy_wait;
-            Failure::transient(format!("the password callback did not finish within {limit:?}"))
+            ConnectFailure::transient(format!(
+                "the password callback did not finish within {limit:?}"
+            ))
         })?;
-        let password = password.map_err(Failure::permanent)?;
-        let mut search = Search {
+        let password = password.map_err(ConnectFailure::permanent)?;
+        let mut search = HostSearch {
             options,
             password,
-            second_best: None,
+            fallback: None,
             failures: Vec::new(),
             is_transient: true,
         };
@@ -34,32 +38,32 @@ pub(super) fn search(options: &PostgresOptions) -> BoxFuture<'_, Result<Login, F
             let attempt = options.hosts.attempt(&host);
             match search.host(&host).await {
                 Ok(login) => {
-                    attempt.end(Outcome::Connected);
+                    attempt.end(ConnectOutcome::Connected);
                     return Ok(login);
                 }
                 Err(outcome) => attempt.end(outcome),
             }
         }
-        search.second_best.ok_or_else(|| Failure {
+        search.fallback.ok_or_else(|| ConnectFailure {
             reason: search.failures.join("; "),
             is_transient: search.is_transient,
         })
     })
 }
 
-struct Search<'a> {
+struct HostSearch<'a> {
     options: &'a PostgresOptions,
     password: Option<Vec<u8>>,
     /// The fallback connection, used if no server of the preferred kind is found.
-    second_best: Option<Login>,
+    fallback: Option<NewConnection>,
     failures: Vec<String>,
     /// `true` as long as no server has rejected the login.
     is_transient: bool,
 }
 
-impl Search<'_> {
+impl HostSearch<'_> {
     /// Tries each address of `host`.
-    async fn host(&mut self, host: &Host) -> Result<Login, Outcome> {
+    async fn host(&mut self, host: &Host) -> Result<NewConnection, ConnectOutcome> {
         let hosts = &self.options.hosts;
         let limit = self.limit(1);
         let addresses = match timeout(limit, resolve(host)).await {
@@ -69,34 +73,34 @@ impl Search<'_> {
             }
             Err(_) => {
                 self.fail(host, &format!("the host name was not resolved within {limit:?}"));
-                return Err(Outcome::Hung);
+                return Err(ConnectOutcome::Hung);
             }
         };
         let limit = self.limit(addresses.len());
-        let mut worst = Outcome::Failed;
+        let mut worst = ConnectOutcome::Failed;
         for address in &addresses {
             let attempt = hosts.attempt(address);
             let login = log_in(self.options, address, self.password.as_deref());
             let outcome = match timeout(limit, login).await {
                 Ok(Ok(login)) => match mismatch(hosts.target, &login) {
                     None => {
-                        attempt.end(Outcome::Connected);
+                        attempt.end(ConnectOutcome::Connected);
                         return Ok(login);
                     }
                     Some(reason) => {
                         if matches!(hosts.target, Target::Any | Target::PreferStandby) {
-                            self.second_best.get_or_insert(login);
+                            self.fallback.get_or_insert(login);
                         }
                         self.fail(host, reason)
                     }
                 },
-                Ok(Err(Failure { reason, is_transient })) => {
+                Ok(Err(ConnectFailure { reason, is_transient })) => {
                     self.is_transient &= is_transient;
                     self.fail(host, &reason)
                 }
                 Err(_) => {
                     self.fail(host, &format!("no response within {limit:?} (connect_timeout)"));
-                    Outcome::Hung
+                    ConnectOutcome::Hung
                 }
             };
             attempt.end(outcome);
@@ -116,13 +120,13 @@ impl Search<'_> {
         if is_only_choice && !hosts.has_timeout { limit.max(*busy_wait) } else { limit }
     }
 
-    fn fail(&mut self, host: &Host, reason: &str) -> Outcome {
+    fn fail(&mut self, host: &Host, reason: &str) -> ConnectOutcome {
         let is_only_host = self.options.hosts.all.len() == 1;
         let failure = if is_only_host { reason.to_owned() } else { format!("{host}: {reason}") };
         if !self.failures.contains(&failure) {
             self.failures.push(failure);
         }
-        Outcome::Failed
+        ConnectOutcome::Failed
     }
 }
 
@@ -136,7 +140,7 @@ async fn resolve(host: &Host) -> std::io::Result<Vec<Host>> {
 }
 
 /// Returns why a server is not of the kind that `target` requires or prefers.
-fn mismatch(target: Target, login: &Login) -> Option<&'static str> {
+fn mismatch(target: Target, login: &NewConnection) -> Option<&'static str> {
     match target {
         Target::Any | Target::ReadWrite | Target::Primary if login.is_standby => {
             Some("the server is a standby, and `target_session_attrs` asks for the primary")

@@ -7,25 +7,26 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
-use meshwork_protocol::store::Ended;
-use meshwork_protocol::store::attempts::Run;
+use meshwork_protocol::store::FinishedAttempt;
+use meshwork_protocol::store::attempts::AttemptDetails;
 use uuid::Uuid;
 
-use super::change::{Change, needs_lease};
+use super::change::{ExchangeRequest, needs_lease};
 use super::json::{
-    ClaimRow, JobRow, Rare, Reassigned, Released, Taken, Undo, debounced, demands, relate, to_json,
+    ClaimRow, JobRow, RareParameters, Reassigned, Released, TakenClaim, Undo, debounced, demands,
+    relate, to_json,
 };
-use crate::store::limits::AFFINITY_PATIENCE;
-use crate::store::postgres::database::Database;
-use crate::store::postgres::notices::Listener;
+use crate::store::limits::AFFINITY_TIMEOUT;
+use crate::store::postgres::database::PgDatabase;
+use crate::store::postgres::notices::NoticeListener;
 use crate::store::postgres::rows::{millis, number, text, uuid};
-use crate::store::postgres::step::{Step, step};
+use crate::store::postgres::step::{Query, query};
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
 
 /// The parameters of one exchange. They stay the same if it has to be repeated.
-pub(super) struct Call<'a> {
+pub(super) struct ExchangeCall<'a> {
     pub(super) owner: Option<&'a Owner>,
     pub(super) stamps: RangeInclusive<i64>,
     /// The first stamps of the earlier exchanges that this one undoes.
@@ -37,18 +38,18 @@ pub(super) struct Call<'a> {
     /// The stamp just before the first start's stamp. The claim's stamps follow those of the
     /// starts.
     start_stamp: i64,
-    starts: Claims,
-    ends: Ends<'a>,
+    starts: ClaimColumns,
+    ends: CompletionColumns<'a>,
     claim: Option<String>,
 }
 
 #[derive(Default)]
-struct Claims {
+struct ClaimColumns {
     ids: Vec<Uuid>,
     tokens: Vec<i64>,
 }
 
-impl Claims {
+impl ClaimColumns {
     fn push(&mut self, claim: &Claim) {
         self.ids.push(uuid(&claim.job));
         self.tokens.push(number(claim.token.0));
@@ -56,17 +57,21 @@ impl Claims {
 }
 
 #[derive(Default)]
-struct Ends<'a> {
-    claims: Claims,
+struct CompletionColumns<'a> {
+    claims: ClaimColumns,
     states: Vec<i16>,
     delays_ms: Vec<Option<i64>>,
-    runs: Vec<Option<&'a Run>>,
+    runs: Vec<Option<&'a AttemptDetails>>,
     are_interrupted: Vec<bool>,
     texts: Vec<Cow<'a, str>>,
 }
 
-impl<'a> Ends<'a> {
-    fn push(&mut self, Ended { claim, disposition }: &'a Ended, run: Option<&'a Run>) {
+impl<'a> CompletionColumns<'a> {
+    fn push(
+        &mut self,
+        FinishedAttempt { claim, disposition }: &'a FinishedAttempt,
+        run: Option<&'a AttemptDetails>,
+    ) {
         let (state, delay, is_interrupted) = match disposition {
             Disposition::Succeeded(_) => (JobState::Succeeded, Duration::ZERO, false),
             Disposition::Dead(_) => (JobState::Dead, Duration::ZERO, false),
@@ -97,20 +102,20 @@ impl<'a> Ends<'a> {
     }
 }
 
-impl<'a> Call<'a> {
-    /// Builds the parameters from requests that [fit in one exchange](Change::fits).
+impl<'a> ExchangeCall<'a> {
+    /// Builds the parameters from requests that [fit in one exchange](ExchangeRequest::fits).
     pub(super) fn new(
-        database: &Database,
-        changes: &'a [Change],
+        database: &PgDatabase,
+        changes: &'a [ExchangeRequest],
         lock_wait: Duration,
         has_tidied: bool,
     ) -> Self {
         let (mut jobs, mut rows, mut claim) = (Vec::new(), Vec::new(), None);
         let (mut rare, mut starts, mut ends) =
-            (Rare::default(), Claims::default(), Ends::default());
+            (RareParameters::default(), ClaimColumns::default(), CompletionColumns::default());
         let mut rounds = HashMap::<JobId, usize>::new();
         let mut take = |from: &'a Owner, claims: &[Claim], is_wanted: &dyn Fn(&JobId) -> bool| {
-            rare.taken.extend(claims.iter().map(|Claim { job, token }| Taken {
+            rare.taken.extend(claims.iter().map(|Claim { job, token }| TakenClaim {
                 id: uuid(job),
                 token: number(token.0),
                 round: *rounds.entry(*job).and_modify(|round| *round += 1).or_default(),
@@ -129,15 +134,17 @@ impl<'a> Call<'a> {
         };
         for change in changes {
             match change {
-                Change::Insert(asked) => {
+                ExchangeRequest::Insert(asked) => {
                     let (insert, is_fenced) = (&asked.request, needs_lease(&asked.request));
                     jobs.extend(&insert.jobs);
                     let row = |job| JobRow::new(job, &insert.owner.node, is_fenced);
                     rows.extend(insert.jobs.iter().map(row));
                 }
-                Change::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request.0)),
-                Change::Start(asked) => asked.request.claims.iter().for_each(|it| starts.push(it)),
-                Change::Finish(asked) => {
+                ExchangeRequest::ClaimDue(asked) => claim = Some(ClaimRow::new(&asked.request.0)),
+                ExchangeRequest::Start(asked) => {
+                    asked.request.claims.iter().for_each(|it| starts.push(it))
+                }
+                ExchangeRequest::Finish(asked) => {
                     for (nth, ended) in asked.request.ended.iter().enumerate() {
                         ends.push(ended, asked.request.runs.get(nth));
                     }
@@ -149,18 +156,18 @@ impl<'a> Call<'a> {
                         }
                     }));
                 }
-                Change::Release(asked) => release(&asked.request.claims, false, None),
-                Change::Unstart(asked) => {
+                ExchangeRequest::Release(asked) => release(&asked.request.claims, false, None),
+                ExchangeRequest::Unstart(asked) => {
                     release(&asked.request.claims, true, asked.request.due_for);
                 }
-                Change::Transfer(asked) => {
+                ExchangeRequest::Transfer(asked) => {
                     let transfer = &asked.request;
                     take(&transfer.from, &transfer.claims, &|job| transfer.fetch.contains(job));
                 }
-                Change::Retake(asked) => {
+                ExchangeRequest::Retake(asked) => {
                     take(&asked.request.owner, &asked.request.claims, &|_| false);
                 }
-                Change::Readopt(asked) => {
+                ExchangeRequest::Readopt(asked) => {
                     take(&asked.request.owner, &asked.request.claims, &|_| true);
                 }
             }
@@ -170,22 +177,23 @@ impl<'a> Call<'a> {
         rare.debounced = debounced(&rows);
         rare.demands = demands(&rows);
 
-        let owner = changes.iter().find_map(Change::owner);
+        let owner = changes.iter().find_map(ExchangeRequest::owner);
         let claimed = claim.as_ref().map_or(0, |claim| claim.max);
         let stamps = database.stamps(jobs.len() + rare.taken.len() + starts.ids.len() + claimed);
         let mut state = database.state();
-        let doubts =
-            state.doubts.iter().filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
+        let doubts = state
+            .stamps_in_doubt
+            .iter()
+            .filter(|(node, _)| owner.is_some_and(|me| me.node == *node));
         rare.undo = doubts.map(|(_, of)| Undo { first: *of.start(), last: *of.end() }).collect();
         if let Some(claim) = &mut claim {
-            let is_in_window = state.listener.as_ref().is_some_and(Listener::is_in_window);
-            claim.patience_ms = is_in_window.then(|| millis(AFFINITY_PATIENCE));
+            let is_in_window = state.listener.as_ref().is_some_and(NoticeListener::is_in_window);
+            claim.patience_ms = is_in_window.then(|| millis(AFFINITY_TIMEOUT));
             claim.has_tidied = has_tidied;
             claim.has_advanced = std::mem::take(&mut state.has_advanced);
         }
         drop(state);
-        let is_plain =
-            |it: &Change| matches!(it, Change::Insert(asked) if asked.request.is_plain());
+        let is_plain = |it: &ExchangeRequest| matches!(it, ExchangeRequest::Insert(asked) if asked.request.is_plain());
         if let Some(first) = rows.first_mut() {
             first.is_plain = rare.undo.is_empty() && changes.iter().all(is_plain);
         }
@@ -216,12 +224,12 @@ impl<'a> Call<'a> {
         self.arguments.len()
     }
 
-    pub(super) fn step(&self, database: &Database, is_repeat: bool) -> Step<'_> {
+    pub(super) fn query(&self, database: &PgDatabase, is_repeat: bool) -> Query<'_> {
         fn some<T>(values: &[T]) -> Option<&[T]> {
             Some(values).filter(|values| !values.is_empty())
         }
         let Self { owner, starts, ends, .. } = self;
-        step!(
+        query!(
             EXCHANGE,
             database.epoch(),
             owner.map(|owner| owner.node.as_str()),
@@ -243,7 +251,7 @@ impl<'a> Call<'a> {
             some(&ends.texts),
             self.start_stamp + starts.ids.len() as i64,
             self.claim.as_deref(),
-            self.claim.as_ref().and_then(|_| database.memory()),
+            self.claim.as_ref().and_then(|_| database.claim_memo()),
         )
     }
 }

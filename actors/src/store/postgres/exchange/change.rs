@@ -5,22 +5,22 @@ use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
 };
 
-use crate::store::postgres::requests::{Pending, Waits};
+use crate::store::postgres::requests::{PendingRequest, QueuedRequest};
 
 /// A request that inserts, claims or changes jobs.
-pub(in super::super) enum Change {
-    Insert(Pending<Insert>),
-    ClaimDue(Pending<ClaimAndReport>),
-    Start(Pending<Start>),
-    Unstart(Pending<Unstart>),
-    Finish(Pending<Finish>),
-    Transfer(Pending<Transfer>),
-    Retake(Pending<Retake>),
-    Release(Pending<Release>),
-    Readopt(Pending<Readopt>),
+pub(in super::super) enum ExchangeRequest {
+    Insert(PendingRequest<Insert>),
+    ClaimDue(PendingRequest<ClaimAndReport>),
+    Start(PendingRequest<Start>),
+    Unstart(PendingRequest<Unstart>),
+    Finish(PendingRequest<Finish>),
+    Transfer(PendingRequest<Transfer>),
+    Retake(PendingRequest<Retake>),
+    Release(PendingRequest<Release>),
+    Readopt(PendingRequest<Readopt>),
 }
 
-impl Change {
+impl ExchangeRequest {
     /// Returns the node that makes the request. A `Finish` has no owner, because its fencing tokens
     /// protect it.
     pub(super) fn owner(&self) -> Option<&Owner> {
@@ -47,7 +47,7 @@ impl Change {
     }
 }
 
-impl Waits for Change {
+impl QueuedRequest for ExchangeRequest {
     fn fail(self, error: StoreError) {
         match self {
             Self::Insert(asked) => asked.answer(Err(error)),

@@ -153,11 +153,11 @@ pub(super) struct Related<'a> {
     serial_key: Option<&'a str>,
     claim: bool,
     start: bool,
-    after: Vec<After>,
+    after: Vec<PrerequisiteRow>,
 }
 
 #[derive(Serialize)]
-struct After {
+struct PrerequisiteRow {
     id: Uuid,
     /// The position of the prerequisite, if it is among the earlier new jobs.
     via: Option<usize>,
@@ -180,9 +180,9 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
             if let Some(via) = via {
                 rows[via - 1].awaited = true;
             }
-            After { id: uuid(&other.job), via, must_succeed: other.must_succeed }
+            PrerequisiteRow { id: uuid(&other.job), via, must_succeed: other.must_succeed }
         });
-        let after: Vec<After> = after.collect();
+        let after: Vec<PrerequisiteRow> = after.collect();
         if is_related(job) {
             rows[at].waits_for = Some(after.len());
             let JobRow { id, tenant, serial_key, claim, start, .. } = rows[at];
@@ -231,7 +231,7 @@ pub(super) fn debounced(rows: &[JobRow<'_>]) -> Vec<Debounced> {
 
 /// A claim that this node takes over from `node`. The two can be the same node.
 #[derive(Serialize)]
-pub(super) struct Taken<'a> {
+pub(super) struct TakenClaim<'a> {
     pub(super) id: Uuid,
     pub(super) token: i64,
     /// The number of earlier claims of the same job in the exchange.
@@ -270,7 +270,7 @@ pub(super) struct Undo {
 
 /// A run of consecutive new jobs to which the same mesh-wide limits apply.
 #[derive(PartialEq, Serialize)]
-pub(super) struct Demand<'a> {
+pub(super) struct PermitDemand<'a> {
     jobs: usize,
     claim: bool,
     limit_key: Option<&'a str>,
@@ -280,8 +280,8 @@ pub(super) struct Demand<'a> {
 }
 
 /// Summarizes a large and uniform insert, so that `guess_gates` need not parse its rows a second time.
-pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<Demand<'a>> {
-    let of = |&JobRow { claim, limit_key, tenant, queue, handler, .. }: &JobRow<'a>| Demand {
+pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<PermitDemand<'a>> {
+    let of = |&JobRow { claim, limit_key, tenant, queue, handler, .. }: &JobRow<'a>| PermitDemand {
         jobs: 1,
         claim,
         limit_key,
@@ -294,12 +294,15 @@ pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<Demand<'a>> {
     let is_useful = rows.len() > INSERT_APART
         && runs().count() <= DEMANDS_MAX
         && rows.iter().all(|row| row.inherits.is_none());
-    runs().take_while(|_| is_useful).map(|run| Demand { jobs: run.len(), ..of(&run[0]) }).collect()
+    runs()
+        .take_while(|_| is_useful)
+        .map(|run| PermitDemand { jobs: run.len(), ..of(&run[0]) })
+        .collect()
 }
 
 /// The rarely used parameters of an exchange.
 #[derive(Default, Serialize)]
-pub(super) struct Rare<'a> {
+pub(super) struct RareParameters<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) undo: Vec<Undo>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -307,7 +310,7 @@ pub(super) struct Rare<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) debounced: Vec<Debounced>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) taken: Vec<Taken<'a>>,
+    pub(super) taken: Vec<TakenClaim<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) released: Vec<Released>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -317,7 +320,7 @@ pub(super) struct Rare<'a> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) logs: BTreeMap<usize, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) demands: Vec<Demand<'a>>,
+    pub(super) demands: Vec<PermitDemand<'a>>,
 }
 
 /// The request for a claim.
@@ -389,7 +392,7 @@ impl<'a> ClaimRow<'a> {
             skips_suspects: except.suspects,
             by_age: except.by_age,
             starts_serial: true,
-            gathered: except.gathered.iter().map(HandlerName::as_str).collect(),
+            gathered: except.chunked.iter().map(HandlerName::as_str).collect(),
             yields_except: except.yields_except.as_ref().map(|it| it.iter().map(lane).collect()),
             reserved_ms: except.reserve.map(|reserve| millis(reserve.age)),
             need: except.reserve.map(|reserve| reserve.need.min(CLAIM_MAX)),

@@ -21,25 +21,25 @@ use actix_rt::time::Instant;
 use meshwork_protocol::store::limits::BATCH_UNITS_MAX;
 use meshwork_protocol::store::{Insert, StoreError, StoreResult};
 
-use self::call::Call;
-pub(super) use self::change::Change;
+use self::call::ExchangeCall;
+pub(super) use self::change::ExchangeRequest;
 pub(super) use self::json::{AddedJobs, JobRow, job_json, to_json};
-use self::reply::Reply;
-use super::link::Link;
-use super::requests::{Pending, Waits};
-use super::session::{Access, Session, Tries};
+use self::reply::ExchangeReply;
+use super::link::PgConnection;
+use super::requests::{PendingRequest, QueuedRequest};
+use super::session::{AccessMode, PgSession, RetryState};
 use super::upkeep::{set_aside, tidy};
 use crate::store::limits::INSERT_WAIT;
 
-/// Executes and answers requests that [fit together](Change::fits).
+/// Executes and answers requests that [fit together](ExchangeRequest::fits).
 ///
 /// An insert may be blocked by an open transaction that has the same id or unique key. Instead of
 /// waiting longer than `lock_wait`, this returns the inserts, to be tried again later.
 pub(super) async fn exchange(
-    session: &mut Session,
-    changes: Vec<Change>,
+    session: &mut PgSession,
+    changes: Vec<ExchangeRequest>,
     lock_wait: Duration,
-) -> Vec<Pending<Insert>> {
+) -> Vec<PendingRequest<Insert>> {
     let (mut batches, mut blocked, mut has_tidied) = (VecDeque::from([changes]), Vec::new(), false);
     let mut deadline = session.deadline();
     while let Some(mut batch) = batches.pop_front() {
@@ -54,11 +54,13 @@ pub(super) async fn exchange(
                     batches.push_back(vec![claim]);
                 }
             }
-            Err(_) if tries.is_hasty && tries.was_held_up && !tries.is_in_doubt => {
+            Err(_)
+                if tries.fails_on_lock_timeout && tries.hit_lock_timeout && !tries.is_in_doubt =>
+            {
                 let mut rest = Vec::new();
                 for change in batch {
                     match change {
-                        Change::Insert(asked) => blocked.push(asked),
+                        ExchangeRequest::Insert(asked) => blocked.push(asked),
                         other => rest.push(other),
                     }
                 }
@@ -70,7 +72,7 @@ pub(super) async fn exchange(
             }
             Err(error) => match (&error, &mut batch[..]) {
                 // The claimed jobs are too large for one reply, so claim fewer.
-                (StoreError::Unusable(_), [Change::ClaimDue(asked)])
+                (StoreError::Unusable(_), [ExchangeRequest::ClaimDue(asked)])
                     if asked.request.0.max > 256 =>
                 {
                     asked.request.0.max = 256;
@@ -84,25 +86,25 @@ pub(super) async fn exchange(
 }
 
 async fn send(
-    session: &mut Session,
-    changes: &[Change],
+    session: &mut PgSession,
+    changes: &[ExchangeRequest],
     deadline: Instant,
     lock_wait: Duration,
     has_tidied: bool,
-) -> (StoreResult<Reply>, Tries) {
-    let call = Call::new(&session.database, changes, lock_wait, has_tidied);
+) -> (StoreResult<ExchangeReply>, RetryState) {
+    let call = ExchangeCall::new(&session.database, changes, lock_wait, has_tidied);
     let many = u32::try_from(call.inserts().saturating_sub(BATCH_UNITS_MAX)).unwrap_or(u32::MAX);
-    let mut tries = Tries::new(Access::Idempotent, deadline + INSERT_WAIT * many);
-    tries.is_hasty = call.inserts() > 0;
-    let attempt = async |link: &Link, is_repeat: bool| {
-        if !is_repeat && let Some(reply) = solo::send(link, &call, changes).await? {
+    let mut tries = RetryState::new(AccessMode::Idempotent, deadline + INSERT_WAIT * many);
+    tries.fails_on_lock_timeout = call.inserts() > 0;
+    let attempt = async |conn: &PgConnection, is_repeat: bool| {
+        if !is_repeat && let Some(reply) = solo::send(conn, &call, changes).await? {
             return Ok(reply);
         }
-        let row = link.call(call.step(&link.database, is_repeat)).await?;
-        Ok(Reply::new(&row, call.owner)?)
+        let row = conn.call(call.query(&conn.database, is_repeat)).await?;
+        Ok(ExchangeReply::new(&row, call.owner)?)
     };
     let reply = session.run(&mut tries, attempt).await;
-    let doubts = &mut session.database.state().doubts;
+    let doubts = &mut session.database.state().stamps_in_doubt;
     if reply.is_ok() {
         doubts.retain(|(_, stamps)| !call.undone.contains(stamps.start()));
     } else if let Some(owner) = call.owner.filter(|_| tries.is_in_doubt && !call.stamps.is_empty())

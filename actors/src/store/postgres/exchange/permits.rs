@@ -8,14 +8,14 @@ use meshwork_protocol::store::mesh_limits::LimitScope;
 
 /// The labels of gates, each as `SCOPE NAME`.
 #[derive(Default)]
-pub(super) struct Permits {
+pub(super) struct GateLabels {
     /// The gates of the jobs that an exchange has given to its node.
     pub(super) gates: HashSet<String>,
     /// The gates that the exchange's claim has exhausted.
     pub(super) scarce: HashSet<String>,
 }
 
-impl Permits {
+impl GateLabels {
     /// Returns the permit of a job that did not come from the claim.
     pub(super) fn kept(&self, job: &JobSpec) -> Permit {
         if has_gate_in(&self.gates, job) { Permit::Spare } else { Permit::None }

@@ -5,39 +5,39 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, Permit};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
-use meshwork_protocol::store::affinity::{Claimed, Left, Rival};
+use meshwork_protocol::store::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
 };
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::change::{Change, needs_lease};
-use super::permits::Permits;
-use crate::store::postgres::database::State;
+use super::change::{ExchangeRequest, needs_lease};
+use super::permits::GateLabels;
+use crate::store::postgres::database::DatabaseState;
 use crate::store::postgres::history::Reached;
-use crate::store::postgres::rows::{RowError, Whole, job_id, list, unsigned};
+use crate::store::postgres::rows::{EncodedJob, RowError, job_id, list, unsigned};
 use crate::store::postgres::{affinity, notices};
 
 /// The decoded reply to an exchange.
 #[derive(Default)]
-pub(super) struct Reply {
+pub(super) struct ExchangeReply {
     is_live: bool,
     inserted: std::vec::IntoIter<Inserted>,
     /// The claims that were taken over, by position: each with its new token, and with the job if
     /// it was requested.
     taken: HashMap<i64, (FencingToken, Option<ClaimedJob>)>,
     last_taken: i64,
-    released: Done,
-    started: Done,
-    ended: Done,
+    released: ChangedPositions,
+    started: ChangedPositions,
+    ended: ChangedPositions,
     claimed: Vec<ClaimedJob>,
-    permits: Permits,
+    permits: GateLabels,
     /// The claimed jobs whose rows cannot be decoded, with the reasons.
     pub(super) unreadable: Vec<(Uuid, String)>,
     /// The other nodes that have jobs waiting, with the highest priority of each.
     others: BTreeMap<NodeId, i16>,
-    left: Vec<Left>,
+    left: Vec<ReservedRange>,
     rivals: BTreeMap<HandlerQueue, Rival>,
     /// The hints for this node's own flows.
     mail: Vec<Notice>,
@@ -49,12 +49,12 @@ pub(super) struct Reply {
 /// The positions of the claims that the exchange changed, with a cursor that consumes them in
 /// request order.
 #[derive(Default)]
-struct Done {
+struct ChangedPositions {
     positions: HashSet<i64>,
     last: i64,
 }
 
-impl Done {
+impl ChangedPositions {
     fn new(row: &Row, column: &str) -> Result<Self, RowError> {
         Ok(Self { positions: list(row, column)?.into_iter().collect(), last: 0 })
     }
@@ -84,7 +84,7 @@ fn mail(entries: &[&str]) -> Vec<Notice> {
     entries.iter().filter_map(|entry| notices::mail(entry.strip_prefix("@ ")?)).collect()
 }
 
-impl Reply {
+impl ExchangeReply {
     /// Returns the reply to an exchange that has only inserted one job.
     pub(super) fn of_insert(inserted: Inserted) -> Self {
         Self { is_live: true, inserted: vec![inserted].into_iter(), ..Self::default() }
@@ -93,7 +93,7 @@ impl Reply {
     /// Returns the reply to an exchange that has only recorded one result.
     pub(super) fn of_result(hints: &[&str]) -> Self {
         Self {
-            ended: Done { positions: [1].into(), last: 0 },
+            ended: ChangedPositions { positions: [1].into(), last: 0 },
             mail: mail(hints),
             ..Self::default()
         }
@@ -102,7 +102,7 @@ impl Reply {
     pub(super) fn new(row: &Row, owner: Option<&Owner>) -> Result<Self, RowError> {
         let (mut claimed, mut unreadable) = (Vec::new(), Vec::new());
         for record in list(row, "claimed")? {
-            let whole = Whole::new(record)?;
+            let whole = EncodedJob::new(record)?;
             match whole.job(owner.map(|owner| owner.generation)) {
                 Ok(job) => claimed.push(job),
                 Err(error) => {
@@ -111,14 +111,14 @@ impl Reply {
             }
         }
         let labels = |column| list::<String>(row, column).map(HashSet::from_iter);
-        let permits = Permits { gates: labels("gates")?, scarce: labels("scarce")? };
+        let permits = GateLabels { gates: labels("gates")?, scarce: labels("scarce")? };
         permits.assign(&mut claimed);
         let mut taken = HashMap::new();
         let jobs = list::<Option<&[u8]>>(row, "taken_jobs")?;
         let tokens = list::<i64>(row, "taken_tokens")?.into_iter().zip(jobs);
         for (position, (token, job)) in list(row, "taken")?.into_iter().zip(tokens) {
             // An unreadable job is not run, and is set aside when it is next claimed.
-            let job = job.and_then(|record| Whole::new(record).ok()?.job(None).ok());
+            let job = job.and_then(|record| EncodedJob::new(record).ok()?.job(None).ok());
             let job = job.map(|job| ClaimedJob { permit: permits.kept(&job.spec), ..job });
             taken.insert(position, (FencingToken(unsigned(token)?), job));
         }
@@ -143,9 +143,9 @@ impl Reply {
             inserted: inserted(row)?.into_iter(),
             taken,
             last_taken: 0,
-            released: Done::new(row, "released")?,
-            started: Done::new(row, "started")?,
-            ended: Done::new(row, "ended")?,
+            released: ChangedPositions::new(row, "released")?,
+            started: ChangedPositions::new(row, "started")?,
+            ended: ChangedPositions::new(row, "ended")?,
             claimed,
             permits,
             unreadable,
@@ -160,13 +160,17 @@ impl Reply {
     }
 
     /// Answers the requests of the exchange. Returns the claim if it has to be repeated after `tidy`.
-    pub(super) fn answer(mut self, changes: Vec<Change>, state: &mut State) -> Option<Change> {
+    pub(super) fn answer(
+        mut self,
+        changes: Vec<ExchangeRequest>,
+        state: &mut DatabaseState,
+    ) -> Option<ExchangeRequest> {
         let (mut mark, mut again) = (None, None);
         let mut note =
             |claim: Option<Claim>, reached| mark = claim.map(|it| (it, reached)).or(mark);
         for change in changes {
             match change {
-                Change::Insert(asked) => {
+                ExchangeRequest::Insert(asked) => {
                     let jobs = &asked.request.jobs;
                     let outcome = |(job, outcome): (&NewJob, Inserted)| {
                         outcome.claim().map_or(outcome, |(token, is_started)| {
@@ -190,8 +194,8 @@ impl Reply {
                     note(job.map(|job| Claim { job, token: FencingToken(0) }), Reached::Stored);
                     asked.answer(Ok(inserted));
                 }
-                claim @ Change::ClaimDue(_) if self.is_untidy => again = Some(claim),
-                Change::ClaimDue(asked) => {
+                claim @ ExchangeRequest::ClaimDue(_) if self.is_untidy => again = Some(claim),
+                ExchangeRequest::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
                     let left = std::mem::take(&mut self.left);
                     // A timer cannot serve as evidence of a commit, because its actor deletes it.
@@ -201,39 +205,39 @@ impl Reply {
                     let answer = self.if_live(&asked.request.0.owner, claimed);
                     asked.answer(answer);
                 }
-                Change::Start(asked) => {
+                ExchangeRequest::Start(asked) => {
                     let started = self.started.next(asked.request.claims.len());
                     let first = started.iter().position(|is_done| *is_done);
                     note(first.map(|at| asked.request.claims[at]), Reached::Started);
                     let answer = self.if_live(&asked.request.owner, started);
                     asked.answer(answer);
                 }
-                Change::Finish(asked) => {
+                ExchangeRequest::Finish(asked) => {
                     let ended = self.ended.next(asked.request.ended.len());
                     let first = ended.iter().position(|is_done| *is_done);
                     note(first.map(|at| asked.request.ended[at].claim), Reached::Finished);
                     asked.answer(Ok(ended));
                 }
-                Change::Unstart(asked) => {
+                ExchangeRequest::Unstart(asked) => {
                     let count = self.released.count(asked.request.claims.len());
                     asked.answer(Ok(count));
                 }
-                Change::Release(asked) => {
+                ExchangeRequest::Release(asked) => {
                     let count = self.released.count(asked.request.claims.len());
                     asked.answer(Ok(count));
                 }
-                Change::Transfer(asked) => {
+                ExchangeRequest::Transfer(asked) => {
                     let taken = self.taken(&asked.request.claims);
                     note(taken.first().map(|taken| taken.claim), Reached::Stored);
                     let answer = self.if_live(&asked.request.to, taken);
                     asked.answer(answer);
                 }
-                Change::Retake(asked) => {
+                ExchangeRequest::Retake(asked) => {
                     let claims = self.taken(&asked.request.claims).into_iter().map(|it| it.claim);
                     let answer = self.if_live(&asked.request.owner, claims.collect());
                     asked.answer(answer);
                 }
-                Change::Readopt(asked) => {
+                ExchangeRequest::Readopt(asked) => {
                     let jobs =
                         self.taken(&asked.request.claims).into_iter().filter_map(|it| it.job);
                     let answer = self.if_live(&asked.request.owner, jobs.collect());
@@ -245,7 +249,7 @@ impl Reply {
             state.history.note_job(claim, reached);
         }
         if self.memory.is_some() {
-            state.memory = self.memory;
+            state.claim_memo = self.memory;
         }
         state.is_limited = self.is_limited.unwrap_or(state.is_limited);
         if let Some(listener) = &state.listener {
@@ -273,7 +277,7 @@ impl Reply {
 }
 
 /// Merges the reports of different lanes and rounds, keeping the oldest of each range.
-fn distinct(mut left: Vec<Left>) -> Vec<Left> {
+fn distinct(mut left: Vec<ReservedRange>) -> Vec<ReservedRange> {
     left.sort_unstable_by(|a, b| b.cmp(a));
     left.dedup_by(|a, b| (&a.node, a.priority, &a.tenant) == (&b.node, b.priority, &b.tenant));
     left

@@ -5,15 +5,15 @@
 
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::Disposition;
-use meshwork_protocol::store::{Ended, Finish, Insert, Inserted};
+use meshwork_protocol::store::{Finish, FinishedAttempt, Insert, Inserted};
 
-use super::call::Call;
-use super::change::Change;
+use super::call::ExchangeCall;
+use super::change::ExchangeRequest;
 use super::json::job_json;
-use super::reply::Reply;
-use crate::store::postgres::link::{Link, Trouble};
+use super::reply::ExchangeReply;
+use crate::store::postgres::link::{PgConnection, PgError};
 use crate::store::postgres::rows::{number, text, uuid};
-use crate::store::postgres::step::step;
+use crate::store::postgres::step::query;
 
 const INSERT: &str = "SELECT meshwork.solo_insert($1, $2, $3, $4, $5, $6, $7, $8)";
 const SUCCESS: &str = "SELECT meshwork.solo_success($1, $2, $3, $4, $5, $6, $7)";
@@ -21,30 +21,30 @@ const SUCCESS: &str = "SELECT meshwork.solo_success($1, $2, $3, $4, $5, $6, $7)"
 /// Tries the fast path. Returns `None` if it changed nothing, in which case the caller must send
 /// `call`.
 pub(super) async fn send(
-    link: &Link,
-    call: &Call<'_>,
-    changes: &[Change],
-) -> Result<Option<Reply>, Trouble> {
+    conn: &PgConnection,
+    call: &ExchangeCall<'_>,
+    changes: &[ExchangeRequest],
+) -> Result<Option<ExchangeReply>, PgError> {
     match changes {
         _ if call.has_rare_lists() => Ok(None),
-        [Change::Insert(asked)] => insert(link, call, &asked.request).await,
-        [Change::Finish(asked)] => finish(link, call, &asked.request).await,
+        [ExchangeRequest::Insert(asked)] => insert(conn, call, &asked.request).await,
+        [ExchangeRequest::Finish(asked)] => finish(conn, call, &asked.request).await,
         _ => Ok(None),
     }
 }
 
 async fn insert(
-    link: &Link,
-    call: &Call<'_>,
+    conn: &PgConnection,
+    call: &ExchangeCall<'_>,
     Insert { owner, jobs }: &Insert,
-) -> Result<Option<Reply>, Trouble> {
+) -> Result<Option<ExchangeReply>, PgError> {
     let [job] = &jobs[..] else { return Ok(None) };
-    if !job.is_immediate(&owner.node) || link.database.state().is_limited {
+    if !job.is_immediate(&owner.node) || conn.database.state().is_limited {
         return Ok(None);
     }
-    let insert = step!(
+    let insert = query!(
         INSERT,
-        link.database.epoch(),
+        conn.database.epoch(),
         call.lock_ms(),
         owner.node.as_str(),
         number(owner.generation.0),
@@ -53,19 +53,25 @@ async fn insert(
         &*job.spec.arguments,
         job.start,
     );
-    let token: Option<i64> = link.call(insert).await?.try_get(0)?;
+    let token: Option<i64> = conn.call(insert).await?.try_get(0)?;
     let held = |token: i64| Inserted::held(FencingToken(token.unsigned_abs()), job.start, false);
-    Ok(token.map(held).map(Reply::of_insert))
+    Ok(token.map(held).map(ExchangeReply::of_insert))
 }
 
-async fn finish(link: &Link, call: &Call<'_>, finish: &Finish) -> Result<Option<Reply>, Trouble> {
-    let [Ended { claim, disposition: Disposition::Succeeded(result) }] = &finish.ended[..] else {
+async fn finish(
+    conn: &PgConnection,
+    call: &ExchangeCall<'_>,
+    finish: &Finish,
+) -> Result<Option<ExchangeReply>, PgError> {
+    let [FinishedAttempt { claim, disposition: Disposition::Succeeded(result) }] =
+        &finish.ended[..]
+    else {
         return Ok(None);
     };
     let run = finish.runs.first();
-    let success = step!(
+    let success = query!(
         SUCCESS,
-        link.database.epoch(),
+        conn.database.epoch(),
         call.lock_ms(),
         uuid(&claim.job),
         number(claim.token.0),
@@ -73,6 +79,6 @@ async fn finish(link: &Link, call: &Call<'_>, finish: &Finish) -> Result<Option<
         run.map_or(0, |run| i64::from(run.ahead_ms)),
         run.map(|run| i64::from(run.ran_ms)),
     );
-    let row = link.call(success).await?;
-    Ok(row.try_get::<_, Option<Vec<&str>>>(0)?.as_deref().map(Reply::of_result))
+    let row = conn.call(success).await?;
+    Ok(row.try_get::<_, Option<Vec<&str>>>(0)?.as_deref().map(ExchangeReply::of_result))
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::keywords::Parameters;
+use super::keywords::ConnectionParameters;
 use crate::platform::network::HAS_UNIX_SOCKETS;
 
 const PORT_DEFAULT: u16 = 5432;
@@ -57,7 +57,7 @@ pub(in super::super) enum Target {
 
 /// The outcome of a connection attempt. Hosts are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in super::super) enum Outcome {
+pub(in super::super) enum ConnectOutcome {
     Connected,
     Untried,
     /// The attempt failed without a timeout, so another one is cheap. This includes a standby, which
@@ -75,11 +75,11 @@ pub(in super::super) struct Hosts {
     pub has_timeout: bool,
     is_random: bool,
     /// The oldest attempt comes first.
-    outcomes: Mutex<Vec<(Host, Outcome)>>,
+    outcomes: Mutex<Vec<(Host, ConnectOutcome)>>,
 }
 
 impl Hosts {
-    pub(super) fn new(parameters: &Parameters) -> Result<Self, String> {
+    pub(super) fn new(parameters: &ConnectionParameters) -> Result<Self, String> {
         let all = list(parameters)?;
         let targets = [
             ("any", Target::Any),
@@ -107,10 +107,10 @@ impl Hosts {
         }
         let outcomes = self.outcomes();
         let rank = |host: &Host| match outcomes.iter().position(|(tried, _)| tried == host) {
-            None => (Outcome::Untried, 0),
+            None => (ConnectOutcome::Untried, 0),
             Some(at) => match outcomes[at].1 {
-                Outcome::Connected if self.is_random => (Outcome::Untried, 0),
-                Outcome::Connected => (Outcome::Connected, outcomes.len() - at),
+                ConnectOutcome::Connected if self.is_random => (ConnectOutcome::Untried, 0),
+                ConnectOutcome::Connected => (ConnectOutcome::Connected, outcomes.len() - at),
                 failure => (failure, at),
             },
         };
@@ -118,31 +118,31 @@ impl Hosts {
         hosts
     }
 
-    /// Begins an attempt. Its outcome is recorded when it is dropped, as [`Outcome::Hung`] unless it
+    /// Begins an attempt. Its outcome is recorded when it is dropped, as [`ConnectOutcome::Hung`] unless it
     /// was set.
-    pub(in super::super) fn attempt<'a>(&'a self, host: &'a Host) -> Attempt<'a> {
-        Attempt { hosts: self, host, outcome: Outcome::Hung }
+    pub(in super::super) fn attempt<'a>(&'a self, host: &'a Host) -> ConnectAttempt<'a> {
+        ConnectAttempt { hosts: self, host, outcome: ConnectOutcome::Hung }
     }
 
-    fn outcomes(&self) -> MutexGuard<'_, Vec<(Host, Outcome)>> {
+    fn outcomes(&self) -> MutexGuard<'_, Vec<(Host, ConnectOutcome)>> {
         self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// An attempt to connect that is in progress.
-pub(in super::super) struct Attempt<'a> {
+pub(in super::super) struct ConnectAttempt<'a> {
     hosts: &'a Hosts,
     host: &'a Host,
-    outcome: Outcome,
+    outcome: ConnectOutcome,
 }
 
-impl Attempt<'_> {
-    pub(in super::super) fn end(mut self, outcome: Outcome) {
+impl ConnectAttempt<'_> {
+    pub(in super::super) fn end(mut self, outcome: ConnectOutcome) {
         self.outcome = outcome;
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for ConnectAttempt<'_> {
     fn drop(&mut self) {
         let mut outcomes = self.hosts.outcomes();
         outcomes.retain(|(tried, _)| tried != self.host);
@@ -154,7 +154,7 @@ impl Drop for Attempt<'_> {
 }
 
 /// Combines the comma-separated lists `host`, `hostaddr` and `port`.
-fn list(parameters: &Parameters) -> Result<Vec<Host>, String> {
+fn list(parameters: &ConnectionParameters) -> Result<Vec<Host>, String> {
     let items = |key| parameters.text(key).map_or(Vec::new(), |list| list.split(',').collect());
     let (names, addresses, ports) = (items("host"), items("hostaddr"), items("port"));
     let count = names.len().max(addresses.len()).max(1);

@@ -99,16 +99,16 @@ pub(super) fn is_keyword(key: &str) -> bool {
 /// The parameters of a connection string, completed from the environment.
 ///
 /// Errors name a parameter but never repeat its value, which may be a misplaced password.
-pub(super) struct Parameters(Vec<Parameter>);
+pub(super) struct ConnectionParameters(Vec<ConnectionParameter>);
 
-struct Parameter {
+struct ConnectionParameter {
     key: &'static str,
     value: String,
     /// The environment variable that the value came from.
     variable: Option<&'static str>,
 }
 
-impl Parameters {
+impl ConnectionParameters {
     pub(super) fn new(
         mut pairs: Vec<(String, String)>,
         environment: &dyn Fn(&str) -> Option<String>,
@@ -116,9 +116,9 @@ impl Parameters {
         let mut all = Vec::new();
         for (key, variable) in keywords() {
             if let Some(at) = pairs.iter().rposition(|(given, _)| given == key) {
-                all.push(Parameter { key, value: pairs.remove(at).1, variable: None });
+                all.push(ConnectionParameter { key, value: pairs.remove(at).1, variable: None });
             } else if let Some(value) = variable.and_then(environment).filter(|it| !it.is_empty()) {
-                all.push(Parameter { key, value, variable });
+                all.push(ConnectionParameter { key, value, variable });
             }
         }
         let parameters = Self(all);
@@ -135,7 +135,7 @@ impl Parameters {
         Ok(parameters)
     }
 
-    fn find(&self, key: &str) -> Option<&Parameter> {
+    fn find(&self, key: &str) -> Option<&ConnectionParameter> {
         self.0.iter().find(|parameter| parameter.key == key)
     }
 
@@ -179,7 +179,7 @@ impl Parameters {
     }
 
     fn position(&self, key: &str, names: &[&str]) -> Result<Option<usize>, String> {
-        let Some(Parameter { value, .. }) = self.find(key) else { return Ok(None) };
+        let Some(ConnectionParameter { value, .. }) = self.find(key) else { return Ok(None) };
         let at = names.iter().position(|name| name.eq_ignore_ascii_case(value));
         at.map(Some).ok_or_else(|| self.invalid(key, &format!("one of {}", names.join(", "))))
     }

@@ -18,7 +18,7 @@ use meshwork_protocol::store::CrashRule;
 use tokio_postgres::Config;
 
 use self::hosts::{Host, Hosts};
-use self::keywords::Parameters;
+use self::keywords::ConnectionParameters;
 use self::password::Password;
 use self::security::Security;
 pub use self::syntax::is_connection_string;
@@ -121,7 +121,7 @@ impl PostgresOptions {
         home: Option<&Path>,
     ) -> Result<Self, String> {
         let parsed = syntax::parse(text)?;
-        let parameters = Parameters::new(parsed.pairs, variable)?;
+        let parameters = ConnectionParameters::new(parsed.pairs, variable)?;
         let schema = parameters.text("schema").unwrap_or(SCHEMA_DEFAULT);
         check_schema(schema)?;
         Ok(Self {
@@ -230,7 +230,7 @@ pub fn check_schema(schema: &str) -> Result<(), String> {
 }
 
 /// Returns the driver's settings that are the same for every host.
-fn config(parameters: &Parameters) -> Result<Config, String> {
+fn config(parameters: &ConnectionParameters) -> Result<Config, String> {
     let mut config = Config::new();
     if let Some(user) = parameters.text("user") {
         config.user(user);

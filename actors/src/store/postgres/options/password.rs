@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio_postgres::Config;
 
 use super::hosts::Host;
-use super::keywords::Parameters;
+use super::keywords::ConnectionParameters;
 use crate::platform::files;
 
 type Fetched = Result<String, Box<dyn Error + Send + Sync>>;
@@ -32,7 +32,7 @@ pub(in super::super) struct Password {
 impl Password {
     pub(super) fn new(
         given: Option<Vec<u8>>,
-        parameters: &Parameters,
+        parameters: &ConnectionParameters,
         home: Option<&Path>,
     ) -> Result<Self, String> {
         let file = parameters.path("password_file");

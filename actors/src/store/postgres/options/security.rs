@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tokio_postgres::config::{ChannelBinding, SslNegotiation};
 
-use super::keywords::Parameters;
+use super::keywords::ConnectionParameters;
 
 /// The value of `sslmode`, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,10 @@ pub(in super::super) struct Security {
 }
 
 impl Security {
-    pub(super) fn new(parameters: &Parameters, home: Option<&Path>) -> Result<Self, String> {
+    pub(super) fn new(
+        parameters: &ConnectionParameters,
+        home: Option<&Path>,
+    ) -> Result<Self, String> {
         let roots = parameters.text("sslrootcert").map(|roots| match roots {
             "system" => Roots::System,
             path => Roots::File(path.into()),
@@ -86,7 +89,7 @@ impl Security {
     }
 }
 
-fn mode(parameters: &Parameters, roots: Option<&Roots>) -> Result<Mode, String> {
+fn mode(parameters: &ConnectionParameters, roots: Option<&Roots>) -> Result<Mode, String> {
     let modes = [
         ("disable", Mode::Disable),
         ("allow", Mode::Allow),
@@ -111,7 +114,7 @@ fn mode(parameters: &Parameters, roots: Option<&Roots>) -> Result<Mode, String> 
 }
 
 /// Returns whether TLS 1.2 and TLS 1.3 are allowed. Older versions are never used.
-fn versions(parameters: &Parameters) -> Result<(bool, bool), String> {
+fn versions(parameters: &ConnectionParameters) -> Result<(bool, bool), String> {
     let minors = [("TLSv1", 0), ("TLSv1.1", 1), ("TLSv1.2", 2), ("TLSv1.3", 3)];
     let min = parameters.choice("ssl_min_protocol_version", &minors)?.unwrap_or(2);
     let max = parameters.choice("ssl_max_protocol_version", &minors)?.unwrap_or(3);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::hosts::{Host, Outcome, Target};
+use super::hosts::{ConnectOutcome, Host, Target};
 use super::security::Mode;
 use super::{PostgresOptions, is_connection_string};
 
@@ -16,7 +16,7 @@ fn parse(text: &str) -> PostgresOptions {
 }
 
 #[test]
-fn every_form_names_its_database_and_keeps_its_password_apart() {
+fn every_connection_string_form_displays_without_password() {
     for (text, shown) in [
         ("postgres://ann:s3cret@db:6432/app", "postgres://ann@db:6432/app"),
         ("postgresql://ann:s3cre%74@db", "postgres://ann@db:5432/ann"),
@@ -46,7 +46,7 @@ fn every_form_names_its_database_and_keeps_its_password_apart() {
 }
 
 #[test]
-fn a_url_for_sqlx_has_the_same_meaning() {
+fn sqlx_url_parses_like_its_libpq_equivalent() {
     let pairs = |end: &str| super::syntax::parse(&format!("postgres://db/app{end}")).unwrap().pairs;
     for (sqlx, libpq) in [
         ("?ssl-mode=verify-full&ssl-ca=a", "?sslmode=verify-full&sslrootcert=a"),
@@ -90,7 +90,7 @@ fn an_error_names_the_parameter_and_never_the_password() {
 }
 
 #[test]
-fn variables_supply_only_what_the_string_omits() {
+fn environment_fills_in_only_omitted_parameters() {
     let variables = [
         ("PGHOST", "far"),
         ("PGPORT", "7000"),
@@ -161,11 +161,11 @@ fn hosts_are_tried_in_the_order_of_their_latest_outcomes() {
     assert_eq!((order().as_str(), hosts.target), ("abcd", Target::ReadWrite));
     drop(hosts.attempt(&hosts.all[0]));
     assert_eq!(order(), "bcda", "an abandoned attempt counts as hung");
-    hosts.attempt(&hosts.all[1]).end(Outcome::Failed);
+    hosts.attempt(&hosts.all[1]).end(ConnectOutcome::Failed);
     assert_eq!(order(), "cdba", "a host that answers comes before one that hangs");
-    hosts.attempt(&hosts.all[3]).end(Outcome::Connected);
+    hosts.attempt(&hosts.all[3]).end(ConnectOutcome::Connected);
     assert_eq!(order(), "dcba");
-    hosts.attempt(&hosts.all[0]).end(Outcome::Connected);
+    hosts.attempt(&hosts.all[0]).end(ConnectOutcome::Connected);
     assert_eq!(order(), "adcb");
 }
 

@@ -7,7 +7,7 @@ use std::fmt::{Display, Write as _};
 
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::limits as protocol;
-use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::mailbox::MailSource;
 use meshwork_protocol::store::{affinity, limits};
 
 use crate::store::limits::{LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT};
@@ -102,7 +102,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // Describes the session of the row `l` of `pg_locks`. Its query is left out, as it may hold secrets.
         "SESSION_OF_LOCK" => &include_str!("upgrade/session_of_lock.sql"),
 
-        "ADOPTED" => &Source::ADOPTED,
+        "ADOPTED" => &MailSource::ADOPTED,
         "ANNOUNCE_EVERY_MS" => &const { protocol::ANNOUNCE_EVERY.as_millis() },
         "ARGUMENT_BYTES_MAX" => &protocol::ARGUMENT_BYTES_MAX,
         "INSERTS_MAX" => &protocol::INSERTS_MAX,
@@ -110,7 +110,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "METADATA_BYTES_MAX" => &protocol::METADATA_BYTES_MAX,
         "NAME_BYTES_MAX" => &protocol::NAME_BYTES_MAX,
         "PREREQUISITES_MAX" => &protocol::PREREQUISITES_MAX,
-        "LOOK_PAST" => &affinity::LOOK_PAST,
+        "SKIPPED_JOBS_MAX" => &affinity::SKIPPED_JOBS_MAX,
         "SKIPPED_TENANTS_MAX" => &affinity::SKIPPED_TENANTS_MAX,
         "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
         "ATTEMPT_ERRORS_MAX" => &limits::ATTEMPT_ERRORS_MAX,

@@ -8,26 +8,26 @@ use std::borrow::Cow;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::actors::{Answer, CloseTurn};
+use meshwork_protocol::store::actors::{CloseTurn, MessageOutcome};
 use meshwork_protocol::store::mailbox::PostSignal;
 use serde::Serialize;
 use uuid::Uuid;
 
 use crate::store::postgres::exchange::{JobRow, to_json};
 use crate::store::postgres::rows::{after_ms, at_ms, millis, number, saturated, text, uuid};
-use crate::store::postgres::step::{Step, step};
+use crate::store::postgres::step::{Query, query};
 
 const CLOSE: &str = "SELECT * FROM meshwork.close_turns($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, \
     $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23)";
 
 /// The parameters of one call. They stay the same if it has to be repeated.
-pub(super) struct Parameters<'a> {
+pub(super) struct CloseTurnsParameters<'a> {
     owner: &'a Owner,
     turns: &'a [&'a CloseTurn],
-    calls: Calls<'a>,
+    calls: CallColumns<'a>,
     ends: Vec<EndRow>,
     end_results: Vec<Cow<'a, str>>,
-    jobs: Jobs<'a>,
+    jobs: JobColumns<'a>,
     fires: Vec<FireRow>,
     voids: Vec<VoidRow>,
     signals: Vec<SignalRow<'a>>,
@@ -35,15 +35,15 @@ pub(super) struct Parameters<'a> {
 
 /// The parameters of `meshwork.calls_of`.
 #[derive(Default)]
-struct Calls<'a> {
+struct CallColumns<'a> {
     turns: Vec<i32>,
     ids: Vec<Uuid>,
     texts: Vec<Option<Cow<'a, str>>>,
     numbers: Vec<Option<i64>>,
 }
 
-impl<'a> Calls<'a> {
-    fn push(&mut self, turn: i32, spec: &'a JobSpec, answer: &'a Answer) {
+impl<'a> CallColumns<'a> {
+    fn push(&mut self, turn: i32, spec: &'a JobSpec, answer: &'a MessageOutcome) {
         let JobSpec { terms, overrides, .. } = spec;
         self.turns.push(turn);
         self.ids.push(uuid(&spec.id));
@@ -75,7 +75,7 @@ impl<'a> Calls<'a> {
 }
 
 #[derive(Default)]
-struct Jobs<'a> {
+struct JobColumns<'a> {
     turns: Vec<i32>,
     rows: Vec<String>,
     arguments: Vec<&'a str>,
@@ -114,7 +114,7 @@ struct SignalRow<'a> {
     signal: &'a PostSignal,
 }
 
-fn ran_ms(answer: &Answer) -> i32 {
+fn ran_ms(answer: &MessageOutcome) -> i32 {
     i32::try_from(answer.ran.as_millis()).unwrap_or(i32::MAX)
 }
 
@@ -126,7 +126,7 @@ fn json<T: Serialize>(rows: &[T]) -> Option<String> {
     some(rows).map(|rows| to_json(&rows))
 }
 
-impl<'a> Parameters<'a> {
+impl<'a> CloseTurnsParameters<'a> {
     pub(super) fn new(owner: &'a Owner, turns: &'a [&'a CloseTurn]) -> Self {
         let (calls, ends, end_results, jobs, fires, voids, signals) = Default::default();
         let mut all = Self { owner, turns, calls, ends, end_results, jobs, fires, voids, signals };
@@ -158,7 +158,7 @@ impl<'a> Parameters<'a> {
                 previous: it.previous,
             });
         }
-        let timers = it.fires.iter().map(|it| &it.0).chain(&it.voids);
+        let timers = it.fires.iter().map(|it| &it.0).chain(&it.deleted_timers);
         self.voids.extend(timers.map(|&timer| VoidRow { turn, timer }));
         for NewJob { spec, affinity, .. } in it.fires.iter().map(|it| &it.1).chain(&it.jobs) {
             self.jobs.turns.push(turn);
@@ -174,9 +174,9 @@ impl<'a> Parameters<'a> {
         self.turns.iter().copied().map(read).collect()
     }
 
-    pub(super) fn step(&self, epoch: Option<i64>, is_repeat: bool) -> Step<'_> {
+    pub(super) fn query(&self, epoch: Option<i64>, is_repeat: bool) -> Query<'_> {
         let Self { owner, calls, jobs, .. } = self;
-        step!(
+        query!(
             CLOSE,
             epoch,
             owner.node.as_str(),

@@ -1,6 +1,6 @@
-use crate::durable::singleton::calls::{Calls, Effect, Input, SingletonError};
+use crate::durable::singleton::calls::{Effect, Input, SingletonCalls, SingletonError};
 use crate::durable::singleton::limits::CALLS_MAX;
-use crate::durable::singleton::wire::{Payload, Reply, Request};
+use crate::durable::singleton::wire::{Reply, Request, SingletonPayload};
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::time::Instant;
@@ -15,7 +15,10 @@ fn request() -> Request {
 }
 
 /// Returns the effects of an input, or else of the next timeout.
-fn step(calls: &mut Calls<usize>, input: impl Into<Option<Input<usize>>>) -> Vec<Effect<usize>> {
+fn step(
+    calls: &mut SingletonCalls<usize>,
+    input: impl Into<Option<Input<usize>>>,
+) -> Vec<Effect<usize>> {
     match input.into() {
         Some(input) => calls.handle(Instant::ZERO, input),
         None => calls.handle_timeout(calls.poll_timeout().unwrap()),
@@ -25,7 +28,7 @@ fn step(calls: &mut Calls<usize>, input: impl Into<Option<Input<usize>>>) -> Vec
 
 #[test]
 fn only_a_refused_call_is_sent_again() {
-    let calls = &mut Calls::new(0);
+    let calls = &mut SingletonCalls::new(0);
     let send = |to, id| Effect::Send(node(to), id, request());
     let located = |at| Input::Located("s".into(), Ok(node(at)));
     assert_eq!(step(calls, Input::Call(0, request())), [Effect::Locate("s".into())]);
@@ -48,7 +51,7 @@ fn only_a_refused_call_is_sent_again() {
 #[test]
 fn unsent_call_waits_for_a_takeover_until_its_timeout() {
     for is_taken_over in [true, false] {
-        let calls = &mut Calls::new(0);
+        let calls = &mut SingletonCalls::new(0);
         let located = |at| Input::Located("s".into(), Ok(node(at)));
         step(calls, Input::Call(0, request()));
         step(calls, located("a"));
@@ -66,7 +69,7 @@ fn unsent_call_waits_for_a_takeover_until_its_timeout() {
 
 #[test]
 fn waiting_calls_are_bounded_and_time_out_with_the_reason() {
-    let calls = &mut Calls::new(0);
+    let calls = &mut SingletonCalls::new(0);
     let effects: Vec<_> =
         (0..=CALLS_MAX).flat_map(|n| step(calls, Input::Call(n, request()))).collect();
     let refused = Effect::Answer(CALLS_MAX, Err(SingletonError::Overloaded));
@@ -82,10 +85,10 @@ fn waiting_calls_are_bounded_and_time_out_with_the_reason() {
 }
 
 #[test]
-fn payloads_keep_their_bytes_and_ignore_appended_fields() {
-    let reply = |reply| Payload::Reply(7, reply);
+fn payload_encoding_is_stable_and_appended_fields_are_ignored() {
+    let reply = |reply| SingletonPayload::Reply(7, reply);
     for (payload, bytes) in [
-        (Payload::Request(7, request()), &[0, 7, 1, b's', 1, b'm', 1, b'1', 250][..]),
+        (SingletonPayload::Request(7, request()), &[0, 7, 1, b's', 1, b'm', 1, b'1', 250][..]),
         (reply(Reply::Handled("2".into())), &[1, 7, 0, 1, b'2']),
         (reply(Reply::NotHere), &[1, 7, 1]),
         (reply(Reply::Overloaded), &[1, 7, 2]),
@@ -96,6 +99,6 @@ fn payloads_keep_their_bytes_and_ignore_appended_fields() {
         (reply(Reply::TimedOut), &[1, 7, 7]),
     ] {
         assert_eq!(encode(&payload), bytes);
-        assert_eq!(Payload::decode(&[bytes, &[9]].concat()), Ok(payload));
+        assert_eq!(SingletonPayload::decode(&[bytes, &[9]].concat()), Ok(payload));
     }
 }

@@ -11,7 +11,7 @@ fn crash(world: &mut World, times: usize) {
 }
 
 #[test]
-fn one_actor_runs_under_rising_tokens_through_any_faults() {
+fn at_most_one_actor_runs_and_tokens_increase_under_random_faults() {
     for seed in 0..200 {
         let (mut world, may_kill) = (World::new(seed), seed % 2 == 0);
         world.faults = 0.2;
@@ -39,7 +39,7 @@ fn one_actor_runs_under_rising_tokens_through_any_faults() {
 }
 
 #[test]
-fn crash_loop_is_halted_for_ever_longer() {
+fn halt_doubles_with_each_crash_beyond_the_budget() {
     let mut world = World::new(1);
     for halt in [0, 0, 2, 4, 8, 16, 32, 64, 128, 256, 512] {
         crash(&mut world, 1);
@@ -79,7 +79,7 @@ fn long_run_clears_crashes_and_failures() {
 }
 
 #[test]
-fn draining_node_holds_the_singleton_until_it_stops_and_is_never_charged() {
+fn draining_node_keeps_singleton_until_it_stops_and_counts_no_crash() {
     for is_killed in [false, true] {
         let mut world = World::new(1);
         let (n, _) = world.await_start();
@@ -98,7 +98,7 @@ fn draining_node_holds_the_singleton_until_it_stops_and_is_never_charged() {
 }
 
 #[test]
-fn drain_ends_without_the_store() {
+fn drain_completes_while_the_store_is_unavailable() {
     let mut world = World::new(1);
     let (n, _) = world.await_start();
     world.faults = 1.0;
@@ -143,7 +143,7 @@ fn record_keeps_the_released_fields() {
 }
 
 #[test]
-fn every_start_is_dated_and_counted() {
+fn every_start_updates_start_time_and_restart_count() {
     let (mut world, mut started_ms) = (World::new(1), None);
     for restarts in 0..4 {
         let (n, _) = world.await_start();

@@ -1,6 +1,6 @@
 //! Three candidates and a store on virtual time. Each step checks that at most one actor can be polled.
 
-use crate::durable::singleton::candidate::{Candidate, Config, Effect, Input, Reading};
+use crate::durable::singleton::candidate::{Config, Effect, Input, Reading, SingletonCandidate};
 use crate::durable::singleton::holder::Holder;
 use crate::id::{Generation, NodeId, Owner};
 use crate::machine::Machine;
@@ -21,7 +21,7 @@ enum Pending {
 
 pub(super) struct Node {
     owner: Owner,
-    candidate: Candidate,
+    candidate: SingletonCandidate,
     read: State,
     pending: Option<Pending>,
     renewed_ms: u64,
@@ -32,7 +32,8 @@ pub(super) struct Node {
 
 impl Node {
     fn new(owner: Owner, revision: u32, renewed_ms: u64) -> Self {
-        let candidate = Candidate::new(Config { first: owner.clone(), crash_budget: 3, revision });
+        let candidate =
+            SingletonCandidate::new(Config { first: owner.clone(), crash_budget: 3, revision });
         let (read, pending, actor, paused_until_ms, is_done) = Default::default();
         Self { owner, candidate, read, pending, renewed_ms, actor, paused_until_ms, is_done }
     }

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use super::Dispatcher;
 use crate::id::HandlerName;
 use crate::job::JobSpec;
-use crate::jobs::deque::gathering::{Chunk, Gathering};
-use crate::jobs::deque::order::Entry;
+use crate::jobs::deque::gathering::{ChunkBuffer, PendingChunk};
+use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, ChunkRule};
 use crate::time::Instant;
 
@@ -29,26 +29,26 @@ impl Dispatcher {
             rule.max_jobs = rule.max_jobs.min(limit as usize);
         }
         rules.retain(|_, rule| rule.max_jobs > 1);
-        self.gathering = Gathering::new(rules);
+        self.chunk_buffer = ChunkBuffer::new(rules);
         self
     }
 
     /// Adds a job that was taken from the deque to its chunk.
-    pub(super) fn gather(&mut self, now: Instant, entry: Entry) {
+    pub(super) fn add_to_chunk(&mut self, now: Instant, entry: DequeEntry) {
         // Record the wait now, because the time spent filling a chunk does not indicate overload.
         self.observe_wait(now, &entry);
         self.deque.join_chunk(now, &entry.job.spec);
         let limited = self.deque.limited(&entry.job.spec);
         let tenant = entry.job.spec.tenant.clone();
-        self.gathering.add(now, entry, limited);
+        self.chunk_buffer.add(now, entry, limited);
         if let Some(limit) = self.deque.gates().reached_concurrency(&tenant) {
-            self.gathering.make_due_at_limit(now, &tenant, limit as usize);
+            self.chunk_buffer.make_due_at_limit(now, &tenant, limit as usize);
         }
     }
 
     /// Iterates over the chunks that need only a credit.
-    pub(super) fn startable_chunks(&self) -> impl Iterator<Item = (u64, &Chunk)> {
-        self.gathering.due().filter(|(_, chunk)| self.deque.has_slot_for(chunk.first()))
+    pub(super) fn startable_chunks(&self) -> impl Iterator<Item = (u64, &PendingChunk)> {
+        self.chunk_buffer.due().filter(|(_, chunk)| self.deque.has_slot_for(chunk.first()))
     }
 
     /// Spends a credit on a chunk, if one is next. Returns whether it did.
@@ -56,15 +56,16 @@ impl Dispatcher {
         let Some((number, first)) = self.next_chunk(now) else { return false };
         // Queued jobs that fit into this chunk need no slot of their own, so they skip the
         // rotation.
-        let similar = self.gathering.is_open(number).then(|| self.deque.similar(&first));
+        let similar = self.chunk_buffer.is_open(number).then(|| self.deque.similar(&first));
         for job in similar.unwrap_or_default() {
-            let fits =
-                |it: &Entry| self.gathering.is_open(number) && self.gathering.accepts(&it.job);
+            let fits = |it: &DequeEntry| {
+                self.chunk_buffer.is_open(number) && self.chunk_buffer.accepts(&it.job)
+            };
             if let Some(entry) = self.deque.take_if(&job, fits) {
-                self.gather(now, entry);
+                self.add_to_chunk(now, entry);
             }
         }
-        let jobs = self.gathering.take_from(number, |_| true);
+        let jobs = self.chunk_buffer.take_from(number, |_| true);
         self.deque.start_chunk(now, &jobs);
         let has_credit = self.budget.enter(&jobs[0].job, false);
         let jobs = jobs.into_iter().map(|it| self.assign(now, it, false, has_credit)).collect();
@@ -75,19 +76,19 @@ impl Dispatcher {
     /// Returns the number and the first job of the chunk that goes before the next queued job. As in the
     /// deque, higher priorities overtake it fewer than `front_every` times.
     fn next_chunk(&mut self, now: Instant) -> Option<(u64, Arc<JobSpec>)> {
-        if self.gathering.is_empty() {
+        if self.chunk_buffer.is_empty() {
             return None;
         }
         self.deque.handle_timeout(now);
         let (oldest, _) = self.startable_chunks().next()?;
-        let overtaken = self.gathering.overtaken.saturating_add(1);
+        let overtaken = self.chunk_buffer.overtaken.saturating_add(1);
         let is_overdue =
-            (1..=overtaken).contains(&self.config.front_every) || self.gathering.is_full();
+            (1..=overtaken).contains(&self.config.front_every) || self.chunk_buffer.is_full();
         let queued = self.deque.next_priority().filter(|_| !is_overdue);
         let next = self.startable_chunks().find(|(_, chunk)| Some(chunk.priority) >= queued);
         let next = next.map(|(number, chunk)| (number, chunk.first().clone()));
         let is_oldest = next.as_ref().is_some_and(|(number, _)| *number == oldest);
-        self.gathering.overtaken = if is_oldest { 0 } else { overtaken };
+        self.chunk_buffer.overtaken = if is_oldest { 0 } else { overtaken };
         next
     }
 }

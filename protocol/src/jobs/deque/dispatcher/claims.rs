@@ -13,15 +13,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Claiming, Dispatcher, Effect};
-use crate::fair::AtLimit;
+use super::{ClaimInFlight, Dispatcher, Effect};
+use crate::fair::ClaimFilter;
 use crate::id::{NodeId, Owner};
 use crate::job::{ClaimedJob, Permit};
 use crate::jobs::executor;
 use crate::jobs::nudge::Nudge;
-use crate::jobs::polling::{Fill, News};
+use crate::jobs::polling::{ClaimTrigger, Fill};
 use crate::limits::{DEQUE_CAPACITY_MAX, RIVAL_CHECK};
-use crate::obstacle::Excluded;
+use crate::obstacle::ExcludedJobs;
 use crate::queue::HandlerQueue;
 use crate::store::affinity::{Claimed, Rival, Routed};
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
@@ -37,40 +37,40 @@ impl Dispatcher {
     /// Claims the successors of the jobs that have freed scarce permits. This runs before queued
     /// jobs are dispatched, so that the successors get the new credits.
     pub(super) fn claim_successors(&mut self, now: Instant) {
-        let Some((freed, priority)) = self.places.take_freed() else { return };
+        let Some((freed, priority)) = self.permit_tracker.take_freed() else { return };
         // The jobs that have left may be the reason why their tenant was excluded.
         self.deque.handle_timeout(now);
         // If the limits admit more than this node runs, a peer may have a slot for the next job.
         if self.deque.scarce() > 0 || self.poller.is_backing_off(now) {
-            return self.offer_place(now, Nudge { priority, due_in: RIVAL_CHECK });
+            return self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
         }
-        let is_tenant = |jobs| matches!(jobs, Excluded::Tenant(_) | Excluded::Kind(..));
+        let is_tenant = |jobs| matches!(jobs, ExcludedJobs::Tenant(_) | ExcludedJobs::Kind(..));
         let skips_tenants = self.exclusions().into_iter().any(|(jobs, _)| is_tenant(jobs));
-        if self.places.is_offer_due(now, skips_tenants)
+        if self.permit_tracker.is_offer_due(now, skips_tenants)
             && self.nudge_groups(now, Nudge { priority, due_in: RIVAL_CHECK }, |_, _| true)
         {
             self.return_handover();
             return self.poller.defer(now + 2 * RIVAL_CHECK, priority);
         }
         // One job of each other tenant may come first in the claim.
-        let turns = self.deque.depths().count() + 1;
-        let has_room = self.taken() + freed + turns <= self.capacity.max() * 7 / 8;
-        let (wanted, taken) = (if has_room { freed + turns } else { freed }, self.taken());
+        let rotation_len = self.deque.depths().count() + 1;
+        let has_room = self.taken() + freed + rotation_len <= self.capacity.max() * 7 / 8;
+        let (wanted, taken) = (if has_room { freed + rotation_len } else { freed }, self.taken());
         let max = (0..wanted).take_while(|_| self.capacity.acquire_one(taken)).count();
         self.poller.reported(now, Nudge::now(priority));
         if max > 0 {
             let starts = freed.min(self.free_credits().max(self.urgent_room(priority)));
-            let news = self.poller.take_news();
-            self.send_claim(now, news, (max, starts), Some(priority));
+            let trigger = self.poller.take_trigger();
+            self.send_claim(now, trigger, (max, starts), Some(priority));
         } else {
-            self.offer_place(now, Nudge { priority, due_in: RIVAL_CHECK });
+            self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
         }
     }
 
     /// Sends a claim that was deferred for lack of a slot, before a lower-priority job takes the
     /// free slot.
     pub(super) fn claim_deferred(&mut self, now: Instant) {
-        let priority = self.places.take_deferred();
+        let priority = self.permit_tracker.take_deferred();
         if self.outranks(priority) {
             self.poller.changed(priority);
             self.seek_work(now);
@@ -80,7 +80,7 @@ impl Dispatcher {
 
     /// Notifies the other groups of a freed permit that this node does not use. The jobs that wait
     /// for it may be in lanes that only those groups serve.
-    fn offer_place(&mut self, now: Instant, nudge: Nudge) {
+    fn offer_permit(&mut self, now: Instant, nudge: Nudge) {
         self.nudge_groups(now, nudge, |_, is_own_group| !is_own_group);
     }
 
@@ -99,18 +99,18 @@ impl Dispatcher {
             self.poller.changed(None);
         }
         if self.poller.is_due(now, is_low && self.may_steal, &self.roles) {
-            let news = self.poller.take_news();
+            let trigger = self.poller.take_trigger();
             let starts = self.free_credits().div_ceil(2);
-            let max = self.acquire_to_claim(now, news, starts);
+            let max = self.acquire_to_claim(now, trigger, starts);
             if max > 0 {
                 self.may_steal |= !wants_reserved && !self.poller.is_polling_quickly(&self.roles);
-                return self.send_claim(now, news, (max, starts), None);
+                return self.send_claim(now, trigger, (max, starts), None);
             }
-            self.poller.decline(now, news, &self.roles);
+            self.poller.decline(now, trigger, &self.roles);
         } else if is_low && self.may_steal {
-            let permits = self.acquire_to_steal(now);
-            self.may_steal = permits == 0 && !self.exclusions.leaves_jobs();
-            self.effects.extend((permits > 0).then_some(Effect::FindWork { permits }));
+            let space = self.acquire_to_steal(now);
+            self.may_steal = space == 0 && !self.exclusions.leaves_jobs();
+            self.effects.extend((space > 0).then_some(Effect::FindWork { space }));
         }
         self.poller.wait(now, is_low, &self.roles);
     }
@@ -119,7 +119,7 @@ impl Dispatcher {
     pub(super) fn is_low(&self) -> bool {
         let trip = self.low_water.max(self.pace.low_water);
         let mark = self.config.steal_threshold.max(trip.min(self.capacity.max() / 2));
-        let queued = self.deque.may_begin();
+        let queued = self.deque.startable();
         let is_short_of =
             |ahead: usize| queued <= ahead / 2 && self.budget.credits() + ahead > queued;
         !self.closed && queued <= mark && self.jobs_ahead().is_none_or(is_short_of)
@@ -127,7 +127,7 @@ impl Dispatcher {
 
     /// Returns how many jobs the deque may hold beyond the credits, or `None` if there is no bound.
     fn jobs_ahead(&self) -> Option<usize> {
-        let of_limits = self.places.jobs_ahead(&self.pace);
+        let of_limits = self.permit_tracker.jobs_ahead(&self.pace);
         of_limits.into_iter().chain(self.unlinked_ahead(self.chunk_size)).min()
     }
 
@@ -135,10 +135,10 @@ impl Dispatcher {
     /// than these from the owners of their keys. There is no bound if the claim makes way for
     /// another tenant, or for a job whose priority `above` outranks a queued job.
     fn need(&self, above: Option<i16>) -> usize {
-        if self.outranks(above) || self.deque.is_holding() {
+        if self.outranks(above) || self.deque.is_paused() {
             return DEQUE_CAPACITY_MAX;
         }
-        (self.budget.credits() + self.pace.capacity / 2).saturating_sub(self.deque.may_begin())
+        (self.budget.credits() + self.pace.capacity / 2).saturating_sub(self.deque.startable())
     }
 
     fn outranks(&self, priority: Option<i16>) -> bool {
@@ -146,36 +146,38 @@ impl Dispatcher {
     }
 
     /// Acquires deque space for a claim that may start `starts` jobs.
-    fn acquire_to_claim(&mut self, now: Instant, news: News, starts: usize) -> usize {
-        if self.is_low() || news.is_probe {
+    fn acquire_to_claim(&mut self, now: Instant, trigger: ClaimTrigger, starts: usize) -> usize {
+        if self.is_low() || trigger.is_probe {
             // No peer polls during this node's fast-polling window.
             let peers = if self.poller.is_in_window() { 0 } else { self.roles.mesh_peers() };
             // Also take the jobs that can start here almost at once, since no other node would be
             // much faster.
             let size = share(self.config.capacity, peers).max(starts).max(self.pace.capacity / 4);
             let size = if self.poller.was_full() { size.max(self.pace.claim) } else { size };
-            let permits = self.acquire(now, size);
-            if permits > 0 {
-                return permits;
+            let space = self.acquire(now, size);
+            if space > 0 {
+                return space;
             }
         }
-        let above = news.priority.filter(|_| self.outranks(news.priority));
-        let Some(above) = above.filter(|above| !self.places.defer(*above)) else { return 0 };
+        let above = trigger.priority.filter(|_| self.outranks(trigger.priority));
+        let Some(above) = above.filter(|above| !self.permit_tracker.defer(*above)) else {
+            return 0;
+        };
         if self.has_enough_urgent() {
             return 0;
         }
-        let has_permit = self.capacity.acquire_one(self.taken())
+        let has_space = self.capacity.acquire_one(self.taken())
             || (self.give_way(now, |deque| deque.pop_below(above))
                 && self.capacity.acquire_one(self.taken()));
-        usize::from(has_permit)
+        usize::from(has_space)
     }
 
     /// Acquires up to `max` units of space, and leaves some free for jobs that are enqueued here.
     /// If none is free, evicts jobs that are blocked by a per-node limit.
     pub(super) fn acquire(&mut self, now: Instant, max: usize) -> usize {
         let room = self.jobs_ahead().map(|ahead| ahead + self.budget.credits());
-        let max = room.map_or(max, |room| max.min(room.saturating_sub(self.deque.may_begin())));
-        if self.deque.is_holding() && self.taken() > self.capacity.max() * 3 / 4 {
+        let max = room.map_or(max, |room| max.min(room.saturating_sub(self.deque.startable())));
+        if self.deque.is_paused() && self.taken() > self.capacity.max() * 3 / 4 {
             // Small claims would keep the slots waiting for the store.
             self.evict_held_up(now, 1);
         }
@@ -183,12 +185,12 @@ impl Dispatcher {
         if lacking > 0 && max > 0 {
             self.evict_held_up(now, lacking);
         }
-        let permits = match self.pace.spare_credits {
+        let space = match self.pace.spare_credits {
             0 => self.capacity.acquire(self.taken()),
             _ => self.capacity.acquire_most(self.taken()),
         };
-        self.capacity.release(permits.saturating_sub(max));
-        permits.min(max)
+        self.capacity.release(space.saturating_sub(max));
+        space.min(max)
     }
 
     /// Sends a claim for `max` jobs, whose space is already acquired. If the claim is for
@@ -196,43 +198,43 @@ impl Dispatcher {
     fn send_claim(
         &mut self,
         now: Instant,
-        news: News,
+        trigger: ClaimTrigger,
         (max, starts): (usize, usize),
         freed: Option<i16>,
     ) {
         let mut except = self.deque.begin_claim();
         for (jobs, _) in self.exclusions() {
             match jobs {
-                Excluded::Tenant(tenant) => _ = except.tenants.insert(tenant),
-                Excluded::Handler(handler) => _ = except.handlers.insert(handler),
-                Excluded::Queue(queue) => _ = except.queues.insert(queue),
-                Excluded::Kind(tenant, handler) => _ = except.kinds.insert((tenant, handler)),
-                Excluded::Suspects => except.suspects = true,
+                ExcludedJobs::Tenant(tenant) => _ = except.tenants.insert(tenant),
+                ExcludedJobs::Handler(handler) => _ = except.handlers.insert(handler),
+                ExcludedJobs::Queue(queue) => _ = except.queues.insert(queue),
+                ExcludedJobs::Kind(tenant, handler) => _ = except.kinds.insert((tenant, handler)),
+                ExcludedJobs::Suspects => except.suspects = true,
             }
         }
-        let AtLimit { tenants, handlers, queues, kinds, .. } = &except;
+        let ClaimFilter { tenants, handlers, queues, kinds, .. } = &except;
         let excludes_lanes = !handlers.is_empty() && !self.roles.group().is_empty();
         let has_exclusions = tenants.len() + handlers.len() + queues.len() + kinds.len() > 0;
         except.handlers.extend(self.hosted.iter().flatten().cloned());
         let has_rivals = excludes_lanes
             || self.has_hosted()
             || self.roles.mesh_peers() > self.roles.group().len();
-        except.yields_except = has_rivals.then(|| self.places.overtaken(now));
-        except.reserve = self.affinity.reserve(&self.router, self.need(news.priority));
-        except.gathered = self.gathering.handlers();
-        except.by_age = freed.is_some() || self.places.is_yielding(now);
+        except.yields_except = has_rivals.then(|| self.permit_tracker.overtaken(now));
+        except.reserve = self.affinity.reserve(&self.router, self.need(trigger.priority));
+        except.chunked = self.chunk_buffer.handlers();
+        except.by_age = freed.is_some() || self.permit_tracker.is_yielding(now);
         let may_start = self.may_start_early(None) && !self.exclusions.last_retries.is_near(now);
         let start = if may_start { starts.min(max) } else { 0 };
         let starts = (start > 0).then(|| self.budget.reserve(now, start, false));
         let (owner, need) = (self.owner.clone(), except.reserve.map_or(0, |it| it.need));
         let generation = owner.generation;
-        self.claim = Some(Claiming {
+        self.claim = Some(ClaimInFlight {
             generation,
             sent_at: now,
             max,
             need,
             starts,
-            news,
+            trigger,
             freed,
             has_exclusions,
             goes_first: start == 0 && self.outranks(freed),
@@ -265,8 +267,8 @@ impl Dispatcher {
         }
         let Some(Claimed { jobs, left, rivals }) = answer else {
             // A full deque still has to make way for the priority that was reported.
-            if claim.news.priority.is_some() {
-                self.poller.changed(claim.news.priority);
+            if claim.trigger.priority.is_some() {
+                self.poller.changed(claim.trigger.priority);
             }
             return self.poller.failed(now);
         };
@@ -277,24 +279,24 @@ impl Dispatcher {
             true if is_small && claim.freed.is_none() && self.is_low() => Fill::Share,
             true => Fill::Full,
         };
-        let is_empty = self.poller.claimed(now, claim.news, (&jobs, fill), &self.roles);
+        let is_empty = self.poller.claimed(now, claim.trigger, (&jobs, fill), &self.roles);
         if fill != Fill::Short && !self.unlinked.is_empty() {
             // The reported job may still be in the store, and the peers have not been notified of
             // it.
-            self.poller.keep_report(claim.news);
+            self.poller.keep_report(claim.trigger);
         }
         let excluded = (claim.has_exclusions, leaves_jobs);
-        self.poller.wake_for_excluded(now, (claim.news, got), excluded, &self.roles);
+        self.poller.wake_for_excluded(now, (claim.trigger, got), excluded, &self.roles);
         let may_overflow = fill == Fill::Short && !leaves_jobs;
         let (nudges, route) =
             self.affinity.claimed(now, &self.router, left, (got, claim.need), may_overflow);
         nudges.into_iter().for_each(|(node, priority)| self.nudge(now, node, Nudge::now(priority)));
         self.effects.extend(route.map(Effect::Route));
 
-        self.places.claimed(now, &jobs);
+        self.permit_tracker.claimed(now, &jobs);
         let is_reused = !rivals.is_empty() || jobs.iter().any(|job| job.permit == Permit::Scarce);
         if let Some(priority) = claim.freed.filter(|_| !is_reused) {
-            self.offer_place(now, Nudge::now(priority));
+            self.offer_permit(now, Nudge::now(priority));
         }
         self.yield_to(now, rivals);
         self.may_steal |= got > 0;
@@ -303,8 +305,8 @@ impl Dispatcher {
         if is_empty {
             self.spilled.keep(claim.sent_at, |of| self.deque.was_skipped(of, claim.sent_at));
             self.deque.drained(now, claim.sent_at);
-            if self.poller.look_after_claim(now) {
-                self.look();
+            if self.poller.check_after_claim(now) {
+                self.check_due();
             }
         }
     }
@@ -320,16 +322,16 @@ impl Dispatcher {
             self.nudge_host(Nudge::now(priority));
             let due_in = RIVAL_CHECK * u32::from(is_served);
             self.poller.reported(now, Nudge { priority: i16::MIN, due_in });
-            self.places.yielded(now, lane, seq, is_served);
+            self.permit_tracker.yielded(now, lane, seq, is_served);
         }
     }
 
-    pub(super) fn look(&mut self) {
-        self.effects.push_back(Effect::Look(NextDue::of(self.owner.node.clone())));
+    pub(super) fn check_due(&mut self) {
+        self.effects.push_back(Effect::CheckDue(NextDue::of(self.owner.node.clone())));
     }
 
-    pub(super) fn looked(&mut self, now: Instant, upcoming: &Upcoming) {
-        if self.poller.looked(now, upcoming, &self.roles)
+    pub(super) fn due_checked(&mut self, now: Instant, upcoming: &Upcoming) {
+        if self.poller.due_checked(now, upcoming, &self.roles)
             && let Some(priority) = upcoming.highest
         {
             self.deque.make_way(now, priority, &upcoming.tenants, self.capacity.max());

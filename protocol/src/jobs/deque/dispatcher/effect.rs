@@ -7,26 +7,26 @@ use std::time::Duration;
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, JobSpec};
-use crate::jobs::deque::budget::Reservation;
+use crate::jobs::deque::budget::CreditReservation;
 use crate::jobs::deque::offers::offer_frame;
 use crate::jobs::deque::unserved::ServiceChange;
-use crate::jobs::executor::{self, Completions, Report};
+use crate::jobs::executor::{self, CompletionBatch, ExecutorReport};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::quarantine::QuarantineChange;
-use crate::jobs::roles::Colleague;
-use crate::jobs::tidings::Tidings;
+use crate::jobs::roles::PeerProfile;
+use crate::jobs::tidings::HostEvent;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::store::affinity::{Claimed, Route, Routed};
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
 use crate::survey::Survey;
 use crate::time::Instant;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 use crate::wire::stream::Offer;
 
 /// How an admitted job is to be inserted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct InsertPlan {
     /// The job.
     pub spec: Arc<JobSpec>,
     /// The node that should run the job.
@@ -34,7 +34,7 @@ pub struct Plan {
     /// Whether the job is inserted as claimed by this node. If so, deque space is reserved for it.
     pub claim: bool,
     /// The credit reservation, if the job is also inserted as started.
-    pub(super) starts: Option<Reservation>,
+    pub(super) starts: Option<CreditReservation>,
     /// The inserting generation. The caller sets it when it sends the insert.
     pub generation: Generation,
     pub(super) accepted_at: Instant,
@@ -43,7 +43,7 @@ pub struct Plan {
     pub(super) epoch: u64,
 }
 
-impl Plan {
+impl InsertPlan {
     /// Returns `true` if the insert also starts the job.
     pub fn start(&self) -> bool {
         self.starts.is_some()
@@ -52,7 +52,7 @@ impl Plan {
 
 /// The origin of jobs that are pushed into the deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum JobSource {
     /// Stolen from a peer, using acquired space.
     Stolen,
     /// Recovered by an audit, because the node had claimed them but was not tracking them. No space
@@ -85,7 +85,7 @@ pub enum Input {
     /// The hash ring has changed.
     Ring(Arc<HashRing>),
     /// The other members that are present now.
-    Members(BTreeMap<NodeId, Colleague>),
+    Members(BTreeMap<NodeId, PeerProfile>),
     /// The generation that holds the node's claims from now on.
     Generation(Generation),
     /// A peer reports that the store has jobs for this node, or will have.
@@ -94,12 +94,12 @@ pub enum Input {
     Notice(Notice),
     /// The answer to [`Effect::Claim`], or `None` if the request failed.
     Claimed(Option<Claimed>),
-    /// The answer to [`Effect::Look`], or `None` if the request failed.
-    Looked(Option<Upcoming>),
+    /// The answer to [`Effect::CheckDue`], or `None` if the request failed.
+    DueChecked(Option<Upcoming>),
     /// The answer to [`Effect::Route`], which is empty if the request failed.
     Routed(Routed),
     /// A batch of the executor's reports.
-    Reports(Vec<Report>),
+    Reports(Vec<ExecutorReport>),
     /// The answer to [`Effect::ReadHandlers`], with `None` if the request failed or the digest is
     /// unknown.
     Handlers(HandlersDigest, Option<HandlerSet>),
@@ -111,7 +111,7 @@ pub enum Input {
     /// is reported exactly once.
     Inserted {
         /// The plans of one insert.
-        plans: Vec<Plan>,
+        plans: Vec<InsertPlan>,
         /// The outcome of each plan, in order, or `None` if the insert failed or its reply was
         /// lost.
         outcomes: Option<Vec<Inserted>>,
@@ -121,7 +121,7 @@ pub enum Input {
         /// The jobs, claimed by this node.
         jobs: Vec<ClaimedJob>,
         /// How this node obtained the jobs.
-        source: Source,
+        source: JobSource,
     },
     /// Releases this many unused units of acquired space.
     Release(usize),
@@ -165,22 +165,22 @@ pub enum Effect {
         /// The claim.
         request: ClaimDue,
         /// Completions to record first, in the same commit. Their answer goes to the executor.
-        after: Option<Completions>,
+        after: Option<CompletionBatch>,
     },
-    /// Check which jobs wait in the store; [`Input::Looked`] is the answer.
-    Look(NextDue),
+    /// Check which jobs wait in the store; [`Input::DueChecked`] is the answer.
+    CheckDue(NextDue),
     /// Change the affinity of queued jobs; [`Input::Routed`] is the answer.
     Route(Route),
     /// Let the thief look for work, because the store has none. The space is returned through
     /// [`Input::PushSorted`], [`Input::Release`], or both.
     FindWork {
         /// The number of jobs that may arrive, at least 1.
-        permits: usize,
+        space: usize,
     },
     /// Pass this on to the host of durable actors.
-    Host(Tidings),
+    Host(HostEvent),
     /// Send a datagram to a peer.
-    Send(NodeId, Body),
+    Send(NodeId, DatagramBody),
     /// A quarantine of this node has begun or ended.
     Quarantine(QuarantineChange),
     /// Retake these claims in the store; [`Input::Retaken`] is the answer.

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Dispatcher, Plan};
+use super::{Dispatcher, InsertPlan};
 use crate::id::{FencingToken, Generation, NodeId, Tenant};
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
-use crate::jobs::deque::order::Entry;
+use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::nudge::Nudge;
-use crate::jobs::placement::Refusal;
+use crate::jobs::placement::EnqueueRefusal;
 use crate::obstacle::Obstacle;
 use crate::store::{Inserted, SaveStep};
 use crate::time::Instant;
@@ -29,9 +29,9 @@ impl Dispatcher {
         now: Instant,
         now_unix_ms: u64,
         jobs: impl ExactSizeIterator<Item = JobSpec>,
-    ) -> Result<Vec<Plan>, Refusal> {
+    ) -> Result<Vec<InsertPlan>, EnqueueRefusal> {
         if self.closed {
-            return Err(Refusal::Closed);
+            return Err(EnqueueRefusal::Closed);
         }
         self.enqueue_of_handler(now, now_unix_ms, jobs)
     }
@@ -41,13 +41,13 @@ impl Dispatcher {
     ///
     /// # Errors
     ///
-    /// Fails like `enqueue`, but never with [`Refusal::Closed`].
+    /// Fails like `enqueue`, but never with [`EnqueueRefusal::Closed`].
     pub fn enqueue_of_handler(
         &mut self,
         now: Instant,
         now_unix_ms: u64,
         jobs: impl ExactSizeIterator<Item = JobSpec>,
-    ) -> Result<Vec<Plan>, Refusal> {
+    ) -> Result<Vec<InsertPlan>, EnqueueRefusal> {
         if self.placement.in_flight() == 0 {
             self.insert_time.begin(now);
         }
@@ -65,7 +65,7 @@ impl Dispatcher {
         now: Instant,
         now_unix_ms: u64,
         step: &mut SaveStep,
-    ) -> Vec<Plan> {
+    ) -> Vec<InsertPlan> {
         let count = if step.may_claim() { self.config.capacity } else { 0 };
         let specs = step.jobs.iter().take(count).map(|job| JobSpec::clone(&job.spec));
         let mut plans = self.enqueue(now, now_unix_ms, specs).unwrap_or_default();
@@ -83,9 +83,9 @@ impl Dispatcher {
     /// # Errors
     ///
     /// Returns why [`enqueue`](Self::enqueue) would refuse the job.
-    pub fn check_job(&mut self, now: Instant, job: JobSpec) -> Result<(), Refusal> {
+    pub fn check_job(&mut self, now: Instant, job: JobSpec) -> Result<(), EnqueueRefusal> {
         if self.closed {
-            return Err(Refusal::Closed);
+            return Err(EnqueueRefusal::Closed);
         }
         self.admit_jobs(now, [job].into_iter())?.iter().for_each(|it| self.placement.answered(it));
         Ok(())
@@ -95,7 +95,7 @@ impl Dispatcher {
         &mut self,
         now: Instant,
         jobs: impl ExactSizeIterator<Item = JobSpec>,
-    ) -> Result<Vec<Arc<JobSpec>>, Refusal> {
+    ) -> Result<Vec<Arc<JobSpec>>, EnqueueRefusal> {
         let overload = |tenant: &Tenant| {
             let waits = || self.deque.is_awaited_by(tenant);
             let may_wait = || self.spilled.is_before(tenant, i16::MIN);
@@ -105,7 +105,7 @@ impl Dispatcher {
         self.placement.admit(jobs, overload)
     }
 
-    fn plan(&mut self, now: Instant, spec: Arc<JobSpec>, now_unix_ms: u64) -> Plan {
+    fn plan(&mut self, now: Instant, spec: Arc<JobSpec>, now_unix_ms: u64) -> InsertPlan {
         let (mut affinity, is_hosted) =
             (self.placement.place(&spec), self.is_hosted(&spec.handler));
         let obstacle = self.obstacle(&spec, false).filter(|_| !is_hosted);
@@ -128,7 +128,7 @@ impl Dispatcher {
             && obstacle.is_none()
             && !self.spilled.is_before(&spec.tenant, spec.priority)
             && !self.would_hoard(&spec)
-            && self.reserve_permit(now, &spec);
+            && self.reserve_space(now, &spec);
         if is_due_here && !claim {
             self.spilled.add(&spec.tenant, spec.priority);
         }
@@ -139,18 +139,23 @@ impl Dispatcher {
             && self.may_start_early(Some(&spec));
         let starts = start.then(|| self.budget.reserve(now, 1, is_urgent));
         let (generation, epoch) = (Generation::default(), self.epoch);
-        Plan { spec, affinity, claim, starts, generation, accepted_at: now, due_in, epoch }
+        InsertPlan { spec, affinity, claim, starts, generation, accepted_at: now, due_in, epoch }
     }
 
     /// Reserves deque space for a job. This may evict a job of a lower priority, or of a tenant
     /// that has more than its share.
-    fn reserve_permit(&mut self, now: Instant, spec: &JobSpec) -> bool {
+    fn reserve_space(&mut self, now: Instant, spec: &JobSpec) -> bool {
         self.capacity.reserve(self.taken())
             || (self.give_way(now, |deque| deque.pop_for(&spec.tenant, spec.priority))
                 && self.capacity.reserve(self.taken()))
     }
 
-    pub(super) fn inserted(&mut self, now: Instant, plans: Vec<Plan>, outcomes: Vec<Inserted>) {
+    pub(super) fn inserted(
+        &mut self,
+        now: Instant,
+        plans: Vec<InsertPlan>,
+        outcomes: Vec<Inserted>,
+    ) {
         if let Some(plan) = plans.first() {
             self.insert_time.answered(now, plan.accepted_at);
         }
@@ -221,7 +226,7 @@ fn entry(
     token: FencingToken,
     permit: Permit,
     started_in: Option<Generation>,
-) -> Entry {
+) -> DequeEntry {
     let job = ClaimedJob {
         spec,
         token,
@@ -232,5 +237,5 @@ fn entry(
         permit,
         has_steps: false,
     };
-    Entry { job, owned: true, queued_at: now, stolen: false }
+    DequeEntry { job, owned: true, queued_at: now, stolen: false }
 }

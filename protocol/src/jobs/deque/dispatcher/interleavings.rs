@@ -11,22 +11,24 @@ use proptest::test_runner::TestRunner;
 
 use super::super::fixtures::{claimed, digest_here, handler, handlers, node, owner, spec};
 use super::super::places;
-use super::{DequeConfig, Dispatcher, Effect, Input, Plan, Source};
-use crate::fair::{Sharing, TenantOptions, Tenants};
+use super::{DequeConfig, Dispatcher, Effect, Input, InsertPlan, JobSource};
+use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{FencingToken, Generation, JobId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, JobSpec, Permit};
-use crate::jobs::executor::{self, Assignment, Completions, Left, Report, Serial};
+use crate::jobs::executor::{
+    self, Assignment, CompletionBatch, DepartedJob, ExecutorReport, Serial,
+};
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::jobs::pace::Pace;
+use crate::jobs::pace::ExecutorPace;
 use crate::jobs::polling::PollConfig;
-use crate::jobs::roles::Colleague;
+use crate::jobs::roles::PeerProfile;
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
 use crate::obstacle::{Exclusion, Obstacle};
 use crate::queue::HandlerQueue;
 use crate::store::affinity::{Claimed, Rival};
 use crate::store::{ClaimDue, Inserted, Upcoming};
-use crate::survey::{JobScope, Survey, Tally};
+use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;
 
 #[derive(Clone, Debug)]
@@ -84,7 +86,7 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum JobLocation {
     Deque,
     Transit(u64),
     Executor,
@@ -96,9 +98,9 @@ struct Model {
     it: Dispatcher,
     config: DequeConfig,
     now: Instant,
-    made: u64,
-    place: BTreeMap<JobId, (Place, FencingToken)>,
-    inserts: Vec<Vec<Plan>>,
+    jobs_created: u64,
+    location: BTreeMap<JobId, (JobLocation, FencingToken)>,
+    inserts: Vec<Vec<InsertPlan>>,
     offers: Vec<(Owner, u64)>,
     retakes: Vec<(u64, Vec<Claim>)>,
     /// The space that the thief holds.
@@ -107,7 +109,7 @@ struct Model {
     executor: Vec<Assignment>,
     /// The credits that were granted and not spent.
     credits: usize,
-    pace: Pace,
+    pace: ExecutorPace,
     /// The completions that were handed over and have not been sent or returned.
     handovers: usize,
     /// Whether a nudge has reported a due job since the last claim was sent.
@@ -126,7 +128,7 @@ fn kind(input: &Input) -> usize {
         Input::Nudged(_) => 3,
         Input::Notice(_) => 4,
         Input::Claimed(_) => 5,
-        Input::Looked(_) => 6,
+        Input::DueChecked(_) => 6,
         Input::Routed(_) => 7,
         Input::Handlers(..) => 8,
         Input::Unserved(_) => 9,
@@ -140,16 +142,16 @@ fn kind(input: &Input) -> usize {
         Input::Retaken { .. } => 17,
         Input::LeaseLost => 18,
         Input::Reports(reports) => match reports[reports.len() - 1] {
-            Report::Credit { .. } => 19,
-            Report::Handover { .. } => 20,
-            Report::HeldUp(_) => 21,
-            Report::Isolating(_) => 22,
-            Report::Requeued(_) => 23,
-            Report::PlaceFreed => 24,
-            Report::Attempt { .. } => 25,
-            Report::Moved(..) => 26,
-            Report::Outlasted => 27,
-            Report::Resumed(_) => 28,
+            ExecutorReport::Credit { .. } => 19,
+            ExecutorReport::Handover { .. } => 20,
+            ExecutorReport::BlockedKinds(_) => 21,
+            ExecutorReport::ExclusiveRun(_) => 22,
+            ExecutorReport::Requeued(_) => 23,
+            ExecutorReport::PermitFreed => 24,
+            ExecutorReport::Attempt { .. } => 25,
+            ExecutorReport::Moved(..) => 26,
+            ExecutorReport::Outlasted => 27,
+            ExecutorReport::Resumed(_) => 28,
         },
     }
 }
@@ -167,15 +169,17 @@ impl Model {
         let config = DequeConfig { capacity, max_steal_batch: 4, ..DequeConfig::default() };
         let options = [TenantOptions::new().concurrency(2), TenantOptions::new().weight(3)];
         let named = (0..).map(tenant).zip(options).filter(|_| has_limits).collect();
-        let sharing =
-            Sharing { tenants: Tenants { named, ..Tenants::default() }, ..Sharing::default() };
+        let sharing = Sharing {
+            tenants: TenantOptionsMap { named, ..TenantOptionsMap::default() },
+            ..Sharing::default()
+        };
         let (configs, here) = ((config, PollConfig::default()), handlers(&["digest"]));
         let mut this = Self {
             it: Dispatcher::new(owner("a"), configs, here, digest_here(), sharing, 1),
             config,
             now: Instant::ZERO,
-            made: 0,
-            place: BTreeMap::new(),
+            jobs_created: 0,
+            location: BTreeMap::new(),
             inserts: Vec::new(),
             offers: Vec::new(),
             retakes: Vec::new(),
@@ -183,7 +187,7 @@ impl Model {
             claim: None,
             executor: Vec::new(),
             credits: 0,
-            pace: Pace { slots: 4, service_us: 100_000, ..Pace::default() },
+            pace: ExecutorPace { slots: 4, service_us: 100_000, ..ExecutorPace::default() },
             handovers: 0,
             is_nudged: false,
             readopted: 0,
@@ -194,9 +198,9 @@ impl Model {
     }
 
     fn spec(&mut self, priority: i16) -> JobSpec {
-        self.made += 1;
-        let (pinned, tenant) = (self.made.is_multiple_of(5), tenant(self.made / 2));
-        JobSpec { priority, pinned, tenant, ..spec(self.made) }
+        self.jobs_created += 1;
+        let (pinned, tenant) = (self.jobs_created.is_multiple_of(5), tenant(self.jobs_created / 2));
+        JobSpec { priority, pinned, tenant, ..spec(self.jobs_created) }
     }
 
     fn jobs(&mut self, n: usize) -> Vec<ClaimedJob> {
@@ -205,32 +209,32 @@ impl Model {
                 // Every second job is owned.
                 let origin = node(["a", "b"][i % 2]);
                 let job = claimed(JobSpec { origin, ..self.spec(0) }, 1);
-                self.place.insert(job.spec.id, (Place::Deque, job.token));
+                self.location.insert(job.spec.id, (JobLocation::Deque, job.token));
                 job
             })
             .collect()
     }
 
-    fn count(&self, is: impl Fn(Place) -> bool) -> usize {
-        self.place.values().filter(|(place, _)| is(*place)).count()
+    fn count(&self, is: impl Fn(JobLocation) -> bool) -> usize {
+        self.location.values().filter(|(location, _)| is(*location)).count()
     }
 
     fn queued(&self) -> usize {
-        self.count(|place| place == Place::Deque)
+        self.count(|location| location == JobLocation::Deque)
     }
 
     fn in_transit(&self) -> usize {
-        self.count(|place| matches!(place, Place::Transit(_)))
+        self.count(|location| matches!(location, JobLocation::Transit(_)))
     }
 
     /// Ends an offer. The jobs for which `back` returns a token are requeued, and the others are
     /// dropped.
     fn end_offer(&mut self, offer: u64, back: impl Fn(&JobId) -> Option<FencingToken>) {
-        for (job, (place, token)) in &mut self.place {
-            if *place == Place::Transit(offer) {
+        for (job, (location, token)) in &mut self.location {
+            if *location == JobLocation::Transit(offer) {
                 match back(job) {
-                    Some(now) => (*place, *token) = (Place::Deque, now),
-                    None => *place = Place::Forgotten,
+                    Some(now) => (*location, *token) = (JobLocation::Deque, now),
+                    None => *location = JobLocation::Forgotten,
                 }
             }
         }
@@ -264,21 +268,22 @@ impl Model {
     fn credit(&mut self, more: usize, leaving: u8, hands_over: bool) {
         let mut bits = (0..8).cycle().map(|nth| leaving >> nth & 1 == 1);
         let left = self.executor.extract_if(.., |_| bits.next() == Some(true));
-        let left: Vec<Left> = left
+        let left: Vec<DepartedJob> = left
             .map(|Assignment { job, is_urgent, .. }| {
                 let ran = (!leaving.is_multiple_of(5)).then_some(Duration::from_millis(100));
-                Left { charged_to: Some(job.spec.id), job: Arc::new(job), is_urgent, ran }
+                DepartedJob { charged_to: Some(job.spec.id), job: Arc::new(job), is_urgent, ran }
             })
             .collect();
-        for Left { job, .. } in &left {
-            self.place.insert(job.spec.id, (Place::Forgotten, job.token));
+        for DepartedJob { job, .. } in &left {
+            self.location.insert(job.spec.id, (JobLocation::Forgotten, job.token));
         }
         (self.credits, self.pace.is_batching) = (self.credits + more, leaving > 127);
-        let mut reports = vec![Report::Credit { more, left, pace: self.pace }];
+        let mut reports = vec![ExecutorReport::Credit { more, left, pace: self.pace }];
         if hands_over {
             self.handovers += 1;
-            let completions = Completions { serials: vec![Serial(0)], ..Completions::default() };
-            reports.push(Report::Handover { completions, priority: 0 });
+            let completions =
+                CompletionBatch { serials: vec![Serial(0)], ..CompletionBatch::default() };
+            reports.push(ExecutorReport::Handover { completions, priority: 0 });
         }
         self.handle(Input::Reports(reports));
     }
@@ -287,14 +292,14 @@ impl Model {
     fn resume(&mut self) {
         let Some(flow) = self.executor.iter_mut().find(|it| !it.is_limited) else { return };
         let (job, is_urgent) = (Arc::new(flow.job.clone()), std::mem::take(&mut flow.is_urgent));
-        let left = vec![Left {
+        let left = vec![DepartedJob {
             charged_to: Some(job.spec.id),
             job: job.clone(),
             is_urgent,
             ran: Some(Duration::from_millis(1)),
         }];
-        let rested = Report::Credit { more: 0, left, pace: self.pace };
-        self.handle(Input::Reports(vec![rested, Report::Resumed(job)]));
+        let rested = ExecutorReport::Credit { more: 0, left, pace: self.pace };
+        self.handle(Input::Reports(vec![rested, ExecutorReport::Resumed(job)]));
     }
 
     fn report(&mut self, which: u8, of: Tenant) {
@@ -303,14 +308,14 @@ impl Model {
         }
         let job = Arc::new(JobSpec { tenant: of.clone(), ..spec(0) });
         let report = match which {
-            0 => Report::HeldUp([(of, handler("digest"))].into()),
-            1 => Report::HeldUp([].into()),
-            2 => Report::Isolating(of == tenant(0)),
-            3 => Report::Requeued(Nudge::now(0)),
-            4 => Report::PlaceFreed,
-            5 => Report::Moved(node("t"), Nudge::now(0), None),
-            8 => Report::Outlasted,
-            _ => Report::Attempt { job, has_failed: which == 6 },
+            0 => ExecutorReport::BlockedKinds([(of, handler("digest"))].into()),
+            1 => ExecutorReport::BlockedKinds([].into()),
+            2 => ExecutorReport::ExclusiveRun(of == tenant(0)),
+            3 => ExecutorReport::Requeued(Nudge::now(0)),
+            4 => ExecutorReport::PermitFreed,
+            5 => ExecutorReport::Moved(node("t"), Nudge::now(0), None),
+            8 => ExecutorReport::Outlasted,
+            _ => ExecutorReport::Attempt { job, has_failed: which == 6 },
         };
         // It takes a series of failures to begin a quarantine.
         self.handle(Input::Reports(vec![report; if which == 6 { 20 } else { 1 }]));
@@ -322,9 +327,9 @@ impl Model {
         let input = match which {
             0 => Input::Ring(Arc::new(HashRing::from_members([node("a"), peer], 8))),
             1 => {
-                let colleague =
-                    Colleague { handlers: digest, is_suspect: n % 2 == 1, is_linked: true };
-                Input::Members(["t", "u", "v"].map(|name| (node(name), colleague)).into())
+                let peer_info =
+                    PeerProfile { handlers: digest, is_suspect: n % 2 == 1, is_linked: true };
+                Input::Members(["t", "u", "v"].map(|name| (node(name), peer_info)).into())
             }
             2 => Input::Notice(Notice::Announced { node: None, nudge, ticket: n.into() }),
             3 => Input::Notice(
@@ -333,7 +338,7 @@ impl Model {
             4 => {
                 let (due_in, tenants) =
                     (Some(Duration::from_millis(n.into())), vec![tenant(n.into())]);
-                Input::Looked((n > 15).then_some(Upcoming {
+                Input::DueChecked((n > 15).then_some(Upcoming {
                     due_in,
                     highest: Some(nudge.priority),
                     tenants,
@@ -346,7 +351,7 @@ impl Model {
             9 => Input::Survey(peer, Survey::Request { scope, within_ms: 1_000 }),
             _ => Input::Survey(
                 peer,
-                Survey::Report { scope, tally: Tally { succeeded: 50, failed: 0 } },
+                Survey::Report { scope, tally: AttemptTally { succeeded: 50, failed: 0 } },
             ),
         };
         self.handle(input);
@@ -368,7 +373,7 @@ impl Model {
             Op::Inserted(outcomes) if !self.inserts.is_empty() => {
                 let plans = self.inserts.remove(0);
                 let failed = outcomes[0] == 0;
-                let outcome = |(plan, outcome): (&Plan, u8)| match outcome {
+                let outcome = |(plan, outcome): (&InsertPlan, u8)| match outcome {
                     1 => Inserted::Duplicate,
                     _ if plan.start() => Inserted::Started(FencingToken(1)),
                     _ if plan.claim => Inserted::Claimed(FencingToken(1)),
@@ -379,7 +384,7 @@ impl Model {
                     if let (Inserted::Claimed(token) | Inserted::Started(token), false) =
                         (outcome, failed)
                     {
-                        self.place.insert(plan.spec.id, (Place::Deque, *token));
+                        self.location.insert(plan.spec.id, (JobLocation::Deque, *token));
                     }
                 }
                 let outcomes = (!failed).then_some(outcomes);
@@ -390,20 +395,20 @@ impl Model {
                 let back = back.min(self.acquired - found);
                 self.acquired -= found;
                 let jobs = self.jobs(found);
-                self.handle(Input::PushSorted { jobs, source: Source::Stolen });
+                self.handle(Input::PushSorted { jobs, source: JobSource::Stolen });
                 self.acquired -= back;
                 self.handle(Input::Release(back));
             }
             Op::Readopt(n) => {
                 let jobs = self.jobs(n);
                 self.readopted += n;
-                self.handle(Input::PushSorted { jobs, source: Source::Readopted });
+                self.handle(Input::PushSorted { jobs, source: JobSource::Readopted });
             }
             Op::Acquire => {
                 let is_low = self.it.is_low();
-                let permits = self.it.acquire_to_steal(self.now);
-                assert!(permits == 0 || is_low);
-                self.acquired += permits;
+                let space = self.it.acquire_to_steal(self.now);
+                assert!(space == 0 || is_low);
+                self.acquired += space;
             }
             Op::Claimed(answer) => self.claimed(answer),
             Op::Credit(more, leaving, hands_over) => self.credit(more, leaving, hands_over),
@@ -419,9 +424,10 @@ impl Model {
                 self.it.advance(self.now);
                 assert_eq!(plan.jobs.len(), stealable.div_ceil(2).min(max).min(4));
                 for job in &plan.jobs {
-                    let was =
-                        self.place.insert(job.spec.id, (Place::Transit(plan.offer), job.token));
-                    assert_eq!(was, Some((Place::Deque, job.token)));
+                    let was = self
+                        .location
+                        .insert(job.spec.id, (JobLocation::Transit(plan.offer), job.token));
+                    assert_eq!(was, Some((JobLocation::Deque, job.token)));
                     assert!(!job.spec.pinned);
                 }
                 if plan.offer != 0 {
@@ -435,7 +441,7 @@ impl Model {
                 let ids = self.transit_of(offer);
                 let taken: Vec<JobId> = pick(&ids, taken).collect();
                 if own && !retaking {
-                    let tokens = self.place.clone();
+                    let tokens = self.location.clone();
                     self.end_offer(offer, |id| (!taken.contains(id)).then(|| tokens[id].1));
                 }
                 self.handle(Input::Settle { thief: by, offer, taken });
@@ -462,9 +468,9 @@ impl Model {
             Op::LowWater(jobs) => self.handle(Input::LowWater(jobs)),
             Op::Clear => {
                 let held = self.queued() + self.in_transit();
-                for (place, _) in self.place.values_mut() {
-                    if matches!(place, Place::Deque | Place::Transit(_)) {
-                        *place = Place::Forgotten;
+                for (location, _) in self.location.values_mut() {
+                    if matches!(location, JobLocation::Deque | JobLocation::Transit(_)) {
+                        *location = JobLocation::Forgotten;
                     }
                 }
                 // Inserts planned under the lost lease still complete, but their jobs must not run.
@@ -485,8 +491,8 @@ impl Model {
     }
 
     fn transit_of(&self, offer: u64) -> Vec<JobId> {
-        let of = |place: Place| place == Place::Transit(offer);
-        self.place.iter().filter(|(_, (place, _))| of(*place)).map(|(id, _)| *id).collect()
+        let of = |location: JobLocation| location == JobLocation::Transit(offer);
+        self.location.iter().filter(|(_, (location, _))| of(*location)).map(|(id, _)| *id).collect()
     }
 
     /// Returns the space that is not free.
@@ -502,8 +508,9 @@ impl Model {
     fn execute(&mut self, input: executor::Input) {
         match input {
             executor::Input::Run(run) => {
-                let was = self.place.insert(run.job.spec.id, (Place::Executor, run.job.token));
-                assert_eq!(was, Some((Place::Deque, run.job.token)), "its token is not held");
+                let was =
+                    self.location.insert(run.job.spec.id, (JobLocation::Executor, run.job.token));
+                assert_eq!(was, Some((JobLocation::Deque, run.job.token)), "its token is not held");
                 assert!(run.has_credit || run.is_urgent || run.job.started_in.is_some());
                 self.credits -= usize::from(run.has_credit);
                 self.executor.push(run);
@@ -524,15 +531,16 @@ impl Model {
                     self.handovers -= after.as_ref().map_or(0, |it| it.serials.len());
                     self.is_nudged = false;
                 }
-                Effect::FindWork { permits } => self.acquired += permits,
+                Effect::FindWork { space } => self.acquired += space,
                 Effect::Retake { offer, request } => self.retakes.push((offer, request.claims)),
                 Effect::Release(release) => {
                     for claim in release.claims {
-                        let was = self.place.insert(claim.job, (Place::Released, claim.token));
-                        assert_eq!(was, Some((Place::Deque, claim.token)));
+                        let was =
+                            self.location.insert(claim.job, (JobLocation::Released, claim.token));
+                        assert_eq!(was, Some((JobLocation::Deque, claim.token)));
                     }
                 }
-                Effect::Look(_) | Effect::Route(_) | Effect::Send(..) => {}
+                Effect::CheckDue(_) | Effect::Route(_) | Effect::Send(..) => {}
                 Effect::Quarantine(_) | Effect::ReadUnserved { .. } => {}
                 Effect::ReadHandlers(_) | Effect::Service(_) => panic!("all run the same"),
                 Effect::Host(_) => panic!("the node has no host"),
@@ -549,9 +557,12 @@ impl Model {
         let is_started = |job: &JobId| {
             self.executor.iter().any(|run| run.job.spec.id == *job && run.job.started_in.is_some())
         };
-        for (job, (place, _)) in self.place.iter().filter(|(job, _)| !is_started(job)) {
-            let is_here = matches!(place, Place::Deque | Place::Transit(_) | Place::Executor);
-            assert_eq!(it.knows(job), is_here, "{job} is {place:?}");
+        for (job, (location, _)) in self.location.iter().filter(|(job, _)| !is_started(job)) {
+            let is_here = matches!(
+                location,
+                JobLocation::Deque | JobLocation::Transit(_) | JobLocation::Executor
+            );
+            assert_eq!(it.knows(job), is_here, "{job} is {location:?}");
         }
 
         let starts = plans().filter(|plan| plan.start()).count()
@@ -565,10 +576,11 @@ impl Model {
 
         let awaits_claim = it.claim.as_ref().is_some_and(|claim| claim.goes_first);
         assert!(
-            it.budget.credits() == 0 || it.deque.may_begin() == 0 || awaits_claim,
+            it.budget.credits() == 0 || it.deque.startable() == 0 || awaits_claim,
             "a job waits beside a credit"
         );
-        let has_room = it.is_low() && self.free() > 0 && it.places.jobs_ahead(&it.pace).is_none();
+        let has_room =
+            it.is_low() && self.free() > 0 && it.permit_tracker.jobs_ahead(&it.pace).is_none();
         let is_waiting = self.claim.is_some() || it.poller.is_backing_off(self.now);
         assert!(!self.is_nudged || !has_room || is_waiting, "a nudge was lost");
         (0..3).for_each(|n| self.check_reasons(&JobSpec { tenant: tenant(n), ..spec(0) }));
@@ -582,7 +594,7 @@ impl Model {
         match self.it.obstacle(job, false) {
             None => assert_eq!(listed, []),
             // A claim for suspects cannot skip other jobs.
-            Some(Obstacle::Isolation) if self.it.exclusions.isolation.expects_suspects => {}
+            Some(Obstacle::Isolation) if self.it.exclusions.suspect_routing.expects_suspects => {}
             Some(obstacle) => assert!(listed.contains(&obstacle), "{obstacle:?} not in {listed:?}"),
         }
     }
@@ -594,7 +606,7 @@ fn pick<T: Copy>(from: &[T], bits: u8) -> impl Iterator<Item = T> {
 
 proptest! {
     #[test]
-    fn every_job_is_in_one_place_and_no_permit_is_lost(
+    fn every_job_has_one_location_and_no_space_leaks(
         ops in prop::collection::vec(op(), 1..120),
         capacity in 1usize..20,
         has_limits in any::<bool>(),
@@ -607,12 +619,12 @@ proptest! {
             model.check();
         }
         for claim in model.it.close() {
-            let was = model.place.insert(claim.job, (Place::Released, claim.token));
-            prop_assert_eq!(was, Some((Place::Deque, claim.token)));
+            let was = model.location.insert(claim.job, (JobLocation::Released, claim.token));
+            prop_assert_eq!(was, Some((JobLocation::Deque, claim.token)));
         }
         for (thief, offer) in model.offers.clone() {
             if !model.retakes.iter().any(|(retake, _)| *retake == offer) {
-                let tokens = model.place.clone();
+                let tokens = model.location.clone();
                 model.end_offer(offer, |id| Some(tokens[id].1));
             }
             model.handle(Input::Settle { thief, offer, taken: Vec::new() });

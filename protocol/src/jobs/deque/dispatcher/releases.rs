@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Dispatcher, Effect};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::jobs::deque::gathering::Gathering;
-use crate::jobs::deque::order::{Deque, Entry};
+use crate::jobs::deque::gathering::ChunkBuffer;
+use crate::jobs::deque::order::{Deque, DequeEntry};
 use crate::jobs::deque::places;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::quarantine;
@@ -13,11 +13,11 @@ use crate::limits::{HIDDEN_WAIT_MAX, RIVAL_CHECK};
 use crate::obstacle::{Exclusion, Obstacle};
 use crate::store::Release;
 use crate::time::Instant;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 /// Why claims are released, which decides who is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reason {
+enum ReleaseReason {
     /// This node cannot start the jobs.
     Obstacle(Obstacle),
     /// Other jobs need their room in the deque.
@@ -52,16 +52,16 @@ impl Dispatcher {
 
     /// Returns the arriving jobs that can stay, and releases the others. An obstacle may have
     /// appeared since they were claimed or offered.
-    pub(super) fn admit(&mut self, now: Instant, mut entries: Vec<Entry>) -> Vec<Entry> {
-        if self.exclusions.quarantine.is_holding() {
+    pub(super) fn admit(&mut self, now: Instant, mut entries: Vec<DequeEntry>) -> Vec<DequeEntry> {
+        if self.exclusions.quarantine.is_diverting() {
             // The job with the most attempts left is the best probe.
             entries.sort_by_key(|entry| entry.job.attempt);
         }
-        let mut refused = Vec::<(Entry, Reason)>::new();
+        let mut refused = Vec::<(DequeEntry, ReleaseReason)>::new();
         let mut admitted = Vec::with_capacity(entries.len());
         for entry in entries {
             match self.refusal(now, &entry.job) {
-                Some(obstacle) => refused.push((entry, Reason::Obstacle(obstacle))),
+                Some(obstacle) => refused.push((entry, ReleaseReason::Obstacle(obstacle))),
                 None => admitted.push(entry),
             }
         }
@@ -76,9 +76,9 @@ impl Dispatcher {
         let lasting = self.obstacle(&job.spec, job.is_suspect).filter(|it| !it.is_brief());
         if lasting.is_none()
             && job.is_suspect
-            && let Some(isolator) = self.exclusions.isolation.defer(now, &self.roles)
+            && let Some(suspect_runner) = self.exclusions.suspect_routing.defer(now, &self.roles)
         {
-            self.nudge(now, isolator, Nudge::now(job.spec.priority));
+            self.nudge(now, suspect_runner, Nudge::now(job.spec.priority));
             return Some(Obstacle::Isolator);
         }
         let quarantine = &mut self.exclusions.quarantine;
@@ -89,9 +89,10 @@ impl Dispatcher {
     pub(super) fn release_excluded(&mut self, now: Instant) {
         let (exclusions, peers) = (&self.exclusions, self.router.peers());
         let obstacle = |job: &ClaimedJob| exclusions.obstacle(&job.spec, job.is_suspect, peers);
-        let is_excluded = |entry: &Entry| obstacle(&entry.job).is_some();
-        let entries = take_where(now, &mut self.deque, &mut self.gathering, is_excluded);
-        let reason = |entry: Entry| obstacle(&entry.job).map(|it| (entry, Reason::Obstacle(it)));
+        let is_excluded = |entry: &DequeEntry| obstacle(&entry.job).is_some();
+        let entries = take_where(now, &mut self.deque, &mut self.chunk_buffer, is_excluded);
+        let reason =
+            |entry: DequeEntry| obstacle(&entry.job).map(|it| (entry, ReleaseReason::Obstacle(it)));
         self.release(now, entries.into_iter().filter_map(reason).collect());
     }
 
@@ -99,7 +100,7 @@ impl Dispatcher {
         while let Some(effect) = self.exclusions.quarantine.poll_effect() {
             match effect {
                 quarantine::Effect::Send(to, survey) => {
-                    self.effects.push_back(Effect::Send(to, Body::Survey(survey)));
+                    self.effects.push_back(Effect::Send(to, DatagramBody::Survey(survey)));
                 }
                 quarantine::Effect::Changed(change) => {
                     self.effects.push_back(Effect::Quarantine(change));
@@ -107,9 +108,9 @@ impl Dispatcher {
                 quarantine::Effect::Open => self.poller.nudged(now, Nudge::WAKE, &self.roles),
                 quarantine::Effect::Hold => {
                     let quarantine = &self.exclusions.quarantine;
-                    let is_held = |entry: &Entry| quarantine.holds(&entry.job.spec);
-                    let held = take_where(now, &mut self.deque, &mut self.gathering, is_held);
-                    self.release(now, all(held, Reason::Obstacle(Obstacle::Quarantine)));
+                    let is_held = |entry: &DequeEntry| quarantine.diverts(&entry.job.spec);
+                    let held = take_where(now, &mut self.deque, &mut self.chunk_buffer, is_held);
+                    self.release(now, all(held, ReleaseReason::Obstacle(Obstacle::Quarantine)));
                 }
             }
         }
@@ -119,30 +120,30 @@ impl Dispatcher {
     pub(super) fn give_way(
         &mut self,
         now: Instant,
-        pop: impl FnOnce(&mut Deque) -> Option<Entry>,
+        pop: impl FnOnce(&mut Deque) -> Option<DequeEntry>,
     ) -> bool {
         let entry = self.capacity.would_free(self.taken()).then(|| pop(&mut self.deque)).flatten();
-        entry.map(|entry| self.release(now, vec![(entry, Reason::NoRoom)])).is_some()
+        entry.map(|entry| self.release(now, vec![(entry, ReleaseReason::NoRoom)])).is_some()
     }
 
     /// Releases half of the jobs that a per-node limit blocks, and at least `least`. Releases none
     /// if fewer are blocked.
     pub(super) fn evict_held_up(&mut self, now: Instant, least: usize) {
         let entries = self.deque.pop_held_up(least);
-        self.release(now, all(entries, Reason::NoRoom));
+        self.release(now, all(entries, ReleaseReason::NoRoom));
     }
 
     /// Releases the unstarted jobs that have held permits for too long.
     pub(super) fn release_overdue(&mut self, now: Instant) {
-        let gathered = self.gathering.place_deadlines(now);
-        let is_overdue = |entry: &Entry| {
-            let in_chunk = gathered.get(&entry.job.spec.id).copied();
+        let buffered = self.chunk_buffer.permit_deadlines(now);
+        let is_overdue = |entry: &DequeEntry| {
+            let in_chunk = buffered.get(&entry.job.spec.id).copied();
             in_chunk.or_else(|| places::deadline(entry)).is_some_and(|at| at <= now)
         };
-        let entries = take_where(now, &mut self.deque, &mut self.gathering, is_overdue);
-        self.release(now, all(entries, Reason::NoSlot));
-        self.places.check_by(gathered.into_values().filter(|at| *at > now));
-        self.places.watch(self.deque.entries());
+        let entries = take_where(now, &mut self.deque, &mut self.chunk_buffer, is_overdue);
+        self.release(now, all(entries, ReleaseReason::NoSlot));
+        self.permit_tracker.check_by(buffered.into_values().filter(|at| *at > now));
+        self.permit_tracker.watch(self.deque.entries());
     }
 
     /// Releases the jobs that a per-node limit has kept out of free slots for too long. The node does
@@ -165,8 +166,8 @@ impl Dispatcher {
         let jobs: BTreeMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
         let entries = self.deque.take_where(|entry| jobs.contains_key(&entry.job.spec.id));
         let priority = entries.iter().map(|it| it.job.spec.priority).fold(i16::MIN, i16::max);
-        let with_reason = |entry: Entry| {
-            let reason = Reason::Obstacle(jobs[&entry.job.spec.id]);
+        let with_reason = |entry: DequeEntry| {
+            let reason = ReleaseReason::Obstacle(jobs[&entry.job.spec.id]);
             (entry, reason)
         };
         self.release(now, entries.into_iter().map(with_reason).collect());
@@ -179,9 +180,9 @@ impl Dispatcher {
         let jobs = self.surplus.take_due(now, started, &self.deque);
         if let Some(jobs) = jobs.filter(|jobs| !jobs.is_empty()) {
             let entries = self.deque.take_where(|entry| jobs.contains(&entry.job.spec.id));
-            let with_reason = |entry: Entry| {
+            let with_reason = |entry: DequeEntry| {
                 let obstacle = self.deque.gates().obstacle(&entry.job.spec);
-                (entry, obstacle.map_or(Reason::NoSlot, Reason::Obstacle))
+                (entry, obstacle.map_or(ReleaseReason::NoSlot, ReleaseReason::Obstacle))
             };
             let entries = entries.into_iter().map(with_reason).collect();
             self.release(now, entries);
@@ -191,21 +192,21 @@ impl Dispatcher {
     }
 
     /// Returns claims to the store, and makes sure that some node claims the jobs again.
-    fn release(&mut self, now: Instant, entries: Vec<(Entry, Reason)>) {
+    fn release(&mut self, now: Instant, entries: Vec<(DequeEntry, ReleaseReason)>) {
         if entries.is_empty() {
             return;
         }
         let claims = entries.iter().map(|(entry, _)| entry.job.claim()).collect();
         self.effects.push_back(Effect::Release(Release { owner: self.owner.clone(), claims }));
-        for (Entry { job: ClaimedJob { spec, .. }, .. }, reason) in entries {
+        for (DequeEntry { job: ClaimedJob { spec, .. }, .. }, reason) in entries {
             // This node's next claim follows the release. If it cannot take the job, it wakes the group.
             let claims_again = match reason {
-                Reason::Obstacle(obstacle) if obstacle.is_for_peers() => !self.closed,
-                Reason::Obstacle(_) | Reason::NoRoom => self.leave_in_store(&spec),
-                Reason::NoSlot => {
+                ReleaseReason::Obstacle(obstacle) if obstacle.is_for_peers() => !self.closed,
+                ReleaseReason::Obstacle(_) | ReleaseReason::NoRoom => self.leave_in_store(&spec),
+                ReleaseReason::NoSlot => {
                     self.leave_in_store(&spec);
                     self.poller.changed(None);
-                    self.give_up_place(now, spec.priority);
+                    self.give_up_permit(now, spec.priority);
                     false
                 }
             };
@@ -224,8 +225,8 @@ impl Dispatcher {
 
     /// Records that this node released a permit for lack of a slot, and notifies a member of each
     /// group.
-    pub(super) fn give_up_place(&mut self, now: Instant, priority: i16) {
-        self.places.stall(priority);
+    pub(super) fn give_up_permit(&mut self, now: Instant, priority: i16) {
+        self.permit_tracker.stall(priority);
         self.announce_release(now, priority);
     }
 
@@ -239,15 +240,15 @@ impl Dispatcher {
 fn take_where(
     now: Instant,
     deque: &mut Deque,
-    gathering: &mut Gathering,
-    is_so: impl Fn(&Entry) -> bool,
-) -> Vec<Entry> {
-    let mut entries = gathering.take_where(&is_so);
+    chunk_buffer: &mut ChunkBuffer,
+    predicate: impl Fn(&DequeEntry) -> bool,
+) -> Vec<DequeEntry> {
+    let mut entries = chunk_buffer.take_where(&predicate);
     entries.iter().for_each(|entry| deque.leave_chunk(now, &entry.job.spec));
-    entries.extend(deque.take_where(is_so));
+    entries.extend(deque.take_where(predicate));
     entries
 }
 
-fn all(entries: Vec<Entry>, reason: Reason) -> Vec<(Entry, Reason)> {
+fn all(entries: Vec<DequeEntry>, reason: ReleaseReason) -> Vec<(DequeEntry, ReleaseReason)> {
     entries.into_iter().map(|entry| (entry, reason)).collect()
 }

@@ -2,8 +2,8 @@
 
 use super::Dispatcher;
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::jobs::deque::order::Entry;
-use crate::jobs::executor::{self, Assignment, Completions, Left, Report};
+use crate::jobs::deque::order::DequeEntry;
+use crate::jobs::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
 use crate::jobs::nudge::Nudge;
 use crate::limits::WORK_AHEAD;
 use crate::time::Instant;
@@ -12,7 +12,8 @@ impl Dispatcher {
     /// Receives jobs from a claim, a steal or an audit.
     pub(super) fn receive(&mut self, now: Instant, jobs: Vec<ClaimedJob>, stolen: bool) {
         if !jobs.is_empty() {
-            self.exclusions.isolation.expects_suspects = jobs.iter().any(|job| job.is_suspect);
+            self.exclusions.suspect_routing.expects_suspects =
+                jobs.iter().any(|job| job.is_suspect);
             if !self.unlinked.is_empty() {
                 self.chunk_size =
                     jobs.iter().map(|job| self.chunk_size_of(&job.spec)).fold(1, usize::max);
@@ -21,7 +22,7 @@ impl Dispatcher {
         let mut entries = Vec::with_capacity(jobs.len());
         for job in jobs {
             let entry =
-                Entry { owned: self.placement.owns(&job.spec), job, queued_at: now, stolen };
+                DequeEntry { owned: self.placement.owns(&job.spec), job, queued_at: now, stolen };
             if entry.job.started_in.is_some() {
                 // If the executor cannot run the job, it undoes the start.
                 let is_urgent = self.is_urgent(&entry.job);
@@ -34,12 +35,12 @@ impl Dispatcher {
     }
 
     /// Queues unstarted jobs, except for those that are urgent or cannot stay.
-    pub(super) fn add(&mut self, now: Instant, entries: Vec<Entry>) {
+    pub(super) fn add(&mut self, now: Instant, entries: Vec<DequeEntry>) {
         for entry in self.admit(now, entries) {
             let ClaimedJob { spec, is_suspect, .. } = &entry.job;
-            if let Some(old) = self.gathering.take_superseded(&entry) {
+            if let Some(old) = self.chunk_buffer.take_superseded(&entry) {
                 self.deque.leave_chunk(now, &old.job.spec);
-            } else if self.gathering.contains(&spec.id) {
+            } else if self.chunk_buffer.contains(&spec.id) {
                 continue;
             }
             // Outside a batch, the next credit comes with the next free slot.
@@ -47,11 +48,11 @@ impl Dispatcher {
                 && self.is_urgent(&entry.job)
                 && self.obstacle(spec, *is_suspect).is_none()
                 && !self.deque.contains(&spec.id)
-                && !self.gathering.accepts(&entry.job)
+                && !self.chunk_buffer.accepts(&entry.job)
             {
                 self.bypass(now, entry, true);
             } else {
-                self.places.watch([&entry]);
+                self.permit_tracker.watch([&entry]);
                 self.deque.push(entry);
                 self.has_grown = true;
             }
@@ -65,8 +66,8 @@ impl Dispatcher {
                 continue;
             }
             let Some(entry) = self.deque.take_next(now) else { break };
-            if self.gathering.accepts(&entry.job) {
-                self.gather(now, entry);
+            if self.chunk_buffer.accepts(&entry.job) {
+                self.add_to_chunk(now, entry);
             } else {
                 self.deque.enter(now, &entry.job, true);
                 let is_urgent = self.is_urgent(&entry.job);
@@ -80,12 +81,12 @@ impl Dispatcher {
     }
 
     /// Hands a job directly to the executor, bypassing the deque.
-    pub(super) fn bypass(&mut self, now: Instant, entry: Entry, is_urgent: bool) {
+    pub(super) fn bypass(&mut self, now: Instant, entry: DequeEntry, is_urgent: bool) {
         self.deque.bypass(now, &entry.job);
         self.run(now, entry, is_urgent);
     }
 
-    fn run(&mut self, now: Instant, entry: Entry, is_urgent: bool) {
+    fn run(&mut self, now: Instant, entry: DequeEntry, is_urgent: bool) {
         self.observe_wait(now, &entry);
         let has_credit = self.budget.enter(&entry.job, is_urgent);
         let assignment = self.assign(now, entry, is_urgent, has_credit);
@@ -93,7 +94,7 @@ impl Dispatcher {
     }
 
     /// Records a job's queueing delay for load shedding.
-    pub(super) fn observe_wait(&mut self, now: Instant, entry: &Entry) {
+    pub(super) fn observe_wait(&mut self, now: Instant, entry: &DequeEntry) {
         // How long a stolen job had waited elsewhere is not known.
         if !entry.stolen {
             let waited = entry.job.due_for + now.saturating_since(entry.queued_at);
@@ -105,11 +106,11 @@ impl Dispatcher {
     pub(super) fn assign(
         &mut self,
         now: Instant,
-        entry: Entry,
+        entry: DequeEntry,
         is_urgent: bool,
         has_credit: bool,
     ) -> Assignment {
-        let Entry { job, owned, queued_at, stolen } = entry;
+        let DequeEntry { job, owned, queued_at, stolen } = entry;
         let waited = now.saturating_since(queued_at);
         self.counters.local_pops += 1;
         self.counters.keyed_jobs += u64::from(job.spec.key.is_some());
@@ -126,7 +127,7 @@ impl Dispatcher {
         let shares = self.deque.shares();
         let is_unrestricted = match job {
             None => !self.deque.has_any_limits() && !shares.may_any_crowd(),
-            Some(job) if self.gathering.rule(job).is_some() => false,
+            Some(job) if self.chunk_buffer.rule(job).is_some() => false,
             Some(job) => {
                 // Jobs are charged only once their insert is answered.
                 let is_charged = self.budget.starting_since().is_none();
@@ -134,21 +135,21 @@ impl Dispatcher {
                 !self.deque.has_limits(job) && (has_room || !shares.may_crowd(&job.tenant))
             }
         };
-        is_unrestricted && !self.budget.has_suspect() && !self.exclusions.quarantine.is_holding()
+        is_unrestricted && !self.budget.has_suspect() && !self.exclusions.quarantine.is_diverting()
     }
 
     /// Returns the credits that a store request may use: none while a queued job or a chunk could run,
     /// and none of those that the executor has granted only to fill a batch.
     pub(super) fn free_credits(&self) -> usize {
         let credits = self.budget.credits().saturating_sub(self.pace.spare_credits);
-        let is_wanted = self.deque.may_begin() > 0 || self.startable_chunks().next().is_some();
+        let is_wanted = self.deque.startable() > 0 || self.startable_chunks().next().is_some();
         if is_wanted { 0 } else { credits }
     }
 
     /// Returns how many more jobs of this priority may be urgent. They get at most half of the slots,
     /// so they cannot starve the others.
     pub(super) fn urgent_room(&self, priority: i16) -> usize {
-        let is_outranked = self.deque.may_begin() > 0 && self.deque.highest() > Some(priority);
+        let is_outranked = self.deque.startable() > 0 && self.deque.highest() > Some(priority);
         if is_outranked { 0 } else { (self.pace.slots / 2).saturating_sub(self.budget.urgent()) }
     }
 
@@ -169,9 +170,9 @@ impl Dispatcher {
 
     // The executor's reports.
 
-    pub(super) fn report(&mut self, now: Instant, report: Report) {
+    pub(super) fn report(&mut self, now: Instant, report: ExecutorReport) {
         match report {
-            Report::Credit { more, left, pace } => {
+            ExecutorReport::Credit { more, left, pace } => {
                 self.pace = pace;
                 self.deque.set_slots(pace.slots);
                 if self.config.capacity > 0 {
@@ -181,48 +182,48 @@ impl Dispatcher {
                 left.iter().for_each(|left| self.leave(now, left));
                 self.budget.grant(more);
             }
-            Report::Resumed(job) => {
+            ExecutorReport::Resumed(job) => {
                 self.deque.bypass(now, &job);
                 // The executor has counted a credit of its own.
                 if self.budget.enter(&job, false) {
                     self.to_executor.push(executor::Input::Repaid(1));
                 }
             }
-            Report::Outlasted => {
+            ExecutorReport::Outlasted => {
                 let repaid = executor::Input::Repaid(self.budget.take_credits());
                 self.to_executor.push(repaid);
             }
-            Report::Handover { completions, priority } => {
+            ExecutorReport::Handover { completions, priority } => {
                 let (all, highest) =
-                    self.handover.get_or_insert((Completions::default(), priority));
+                    self.handover.get_or_insert((CompletionBatch::default(), priority));
                 all.append(completions);
                 *highest = priority.max(*highest);
             }
-            Report::HeldUp(blocking) => {
+            ExecutorReport::BlockedKinds(blocking) => {
                 if !self.exclusions.blocking.is_subset(&blocking) {
                     self.poller.nudged(now, Nudge::WAKE, &self.roles);
                 }
                 self.exclusions.blocking = blocking;
                 self.release_excluded(now);
             }
-            Report::Isolating(is_active) => {
+            ExecutorReport::ExclusiveRun(is_active) => {
                 if !is_active {
                     self.poller.nudged(now, Nudge::WAKE, &self.roles);
                     self.has_grown = true;
                 }
-                self.exclusions.isolation.is_active = is_active;
+                self.exclusions.suspect_routing.is_active = is_active;
                 self.release_excluded(now);
             }
-            Report::Requeued(nudge) => self.poller.reported(now, nudge),
-            Report::PlaceFreed => _ = self.poller.changed(None),
-            Report::Attempt { job, has_failed } => {
+            ExecutorReport::Requeued(nudge) => self.poller.reported(now, nudge),
+            ExecutorReport::PermitFreed => _ = self.poller.changed(None),
+            ExecutorReport::Attempt { job, has_failed } => {
                 if !has_failed && self.exclusions.last_retries.succeeded(&job) {
                     self.poller.changed(None);
                 }
                 self.exclusions.quarantine.record(now, &job, has_failed, self.router.peers());
                 self.drive_quarantine(now);
             }
-            Report::Moved(node, nudge, last) => {
+            ExecutorReport::Moved(node, nudge, last) => {
                 if let Some(job) = last.filter(|_| self.unlinked.contains(&node)) {
                     self.exclusions.last_retries.moved(job, now + nudge.due_in);
                 }
@@ -232,19 +233,19 @@ impl Dispatcher {
         }
     }
 
-    fn leave(&mut self, now: Instant, left: &Left) {
+    fn leave(&mut self, now: Instant, left: &DepartedJob) {
         self.budget.leave(left);
         match &left.charged_to {
             Some(charged_to) => self.deque.free_slot(now, &left.job.spec, charged_to, left.ran),
             None => self.deque.leave_chunk(now, &left.job.spec),
         }
         if left.ran.is_some() {
-            return self.places.finished(left);
+            return self.permit_tracker.finished(left);
         }
         // A changed limit may have revoked the claim, and with it those of other jobs.
         self.poller.changed(None);
         if left.job.permit != Permit::None || !self.unlinked.is_empty() {
-            self.give_up_place(now, left.job.spec.priority);
+            self.give_up_permit(now, left.job.spec.priority);
         }
     }
 }

@@ -8,16 +8,16 @@ use crate::limits::STEAL_BATCH_MAX;
 use crate::load::Load;
 use crate::queue::HandlerQueue;
 use crate::time::Instant;
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 impl Dispatcher {
     /// Acquires space for a steal. Returns 0 if the deque is not low, has no room, or this node is
     /// leaving jobs to its peers.
     pub fn acquire_to_steal(&mut self, now: Instant) -> usize {
         let may_steal = self.is_low() && !self.exclusions.leaves_jobs();
-        let permits = if may_steal { self.acquire(now, usize::MAX) } else { 0 };
-        self.may_steal |= may_steal && permits == 0;
-        permits
+        let space = if may_steal { self.acquire(now, usize::MAX) } else { 0 };
+        self.may_steal |= may_steal && space == 0;
+        space
     }
 
     /// Offers a thief half of the stealable jobs that it can run, up to `max` and
@@ -59,7 +59,7 @@ impl Dispatcher {
         let half = self.deque.stealable_where(runs).div_ceil(2);
         let max = half.min(max).min(self.config.max_steal_batch);
         // A thief would release a suspect, and the two nodes would keep passing it around.
-        let entries = if self.exclusions.isolation.is_active {
+        let entries = if self.exclusions.suspect_routing.is_active {
             Vec::new()
         } else if self.keeps_keyed() {
             let keyed = KeyedSteals { router: &self.router, wait: self.config.affinity_wait, now };
@@ -88,7 +88,7 @@ impl Dispatcher {
 
     /// Sends lifelines a hint with the number of jobs that each could steal.
     pub(super) fn hint(&mut self, now: Instant) {
-        if self.exclusions.isolation.is_active {
+        if self.exclusions.suspect_routing.is_active {
             return;
         }
         let count = |jobs| u32::try_from(jobs).unwrap_or(u32::MAX);
@@ -101,7 +101,7 @@ impl Dispatcher {
             count(deque.stealable_where(|of| runners.runs_in(thief, of)).saturating_sub(kept))
         };
         for (thief, stealable) in self.lifelines.hints(now, count(deque.stealable()), stealable) {
-            self.effects.push_back(Effect::Send(thief, Body::SurplusHint { stealable }));
+            self.effects.push_back(Effect::Send(thief, DatagramBody::SurplusHint { stealable }));
         }
     }
 
@@ -115,7 +115,7 @@ impl Dispatcher {
     /// Notifies ring successors and lifelines of the jobs with a key that they may now steal.
     pub(super) fn hint_keyed(&mut self, now: Instant) {
         self.overdue_keyed = 0;
-        if !self.keeps_keyed() || self.exclusions.isolation.is_active {
+        if !self.keeps_keyed() || self.exclusions.suspect_routing.is_active {
             return;
         }
         let (deque, wait) = (&self.deque, self.config.affinity_wait);
@@ -132,7 +132,8 @@ impl Dispatcher {
         };
         let mut hints = keyed.newly_available(deque);
         hints.extend(self.lifelines.hints(now, deque.keyed() as u32, available));
-        let hint = |(thief, stealable)| Effect::Send(thief, Body::SurplusHint { stealable });
+        let hint =
+            |(thief, stealable)| Effect::Send(thief, DatagramBody::SurplusHint { stealable });
         self.effects.extend(hints.into_iter().map(hint));
         self.hint_keyed_at = Some(now + wait / 2);
     }

@@ -11,17 +11,17 @@ use super::super::fixtures::{
     at_ms, claimed, digest_here, handler, handlers, id, job, node, numbers, owner, spec,
 };
 use super::*;
-use crate::fair::{AtLimit, HeldUp, Limits, Rate, TenantOptions, Tenants};
+use crate::fair::{BlockedKinds, ClaimFilter, Limits, Rate, TenantOptions, TenantOptionsMap};
 use crate::id::FencingToken;
 use crate::job::{ClaimedJob, Due, Terms};
 use crate::jobs::deque::ServiceChange;
-use crate::jobs::executor::{Assignment, Left, Report};
-use crate::jobs::placement::{Refusal, RunsAt};
+use crate::jobs::executor::{Assignment, DepartedJob, ExecutorReport};
+use crate::jobs::placement::{EnqueueRefusal, RunsAt};
 use crate::load::Load;
-use crate::obstacle::{Excluded, Obstacle};
+use crate::obstacle::{ExcludedJobs, Obstacle};
 use crate::store::affinity::Claimed;
 use crate::store::{Inserted, UnservedHandler, Upcoming};
-use crate::wire::datagram::Body;
+use crate::wire::datagram::DatagramBody;
 
 const NONE: [&str; 0] = [];
 
@@ -65,8 +65,8 @@ fn find_nothing(it: &mut Dispatcher, now: Instant) {
     while let Some(effect) = it.poll_effect() {
         match effect {
             Effect::Claim { .. } => answer(it, now, []),
-            Effect::Look(_) => it.handle(now, Input::Looked(Some(Upcoming::default()))),
-            Effect::FindWork { permits } => it.handle(now, Input::Release(permits)),
+            Effect::CheckDue(_) => it.handle(now, Input::DueChecked(Some(Upcoming::default()))),
+            Effect::FindWork { space } => it.handle(now, Input::Release(space)),
             _ => {}
         }
     }
@@ -81,7 +81,7 @@ fn answer(it: &mut Dispatcher, now: Instant, jobs: impl IntoIterator<Item = Clai
 /// Sets the other members and the digests of their handlers.
 fn members<const N: usize>(it: &mut Dispatcher, ms: u64, others: [(&str, HandlersDigest); N]) {
     let others = others.map(|(name, handlers)| {
-        (node(name), Colleague { handlers, is_suspect: false, is_linked: true })
+        (node(name), PeerProfile { handlers, is_suspect: false, is_linked: true })
     });
     it.handle(at_ms(ms), Input::Members(others.into()));
 }
@@ -126,10 +126,12 @@ fn describe(effect: &Effect) -> String {
             let start = note(request.start > 0, &format!("start {}", request.start));
             format!("claim {}{start}{}", request.max, note(after.is_some(), "with completions"))
         }
-        Effect::Look(_) => "look".into(),
-        Effect::FindWork { permits } => format!("steal {permits}"),
+        Effect::CheckDue(_) => "look".into(),
+        Effect::FindWork { space } => format!("steal {space}"),
         Effect::Release(it) => format!("release {:?}", numbers(it.claims.iter().map(|it| &it.job))),
-        Effect::Send(to, Body::SurplusHint { stealable }) => format!("hint {to} {stealable}"),
+        Effect::Send(to, DatagramBody::SurplusHint { stealable }) => {
+            format!("hint {to} {stealable}")
+        }
         Effect::Send(_, body) if *body == Nudge::WAKE.to_peer() => "wake".into(),
         Effect::Send(to, _) => format!("nudge {to}"),
         other => format!("{other:?}"),
@@ -137,7 +139,7 @@ fn describe(effect: &Effect) -> String {
 }
 
 /// Returns the conditions of the claim among the effects.
-fn claim_conditions(it: &mut Dispatcher) -> Arc<AtLimit> {
+fn claim_conditions(it: &mut Dispatcher) -> Arc<ClaimFilter> {
     let conditions = |effect| match effect {
         Effect::Claim { request, .. } => Some(request.except),
         _ => None,
@@ -151,26 +153,26 @@ fn offer(it: &mut Dispatcher, now: Instant, thief: &Owner, max: usize) -> OfferP
     plan
 }
 
-fn report(it: &mut Dispatcher, now: Instant, report: Report) {
+fn report(it: &mut Dispatcher, now: Instant, report: ExecutorReport) {
     it.handle(now, Input::Reports(vec![report]));
 }
 
-fn set_pace(it: &mut Dispatcher, pace: Pace) {
-    report(it, at_ms(0), Report::Credit { more: 0, left: vec![], pace });
+fn set_pace(it: &mut Dispatcher, pace: ExecutorPace) {
+    report(it, at_ms(0), ExecutorReport::Credit { more: 0, left: vec![], pace });
 }
 
 /// Pushes jobs as readopted, so that the acquired space is unaffected.
 fn push(it: &mut Dispatcher, now: Instant, jobs: impl IntoIterator<Item = u64>) {
     let jobs = jobs.into_iter().map(job).collect();
-    it.handle(now, Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(now, Input::PushSorted { jobs, source: JobSource::Readopted });
 }
 
-fn release(it: &mut Dispatcher, permits: usize) {
-    it.handle(at_ms(0), Input::Release(permits));
+fn release(it: &mut Dispatcher, space: usize) {
+    it.handle(at_ms(0), Input::Release(space));
 }
 
 fn credit(it: &mut Dispatcher, now: Instant, n: usize) {
-    report(it, now, Report::Credit { more: n, left: vec![], pace: it.pace });
+    report(it, now, ExecutorReport::Credit { more: n, left: vec![], pace: it.pace });
 }
 
 fn settle(it: &mut Dispatcher, now: Instant, thief: &Owner, offer: u64, taken: &[JobId]) {
@@ -184,7 +186,7 @@ fn retaken(it: &mut Dispatcher, now: Instant, offer: u64, held: Option<&[Claim]>
 fn inserted(
     it: &mut Dispatcher,
     now: Instant,
-    plans: Vec<Plan>,
+    plans: Vec<InsertPlan>,
     outcomes: impl Into<Vec<Inserted>>,
 ) {
     it.handle(now, Input::Inserted { plans, outcomes: Some(outcomes.into()) });
@@ -219,7 +221,7 @@ fn keyed(n: u64, owner: &str) -> JobSpec {
     JobSpec { key: Some(key.into()), ..spec(n) }
 }
 
-fn planned(it: &mut Dispatcher, now_ms: u64, jobs: &[JobSpec]) -> Vec<Plan> {
+fn planned(it: &mut Dispatcher, now_ms: u64, jobs: &[JobSpec]) -> Vec<InsertPlan> {
     it.enqueue(at_ms(0), now_ms, jobs.iter().cloned()).unwrap()
 }
 
@@ -229,7 +231,7 @@ fn plan(it: &mut Dispatcher, jobs: &[JobSpec]) -> Vec<(String, bool)> {
 }
 
 #[test]
-fn a_job_is_claimed_at_its_insert_if_it_is_mine_due_and_has_a_permit() {
+fn local_due_job_is_inserted_as_claimed_if_there_is_space() {
     let mut it = dispatcher(2);
     let jobs = [
         keyed(1, "b"),
@@ -248,7 +250,7 @@ fn a_job_never_overtakes_one_of_its_priority_that_waits_in_the_store() {
     let mut it = dispatcher(4);
     let with = |n, priority| JobSpec { priority, ..spec(n) };
     let jobs = (10..14).map(|n| claimed(with(n, 9), 1)).collect();
-    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
     assert_eq!(insert(&mut it, at_ms(0), &[with(2, 3)]), [false], "the deque is full");
     credit(&mut it, at_ms(0), 1);
     let plans = planned(&mut it, 0, &[with(3, 2), with(4, 3), with(5, 4)]);
@@ -256,7 +258,7 @@ fn a_job_never_overtakes_one_of_its_priority_that_waits_in_the_store() {
 }
 
 #[test]
-fn a_claim_from_before_an_insert_does_not_say_that_its_job_has_left_the_store() {
+fn claim_sent_before_an_insert_does_not_clear_its_spilled_job() {
     let mut it = dispatcher(8);
     let plans = planned(&mut it, 0, &[spec(1)]);
     it.handle(at_ms(4), Input::Nudged(Nudge::now(0)));
@@ -268,7 +270,7 @@ fn a_claim_from_before_an_insert_does_not_say_that_its_job_has_left_the_store() 
 }
 
 #[test]
-fn inserts_push_what_was_claimed_and_nudge_each_owner_of_the_rest_once() {
+fn insert_queues_claimed_jobs_and_nudges_each_other_owner_once() {
     let mut it = dispatcher(3);
     let later = JobSpec { due: Due::At { unix_ms: 9_000 }, ..keyed(7, "d") };
     let jobs = [
@@ -321,9 +323,9 @@ fn a_claim_made_under_a_lost_lease_is_not_run() {
 }
 
 #[test]
-fn each_credit_runs_one_job_and_says_how_long_it_waited() {
+fn each_credit_runs_one_job_and_reports_its_wait() {
     let mut it = dispatcher(8);
-    it.handle(at_ms(10), Input::PushSorted { jobs: vec![job(1)], source: Source::Stolen });
+    it.handle(at_ms(10), Input::PushSorted { jobs: vec![job(1)], source: JobSource::Stolen });
     effects(&mut it);
     credit(&mut it, at_ms(25), 2);
     let run = executor::Input::Run(Assignment {
@@ -342,7 +344,7 @@ fn each_credit_runs_one_job_and_says_how_long_it_waited() {
 }
 
 #[test]
-fn a_deque_that_runs_low_gives_the_thief_half_of_the_free_permits_once() {
+fn low_deque_gives_the_thief_half_the_free_space_once() {
     let mut it = dispatcher(16);
     push(&mut it, at_ms(0), 0..4);
     assert_eq!(effects(&mut it), []);
@@ -359,17 +361,20 @@ fn a_deque_that_runs_low_gives_the_thief_half_of_the_free_permits_once() {
 }
 
 #[test]
-fn a_thief_that_has_found_jobs_gets_permits_again() {
+fn successful_thief_gets_space_again() {
     let mut it = dispatcher(16);
     assert_eq!(it.acquire_to_steal(at_ms(0)), 8);
-    it.handle(at_ms(0), Input::PushSorted { jobs: vec![job(1), job(2)], source: Source::Stolen });
+    it.handle(
+        at_ms(0),
+        Input::PushSorted { jobs: vec![job(1), job(2)], source: JobSource::Stolen },
+    );
     assert_eq!(trace(&mut it), ["steal 4"], "16 - 2 queued - 6 acquired, halved");
     release(&mut it, 10);
     assert_eq!((effects(&mut it), it.acquired()), (vec![], 0));
 }
 
 #[test]
-fn a_thief_that_got_no_permit_gets_the_next_free_one() {
+fn thief_that_got_no_space_gets_the_next_free_unit() {
     let mut it = dispatcher(2);
     assert_eq!([(); 3].map(|()| it.acquire_to_steal(at_ms(0))), [1, 1, 0]);
     release(&mut it, 1);
@@ -381,7 +386,7 @@ fn a_thief_that_got_no_permit_gets_the_next_free_one() {
 }
 
 #[test]
-fn the_low_water_raises_the_mark_up_to_half_of_the_capacity() {
+fn low_water_mark_is_capped_at_half_the_capacity() {
     let mut it = dispatcher(16);
     push(&mut it, at_ms(0), 0..8);
     it.handle(at_ms(0), Input::LowWater(7));
@@ -393,7 +398,7 @@ fn the_low_water_raises_the_mark_up_to_half_of_the_capacity() {
 }
 
 #[test]
-fn a_thief_is_offered_half_rounded_up_within_both_bounds() {
+fn offer_is_half_the_jobs_capped_by_request_and_batch_size() {
     let config = DequeConfig { capacity: 100, max_steal_batch: 4, ..DequeConfig::default() };
     let mut it = new(config);
     members(&mut it, 0, [("t", handlers(&["digest"]).digest())]);
@@ -407,7 +412,7 @@ fn a_thief_is_offered_half_rounded_up_within_both_bounds() {
 }
 
 #[test]
-fn a_thief_no_less_busy_is_offered_nothing_and_remembered() {
+fn equally_busy_thief_gets_no_jobs_and_becomes_a_lifeline() {
     let mut it = dispatcher(100);
     push(&mut it, at_ms(0), 0..12);
     let busy = |queued| Load { queued, running: 2, slots: 2, ..Load::default() };
@@ -420,7 +425,7 @@ fn a_thief_no_less_busy_is_offered_nothing_and_remembered() {
 }
 
 #[test]
-fn a_settlement_forgets_what_was_taken_and_returns_the_rest_in_its_place() {
+fn settlement_drops_taken_jobs_and_requeues_the_rest_in_order() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), 1..5);
     let plan = offer(&mut it, at_ms(1), &owner("t"), 9);
@@ -435,7 +440,7 @@ fn a_settlement_forgets_what_was_taken_and_returns_the_rest_in_its_place() {
 }
 
 #[test]
-fn a_settlement_counts_once_and_from_the_thief_of_the_offer_alone() {
+fn duplicate_settlements_and_those_from_other_thieves_are_ignored() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), 1..3);
     offer(&mut it, at_ms(0), &owner("t"), 9);
@@ -452,7 +457,7 @@ fn a_settlement_counts_once_and_from_the_thief_of_the_offer_alone() {
 }
 
 #[test]
-fn an_expired_offer_is_retaken_and_the_store_says_what_comes_back() {
+fn expired_offer_requeues_only_the_jobs_retaken_in_the_store() {
     let mut it = dispatcher(16);
     push(&mut it, at_ms(0), 1..7);
     offer(&mut it, at_ms(1), &owner("t"), 9);
@@ -494,12 +499,13 @@ fn a_retake_that_failed_is_tried_again_and_may_be_settled_meanwhile() {
 }
 
 #[test]
-fn who_asked_unsuccessfully_is_told_when_there_is_work_and_not_at_every_job() {
+fn lifelines_get_throttled_hints_when_work_arrives() {
     let mut it = dispatcher(64);
     for thief in ["t", "u", "v"] {
         assert_eq!(offer(&mut it, at_ms(0), &owner(thief), 4).jobs, []);
     }
-    let hint = |thief, stealable| Effect::Send(node(thief), Body::SurplusHint { stealable });
+    let hint =
+        |thief, stealable| Effect::Send(node(thief), DatagramBody::SurplusHint { stealable });
     credit(&mut it, at_ms(0), 1);
     push(&mut it, at_ms(0), [1]);
     assert_eq!(runs(&effects(&mut it)), [1], "an executor took it at once");
@@ -517,7 +523,7 @@ fn who_asked_unsuccessfully_is_told_when_there_is_work_and_not_at_every_job() {
 }
 
 #[test]
-fn nothing_is_given_out_after_the_close() {
+fn closed_dispatcher_neither_runs_nor_offers_jobs() {
     let mut it = dispatcher(8);
     let plans = planned(&mut it, 0, &[keyed(9, "a")]);
     push(&mut it, at_ms(0), 1..5);
@@ -530,7 +536,7 @@ fn nothing_is_given_out_after_the_close() {
     push(&mut it, at_ms(1), [7]);
     inserted(&mut it, at_ms(1), plans, [Inserted::Claimed(FencingToken(1))]);
     assert_eq!(trace(&mut it), ["release [1]", "release [7]", "release [9]"]);
-    assert_eq!(it.enqueue(at_ms(0), 0, [spec(10)].into_iter()), Err(Refusal::Closed));
+    assert_eq!(it.enqueue(at_ms(0), 0, [spec(10)].into_iter()), Err(EnqueueRefusal::Closed));
 }
 
 #[test]
@@ -544,7 +550,7 @@ fn a_closed_node_wakes_one_peer_for_a_new_job_and_none_for_a_wake() {
 }
 
 #[test]
-fn what_a_handler_enqueues_after_the_close_is_stored_for_another_node() {
+fn job_enqueued_by_a_handler_after_close_is_stored_for_another_node() {
     let mut it = dispatcher(8);
     credit(&mut it, at_ms(0), 4);
     it.close();
@@ -559,12 +565,12 @@ fn what_a_handler_enqueues_after_the_close_is_stored_for_another_node() {
     assert_eq!(effects(&mut it), others.iter().map(|to| nudge(to)).collect::<Vec<_>>());
     members(&mut it, 2, []);
     let plans = it.enqueue_of_handler(at_ms(2), 0, [spec(3)].into_iter()).unwrap();
-    let [Plan { affinity, claim: false, .. }] = &plans[..] else { panic!("{plans:?}") };
+    let [InsertPlan { affinity, claim: false, .. }] = &plans[..] else { panic!("{plans:?}") };
     assert_eq!(*affinity, node("a"), "nobody else runs it, and it waits in the store");
 }
 
 #[test]
-fn an_insert_that_failed_gives_its_permits_and_its_admission_back() {
+fn failed_insert_frees_its_space_and_in_flight_count() {
     let mut it = dispatcher(2);
     let plans = planned(&mut it, 0, &[spec(1), spec(2), keyed(3, "b")]);
     assert_eq!((it.reserved(), it.placement.in_flight()), (2, 3));
@@ -574,7 +580,7 @@ fn an_insert_that_failed_gives_its_permits_and_its_admission_back() {
 }
 
 #[test]
-fn a_peer_is_nudged_at_once_and_for_all_later_causes_once_after_the_pause() {
+fn first_nudge_is_immediate_and_later_ones_are_merged() {
     let mut it = dispatcher(2);
     let nudge_b = [nudge("b")];
     let insert = |it: &mut Dispatcher, ms| {
@@ -594,7 +600,7 @@ fn a_peer_is_nudged_at_once_and_for_all_later_causes_once_after_the_pause() {
 }
 
 #[test]
-fn a_thief_is_offered_and_hinted_only_what_it_runs() {
+fn offers_and_hints_cover_only_jobs_the_thief_can_run() {
     let mut it = dispatcher(9);
     let (mine, both) = (handlers(&["digest"]).digest(), handlers(&["archive", "digest"]));
     members(
@@ -614,7 +620,8 @@ fn a_thief_is_offered_and_hinted_only_what_it_runs() {
     }
     effects(&mut it);
     it.handle(at_ms(2), Input::Handlers(both.digest(), Some(both.clone())));
-    let hint = |thief, stealable| Effect::Send(node(thief), Body::SurplusHint { stealable });
+    let hint =
+        |thief, stealable| Effect::Send(node(thief), DatagramBody::SurplusHint { stealable });
     assert_eq!(effects(&mut it), [hint("c", 4)]);
     let of_b = handlers(&["archive"]);
     it.handle(at_ms(2), Input::Handlers(of_b.digest(), Some(of_b)));
@@ -634,13 +641,13 @@ fn keyed_jobs_of_another_handler_do_not_hide_jobs_from_a_thief() {
     assert_eq!(offer(&mut it, at_ms(0), &owner("b"), 9).jobs, []);
     let specs = [keyed(1, "a"), JobSpec { handler: handler("archive"), ..spec(2) }];
     let jobs = specs.into_iter().map(|spec| claimed(spec, 1)).collect();
-    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
     it.handle_timeout(at_ms(0) + AFFINITY_WAIT / 2);
     assert!(trace(&mut it).contains(&"hint b 1".into()));
 }
 
 #[test]
-fn what_cannot_run_here_is_never_claimed_and_what_nobody_runs_is_asked_about_once() {
+fn job_without_a_local_handler_stays_unclaimed_and_triggers_one_unserved_query() {
     let config = DequeConfig::default();
     let known = [("digest", RunsAt::Here), ("archive", RunsAt::Elsewhere)];
     let known = known.map(|(name, at)| (handler(name), at)).into();
@@ -690,11 +697,11 @@ fn what_cannot_run_here_is_never_claimed_and_what_nobody_runs_is_asked_about_onc
 }
 
 #[test]
-fn the_lowest_priority_gives_way_where_no_permit_is_free() {
+fn full_deque_evicts_the_lowest_priority() {
     let mut it = new(DequeConfig { steal_threshold: 0, ..newest_first(3) });
     let with = |n, priority| JobSpec { priority, ..spec(n) };
     let jobs = [with(1, 0), with(2, 1), with(3, 0)].map(|spec| claimed(spec, 1)).into();
-    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
     let plans = planned(&mut it, 0, &[with(4, 0), with(5, 2)]);
     assert_eq!([plans[0].claim, plans[1].claim], [false, true], "0 does not give way to 0");
     assert_eq!(trace(&mut it), ["release [3]"]);
@@ -711,7 +718,7 @@ fn the_lowest_priority_gives_way_where_no_permit_is_free() {
 }
 
 #[test]
-fn a_job_that_is_due_later_is_told_of_with_its_time() {
+fn nudge_for_a_delayed_job_carries_its_due_time() {
     let mut it = dispatcher(3);
     let due_at = |n, unix_ms| JobSpec { due: Due::At { unix_ms }, ..spec(n) };
     let to_b = JobSpec { due: Due::After { ms: 400 }, ..keyed(3, "b") };
@@ -729,7 +736,7 @@ fn a_job_that_is_due_later_is_told_of_with_its_time() {
 /// "one" and the handler "digest".
 fn limited(capacity: usize, slots: usize, tenant: TenantOptions, handler: Limits) -> Dispatcher {
     let named = [("one".parse().unwrap(), tenant)].into();
-    let tenants = Tenants { named, ..Tenants::default() };
+    let tenants = TenantOptionsMap { named, ..TenantOptionsMap::default() };
     let handlers_of = [(spec(0).handler, handler)].into();
     let sharing = Sharing { tenants, handlers: handlers_of, ..Sharing::default() };
     let config = newest_first(capacity);
@@ -745,14 +752,14 @@ fn of(n: u64, tenant: &str) -> JobSpec {
 }
 
 /// Reports that a job has run and left the executor.
-fn left(it: &Dispatcher, job: ClaimedJob) -> Report {
-    let left = Left {
+fn left(it: &Dispatcher, job: ClaimedJob) -> ExecutorReport {
+    let left = DepartedJob {
         charged_to: Some(job.spec.id),
         job: Arc::new(job),
         is_urgent: false,
         ran: Some(Duration::from_millis(1)),
     };
-    Report::Credit { more: 1, left: vec![left], pace: it.pace }
+    ExecutorReport::Credit { more: 1, left: vec![left], pace: it.pace }
 }
 
 fn leave(it: &mut Dispatcher, now: Instant, job: JobSpec) {
@@ -772,7 +779,7 @@ fn insert(it: &mut Dispatcher, now: Instant, jobs: &[JobSpec]) -> Vec<bool> {
 }
 
 #[test]
-fn what_a_limit_holds_up_stays_in_the_store_until_the_limit_has_room() {
+fn job_blocked_by_a_limit_stays_in_the_store_until_it_clears() {
     let mut it = limited(8, 4, TenantOptions::new().concurrency(1), Limits::default());
     assert_eq!(insert(&mut it, at_ms(1), &[of(1, "one")]), [true]);
     assert_eq!(trace(&mut it), ["run 1"]);
@@ -785,7 +792,10 @@ fn what_a_limit_holds_up_stays_in_the_store_until_the_limit_has_room() {
     leave(&mut it, at_ms(4), of(1, "one"));
     assert_eq!(trace(&mut it), ["claim 2"]);
     answer(&mut it, at_ms(5), [2, 4].map(|n| claimed(of(n, "one"), 1)));
-    assert_eq!(it.exclusions(), [(Excluded::Tenant(of(0, "one").tenant), Obstacle::TenantLimit)]);
+    assert_eq!(
+        it.exclusions(),
+        [(ExcludedJobs::Tenant(of(0, "one").tenant), Obstacle::TenantLimit)]
+    );
     assert_eq!(claim_conditions(&mut it).tenants, [of(0, "one").tenant].into());
     answer(&mut it, at_ms(5), []);
     find_nothing(&mut it, at_ms(5));
@@ -796,10 +806,10 @@ fn what_a_limit_holds_up_stays_in_the_store_until_the_limit_has_room() {
 }
 
 #[test]
-fn a_deque_full_of_what_may_not_begin_makes_room_for_others() {
+fn deque_full_of_blocked_jobs_makes_room_for_others() {
     let mut it = limited(8, 4, TenantOptions::new().concurrency(1), Limits::default());
     let jobs = (1..=9).map(|n| claimed(of(n, "one"), 1)).collect();
-    it.handle(at_ms(1), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(at_ms(1), Input::PushSorted { jobs, source: JobSource::Readopted });
     assert_eq!((trace(&mut it), it.queued()), (vec!["run 9".into()], 8));
     it.handle(at_ms(2), Input::Nudged(Nudge::now(0)));
     assert_eq!(trace(&mut it), ["release [8, 7, 6, 5]", "claim 2"]);
@@ -808,7 +818,7 @@ fn a_deque_full_of_what_may_not_begin_makes_room_for_others() {
 }
 
 #[test]
-fn a_rate_lets_the_next_job_begin_at_its_time() {
+fn rate_limited_job_starts_when_the_bucket_refills() {
     let second = Duration::from_secs(1);
     let rate = Limits { rate: Some(Rate { max: 2, per: second }), concurrency: None };
     let mut it = limited(8, 4, TenantOptions::new(), rate);
@@ -822,7 +832,7 @@ fn a_rate_lets_the_next_job_begin_at_its_time() {
 }
 
 #[test]
-fn jobs_of_a_tenant_that_wait_too_long_are_refused_until_its_queue_is_empty() {
+fn overloaded_tenant_is_rejected_until_its_queue_is_empty() {
     let options = TenantOptions::new().wait_max(Duration::from_millis(50));
     let mut it = limited(64, 0, options, Limits::default());
     let waited = |n, ms| {
@@ -831,7 +841,7 @@ fn jobs_of_a_tenant_that_wait_too_long_are_refused_until_its_queue_is_empty() {
     };
     // The jobs have already waited in the store, and keep waiting in the deque.
     let jobs = vec![waited(1, 30), waited(2, 40), waited(3, 900)];
-    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
     credit(&mut it, at_ms(21), 1);
     credit(&mut it, at_ms(121), 1);
     assert_eq!(runs(&effects(&mut it)), [3, 2]);
@@ -839,7 +849,7 @@ fn jobs_of_a_tenant_that_wait_too_long_are_refused_until_its_queue_is_empty() {
         it.enqueue(at_ms(ms), 0, [of(9, tenant)].into_iter()).err()
     };
     let (tenant, waited) = ("one".parse().unwrap(), Duration::from_millis(40 + 121));
-    let overloaded = Refusal::Overloaded { tenant, waited };
+    let overloaded = EnqueueRefusal::Overloaded { tenant, waited };
     assert_eq!(refusal(&mut it, 999, "one"), Some(overloaded));
     assert_eq!(refusal(&mut it, 999, "other"), None);
     credit(&mut it, at_ms(1_000), 1);
@@ -849,7 +859,7 @@ fn jobs_of_a_tenant_that_wait_too_long_are_refused_until_its_queue_is_empty() {
 }
 
 #[test]
-fn what_a_tenant_left_to_the_store_refuses_its_jobs_for_no_longer_than_it_may_wait_there() {
+fn spilled_job_prolongs_load_shedding_only_for_its_expected_wait() {
     let options = TenantOptions::new().wait_max(Duration::from_millis(50));
     let mut it = limited(2, 0, options, Limits::default());
     let jobs = [1, 2, 3].map(|n| of(n, "one"));
@@ -874,13 +884,13 @@ fn a_claim_is_known_while_an_executor_has_it() {
 }
 
 #[test]
-fn jobs_of_a_kind_that_cannot_begin_are_the_stores_until_they_can() {
+fn jobs_of_a_blocking_kind_stay_in_the_store_until_unblocked() {
     let of = |n, tenant| claimed(of(n, tenant), 1);
     let mut it = new(newest_first(64));
     let jobs = vec![of(1, "loud"), of(2, "quiet")];
-    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
-    let kinds: HeldUp = [(of(0, "loud").spec.tenant.clone(), spec(0).handler)].into();
-    report(&mut it, at_ms(1), Report::HeldUp(kinds.clone()));
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
+    let kinds: BlockedKinds = [(of(0, "loud").spec.tenant.clone(), spec(0).handler)].into();
+    report(&mut it, at_ms(1), ExecutorReport::BlockedKinds(kinds.clone()));
     assert_eq!(trace(&mut it), ["release [1]"]);
     assert_eq!(it.obstacle(&of(1, "loud").spec, false), Some(Obstacle::BlockedThread));
     it.handle(at_ms(2), Input::Nudged(Nudge::now(0)));
@@ -888,12 +898,12 @@ fn jobs_of_a_kind_that_cannot_begin_are_the_stores_until_they_can() {
     // A claim may be older than the obstacle.
     answer(&mut it, at_ms(2), [of(3, "loud"), of(4, "quiet")]);
     assert_eq!((trace(&mut it)[0].as_str(), it.queued()), ("release [3]", 2));
-    report(&mut it, at_ms(3), Report::HeldUp(HeldUp::new()));
+    report(&mut it, at_ms(3), ExecutorReport::BlockedKinds(BlockedKinds::new()));
     assert!(claim_conditions(&mut it).kinds.is_empty());
 }
 
-fn starts(plans: &[Plan]) -> Vec<bool> {
-    plans.iter().map(Plan::start).collect()
+fn starts(plans: &[InsertPlan]) -> Vec<bool> {
+    plans.iter().map(InsertPlan::start).collect()
 }
 
 #[test]
@@ -961,7 +971,7 @@ fn half_of_the_credits_are_reserved_for_a_claim_that_may_start_its_jobs() {
     let suspect = ClaimedJob { is_suspect: true, ..job(1) };
     it.handle(
         at_ms(0),
-        Input::PushSorted { jobs: vec![suspect.clone()], source: Source::Readopted },
+        Input::PushSorted { jobs: vec![suspect.clone()], source: JobSource::Readopted },
     );
     assert_eq!(nudged(&mut it), ["run 1", "claim 4"]);
     assert_eq!(starts(&planned(&mut it, 0, &[spec(2)])), [false]);
@@ -977,22 +987,22 @@ fn half_of_the_credits_are_reserved_for_a_claim_that_may_start_its_jobs() {
 }
 
 #[test]
-fn where_jobs_are_short_more_are_claimed_ahead_and_asked_for_earlier() {
+fn short_jobs_raise_the_capacity_and_low_water_mark() {
     let mut it = dispatcher(8);
-    set_pace(&mut it, Pace { capacity: 100, low_water: 25, ..Pace::default() });
+    set_pace(&mut it, ExecutorPace { capacity: 100, low_water: 25, ..ExecutorPace::default() });
     push(&mut it, at_ms(0), 0..26);
     assert_eq!(effects(&mut it), []);
     credit(&mut it, at_ms(0), 1);
     assert_eq!(trace(&mut it), ["run 25", "steal 38"], "a quarter is left");
     release(&mut it, 38);
-    set_pace(&mut it, Pace { capacity: 3, ..Pace::default() });
+    set_pace(&mut it, ExecutorPace { capacity: 3, ..ExecutorPace::default() });
     assert_eq!(it.acquire_to_steal(at_ms(0)), 0, "it holds more than it should");
 }
 
 #[test]
 fn inserts_and_claims_do_not_start_jobs_with_spare_credits() {
     let mut it = dispatcher(8);
-    set_pace(&mut it, Pace { spare_credits: 4, ..Pace::default() });
+    set_pace(&mut it, ExecutorPace { spare_credits: 4, ..ExecutorPace::default() });
     credit(&mut it, at_ms(0), 5);
     assert_eq!(starts(&planned(&mut it, 0, &[spec(1), spec(2)])), [true, false]);
     it.handle(at_ms(0), Input::Nudged(Nudge::now(0)));
@@ -1000,12 +1010,12 @@ fn inserts_and_claims_do_not_start_jobs_with_spare_credits() {
 }
 
 #[test]
-fn a_quiet_tenants_job_is_inserted_as_started_beside_a_batch() {
+fn quiet_tenants_job_is_inserted_as_started_during_a_backlog() {
     let mut it = new(newest_first(64));
-    set_pace(&mut it, Pace { slots: 4, is_batching: true, ..Pace::default() });
+    set_pace(&mut it, ExecutorPace { slots: 4, is_batching: true, ..ExecutorPace::default() });
     let due_for = Duration::from_secs(1);
     let jobs = (10..30).map(|n| ClaimedJob { due_for, ..claimed(of(n, "loud"), 1) }).collect();
-    it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
+    it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
     // Half of the slots may have urgent jobs.
     for (n, tenant, is_started) in
         [(1, "loud", false), (2, "x", true), (3, "y", true), (4, "z", false)]

@@ -28,8 +28,11 @@ impl Dispatcher {
     /// jobs. Returns `None` if every peer can steal.
     pub(super) fn unlinked_ahead(&self, chunk_size: usize) -> Option<usize> {
         (!self.unlinked.is_empty()).then(|| {
-            let soon =
-                if self.places.is_stalled() { 0 } else { self.pace.jobs_within(UNLINKED_AHEAD) };
+            let soon = if self.permit_tracker.is_stalled() {
+                0
+            } else {
+                self.pace.jobs_within(UNLINKED_AHEAD)
+            };
             let in_chunks = self.budget.credits().saturating_mul(chunk_size - 1);
             // Cap at twice the capacity, because half of the result serves as the low-water mark.
             soon.saturating_add(in_chunks).min(2 * self.capacity.max())
@@ -38,7 +41,7 @@ impl Dispatcher {
 
     /// Returns how many jobs like this one share a slot.
     pub(super) fn chunk_size_of(&self, job: &JobSpec) -> usize {
-        self.gathering.rule(job).map_or(1, |rule| rule.max_jobs)
+        self.chunk_buffer.rule(job).map_or(1, |rule| rule.max_jobs)
     }
 
     /// Returns `true` if a new job would wait here, out of the reach of a peer.
@@ -46,7 +49,7 @@ impl Dispatcher {
         if self.unlinked.is_empty() || job.pinned || self.is_quiet(job) {
             return false;
         }
-        let held = self.deque.may_begin() + self.capacity.reserved();
+        let held = self.deque.startable() + self.capacity.reserved();
         let credits = self.budget.credits() + self.budget.reserved();
         self.unlinked_ahead(self.chunk_size_of(job)).is_some_and(|ahead| held >= credits + ahead)
     }
@@ -61,7 +64,7 @@ impl Dispatcher {
 
     /// Schedules a fallback claim on this node, in case `node` is unlinked and does not act on its
     /// nudge.
-    pub(super) fn back_up(&mut self, now: Instant, node: &NodeId, nudge: Nudge) {
+    pub(super) fn schedule_fallback_claim(&mut self, now: Instant, node: &NodeId, nudge: Nudge) {
         if self.unlinked.binary_search(node).is_ok() {
             let nudge = Nudge { due_in: nudge.due_in.saturating_add(UNLINKED_HEAD_START), ..nudge };
             self.poller.reported(now, nudge);

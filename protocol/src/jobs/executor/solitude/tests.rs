@@ -6,7 +6,7 @@ use crate::jobs::executor::tests::{
     NOW, claim, credit, effects, finished, job, may_run, opened, returned, run, sharded,
 };
 use crate::jobs::executor::{Effect, Executor, FinishOutcome, Input, Serial};
-use crate::limits::{SOLITUDE_MAX, SOLITUDE_TOTAL_MAX};
+use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::machine::Machine;
 
 fn suspect(n: u64) -> Input {
@@ -23,14 +23,14 @@ fn starts(executor: &mut Executor) -> Vec<u64> {
 }
 
 /// Runs a started job until its result is recorded.
-fn pass(executor: &mut Executor, ms: u64, n: u64) {
+fn complete(executor: &mut Executor, ms: u64, n: u64) {
     for input in [may_run(n), returned(n), finished(n, FinishOutcome::Recorded)] {
         executor.handle(at_ms(ms), input);
     }
 }
 
 #[test]
-fn a_suspect_is_started_when_no_other_is_and_no_other_while_it_is() {
+fn suspect_waits_for_earlier_jobs_and_runs_alone() {
     let mut executor = opened(4);
     for input in [run(job(0)), suspect(1), suspect(2), run(job(3)), run(job(4))] {
         executor.handle(at_ms(0), input);
@@ -41,21 +41,21 @@ fn a_suspect_is_started_when_no_other_is_and_no_other_while_it_is() {
     assert_eq!(starts(&mut executor), [0; 0], "to the store it runs still");
     executor.handle(at_ms(3), finished(0, FinishOutcome::Recorded));
     assert_eq!(starts(&mut executor), [1]);
-    pass(&mut executor, 4, 1);
+    complete(&mut executor, 4, 1);
     assert_eq!(starts(&mut executor), [2]);
-    pass(&mut executor, 5, 2);
+    complete(&mut executor, 5, 2);
     assert_eq!(starts(&mut executor), [3, 4], "together");
     assert_eq!(executor.poll_timeout(), None);
 }
 
 #[test]
-fn neither_a_long_suspect_nor_long_jobs_before_one_keep_others_for_long() {
+fn exclusive_run_and_the_wait_for_it_time_out() {
     let mut executor = opened(4);
     for input in [run(job(0)), suspect(1), run(job(2))] {
         executor.handle(at_ms(0), input);
     }
     assert_eq!(starts(&mut executor), [0]);
-    let late = at_ms(0) + SOLITUDE_MAX;
+    let late = at_ms(0) + EXCLUSIVE_RUN_MAX;
     assert_eq!(executor.poll_timeout(), Some(late));
     executor.handle_timeout(late);
     assert_eq!(starts(&mut executor), [1, 2], "beside it");
@@ -78,41 +78,41 @@ fn crashed() -> Executor {
 }
 
 #[test]
-fn where_a_suspect_lasts_all_are_started_together_and_none_is_alone_before_they_have_left() {
+fn long_suspect_suspends_exclusive_runs_until_waiting_jobs_finish() {
     let mut executor = crashed();
     executor.handle(at_ms(1), may_run(0));
     assert_eq!(starts(&mut executor), [0]);
-    let late = at_ms(0) + SOLITUDE_MAX;
+    let late = at_ms(0) + EXCLUSIVE_RUN_MAX;
     executor.handle_timeout(late);
     assert_eq!(starts(&mut executor), Vec::from_iter(1..64));
     executor.handle(late, suspect(64));
     assert_eq!(starts(&mut executor), [64]);
-    (0..64).for_each(|n| pass(&mut executor, 6_000, n));
+    (0..64).for_each(|n| complete(&mut executor, 6_000, n));
     executor.handle(at_ms(6_000), suspect(65));
     assert_eq!(starts(&mut executor), [0; 0], "it waits for 64");
-    pass(&mut executor, 7_000, 64);
+    complete(&mut executor, 7_000, 64);
     assert_eq!(starts(&mut executor), [65]);
 }
 
 #[test]
-fn short_suspects_run_alone_one_after_another_for_a_while_and_the_rest_together() {
+fn suspects_run_alone_until_the_total_timeout_then_together() {
     let mut executor = crashed();
     for n in 0..14 {
         assert_eq!(starts(&mut executor), [n]);
-        pass(&mut executor, (n + 1) * 1_000, n);
+        complete(&mut executor, (n + 1) * 1_000, n);
     }
     assert_eq!(starts(&mut executor), [14]);
-    let late = at_ms(0) + SOLITUDE_TOTAL_MAX;
+    let late = at_ms(0) + EXCLUSIVE_RUNS_TOTAL_MAX;
     assert_eq!(executor.poll_timeout(), Some(late));
     executor.handle_timeout(late);
     assert_eq!(starts(&mut executor), Vec::from_iter(15..64));
 }
 
 #[test]
-fn a_suspect_that_has_ended_keeps_nobody_from_beginning() {
+fn finished_suspect_does_not_block_new_jobs() {
     let mut executor = opened(4);
     executor.handle(at_ms(0), suspect(0));
-    pass(&mut executor, 1, 0);
+    complete(&mut executor, 1, 0);
     effects(&mut executor);
     // These jobs were started by their inserts, so they skip the waiting queue.
     for n in 1..=2 {
@@ -123,13 +123,13 @@ fn a_suspect_that_has_ended_keeps_nobody_from_beginning() {
 }
 
 #[test]
-fn a_suspect_that_blocks_its_thread_is_alone_for_as_long_as_it_does() {
+fn exclusive_run_does_not_time_out_while_its_thread_is_blocked() {
     let mut executor = sharded(4, 2);
     executor.handle(at_ms(0), suspect(0));
     executor.handle(at_ms(0), run(job(1)));
     executor.handle(at_ms(1), may_run(0));
     effects(&mut executor);
-    let late = at_ms(0) + SOLITUDE_MAX;
+    let late = at_ms(0) + EXCLUSIVE_RUN_MAX;
     let shard = sharded(1, 2).shards.choose(&spec(0)).unwrap();
     executor.handle(at_ms(100), Input::Blocked { shard, serial: Serial(0) });
     assert_eq!(executor.poll_timeout(), None);
@@ -140,7 +140,7 @@ fn a_suspect_that_blocks_its_thread_is_alone_for_as_long_as_it_does() {
 }
 
 #[test]
-fn what_waits_behind_a_suspect_goes_back_with_a_drain_and_is_forgotten_with_the_lease() {
+fn jobs_behind_a_suspect_are_requeued_on_drain_and_dropped_on_lease_loss() {
     let given = || {
         let mut executor = opened(4);
         for input in [run(job(0)), suspect(1), run(job(2))] {

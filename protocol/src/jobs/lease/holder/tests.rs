@@ -79,7 +79,7 @@ fn registering() -> LeaseHolder {
 }
 
 #[test]
-fn a_renewal_that_the_store_took_moves_the_deadline_and_one_that_failed_is_tried_again() {
+fn successful_renewal_extends_the_deadline_and_failed_one_is_retried() {
     let mut holder = holder();
     holder.handle_timeout(at_ms(5_000));
     assert_eq!(own(&mut holder), [renew(3, 5_000)]);
@@ -94,7 +94,7 @@ fn a_renewal_that_the_store_took_moves_the_deadline_and_one_that_failed_is_tried
 }
 
 #[test]
-fn a_generation_is_dropped_whole_before_the_next_is_registered() {
+fn old_generation_is_cleaned_up_before_the_next_registers() {
     let mut holder = holder();
     holder.handle(at_ms(5_500), renewed(3, 5_000, Err(StoreError::LeaseLost(me(3)))));
     let lost = [Effect::Lost { reason: LossReason::Reaped }].into_iter().chain(dropped());
@@ -117,7 +117,7 @@ fn a_generation_is_dropped_whole_before_the_next_is_registered() {
 }
 
 #[test]
-fn a_lease_that_no_renewal_reached_ends_by_itself_and_is_followed_by_another() {
+fn unrenewed_lease_expires_and_triggers_cleanup() {
     let mut holder = holder();
     holder.handle_timeout(at_ms(14_235));
     let lost = [Effect::Lost { reason: LossReason::Expired }].into_iter().chain(dropped());
@@ -125,7 +125,7 @@ fn a_lease_that_no_renewal_reached_ends_by_itself_and_is_followed_by_another() {
 }
 
 #[test]
-fn answers_of_an_older_generation_change_nothing() {
+fn replies_for_an_older_generation_are_ignored() {
     let mut holder = registering();
     holder.handle(at_ms(6_500), Input::Registered(Ok(registered(4))));
     own(&mut holder);
@@ -166,7 +166,7 @@ fn a_registration_that_failed_is_tried_again_after_a_second() {
 }
 
 #[test]
-fn a_newer_process_of_the_same_name_is_yielded_to_for_good() {
+fn superseded_holder_yields_permanently() {
     let mut holder = registering();
     let taken = StoreError::Taken(node("me"), Generation(9));
     holder.handle(at_ms(6_500), Input::Registered(Err(taken)));
@@ -178,7 +178,7 @@ fn a_newer_process_of_the_same_name_is_yielded_to_for_good() {
 }
 
 #[test]
-fn the_mesh_asks_for_a_newer_generation_only_while_one_is_held() {
+fn register_again_applies_only_while_a_lease_is_held() {
     let again = |at_least| Input::RegisterAgain { at_least: Generation(at_least) };
     let mut holder = holder();
     holder.handle(at_ms(1_000), again(3));
@@ -200,7 +200,7 @@ fn the_mesh_asks_for_a_newer_generation_only_while_one_is_held() {
 }
 
 #[test]
-fn what_the_first_registration_requeued_is_told() {
+fn jobs_requeued_by_the_first_registration_are_reported() {
     let answer = Registered { requeued: vec![id(7)], ..registered(3) };
     let mut holder = LeaseHolder::new(config(), node("me"), answer, at_ms(0), 1, at_ms(0));
     let requeued = Effect::Requeued { by: me(3), jobs: vec![id(7)], begun: 0, dead: vec![] };
@@ -208,7 +208,7 @@ fn what_the_first_registration_requeued_is_told() {
 }
 
 #[test]
-fn a_lease_that_stands_still_is_reaped_unless_the_store_says_that_it_has_ended() {
+fn unrenewed_peer_lease_is_reaped_unless_already_ended() {
     let other = first_owner("other");
     let row = |reaped| {
         let (gossip, process) = (None, None);
@@ -239,12 +239,12 @@ fn a_lease_that_stands_still_is_reaped_unless_the_store_says_that_it_has_ended()
     let nudge =
         |due_in| Effect::Nudge(holder.owner().node.clone(), Nudge { due_in, ..Nudge::WAKE });
     let reaped = Effect::Reaped { from: other.clone(), reaped };
-    let expected = [nudge(Duration::ZERO), nudge(LAPSE_PAUSE), reaped];
+    let expected = [nudge(Duration::ZERO), nudge(LEASE_EXPIRY_DELAY), reaped];
     assert_eq!(own(&mut holder), expected);
 }
 
 #[test]
-fn others_are_watched_while_the_own_lease_is_registered() {
+fn peer_leases_are_monitored_during_registration() {
     let mut holder = registering();
     holder.handle(at_ms(7_000), Input::Member(node("other"), MemberState::Dead));
     assert_eq!(effects(&mut holder), [Effect::ListLeases]);
@@ -253,7 +253,7 @@ fn others_are_watched_while_the_own_lease_is_registered() {
 }
 
 #[test]
-fn a_renewal_tells_of_cancelled_jobs_and_comes_soon_where_there_are_some() {
+fn cancellation_hint_triggers_an_early_renewal_that_lists_cancelled_jobs() {
     let mut holder = holder();
     holder.handle(at_ms(100), Input::JobCancelled);
     assert_eq!(own(&mut holder), []);

@@ -77,8 +77,8 @@ fn effects(it: &mut Thief) -> Vec<Effect> {
     std::iter::from_fn(|| it.poll_effect()).collect()
 }
 
-fn idle(it: &mut Thief, ms: u64, permits: usize) -> Vec<Effect> {
-    it.idle(at_ms(ms), permits, IDLE);
+fn idle(it: &mut Thief, ms: u64, space: usize) -> Vec<Effect> {
+    it.idle(at_ms(ms), space, IDLE);
     effects(it)
 }
 
@@ -138,7 +138,7 @@ fn offer_two(it: &mut Thief) {
         claims: vec![claim(1, 1), claim(2, 1)],
         fetch: vec![],
     };
-    assert_eq!(effects(it), [transfer, Effect::Release { permits: 2 }]);
+    assert_eq!(effects(it), [transfer, Effect::Release { space: 2 }]);
 }
 
 fn settle(taken: &[u64]) -> Effect {
@@ -151,11 +151,11 @@ fn pushed(jobs: Vec<ClaimedJob>) -> Effect {
 }
 
 #[test]
-fn a_paused_thief_keeps_no_permits_and_goes_on_by_itself() {
+fn paused_thief_releases_its_space_and_reacquires_on_resume() {
     let mut it = thief(&["b"]);
     it.handle(at_ms(0), Input::Paused(true));
     it.load(at_ms(0), &load("b", 1, 100));
-    assert_eq!(idle(&mut it, 0, 4), [Effect::Release { permits: 4 }]);
+    assert_eq!(idle(&mut it, 0, 4), [Effect::Release { space: 4 }]);
     it.handle(at_ms(9), Input::Paused(false));
     assert_eq!(effects(&mut it), [Effect::Acquire]);
 }
@@ -167,13 +167,13 @@ fn a_paused_thief_declines_the_offer_for_an_earlier_request() {
     assert_eq!(idle(&mut it, 0, 4), [ask("b", 1, 4)]);
     it.handle(at_ms(10), Input::Paused(true));
     it.answered(at_ms(20), &node("b"), 1, offer(1, 7, vec![job(1), job(2)]));
-    assert_eq!(effects(&mut it), [settle(&[]), Effect::Release { permits: 4 }]);
+    assert_eq!(effects(&mut it), [settle(&[]), Effect::Release { space: 4 }]);
     it.handle(at_ms(30), Input::Paused(false));
     assert_eq!(effects(&mut it), [Effect::Acquire]);
 }
 
 #[test]
-fn a_load_is_as_old_as_it_came_and_as_it_lay_here() {
+fn load_age_includes_time_before_and_after_arrival() {
     let mut it = thief(&["b"]);
     it.load(at_ms(500), &LoadReport { age_ms: 300, ..load("b", 1, 100) });
     assert_eq!(idle(&mut it, 520, 4), [ask("b", 1, 4)]);
@@ -181,7 +181,7 @@ fn a_load_is_as_old_as_it_came_and_as_it_lay_here() {
 }
 
 #[test]
-fn a_victim_has_the_time_that_its_answers_take_within_bounds() {
+fn request_timeout_follows_the_round_trip_within_bounds() {
     for (took_ms, has_ms) in [(1, 1_000), (200, 1_800), (900, 3_500)] {
         let mut it = thief(&["b"]);
         idle(&mut it, 0, 4);
@@ -197,34 +197,34 @@ fn a_victim_has_the_time_that_its_answers_take_within_bounds() {
 }
 
 #[test]
-fn a_steal_takes_what_the_store_moved_under_its_new_token() {
+fn steal_queues_transferred_jobs_with_their_new_tokens() {
     let mut it = offered();
     transferred(&mut it, 41, owner("b"), 7, Ok(vec![moved(2, 2), moved(9, 2)]));
     let got = pushed(vec![claimed(spec(2), 2)]);
-    let rest = Effect::Release { permits: 1 };
+    let rest = Effect::Release { space: 1 };
     assert_eq!(effects(&mut it), [got, settle(&[2]), rest, Effect::Acquire]);
     let counted = StealCounters { steals_initiated: 1, steals_succeeded: 1, jobs_stolen_in: 1 };
     assert_eq!(it.counters(), counted);
 }
 
 #[test]
-fn nobody_is_asked_until_the_deque_saw_what_came_and_gave_permits_again() {
+fn next_request_waits_until_the_deque_grants_space_again() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 60));
-    assert_eq!(idle(&mut it, 0, 64), [ask("b", 1, 16), Effect::Release { permits: 48 }]);
+    assert_eq!(idle(&mut it, 0, 64), [ask("b", 1, 16), Effect::Release { space: 48 }]);
     it.answered(at_ms(20), &node("b"), 1, offer(1, 7, (1..=16).map(job).collect()));
     let [Effect::Transfer { .. }] = effects(&mut it)[..] else { panic!("a transfer") };
     it.hint(at_ms(21), &node("b"), 44);
     it.load(at_ms(22), &load("b", 2, 44));
     it.handle_timeout(at_ms(23));
     assert_eq!(effects(&mut it), [], "nor are permits wanted");
-    assert_eq!(idle(&mut it, 24, 24), [Effect::Release { permits: 24 }]);
+    assert_eq!(idle(&mut it, 24, 24), [Effect::Release { space: 24 }]);
 
     let came = (1..=15).map(|n| moved(n, 2)).collect();
     transferred(&mut it, 30, owner("b"), 7, Ok(came));
     let got = pushed((1..=15).map(|n| claimed(spec(n), 2)).collect());
     let settled = settle(&(1..=15).collect::<Vec<u64>>());
-    let rest = Effect::Release { permits: 1 };
+    let rest = Effect::Release { space: 1 };
     assert_eq!(effects(&mut it), [got, settled, rest, Effect::Acquire]);
     it.hint(at_ms(31), &node("b"), 44);
     assert_eq!(effects(&mut it), []);
@@ -232,19 +232,19 @@ fn nobody_is_asked_until_the_deque_saw_what_came_and_gave_permits_again() {
     it.hint(at_ms(33), &node("b"), 44);
     assert_eq!(effects(&mut it), []);
     assert_eq!(it.counters().steals_initiated, 1);
-    assert_eq!(idle(&mut it, 40, 24), [ask("b", 2, 16), Effect::Release { permits: 8 }]);
+    assert_eq!(idle(&mut it, 40, 24), [ask("b", 2, 16), Effect::Release { space: 8 }]);
 }
 
 #[test]
-fn requests_that_are_out_stay_out_during_a_transfer() {
+fn pending_requests_continue_during_a_transfer() {
     let mut it = offered_while_asking();
     it.answered(at_ms(30), &node("c"), 2, offer(2, 8, vec![job(3)]));
     let transfer =
         Effect::Transfer { victim: owner("c"), offer: 8, claims: vec![claim(3, 1)], fetch: vec![] };
-    assert_eq!(effects(&mut it), [transfer, Effect::Release { permits: 2 }]);
+    assert_eq!(effects(&mut it), [transfer, Effect::Release { space: 2 }]);
     transferred(&mut it, 40, owner("b"), 7, Ok(vec![moved(1, 2)]));
     let got = pushed(vec![claimed(spec(1), 2)]);
-    let rest = Effect::Release { permits: 1 };
+    let rest = Effect::Release { space: 1 };
     assert_eq!(effects(&mut it), [got, settle(&[1]), rest], "another is in flight");
     transferred(&mut it, 50, owner("c"), 8, Ok(vec![moved(3, 2)]));
     let got = Effect::Push { jobs: vec![claimed(spec(3), 2)], from: node("c") };
@@ -269,7 +269,7 @@ fn large_jobs_are_fetched_with_the_transfer() {
 }
 
 #[test]
-fn a_lost_request_or_offer_is_given_up_and_its_victim_avoided_for_a_while() {
+fn unanswered_request_times_out_and_starts_a_backoff() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 100));
     idle(&mut it, 0, 4);
@@ -277,7 +277,7 @@ fn a_lost_request_or_offer_is_given_up_and_its_victim_avoided_for_a_while() {
     it.handle_timeout(at_ms(3_499));
     assert_eq!(effects(&mut it), []);
     it.handle_timeout(at_ms(3_500));
-    assert_eq!(effects(&mut it), [Effect::Release { permits: 4 }]);
+    assert_eq!(effects(&mut it), [Effect::Release { space: 4 }]);
     it.answered(at_ms(3_501), &node("b"), 1, offer(1, 7, vec![job(1)]));
     assert_eq!(effects(&mut it), [], "too late: the victim retakes");
 
@@ -316,7 +316,7 @@ fn backoff_doubles_up_to_its_bound_and_an_answer_ends_it() {
 }
 
 #[test]
-fn a_lost_transfer_answer_is_read_back_and_a_job_whose_token_has_jumped_is_left_to_the_audit() {
+fn read_back_after_a_lost_reply_leaves_jobs_with_skipped_tokens_to_the_audit() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Err(TransferError::Unknown));
     let read = |it: &mut Thief| {
@@ -332,16 +332,16 @@ fn a_lost_transfer_answer_is_read_back_and_a_job_whose_token_has_jumped_is_left_
     let held = vec![claim(1, 3), claim(2, 2), claim(5, 2)];
     read_back(&mut it, 2_060, owner("b"), 7, Ok(held));
     let got = pushed(vec![claimed(spec(2), 2)]);
-    let rest = Effect::Release { permits: 1 };
+    let rest = Effect::Release { space: 1 };
     assert_eq!(effects(&mut it), [got, settle(&[1, 2]), rest, Effect::Acquire]);
 }
 
 #[test]
-fn a_transfer_that_is_not_answered_is_read_back_too_and_its_late_answer_counts() {
+fn timed_out_transfer_is_read_back_and_accepts_a_late_reply() {
     let mut it = offered();
     it.handle_timeout(at_ms(2_020));
     let [Effect::ReadBack { .. }] = effects(&mut it)[..] else { panic!("a reading back") };
-    for error in [TransferError::Unknown, TransferError::Undone] {
+    for error in [TransferError::Unknown, TransferError::NotCommitted] {
         transferred(&mut it, 2_050, owner("b"), 7, Err(error));
         assert_eq!(effects(&mut it), [], "the reading back decides");
     }
@@ -353,23 +353,23 @@ fn a_transfer_that_is_not_answered_is_read_back_too_and_its_late_answer_counts()
 }
 
 #[test]
-fn a_transfer_that_cannot_be_read_back_is_forgotten_in_the_end() {
+fn transfer_is_abandoned_after_repeated_read_back_failures() {
     let mut it = offered();
     for _ in 0..READ_BACK_TRIES_MAX {
         it.handle_timeout(it.poll_timeout().unwrap());
         let [Effect::ReadBack { .. }] = effects(&mut it)[..] else { panic!("a reading back") };
     }
     it.handle_timeout(it.poll_timeout().unwrap());
-    let rest = Effect::Release { permits: 2 };
+    let rest = Effect::Release { space: 2 };
     assert_eq!(effects(&mut it), [rest, Effect::Acquire], "and nothing is settled");
     assert_eq!(it.poll_timeout(), None);
 }
 
 #[test]
-fn a_transfer_that_was_not_done_returns_all_to_the_victim() {
+fn uncommitted_transfer_returns_all_jobs_to_the_victim() {
     let mut it = offered();
-    transferred(&mut it, 50, owner("b"), 7, Err(TransferError::Undone));
-    let rest = Effect::Release { permits: 2 };
+    transferred(&mut it, 50, owner("b"), 7, Err(TransferError::NotCommitted));
+    let rest = Effect::Release { space: 2 };
     assert_eq!(effects(&mut it), [settle(&[]), rest, Effect::Acquire]);
 }
 
@@ -384,7 +384,7 @@ fn a_second_answer_to_a_request_is_ignored() {
 }
 
 #[test]
-fn an_offer_of_more_than_was_asked_or_of_one_job_twice_is_cut() {
+fn offer_is_deduplicated_and_truncated_to_the_request() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 1));
     idle(&mut it, 0, 2);
@@ -401,7 +401,7 @@ fn the_death_of_a_victim_frees_its_request_and_leaves_its_transfers_alone() {
         let member = Member { state: MemberState::Dead, ..member(name) };
         it.membership(at_ms(710), &MembershipEvent { epoch: 2, change: Change::Died, member });
     }
-    assert_eq!(effects(&mut it), [Effect::Release { permits: 3 }]);
+    assert_eq!(effects(&mut it), [Effect::Release { space: 3 }]);
     it.answered(at_ms(720), &node("c"), 2, offer(2, 8, vec![job(3)]));
     assert_eq!(effects(&mut it), []);
     transferred(&mut it, 730, owner("b"), 7, Ok(vec![moved(1, 2), moved(2, 2)]));
@@ -413,16 +413,16 @@ fn the_death_of_a_victim_frees_its_request_and_leaves_its_transfers_alone() {
 fn a_lost_lease_forgets_everything_in_flight() {
     let mut it = offered_while_asking();
     it.handle(at_ms(720), Input::LeaseLost);
-    assert_eq!(effects(&mut it), [Effect::Release { permits: 5 }, Effect::Acquire]);
+    assert_eq!(effects(&mut it), [Effect::Release { space: 5 }, Effect::Acquire]);
     transferred(&mut it, 730, owner("b"), 7, Ok(vec![moved(1, 2), moved(2, 2)]));
     it.answered(at_ms(730), &node("c"), 2, offer(2, 8, vec![job(3)]));
     assert_eq!(effects(&mut it), []);
     it.handle(at_ms(720), Input::Close);
-    assert_eq!(idle(&mut it, 800, 3), [Effect::Release { permits: 3 }]);
+    assert_eq!(idle(&mut it, 800, 3), [Effect::Release { space: 3 }]);
 }
 
 #[test]
-fn permits_are_divided_between_the_requests_and_the_rest_goes_back() {
+fn space_is_split_between_requests_and_the_rest_is_returned() {
     let mut it = thief(&["b", "c", "d"]);
     for name in ["b", "c", "d"] {
         it.load(at_ms(0), &load(name, 1, 100));
@@ -436,8 +436,8 @@ fn permits_are_divided_between_the_requests_and_the_rest_goes_back() {
     };
     let effects = idle(&mut it, 0, 40);
     assert_eq!(asks(&effects), [16, 16]);
-    assert_eq!(effects[2], Effect::Release { permits: 8 });
-    assert_eq!(idle(&mut it, 0, 5), [Effect::Release { permits: 5 }], "two requests are enough");
+    assert_eq!(effects[2], Effect::Release { space: 8 });
+    assert_eq!(idle(&mut it, 0, 5), [Effect::Release { space: 5 }], "two requests are enough");
 
     let mut it = thief(&["b", "c"]);
     it.load(at_ms(0), &load("b", 1, 100));
@@ -446,7 +446,7 @@ fn permits_are_divided_between_the_requests_and_the_rest_goes_back() {
 }
 
 #[test]
-fn suspects_other_generations_and_backlogs_not_worth_the_trip_are_not_asked() {
+fn thief_skips_suspects_wrong_generations_and_small_backlogs() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Ok(vec![]));
     effects(&mut it);
@@ -486,17 +486,17 @@ fn an_idle_node_registers_once_with_its_lifelines_and_is_silent() {
     assert_eq!(order, ["b", "c", "e"], "1, 2 and 4 places on");
     for ms in 1..10 {
         let mut again = idle(&mut it, ms * 100, 8);
-        assert_eq!(again.pop(), Some(Effect::Release { permits: 8 }));
+        assert_eq!(again.pop(), Some(Effect::Release { space: 8 }));
         assert_eq!(again, []);
     }
     assert_eq!(it.poll_timeout(), None);
 }
 
 #[test]
-fn lifelines_wait_while_something_may_come_and_are_asked_again_after_they_gave() {
+fn lifeline_registration_waits_for_pending_steals_and_repeats_after_success() {
     let mut it = thief(&["b", "c"]);
     it.load(at_ms(0), &load("b", 1, 1));
-    let rest = Effect::Release { permits: 2 };
+    let rest = Effect::Release { space: 2 };
     assert_eq!(idle(&mut it, 0, 3), [ask("b", 1, 3)], "c is not bothered");
     it.answered(at_ms(1), &node("b"), 1, offer(1, 7, vec![job(1)]));
     assert_eq!(effects(&mut it)[1..], [rest], "a transfer is in flight");
@@ -507,7 +507,7 @@ fn lifelines_wait_while_something_may_come_and_are_asked_again_after_they_gave()
 }
 
 #[test]
-fn a_peer_that_starts_again_is_another() {
+fn restarted_peer_is_treated_as_new() {
     let mut it = thief(&["b", "c"]);
     idle(&mut it, 0, 2);
     it.answered(at_ms(1), &node("b"), 1, offer(1, 0, vec![]));
@@ -533,11 +533,11 @@ fn a_peer_that_starts_again_is_another() {
 }
 
 #[test]
-fn a_hint_is_followed_and_so_is_news_of_a_load() {
+fn hint_or_new_load_report_triggers_a_steal() {
     let mut it = thief(&["b"]);
     assert_eq!(idle(&mut it, 0, 8), [ask("b", 1, 8)]);
     it.answered(at_ms(1), &node("b"), 1, offer(1, 0, vec![]));
-    assert_eq!(effects(&mut it), [Effect::Release { permits: 8 }]);
+    assert_eq!(effects(&mut it), [Effect::Release { space: 8 }]);
     it.hint(at_ms(5), &node("b"), 3);
     it.hint(at_ms(6), &node("b"), 6);
     assert_eq!(effects(&mut it), [Effect::Acquire], "asked once");
@@ -552,13 +552,13 @@ fn a_hint_is_followed_and_so_is_news_of_a_load() {
 }
 
 #[test]
-fn an_empty_answer_counts_as_no_load_until_there_is_news() {
+fn empty_offer_suppresses_requests_until_a_newer_load_report() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 40));
     idle(&mut it, 0, 8);
     let full = Offer { load: Some(load("b", 2, 30)), ..offer(1, 0, vec![]).unwrap() };
     it.answered(at_ms(1), &node("b"), 1, Ok(full));
-    assert_eq!(effects(&mut it), [Effect::Release { permits: 8 }], "it limits this node's rate");
+    assert_eq!(effects(&mut it), [Effect::Release { space: 8 }], "it limits this node's rate");
     it.load(at_ms(2), &load("b", 2, 30));
     assert_eq!(effects(&mut it), []);
     it.load(at_ms(3), &load("b", 3, 30));
@@ -619,7 +619,7 @@ proptest! {
     /// For any input sequence: space is conserved, no job is pushed twice, no request is sent
     /// during a transfer, no worthwhile victim is overlooked, and every steal terminates.
     #[test]
-    fn permits_are_conserved(inputs in prop::collection::vec((0u8..10, 0u8..3, 0u8..8), 1..80)) {
+    fn space_is_conserved(inputs in prop::collection::vec((0u8..10, 0u8..3, 0u8..8), 1..80)) {
         let mut it = thief(&["b", "c", "d"]);
         let names = ["b", "c", "d"];
         let (mut now, mut version, mut offers, mut acquired) = (0, 0, 0, 0);
@@ -632,9 +632,9 @@ proptest! {
             let was_moving = !it.transfers.is_empty();
             match what {
                 0 => {
-                    let permits = usize::from(n);
-                    acquired += permits;
-                    it.idle(at_ms(now), permits, IDLE);
+                    let space = usize::from(n);
+                    acquired += space;
+                    it.idle(at_ms(now), space, IDLE);
                 }
                 1 => {
                     version += 1;
@@ -680,12 +680,12 @@ proptest! {
                             prop_assert!(pushed.insert(job.spec.id));
                         }
                     }
-                    Effect::Release { permits } => acquired -= permits,
+                    Effect::Release { space } => acquired -= space,
                     _ => {}
                 }
             }
             let asks: usize = it.asks.values().map(|ask| ask.max).sum();
-            prop_assert!(it.asks.len() <= 2 && it.permits == 0 && asks <= acquired);
+            prop_assert!(it.asks.len() <= 2 && it.space == 0 && asks <= acquired);
             if it.may_ask() && !it.acquiring && it.asks.len() < 2 {
                 prop_assert_eq!(it.choose(), None);
             }
@@ -694,8 +694,8 @@ proptest! {
         while let Some(at) = it.poll_timeout() {
             it.handle_timeout(at);
             for effect in effects(&mut it) {
-                if let Effect::Release { permits } = effect {
-                    acquired -= permits;
+                if let Effect::Release { space } = effect {
+                    acquired -= space;
                 }
             }
         }

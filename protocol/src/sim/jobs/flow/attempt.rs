@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::flow::{Journal, Stop};
+use crate::flow::{FlowStop, Journal};
 use crate::job::ClaimedJob;
 use crate::jobs::executor::{Input, Serial};
-use crate::output::writer::Writer;
-use crate::sim::jobs::messages::{Call, Reply, StepBegan};
+use crate::output::writer::OutputWriter;
+use crate::sim::jobs::messages::{FlowReply, SimStoreCall, StepBegan};
 use crate::store::runs::StoredFlow;
 use crate::store::{SaveStep, Saved, StoreResult};
 use crate::time::Instant;
@@ -21,18 +21,18 @@ use crate::time::Instant;
 const TRIES: usize = 3;
 
 pub(in crate::sim::jobs) enum Action {
-    Ask(Call),
+    Ask(SimStoreCall),
     Executor(Input),
     Began(StepBegan),
 }
 
-struct Request {
-    call: Call,
+struct FlowRequest {
+    call: SimStoreCall,
     tries: usize,
-    reply: Option<StoreResult<Reply>>,
+    reply: Option<StoreResult<FlowReply>>,
 }
 
-pub(super) struct Attempt {
+pub(super) struct FlowAttempt {
     pub(super) serial: Serial,
     pub(super) job: Arc<ClaimedJob>,
     /// The time by the node's clock.
@@ -47,10 +47,10 @@ pub(super) struct Attempt {
     pub(super) actions: RefCell<Vec<Action>>,
     /// See [`StepBegan::history`].
     pub(super) history: RefCell<Vec<(String, Arc<str>)>>,
-    pub(super) output: RefCell<Writer>,
+    pub(super) output: RefCell<OutputWriter>,
     journal: RefCell<Journal>,
     loaded_at: Cell<Instant>,
-    requests: RefCell<Vec<Request>>,
+    requests: RefCell<Vec<FlowRequest>>,
     /// The number of the request that stores the latest batch of notes.
     notes: Cell<Option<usize>>,
 }
@@ -60,10 +60,10 @@ pub(super) async fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
     poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
 }
 
-impl Attempt {
+impl FlowAttempt {
     pub(super) fn new(now: Instant, serial: Serial, job: Arc<ClaimedJob>) -> Self {
         Self {
-            output: Writer::new(1, job.attempt).into(),
+            output: OutputWriter::new(1, job.attempt).into(),
             serial,
             job,
             clock: now.into(),
@@ -119,15 +119,15 @@ impl Attempt {
     }
 
     /// Passes a new request number to `call`, sends the resulting request, and returns the number.
-    pub(super) fn send(&self, call: impl FnOnce(usize) -> Call) -> usize {
+    pub(super) fn send(&self, call: impl FnOnce(usize) -> SimStoreCall) -> usize {
         let mut requests = self.requests.borrow_mut();
         let call = call(requests.len());
         self.act(Action::Ask(call.clone()));
-        requests.push(Request { call, tries: 1, reply: None });
+        requests.push(FlowRequest { call, tries: 1, reply: None });
         requests.len() - 1
     }
 
-    pub(super) fn replied(&self, nth: usize, reply: StoreResult<Reply>) {
+    pub(super) fn replied(&self, nth: usize, reply: StoreResult<FlowReply>) {
         let request = &mut self.requests.borrow_mut()[nth];
         if reply.is_err() && request.tries < TRIES {
             request.tries += 1;
@@ -137,7 +137,7 @@ impl Attempt {
         }
     }
 
-    pub(super) async fn reply(&self, nth: usize) -> StoreResult<Reply> {
+    pub(super) async fn reply(&self, nth: usize) -> StoreResult<FlowReply> {
         until(|| self.requests.borrow()[nth].reply.clone()).await
     }
 
@@ -146,14 +146,14 @@ impl Attempt {
     }
 
     pub(super) fn write(&self, step: SaveStep) -> usize {
-        self.send(|nth| Call::Step(self.serial, nth, step))
+        self.send(|nth| SimStoreCall::Step(self.serial, nth, step))
     }
 
     /// Awaits the reply to a write. Returns `None` if the write failed or was rejected.
     pub(super) async fn written(&self, nth: usize) -> Option<Saved> {
-        let Ok(Reply::Saved(saved)) = self.reply(nth).await else { return None };
+        let Ok(FlowReply::Saved(saved)) = self.reply(nth).await else { return None };
         if matches!(saved, Saved::Last | Saved::Cancelled) {
-            self.journal().stop(Stop::Cancelled);
+            self.journal().stop(FlowStop::Cancelled);
         }
         Some(saved).filter(|it| !matches!(it, Saved::NotOwner | Saved::Cancelled))
     }

@@ -1,20 +1,20 @@
 //! Stores the output of a simulated flow by the real [rules](crate::output::writer).
 
-use super::attempt::Attempt;
-use crate::output::writer::Writer;
-use crate::sim::jobs::messages::{Call, Reply};
+use super::attempt::FlowAttempt;
+use crate::output::writer::OutputWriter;
+use crate::sim::jobs::messages::{FlowReply, SimStoreCall};
 use crate::store::StoreResult;
 use crate::store::output::{AppendOutput, Appended, ReadOutput};
 
 /// Loads the output of earlier attempts. The journal must be loaded first.
-pub(super) async fn resume(attempt: &Attempt, has_output: bool) -> StoreResult<()> {
-    let mut writer = Writer::new(attempt.journal().run, attempt.job.attempt);
+pub(super) async fn resume(attempt: &FlowAttempt, has_output: bool) -> StoreResult<()> {
+    let mut writer = OutputWriter::new(attempt.journal().run, attempt.job.attempt);
     if has_output {
         let read = async |request: ReadOutput| {
             let reply = attempt
-                .reply(attempt.send(|nth| Call::ReadOutput(attempt.serial, nth, request)))
+                .reply(attempt.send(|nth| SimStoreCall::ReadOutput(attempt.serial, nth, request)))
                 .await;
-            reply.map(|it| if let Reply::Chunks(chunks) = it { chunks } else { unreachable!() })
+            reply.map(|it| if let FlowReply::Chunks(chunks) = it { chunks } else { unreachable!() })
         };
         let fresh_run = attempt.journal().fresh_run;
         writer.load(attempt.job.spec.id, fresh_run, read).await?;
@@ -25,7 +25,7 @@ pub(super) async fn resume(attempt: &Attempt, has_output: bool) -> StoreResult<(
 }
 
 /// Emits the attempt's token as the item of a step. Returns `true` once that is stored.
-pub(super) async fn token(attempt: &Attempt, step: &str) -> bool {
+pub(super) async fn token(attempt: &FlowAttempt, step: &str) -> bool {
     let item = serde_json::value::to_raw_value(&attempt.job.token.0).expect("a number");
     attempt.output.borrow_mut().begin_step(step);
     attempt.output.borrow_mut().emit(Some(step.into()), item).expect("a small item");
@@ -35,9 +35,9 @@ pub(super) async fn token(attempt: &Attempt, step: &str) -> bool {
         let (next, request) =
             (chunk.next, AppendOutput { chunks: vec![(attempt.job.claim(), chunk)] });
         let reply = attempt
-            .reply(attempt.send(|nth| Call::AppendOutput(attempt.serial, nth, request)))
+            .reply(attempt.send(|nth| SimStoreCall::AppendOutput(attempt.serial, nth, request)))
             .await;
-        if !matches!(reply, Ok(Reply::Appended(answers)) if answers == [Appended::Stored]) {
+        if !matches!(reply, Ok(FlowReply::Appended(answers)) if answers == [Appended::Stored]) {
             return false;
         }
         attempt.output.borrow_mut().confirm(next);

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use crate::sim::jobs::play::Act;
+use crate::sim::jobs::play::AttemptAction;
 
 /// The timeout of each wait for the signal `go`.
 pub(super) const TIMEOUT_MS: u64 = 700;
@@ -12,9 +12,9 @@ pub(super) const TIMEOUT_MS: u64 = 700;
 const DEPTHS: u32 = 3;
 
 /// A sequence of named steps.
-pub(super) type Branch = Vec<(String, Op)>;
+pub(super) type ScriptBranch = Vec<(String, ScriptOp)>;
 
-pub(super) enum Op {
+pub(super) enum ScriptOp {
     /// Works for this many milliseconds.
     Work(u64),
     /// Fails with an error that the handler catches.
@@ -28,31 +28,31 @@ pub(super) enum Op {
     Receive {
         is_required: bool,
     },
-    Compensate(Act),
-    Start(Vec<Act>),
+    Compensate(AttemptAction),
+    Start(Vec<AttemptAction>),
     /// Waits for the children of this step.
     Await(String),
 }
 
-pub(super) enum Ending {
+pub(super) enum ScriptEnding {
     Succeed,
     Fail,
-    Continue(Act),
+    Continue(AttemptAction),
 }
 
 /// One run of a flow.
 pub(super) struct Script {
     /// The branches of each join.
-    pub(super) joins: Vec<Vec<Branch>>,
-    pub(super) ending: Ending,
+    pub(super) joins: Vec<Vec<ScriptBranch>>,
+    pub(super) ending: ScriptEnding,
 }
 
 impl Script {
     /// Returns the script of a handler, if that is a flow.
-    pub(super) fn of(act: Act) -> Option<Self> {
+    pub(super) fn of(act: AttemptAction) -> Option<Self> {
         match act {
-            Act::Flow => Some(Self::fixed()),
-            Act::Script(seed) => Some(
+            AttemptAction::Flow => Some(Self::fixed()),
+            AttemptAction::Script(seed) => Some(
                 Generator { rng: Rng::with_seed(seed.into()), depth: seed % DEPTHS, names: 0 }
                     .script(),
             ),
@@ -62,16 +62,23 @@ impl Script {
 
     fn fixed() -> Self {
         let steps = [
-            ("outer", Op::Compensate(Act::Succeed)),
-            ("optional", Op::Receive { is_required: false }),
-            ("inner", Op::Compensate(Act::Retry)),
-            ("parts", Op::Start(vec![Act::Succeed, Act::Retry, Act::Fail])),
-            ("required", Op::Receive { is_required: true }),
-            ("done", Op::Await("parts".into())),
+            ("outer", ScriptOp::Compensate(AttemptAction::Succeed)),
+            ("optional", ScriptOp::Receive { is_required: false }),
+            ("inner", ScriptOp::Compensate(AttemptAction::Retry)),
+            (
+                "parts",
+                ScriptOp::Start(vec![
+                    AttemptAction::Succeed,
+                    AttemptAction::Retry,
+                    AttemptAction::Fail,
+                ]),
+            ),
+            ("required", ScriptOp::Receive { is_required: true }),
+            ("done", ScriptOp::Await("parts".into())),
         ];
         Self {
             joins: vec![vec![steps.map(|(name, op)| (name.into(), op)).into()]],
-            ending: Ending::Succeed,
+            ending: ScriptEnding::Succeed,
         }
     }
 }
@@ -88,39 +95,41 @@ impl Generator {
         let join = |_| (0..self.rng.u8(1..4)).map(|_| self.branch()).collect();
         let joins = (0..count).map(join).collect();
         let ending = match (self.rng.u8(..4), self.successor()) {
-            (0, _) => Ending::Fail,
-            (1 | 2, Some(next)) => Ending::Continue(next),
-            _ => Ending::Succeed,
+            (0, _) => ScriptEnding::Fail,
+            (1 | 2, Some(next)) => ScriptEnding::Continue(next),
+            _ => ScriptEnding::Succeed,
         };
         Script { joins, ending }
     }
 
-    fn successor(&mut self) -> Option<Act> {
-        Some(Act::Script(self.rng.u32(..1 << 24) * DEPTHS + self.depth.checked_sub(1)?))
+    fn successor(&mut self) -> Option<AttemptAction> {
+        Some(AttemptAction::Script(self.rng.u32(..1 << 24) * DEPTHS + self.depth.checked_sub(1)?))
     }
 
-    fn branch(&mut self) -> Branch {
+    fn branch(&mut self) -> ScriptBranch {
         let mut steps = Vec::new();
         for _ in 0..self.rng.u8(1..4) {
             self.names += 1;
             let name = self.names.to_string();
             let (op, next) = match self.rng.u8(..24) {
-                0 => (Op::Flaky, None),
-                1 => (Op::Mistake, None),
-                2..=4 => (Op::Declined, Some(Op::Work(1))),
-                5..=7 => (Op::Sleep(self.rng.u64(1..300)), None),
-                8..=11 => (Op::Receive { is_required: false }, None),
-                12 => (Op::Compensate(Act::Succeed), Some(Op::Mistake)),
-                13 | 14 => (Op::Compensate(Act::Succeed), None),
+                0 => (ScriptOp::Flaky, None),
+                1 => (ScriptOp::Mistake, None),
+                2..=4 => (ScriptOp::Declined, Some(ScriptOp::Work(1))),
+                5..=7 => (ScriptOp::Sleep(self.rng.u64(1..300)), None),
+                8..=11 => (ScriptOp::Receive { is_required: false }, None),
+                12 => (ScriptOp::Compensate(AttemptAction::Succeed), Some(ScriptOp::Mistake)),
+                13 | 14 => (ScriptOp::Compensate(AttemptAction::Succeed), None),
                 15..=17 => {
-                    let child =
-                        self.successor().filter(|_| self.rng.bool()).unwrap_or(Act::Succeed);
+                    let child = self
+                        .successor()
+                        .filter(|_| self.rng.bool())
+                        .unwrap_or(AttemptAction::Succeed);
                     (
-                        Op::Start(vec![child]),
-                        (self.rng.u8(..4) > 0).then(|| Op::Await(name.clone())),
+                        ScriptOp::Start(vec![child]),
+                        (self.rng.u8(..4) > 0).then(|| ScriptOp::Await(name.clone())),
                     )
                 }
-                _ => (Op::Work(self.rng.u64(..20)), None),
+                _ => (ScriptOp::Work(self.rng.u64(..20)), None),
             };
             steps.push((name.clone(), op));
             steps.extend(next.map(|op| (format!("after {name}"), op)));

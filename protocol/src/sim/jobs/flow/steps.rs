@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::attempt::{Action, Attempt, until};
+use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
-use super::script::{Branch, Ending, Op, Script, TIMEOUT_MS};
-use crate::flow::notes::{Failure, FailureKind};
-use crate::flow::{Circumstances, Fault, Found, Kind, Origin, Stop};
+use super::script::{Script, ScriptBranch, ScriptEnding, ScriptOp, TIMEOUT_MS};
+use crate::flow::notes::{FailureKind, StepFailure};
+use crate::flow::{Circumstances, Fault, FlowStop, Origin, StepKind, StepLookup};
 use crate::job::{AttemptEnd, JobSpec};
 use crate::sim::jobs::family::vary;
 use crate::sim::jobs::messages::StepBegan;
-use crate::sim::jobs::play::{Act, Play};
+use crate::sim::jobs::play::{AttemptAction, AttemptScript};
 use crate::store::limits::WAIT_SNOOZE;
-use crate::store::mailbox::{Source, TIMED_OUT, Tie};
+use crate::store::mailbox::{ChildKind, MailSource, TIMED_OUT};
 use crate::store::{NewJob, SaveStep, Saved, StepValue};
 
 /// Runs the handler. Each attempt polls the branches of a join in a different order.
-pub(super) async fn handle(attempt: &Attempt, script: &Script) -> AttemptEnd {
+pub(super) async fn handle(attempt: &FlowAttempt, script: &Script) -> AttemptEnd {
     let mut rng = fastrand::Rng::with_seed(attempt.job.token.0);
     for join in &script.joins {
         let mut branches: Vec<_> =
@@ -39,26 +39,26 @@ pub(super) async fn handle(attempt: &Attempt, script: &Script) -> AttemptEnd {
         }
     }
     match script.ending {
-        Ending::Succeed => AttemptEnd::Succeeded(attempt.job.spec.id.to_string().into()),
-        Ending::Fail => AttemptEnd::Permanent("never".into()),
-        Ending::Continue(next) => {
-            let step = Step { attempt, name: "(continue)", kind: Kind::Continue };
+        ScriptEnding::Succeed => AttemptEnd::Succeeded(attempt.job.spec.id.to_string().into()),
+        ScriptEnding::Fail => AttemptEnd::Permanent("never".into()),
+        ScriptEnding::Continue(next) => {
+            let step = ScriptStep { attempt, name: "(continue)", kind: StepKind::Continue };
             step.reach(None).await;
-            step.stop(Stop::Continue(arguments(0, next))).await
+            step.stop(FlowStop::Continue(arguments(0, next))).await
         }
     }
 }
 
-async fn branch(attempt: &Attempt, steps: &Branch) -> Result<(), AttemptEnd> {
+async fn branch(attempt: &FlowAttempt, steps: &ScriptBranch) -> Result<(), AttemptEnd> {
     for (name, op) in steps {
         let kind = match op {
-            Op::Sleep(ms) => Kind::Sleep(Duration::from_millis(*ms)),
-            Op::Receive { .. } | Op::Await(_) => Kind::Wait,
-            Op::Compensate(_) => Kind::Compensation,
-            _ => Kind::Work,
+            ScriptOp::Sleep(ms) => StepKind::Sleep(Duration::from_millis(*ms)),
+            ScriptOp::Receive { .. } | ScriptOp::Await(_) => StepKind::Wait,
+            ScriptOp::Compensate(_) => StepKind::Compensation,
+            _ => StepKind::Work,
         };
-        let value = Step { attempt, name, kind }.run(op).await?;
-        if matches!(op, Op::Receive { is_required: true }) && *value == *TIMED_OUT {
+        let value = ScriptStep { attempt, name, kind }.run(op).await?;
+        if matches!(op, ScriptOp::Receive { is_required: true }) && *value == *TIMED_OUT {
             return Err(AttemptEnd::Permanent("no signal".into()));
         }
         attempt.history.borrow_mut().push((name.clone(), value));
@@ -66,79 +66,79 @@ async fn branch(attempt: &Attempt, steps: &Branch) -> Result<(), AttemptEnd> {
     Ok(())
 }
 
-fn arguments(ms: u64, act: Act) -> Arc<str> {
-    Play { attempts: vec![(Duration::from_millis(ms), act)] }.arguments()
+fn arguments(ms: u64, act: AttemptAction) -> Arc<str> {
+    AttemptScript { attempts: vec![(Duration::from_millis(ms), act)] }.arguments()
 }
 
-struct Step<'a> {
-    attempt: &'a Attempt,
+struct ScriptStep<'a> {
+    attempt: &'a FlowAttempt,
     name: &'a str,
-    kind: Kind,
+    kind: StepKind,
 }
 
-impl Step<'_> {
+impl ScriptStep<'_> {
     /// Returns the result of the step, or the message of its handled failure.
-    async fn run(self, op: &Op) -> Result<Arc<str>, AttemptEnd> {
+    async fn run(self, op: &ScriptOp) -> Result<Arc<str>, AttemptEnd> {
         let job = &self.attempt.job;
         let source = match op {
-            Op::Receive { .. } => Some(Source("signal go".into())),
-            Op::Await(step) => Some(Source::of_step(step, Tie::Attached)),
+            ScriptOp::Receive { .. } => Some(MailSource("signal go".into())),
+            ScriptOp::Await(step) => Some(MailSource::of_step(step, ChildKind::Attached)),
             _ => None,
         };
         let value = match (self.reach(source.clone()).await, op) {
-            (Found::Result(json), _) => json,
-            (Found::Failure(failure, _), _) => return Ok(failure.message.into()),
-            (Found::Sleep(left), _) => {
+            (StepLookup::Result(json), _) => json,
+            (StepLookup::Failure(failure, _), _) => return Ok(failure.message.into()),
+            (StepLookup::Sleep(left), _) => {
                 self.pause(left).await;
                 "".into()
             }
-            (_, Op::Sleep(ms)) => {
+            (_, ScriptOp::Sleep(ms)) => {
                 self.send(self.request(StepValue::SleepMs(*ms))).await;
                 self.pause(Duration::from_millis(*ms)).await;
                 "".into()
             }
-            (_, Op::Declined) => return Ok(self.fail().into()),
-            (_, Op::Flaky) if job.attempt == 1 => {
+            (_, ScriptOp::Declined) => return Ok(self.fail().into()),
+            (_, ScriptOp::Flaky) if job.attempt == 1 => {
                 self.emit().await;
                 return Err(AttemptEnd::Retry { error: self.fail(), after: None });
             }
-            (_, Op::Mistake) if job.token.0 < 4 => {
+            (_, ScriptOp::Mistake) if job.token.0 < 4 => {
                 return Err(AttemptEnd::Panicked("a bug".into()));
             }
-            (_, Op::Flaky) => {
+            (_, ScriptOp::Flaky) => {
                 self.emit().await;
-                self.save(Tie::default(), &[]).await
+                self.save(ChildKind::default(), &[]).await
             }
-            (_, Op::Mistake) => self.save(Tie::default(), &[]).await,
-            (_, Op::Work(ms)) => {
+            (_, ScriptOp::Mistake) => self.save(ChildKind::default(), &[]).await,
+            (_, ScriptOp::Work(ms)) => {
                 self.emit().await;
                 self.attempt.within(Duration::from_millis(*ms), || false).await;
-                self.save(Tie::default(), &[]).await
+                self.save(ChildKind::default(), &[]).await
             }
-            (_, Op::Compensate(act)) => self.save(Tie::Undo, &[*act]).await,
-            (_, Op::Start(acts)) => self.save(Tie::Attached, acts).await,
-            (_, Op::Receive { .. }) => self.wait(source.as_slice(), Some(TIMEOUT_MS)).await,
-            (_, Op::Await(_)) => self.wait(source.as_slice(), None).await,
+            (_, ScriptOp::Compensate(act)) => self.save(ChildKind::Undo, &[*act]).await,
+            (_, ScriptOp::Start(acts)) => self.save(ChildKind::Attached, acts).await,
+            (_, ScriptOp::Receive { .. }) => self.wait(source.as_slice(), Some(TIMEOUT_MS)).await,
+            (_, ScriptOp::Await(_)) => self.wait(source.as_slice(), None).await,
         };
         self.attempt.journal().pass(self.name);
         Ok(value)
     }
 
     /// Waits until the step can be replayed or started.
-    async fn reach(&self, source: Option<Source>) -> Found {
+    async fn reach(&self, source: Option<MailSource>) -> StepLookup {
         let Self { attempt, name, kind } = *self;
         attempt
             .journal()
             .enter(attempt.now(), name, kind, Vec::new(), true)
             .expect("a valid script");
         attempt.journal().expect(name, Vec::from_iter(source), 0);
-        self.turn().await;
+        self.wait_until_unparked().await;
         let found = attempt.journal().take(attempt.now(), name, kind).expect("a valid script");
-        if matches!(found, Found::New | Found::Sleep(_)) {
+        if matches!(found, StepLookup::New | StepLookup::Sleep(_)) {
             self.admit().await;
             let history = attempt.history.borrow().clone();
             if attempt.store_notes().await.is_none() {
-                return self.stop(Stop::Fault(Fault::Store, "no notes".into())).await;
+                return self.stop(FlowStop::Fault(Fault::Store, "no notes".into())).await;
             }
             self.admit().await;
             let (job, run) = (attempt.job.spec.id, attempt.journal().run);
@@ -149,11 +149,11 @@ impl Step<'_> {
 
     async fn emit(&self) {
         if !emit::token(self.attempt, self.name).await {
-            self.stop::<()>(Stop::Fault(Fault::Store, "no output".into())).await;
+            self.stop::<()>(FlowStop::Fault(Fault::Store, "no output".into())).await;
         }
     }
 
-    async fn turn(&self) {
+    async fn wait_until_unparked(&self) {
         until(|| (!self.attempt.journal().branches.is_parked(self.name)).then_some(())).await;
     }
 
@@ -165,7 +165,7 @@ impl Step<'_> {
         }
     }
 
-    async fn stop<T>(&self, stop: Stop) -> T {
+    async fn stop<T>(&self, stop: FlowStop) -> T {
         self.attempt.journal().stop(stop);
         self.block().await
     }
@@ -180,7 +180,7 @@ impl Step<'_> {
     fn fail(&self) -> String {
         let message = format!("declined under {}", self.attempt.job.token.0);
         let failure =
-            Failure { message: message.clone(), kind: FailureKind::Retry, delay_ms: None };
+            StepFailure { message: message.clone(), kind: FailureKind::Retry, delay_ms: None };
         self.attempt.journal().fail(self.name, failure, Origin::Unknown);
         message
     }
@@ -193,14 +193,14 @@ impl Step<'_> {
         self.attempt.journal().sending(self.name, self.kind);
         match self.attempt.written(self.attempt.write(step)).await {
             Some(saved) => saved,
-            None => self.stop(Stop::Fault(Fault::Store, "not stored".into())).await,
+            None => self.stop(FlowStop::Fault(Fault::Store, "not stored".into())).await,
         }
     }
 
-    async fn save(&self, tie: Tie, acts: &[Act]) -> Arc<str> {
+    async fn save(&self, tie: ChildKind, acts: &[AttemptAction]) -> Arc<str> {
         let (job, run) = (&self.attempt.job, self.attempt.journal().run);
         let run = if run > 1 { format!(" {run}") } else { String::new() };
-        let new = |(nth, act): (u64, &Act)| {
+        let new = |(nth, act): (u64, &AttemptAction)| {
             let id = job.spec.id.child(&format!("{} {nth}{run}", self.name));
             let arguments = arguments(60 << nth, *act);
             let spec = JobSpec { id, arguments, terms: Default::default(), ..(*job.spec).clone() };
@@ -210,13 +210,13 @@ impl Step<'_> {
         let step = self.request(StepValue::Result(result.clone()));
         self.send(vary(
             &job.spec,
-            SaveStep { jobs: (0..).zip(acts).map(new).collect(), tie, ..step },
+            SaveStep { jobs: (0..).zip(acts).map(new).collect(), child_kind: tie, ..step },
         ))
         .await;
         result
     }
 
-    async fn wait(&self, sources: &[Source], timeout_ms: Option<u64>) -> Arc<str> {
+    async fn wait(&self, sources: &[MailSource], timeout_ms: Option<u64>) -> Arc<str> {
         self.attempt.has_hints.set(true);
         loop {
             let (sources, room) = (sources.to_vec(), self.attempt.journal().room());
@@ -231,11 +231,11 @@ impl Step<'_> {
 
     async fn pause(&self, left: Duration) {
         self.attempt.journal().wait(self.attempt.now(), self.name, left, false);
-        self.turn().await;
+        self.wait_until_unparked().await;
     }
 }
 
-impl Drop for Step<'_> {
+impl Drop for ScriptStep<'_> {
     fn drop(&mut self) {
         self.attempt.journal().leave(self.attempt.now(), self.name);
     }

@@ -7,21 +7,28 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::attempt::{Action, Attempt, until};
+use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
 use super::script::Script;
 use super::steps::handle;
-use crate::flow::{Idle, Next, Origin, Question, Sight, Stay, Stop};
+use crate::flow::{
+    BranchAction, EventTimesQuery, FlowStop, Idle, Origin, OutsideAwaits, ResidencyPlan,
+};
 use crate::job::{AttemptEnd, Disposition, RetryPolicy};
 use crate::jobs::executor::Input;
-use crate::sim::jobs::messages::{Call, Reply};
+use crate::sim::jobs::messages::{FlowReply, SimStoreCall};
 use crate::store::runs::{Continue, Continued, ReadFlow};
 
-pub(super) async fn run(attempt: Rc<Attempt>, script: Script, policy: RetryPolicy) -> AttemptEnd {
+pub(super) async fn run(
+    attempt: Rc<FlowAttempt>,
+    script: Script,
+    policy: RetryPolicy,
+) -> AttemptEnd {
     if attempt.job.has_steps {
-        let read = attempt
-            .send(|nth| Call::ReadFlow(attempt.serial, nth, ReadFlow { job: attempt.job.spec.id }));
-        let Ok(Reply::Flow(stored)) = attempt.reply(read).await else { return store_failure() };
+        let read = attempt.send(|nth| {
+            SimStoreCall::ReadFlow(attempt.serial, nth, ReadFlow { job: attempt.job.spec.id })
+        });
+        let Ok(FlowReply::Flow(stored)) = attempt.reply(read).await else { return store_failure() };
         let has_output = stored.has_output;
         attempt.load(stored);
         if emit::resume(&attempt, has_output).await.is_err() {
@@ -33,17 +40,17 @@ pub(super) async fn run(attempt: Rc<Attempt>, script: Script, policy: RetryPolic
     attempt.all_replies().await;
     let stop = attempt.journal().stopped().cloned();
     let end = match (end, stop) {
-        (_, Some(stop @ Stop::Fault(..))) => failed(&attempt, stop.end(), policy),
+        (_, Some(stop @ FlowStop::Fault(..))) => failed(&attempt, stop.end(), policy),
         (end @ AttemptEnd::Succeeded(_), _) => return end,
-        (AttemptEnd::Continued, Some(Stop::Continue(arguments))) => {
+        (AttemptEnd::Continued, Some(FlowStop::Continue(arguments))) => {
             let request =
                 Continue { claim: attempt.job.claim(), run: attempt.journal().run, arguments };
             match attempt
-                .reply(attempt.send(|nth| Call::Continue(attempt.serial, nth, request)))
+                .reply(attempt.send(|nth| SimStoreCall::Continue(attempt.serial, nth, request)))
                 .await
             {
-                Ok(Reply::Continued(Continued::Done)) => return AttemptEnd::Continued,
-                Ok(Reply::Continued(Continued::Cancelled)) => AttemptEnd::Cancelled,
+                Ok(FlowReply::Continued(Continued::Done)) => return AttemptEnd::Continued,
+                Ok(FlowReply::Continued(Continued::Cancelled)) => AttemptEnd::Cancelled,
                 _ => store_failure(),
             }
         }
@@ -58,7 +65,7 @@ fn store_failure() -> AttemptEnd {
     AttemptEnd::NotStarted { error: "the store failed".into(), delay: Duration::from_millis(100) }
 }
 
-fn failed(attempt: &Attempt, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
+fn failed(attempt: &FlowAttempt, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
     let mut journal = attempt.journal();
     let blame = journal.blame(&end, Origin::Unknown, "");
     match journal.disposition(&attempt.job, policy, &end) {
@@ -67,7 +74,7 @@ fn failed(attempt: &Attempt, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd
     }
 }
 
-async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
+async fn supervise(attempt: &FlowAttempt, script: &Script) -> AttemptEnd {
     let mut handler = pin!(handle(attempt, script));
     loop {
         let settled = poll_fn(|task| {
@@ -77,16 +84,18 @@ async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
                 }
                 let next = attempt.journal().branches.advance(attempt.now());
                 match next {
-                    Next::Busy if !rouse(attempt, true) => return Poll::Pending,
-                    Next::Busy | Next::Release(_) => {}
+                    BranchAction::Busy if !wake_ready(attempt, true) => return Poll::Pending,
+                    BranchAction::Busy | BranchAction::Release(_) => {}
                     next => return Poll::Ready(Ok(next)),
                 }
             }
         });
         match settled.await {
             Err(end) => return end,
-            Ok(Next::Stop) => return attempt.journal().stopped().expect("it has a reason").end(),
-            Ok(Next::Ask(question)) => {
+            Ok(BranchAction::Stop) => {
+                return attempt.journal().stopped().expect("it has a reason").end();
+            }
+            Ok(BranchAction::ReadEventTimes(question)) => {
                 read_events(attempt, question).await;
                 continue;
             }
@@ -94,7 +103,7 @@ async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
         }
         let is_stopping = attempt.is_cancelled.get();
         let idle = Idle {
-            sight: Sight::Clear,
+            outside_awaits: OutsideAwaits::Absent,
             limit: None,
             is_stopping,
             has_hints: attempt.has_hints.get(),
@@ -107,28 +116,32 @@ async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
     }
 }
 
-async fn read_events(attempt: &Attempt, question: Question) {
+async fn read_events(attempt: &FlowAttempt, question: EventTimesQuery) {
     let request = question.request(attempt.job.spec.id);
-    let reply =
-        attempt.reply(attempt.send(|nth| Call::ReadEvents(attempt.serial, nth, request))).await;
-    let events = |it| if let Reply::Events(events) = it { events } else { unreachable!() };
-    attempt.journal().learn(question, reply.map(events));
+    let reply = attempt
+        .reply(attempt.send(|nth| SimStoreCall::ReadEvents(attempt.serial, nth, request)))
+        .await;
+    let events = |it| if let FlowReply::Events(events) = it { events } else { unreachable!() };
+    attempt.journal().record_event_times(question, reply.map(events));
 }
 
 /// Wakes the sleeps and waits that are ready, and sets the timer for the next one. Returns `true`
 /// if any was woken.
-fn rouse(attempt: &Attempt, polls: bool) -> bool {
+fn wake_ready(attempt: &FlowAttempt, polls: bool) -> bool {
     let branches = &mut attempt.journal().branches;
-    let roused = branches.rouse(attempt.now(), polls);
-    branches.rest(attempt.now(), polls).into_iter().for_each(|rest| attempt.wake_in(rest));
+    let roused = branches.wake_due(attempt.now(), polls);
+    branches
+        .time_until_wake(attempt.now(), polls)
+        .into_iter()
+        .for_each(|rest| attempt.wake_in(rest));
     !roused.is_empty()
 }
 
 /// Waits for an event, if possible without a slot. Returns `true` if the handler can be polled.
-async fn linger(attempt: &Attempt, stay: Stay) -> bool {
+async fn linger(attempt: &FlowAttempt, stay: ResidencyPlan) -> bool {
     let (serial, event) =
-        (attempt.serial, attempt.within(stay.patience, || rouse(attempt, stay.polls)));
-    if let Some(limit) = stay.slot_patience {
+        (attempt.serial, attempt.within(stay.timeout, || wake_ready(attempt, stay.polls)));
+    if let Some(limit) = stay.slot_timeout {
         attempt.act(Action::Executor(Input::Rest { serial }));
         if until(|| attempt.slot.take()).await {
             if !event.await {

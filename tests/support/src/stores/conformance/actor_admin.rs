@@ -5,11 +5,11 @@ use meshwork_protocol::durable::roster::*;
 use meshwork_protocol::durable::{Holder, UNREADABLE, message_of_timer};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, JobSpec};
-use meshwork_protocol::overview::count::{Budget, Findings};
-use meshwork_protocol::store::actors::{CloseTurn, Next};
+use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
+use meshwork_protocol::store::actors::{CloseTurn, NextWork};
 use meshwork_protocol::store::limits::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
 use meshwork_protocol::store::roster::{ListKeys, ReadActors};
-use meshwork_protocol::store::turns::{CommitTurn, ReadTurn, State, StateKey};
+use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk, State, StateKey};
 use meshwork_protocol::store::{JobStatus, Release};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -24,7 +24,7 @@ const RECORD: &str = r#"{"format":2,"state":1}"#;
 /// Stores a new record with the version -1.
 async fn write(t: &Subject, key: StateKey, record: &str) -> ActorVersion {
     let change = Some((key, 0, State { version: -1, record: Some(record.into()) }));
-    ask(&t.store, CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+    ask(&t.store, CommitSerialChunk { change, ..CommitSerialChunk::default() }).await.unwrap();
     u64::MAX.to_string().parse().unwrap()
 }
 
@@ -43,13 +43,13 @@ async fn replace(
     t.admin().replace_actor(&Tenant::default_tenant(), address, version, format, &state).await
 }
 
-async fn census(t: &Subject) -> Findings {
-    take_census(&t.store, Budget::default(), &[], &[]).await.unwrap()
+async fn census(t: &Subject) -> CensusFindings {
+    take_census(&t.store, CensusBudget::default(), &[], &[]).await.unwrap()
 }
 
 /// Gives the actor `a/k` a shelved field and four timers: 1 and 2 are live, 3 is cancelled, and 4
 /// is obsolete.
-async fn furnish(t: &Subject) -> ActorVersion {
+async fn populate_actor(t: &Subject) -> ActorVersion {
     let by_date = JobSpec { due: at(500), ..timer(2, "a/k", 0) };
     put(t, [timer(1, "a/k", 900), by_date, timer(3, "a/k", 9), timer(4, "a/k", 9)]).await;
     cancel(t, [3]).await;
@@ -103,7 +103,7 @@ pub(super) async fn actors_are_listed_if_they_have_a_state_or_a_message(t: Subje
     }
 }
 
-pub(super) async fn reads_of_actors_keep_their_bounds(t: Subject) {
+pub(super) async fn actor_reads_respect_their_limits(t: Subject) {
     for key in ["a/1", "a/3", "a/4"] {
         write(&t, actor(key), RECORD).await;
     }
@@ -126,7 +126,7 @@ pub(super) async fn reads_of_actors_keep_their_bounds(t: Subject) {
 
 pub(super) async fn an_actor_shows_its_live_timers_first_message_and_shelved_names(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    furnish(&t).await;
+    populate_actor(&t).await;
     put(&t, [message(5, "a/k"), message(6, "a/k")]).await;
     next(&t, &a, "a/k").await;
     fail(&t, 5).await;
@@ -156,9 +156,9 @@ pub(super) async fn an_actor_shows_its_live_timers_first_message_and_shelved_nam
     );
 }
 
-pub(super) async fn a_state_is_replaced_or_deleted_only_at_its_version(t: Subject) {
+pub(super) async fn replacing_or_deleting_a_state_requires_its_version(t: Subject) {
     let ([a], tenant) = (register(&t.store, ["a"]).await, Tenant::default_tenant());
-    let first = furnish(&t).await;
+    let first = populate_actor(&t).await;
     let timers = details(&t, "a/k").await.unwrap().timers;
     put(&t, [message(5, "a/k"), timer(6, "a/other", 9)]).await;
     next(&t, &a, "a/k").await;
@@ -208,7 +208,7 @@ pub(super) async fn a_replacement_needs_an_address_a_format_and_a_bounded_state(
     }
 }
 
-pub(super) async fn an_unreadable_state_needs_attention_wherever_its_message_is(t: Subject) {
+pub(super) async fn unreadable_state_needs_attention_in_every_message_state(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     put(&t, (10..1_110).map(|n| timer(n, "a/idle", 3_600_000))).await;
     put(&t, [message(1, "a/k"), message(2, "a/k"), message(3, "a/failing")]).await;
@@ -236,7 +236,7 @@ pub(super) async fn an_unreadable_state_needs_attention_wherever_its_message_is(
     check("claimed").await;
     ask(&t.store, Release { owner: a.clone(), claims }).await.unwrap();
     check("queued").await;
-    let Next::Message(job) = open(&t.store, &a, claiming("a/k")).await.next else {
+    let NextWork::Message(job) = open(&t.store, &a, claiming("a/k")).await.next else {
         panic!("no message")
     };
     check("running").await;
@@ -291,7 +291,7 @@ pub(super) async fn a_halted_or_failing_singleton_needs_attention_until_it_is_re
     }
     assert_eq!(census(&t).await.attention, []);
     assert!(census(&t).await.absent.contains_key("x"), "it still needs a node");
-    let (state, _) = ask(&t.store, ReadTurn::state(Holder::key("y"))).await.unwrap();
+    let (state, _) = ask(&t.store, ReadSerialChunk::state(Holder::key("y"))).await.unwrap();
     assert_eq!(
         Holder::decode(&state),
         Ok(Holder { lease: Some(lease), token: 7, ..Holder::default() })

@@ -8,7 +8,7 @@ use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::actors::*;
 use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::limits::{MESSAGE_KEPT, UNREAD_SIGNALS_MAX};
-use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::mailbox::ChildKind;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 use meshwork_protocol::trace::TraceContext;
@@ -27,7 +27,7 @@ pub(super) async fn calls_are_stored_in_order_as_if_they_had_run_on_the_owner(t:
     let calls = vec![(call.clone().into(), answer(7)), (message(2, "k").into(), answer(2))];
     let turn = CloseTurn { calls, unread: Some(0), ..CloseTurn::new(actor("k"), 0) };
     assert_eq!(close(&t.store, &b, turn.clone()).await, DONE);
-    assert_eq!(close(&t.store, &b, turn).await, Closed::Declined);
+    assert_eq!(close(&t.store, &b, turn).await, CloseOutcome::Declined);
 
     let job = ask(&t.store, ReadJob { job: id(7) }).await.unwrap().unwrap();
     assert_eq!((&*job.spec, job.result), (&call, Some("7".into())));
@@ -39,11 +39,11 @@ pub(super) async fn calls_are_stored_in_order_as_if_they_had_run_on_the_owner(t:
     );
     assert_eq!(list(&t, JobFilter::default()).await, [2, 7].map(id));
     assert_eq!(insert(&t.store, &b, vec![unclaimed(call, "b")]).await, [Inserted::Duplicate]);
-    let idle = Opened { is_complete: true, ..Opened::default() };
+    let idle = OpenedTurn { is_complete: true, ..OpenedTurn::default() };
     assert_eq!(open(&t.store, &b, claiming("k")).await, idle, "no state was created");
 }
 
-pub(super) async fn a_turn_keeps_replaces_or_deletes_the_state_at_its_version(t: Subject) {
+pub(super) async fn turn_changes_the_state_only_if_its_version_matches(t: Subject) {
     let ([a], mut current) = (register(&t.store, ["a"]).await, 0);
     for new in [None, Some(0), Some(-1), None, Some(3), Some(0), Some(5)] {
         let turn =
@@ -66,12 +66,12 @@ pub(super) async fn a_call_under_a_pause_or_a_limit_has_to_be_stored_first(t: Su
         assert_eq!(open(&t.store, &a, probe).await.is_restricted, is_restricted, "{queue}");
         let mut turn = calling(1, "k");
         turn.calls.push((call, answer(2)));
-        let expected = if is_restricted { Closed::Declined } else { DONE };
+        let expected = if is_restricted { CloseOutcome::Declined } else { DONE };
         assert_eq!(close(&t.store, &a, turn).await, expected, "{queue}");
     }
 }
 
-pub(super) async fn an_unread_call_overtakes_no_message_or_timer(t: Subject) {
+pub(super) async fn call_without_an_open_turn_overtakes_no_message_or_timer(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let unread = |n, key, timers| CloseTurn { unread: Some(timers), ..calling(n, key) };
     put(&t, [timer(1, "k", 5), timer(2, "k", 9), JobSpec { due: at(99), ..message(3, "l") }]).await;
@@ -90,7 +90,7 @@ pub(super) async fn an_unread_call_overtakes_no_message_or_timer(t: Subject) {
     }
 }
 
-pub(super) async fn a_closed_turn_takes_effect_once_and_whole_or_not_at_all(t: Subject) {
+pub(super) async fn closing_a_turn_is_atomic_and_idempotent(t: Subject) {
     let a = running(&t).await;
     put(&t, (2..=5).map(|n| message(n, "k")).chain([timer(6, "k", 9), message(7, "l")])).await;
     next(&t, &a, "k").await;
@@ -101,7 +101,7 @@ pub(super) async fn a_closed_turn_takes_effect_once_and_whole_or_not_at_all(t: S
         state: Some(version(1)),
         leader: Some((claim(2, 1), answer(2))),
         followers: vec![(id(3), answer(3))],
-        voids: vec![id(6)],
+        deleted_timers: vec![id(6)],
         jobs: jobs.into_iter().chain([claimed(11, &a)]).collect(),
         signals: vec![signal(1, "a", 1)],
         ..calling(8, "k")
@@ -117,7 +117,7 @@ pub(super) async fn a_closed_turn_takes_effect_once_and_whole_or_not_at_all(t: S
         assert_conflict(&t, &a, CloseTurn { followers, ..turn.clone() }).await;
     }
     let declined = CloseTurn { known: 9, calls: calling(7, "k").calls, ..turn.clone() };
-    assert_eq!(close(&t.store, &a, declined).await, Closed::Declined);
+    assert_eq!(close(&t.store, &a, declined).await, CloseOutcome::Declined);
     assert_eq!(open(&t.store, &a, reading("k")).await, before);
     assert_eq!((stored(&t).await, pending(&t).await), ((1..=7).collect(), vec![]));
 
@@ -146,7 +146,16 @@ pub(super) async fn a_refused_turn_does_not_affect_the_others_of_its_request(t: 
         calling(3, "k"),
     ];
     let closed = ask(&t.store, CloseTurns { owner, turns: turns.map(Arc::new).into() }).await;
-    assert_eq!(closed, Ok(vec![DONE, Closed::Conflict, Closed::Declined, Closed::Declined, DONE]));
+    assert_eq!(
+        closed,
+        Ok(vec![
+            DONE,
+            CloseOutcome::Conflict,
+            CloseOutcome::Declined,
+            CloseOutcome::Declined,
+            DONE
+        ])
+    );
     assert_eq!(stored(&t).await, [1, 3]);
 }
 
@@ -165,7 +174,7 @@ pub(super) async fn a_turn_reports_its_own_messages_and_due_timers(t: Subject) {
 pub(super) async fn a_turn_wakes_dependants_parents_and_receivers(t: Subject) {
     let a = begin(&t, [spec(1), spec(2), spec(3)]).await;
     die(&t, 3).await;
-    tie(&t, claim(1, 1), "x", Tie::Attached, vec![message(4, "k"), message(5, "k")]).await;
+    tie(&t, claim(1, 1), "x", ChildKind::Attached, vec![message(4, "k"), message(5, "k")]).await;
     for (n, source) in [(1, "children x"), (2, "signal a")] {
         poll(&t, claim(n, 1), "w", &[source], None).await;
         snooze(&t, claim(n, 1)).await;
@@ -179,14 +188,14 @@ pub(super) async fn a_turn_wakes_dependants_parents_and_receivers(t: Subject) {
         ..leading(4, 1, "k")
     };
     let closed = close(&t.store, &a, turn).await;
-    let Closed::Done { undelivered, .. } = closed else { panic!("{closed:?}") };
+    let CloseOutcome::Done { undelivered, .. } = closed else { panic!("{closed:?}") };
     assert_eq!(undelivered, [1, 3, 4]);
     let mut due = run(&t, &a).await;
     due.sort_unstable();
     assert_eq!(due, [1, 2, 6, 7].map(id));
 }
 
-pub(super) async fn one_turn_may_overfill_a_mailbox_but_not_the_next(t: Subject) {
+pub(super) async fn turn_may_overfill_a_mailbox_but_the_next_is_refused(t: Subject) {
     let (a, max) = (running(&t).await, UNREAD_SIGNALS_MAX as u64);
     let turn = |n, ids: std::ops::Range<u64>| CloseTurn {
         signals: ids.map(|it| signal(1, "a", it)).collect(),
@@ -195,10 +204,10 @@ pub(super) async fn one_turn_may_overfill_a_mailbox_but_not_the_next(t: Subject)
     assert_eq!(close(&t.store, &a, turn(2, 1..max)).await, DONE);
     assert_eq!(close(&t.store, &a, turn(3, max..max + 2)).await, DONE);
     assert_conflict(&t, &a, CloseTurn { known: 1, ..turn(4, 0..1) }).await;
-    assert_eq!(close(&t.store, &a, turn(4, 0..1)).await, Closed::Full(id(1)));
+    assert_eq!(close(&t.store, &a, turn(4, 0..1)).await, CloseOutcome::Full(id(1)));
     assert_eq!(stored(&t).await, [1, 2, 3]);
     die(&t, 1).await;
-    let undelivered = Closed::Done { has_more: false, undelivered: vec![0] };
+    let undelivered = CloseOutcome::Done { has_more: false, undelivered: vec![0] };
     assert_eq!(close(&t.store, &a, turn(4, 0..1)).await, undelivered);
 }
 

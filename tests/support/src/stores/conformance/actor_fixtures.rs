@@ -2,8 +2,8 @@
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Disposition, JobSpec};
-use meshwork_protocol::store::actors::{CloseTurn, Closed, Next, Opened};
-use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn, NextWork, OpenedTurn};
+use meshwork_protocol::store::mailbox::ChildKind;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
@@ -11,8 +11,10 @@ use super::flow_fixtures::{MS, die, tie};
 use crate::stores::hosted::*;
 use crate::stores::*;
 
-pub(super) const DONE: Closed = Closed::Done { has_more: false, undelivered: Vec::new() };
-pub(super) const MORE: Closed = Closed::Done { has_more: true, undelivered: Vec::new() };
+pub(super) const DONE: CloseOutcome =
+    CloseOutcome::Done { has_more: false, undelivered: Vec::new() };
+pub(super) const MORE: CloseOutcome =
+    CloseOutcome::Done { has_more: true, undelivered: Vec::new() };
 
 /// Inserts unclaimed jobs.
 pub(super) async fn put(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
@@ -26,7 +28,7 @@ pub(super) async fn commit(t: &Subject, owner: &Owner, turn: CloseTurn) {
 }
 
 pub(super) async fn assert_conflict(t: &Subject, owner: &Owner, turn: CloseTurn) {
-    assert_eq!(close(&t.store, owner, turn.clone()).await, Closed::Conflict, "{turn:?}");
+    assert_eq!(close(&t.store, owner, turn.clone()).await, CloseOutcome::Conflict, "{turn:?}");
 }
 
 pub(super) fn leading(n: u64, token: u64, key: &str) -> CloseTurn {
@@ -43,18 +45,18 @@ pub(super) fn firing(n: u64, key: &str) -> CloseTurn {
 pub(super) async fn next(t: &Subject, owner: &Owner, key: &str) -> String {
     let number = |job: &JobSpec| job.id.unix_ms() - START_MS;
     match open(&t.store, owner, claiming(key)).await.next {
-        Next::Message(job) => {
+        NextWork::Message(job) => {
             let how = if job.started_in == Some(owner.generation) { "started" } else { "claimed" };
             format!("{how} {}, token {}, attempt {}", number(&job.spec), job.token.0, job.attempt)
         }
-        Next::Timer { spec, late, .. } => {
+        NextWork::Timer { spec, late, .. } => {
             format!("timer {}, {} ms late", number(&spec), late.as_millis())
         }
         other => format!("{other:?}"),
     }
 }
 
-pub(super) fn followers(opened: &Opened) -> Vec<JobId> {
+pub(super) fn followers(opened: &OpenedTurn) -> Vec<JobId> {
     opened.followers.iter().map(|job| job.id).collect()
 }
 
@@ -79,7 +81,10 @@ pub(super) async fn restrict(t: &Subject) {
 /// Fails the first attempt of a job, which is due again after 10 ms.
 pub(super) async fn fail(t: &Subject, n: u64) {
     let disposition = Disposition::RetryAfter { delay: 10 * MS, error: "io".into() };
-    assert_eq!(finish(&t.store, vec![Ended { claim: claim(n, 1), disposition }]).await, [true]);
+    assert_eq!(
+        finish(&t.store, vec![FinishedAttempt { claim: claim(n, 1), disposition }]).await,
+        [true]
+    );
 }
 
 /// Puts a hold on an otherwise empty key. The hold belongs to the dead flow 90, whose compensation
@@ -87,6 +92,6 @@ pub(super) async fn fail(t: &Subject, n: u64) {
 pub(super) async fn hold(t: &Subject, owner: &Owner, key: &str) {
     put(t, [message(90, key)]).await;
     next(t, owner, key).await;
-    tie(t, claim(90, 1), "undo", Tie::Undo, vec![spec(91)]).await;
+    tie(t, claim(90, 1), "undo", ChildKind::Undo, vec![spec(91)]).await;
     die(t, 90).await;
 }

@@ -24,7 +24,7 @@ pub(super) async fn turns_need_a_live_lease(t: Subject) {
     assert_eq!((stored(&t).await, state(&t.store, 1).await), (vec![1], JobState::Queued));
 }
 
-pub(super) async fn each_actor_of_each_tenant_is_opened_on_its_own(t: Subject) {
+pub(super) async fn actors_are_opened_independently_per_tenant_and_key(t: Subject) {
     let [owner] = register(&t.store, ["a"]).await;
     for (n, key) in [(1, "k"), (2, "l")] {
         commit(&t, &owner, CloseTurn { state: Some(version(7)), ..calling(n, key) }).await;
@@ -36,11 +36,16 @@ pub(super) async fn each_actor_of_each_tenant_is_opened_on_its_own(t: Subject) {
         OpenTurn { key, ..claiming("k") },
         OpenTurn { known: 5, ..reading("k") },
     ];
-    let idle = Opened { is_complete: true, ..Opened::default() };
+    let idle = OpenedTurn { is_complete: true, ..OpenedTurn::default() };
     let expected = vec![
-        Opened { state: State { version: 7, record: None }, ..idle.clone() },
+        OpenedTurn { state: State { version: 7, record: None }, ..idle.clone() },
         idle,
-        Opened { state: version(7), timers: vec![id(4)], next: Next::Blocked, ..Opened::default() },
+        OpenedTurn {
+            state: version(7),
+            timers: vec![id(4)],
+            next: NextWork::Blocked,
+            ..OpenedTurn::default()
+        },
     ];
     assert_eq!(ask(&t.store, OpenTurns { owner, accepts: handlers(), turns }).await, Ok(expected));
 }
@@ -50,13 +55,13 @@ pub(super) async fn an_open_turn_claims_the_front_once_whatever_its_affinity(t: 
     put(&t, [message(1, "k"), message(2, "k")]).await;
     t.clock.advance(5 * MS);
     let opened = open(&t.store, &b, claiming("k")).await;
-    let Next::Message(job) = &opened.next else { panic!("{opened:?}") };
+    let NextWork::Message(job) = &opened.next else { panic!("{opened:?}") };
     assert_eq!((&*job.spec, job.due_for), (&message(1, "k"), 5 * MS));
     assert_eq!(next(&t, &b, "k").await, "started 1, token 1, attempt 1");
     let holding = |token| OpenTurn { held: Some(claim(1, token)), ..reading("k") };
     assert_eq!(open(&t.store, &b, holding(2)).await, opened);
-    assert_eq!(open(&t.store, &b, holding(1)).await, Opened { next: Next::Held, ..opened });
-    let blocked = Opened { next: Next::Blocked, ..Opened::default() };
+    assert_eq!(open(&t.store, &b, holding(1)).await, OpenedTurn { next: NextWork::Held, ..opened });
+    let blocked = OpenedTurn { next: NextWork::Blocked, ..OpenedTurn::default() };
     assert_eq!(open(&t.store, &a, OpenTurn { may_claim: true, ..holding(1) }).await, blocked);
 
     fail(&t, 1).await;
@@ -65,7 +70,7 @@ pub(super) async fn an_open_turn_claims_the_front_once_whatever_its_affinity(t: 
     assert_eq!(next(&t, &a, "k").await, "started 1, token 2, attempt 2");
 }
 
-pub(super) async fn an_open_turn_claims_no_front_that_may_not_run(t: Subject) {
+pub(super) async fn open_turn_does_not_claim_an_unrunnable_message(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     restrict(&t).await;
     let mut jobs = [1, 2, 3, 4, 5, 6].map(|n| message(n, &n.to_string()));
@@ -85,7 +90,10 @@ pub(super) async fn an_open_turn_claims_no_front_that_may_not_run(t: Subject) {
     let accepts = handlers().in_queues(["q".parse().ok()].into());
     let turns = vec![claiming("unserved"), claiming("held")];
     let opened = ask(&t.store, OpenTurns { owner: a, accepts, turns }).await;
-    assert_eq!(opened, Ok(vec![Opened { next: Next::Blocked, ..Opened::default() }; 2]));
+    assert_eq!(
+        opened,
+        Ok(vec![OpenedTurn { next: NextWork::Blocked, ..OpenedTurn::default() }; 2])
+    );
 }
 
 pub(super) async fn an_open_turn_starts_only_a_message_that_may_start_at_once(t: Subject) {
@@ -134,7 +142,7 @@ pub(super) async fn followers_end_before_the_first_message_that_has_to_wait(t: S
 pub(super) async fn a_hold_blocks_calls_timers_and_messages(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     hold(&t, &a, "k").await;
-    let blocked = Opened { next: Next::Blocked, ..Opened::default() };
+    let blocked = OpenedTurn { next: NextWork::Blocked, ..OpenedTurn::default() };
     assert_eq!(open(&t.store, &a, claiming("k")).await, blocked);
     assert_conflict(&t, &a, CloseTurn { unread: Some(0), ..calling(1, "k") }).await;
     for job in [timer(2, "k", 1), message(3, "k")] {

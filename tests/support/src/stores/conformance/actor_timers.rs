@@ -19,7 +19,8 @@ pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_inserti
     let foreign = JobSpec { handler: handler("other"), due: at(3), ..timer(2, "k", 0) };
     put(&t, [timer(1, "k", 5), foreign]).await;
     t.clock.advance(2 * MS);
-    let waiting = Opened { timers: vec![id(2), id(1)], is_complete: true, ..Opened::default() };
+    let waiting =
+        OpenedTurn { timers: vec![id(2), id(1)], is_complete: true, ..OpenedTurn::default() };
     assert_eq!(open(&t.store, &a, claiming("k")).await, waiting);
     assert_conflict(&t, &a, firing(2, "k")).await;
     put(&t, [message(3, "k"), message(4, "k")]).await;
@@ -54,7 +55,7 @@ pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_inserti
     for (ages_ms, ahead) in [([5, 5, 5], 0), ([6, 5, 0], 1), ([7, 6, 5], 2), ([6, 6, 6], 3)] {
         let arrivals = (11..).map(id).zip(ages_ms).collect();
         let opened = open(&t.store, &a, OpenTurn { arrivals, ..claiming("l") }).await;
-        let leads = matches!(opened.next, Next::Message(_));
+        let leads = matches!(opened.next, NextWork::Message(_));
         assert_eq!(usize::from(leads) + opened.followers.len(), ahead, "{ages_ms:?}");
     }
 }
@@ -72,14 +73,14 @@ pub(super) async fn no_claim_or_insert_starts_a_timer(t: Subject) {
         restrict(&t).await;
     }
     let opened = open(&t.store, &b, claiming("k")).await;
-    let timer = Next::Timer { spec: timer(1, "k", 0).into(), late: 2 * MS, is_alone: true };
+    let timer = NextWork::Timer { spec: timer(1, "k", 0).into(), late: 2 * MS, is_alone: true };
     assert_eq!((opened.next, opened.is_complete), (timer, false));
     assert_eq!(close(&t.store, &b, firing(1, "k")).await, MORE);
     let held = ask(&t.store, ClaimsOf { owner: a }).await.unwrap();
     assert_eq!(held.unstarted, [claim(2, 1), claim(3, 1)]);
 }
 
-pub(super) async fn a_claimed_timer_that_is_not_next_waits_again_in_its_place(t: Subject) {
+pub(super) async fn claimed_timer_that_is_not_next_is_rescheduled_in_order(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     put(&t, [timer(1, "k", 1), timer(2, "k", 999)]).await;
     t.clock.advance(2 * MS);
@@ -100,7 +101,7 @@ pub(super) async fn a_claimed_timer_that_is_not_next_waits_again_in_its_place(t:
     assert_eq!(next(&t, &a, "k").await, format!("timer 2, {} ms late", TIMER_RECHECK.as_millis()));
 }
 
-pub(super) async fn a_timer_takes_the_front_from_a_message_of_the_owner(t: Subject) {
+pub(super) async fn due_timer_overtakes_a_message_claimed_by_the_owner(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, key) in [(10, "claimed"), (20, "started"), (30, "cancelled")] {
         put(&t, [timer(n, key, 0)]).await;
@@ -109,7 +110,10 @@ pub(super) async fn a_timer_takes_the_front_from_a_message_of_the_owner(t: Subje
         cancel(&t, [31]).await;
         let holding = OpenTurn { held: Some(claim(n + 1, 1)), ..claiming(key) };
         let opened = open(&t.store, &a, holding).await;
-        assert!(matches!(opened.next, Next::Timer { .. }) && opened.followers.is_empty(), "{key}");
+        assert!(
+            matches!(opened.next, NextWork::Timer { .. }) && opened.followers.is_empty(),
+            "{key}"
+        );
         assert_conflict(&t, &a, firing(n, "another actor")).await;
         assert_eq!(close(&t.store, &a, firing(n, key)).await, MORE);
         assert_conflict(&t, &a, firing(n, key)).await;
@@ -123,7 +127,7 @@ pub(super) async fn a_timer_takes_the_front_from_a_message_of_the_owner(t: Subje
     assert_eq!(next(&t, &a, "cancelled").await, "started 32, token 1, attempt 1");
 }
 
-pub(super) async fn some_fronts_stay_ahead_of_every_timer(t: Subject) {
+pub(super) async fn timers_do_not_overtake_fired_retrying_or_foreign_fronts(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let fronts = [
         (&a, fired(11, "1")),
@@ -151,7 +155,7 @@ pub(super) async fn some_fronts_stay_ahead_of_every_timer(t: Subject) {
     }
 }
 
-pub(super) async fn a_timer_whose_message_exists_is_only_deleted(t: Subject) {
+pub(super) async fn firing_only_deletes_the_timer_if_its_message_exists(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     commit(&t, &a, calling(101, "k")).await;
     put(&t, [timer(1, "k", 0), message(2, "k")]).await;
@@ -159,7 +163,7 @@ pub(super) async fn a_timer_whose_message_exists_is_only_deleted(t: Subject) {
     assert_eq!((stored(&t).await, run(&t, &a).await), (vec![2, 101], vec![id(2)]));
 }
 
-pub(super) async fn a_turn_voids_only_the_timers_of_its_actor(t: Subject) {
+pub(super) async fn turn_deletes_only_its_own_actors_timers(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     put(&t, [timer(1, "k", 0)]).await;
     claim_due(&t.store, &b, 1).await;
@@ -171,7 +175,8 @@ pub(super) async fn a_turn_voids_only_the_timers_of_its_actor(t: Subject) {
     ];
     put(&t, others).await;
     put(&t, [timer(2, "k", 9), timer(7, "k", 9), after(8, &[(7, true)])]).await;
-    let turn = CloseTurn { voids: (1..=9).map(id).collect(), ..CloseTurn::new(actor("k"), 0) };
+    let turn =
+        CloseTurn { deleted_timers: (1..=9).map(id).collect(), ..CloseTurn::new(actor("k"), 0) };
     assert_eq!(close(&t.store, &a, turn).await, DONE);
     assert_eq!(stored(&t).await, [3, 4, 5, 6, 7, 8]);
     assert_eq!(open(&t.store, &a, reading("k")).await.timers, [id(6)]);
@@ -224,12 +229,12 @@ pub(super) async fn only_the_newest_timers_are_listed_but_any_can_be_next(t: Sub
 pub(super) async fn a_timer_does_not_fire_after_an_interrupted_message(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, key, end, expected) in [
-        (1, "k", Disposition::Interrupted("crashed".into()), Closed::Interrupted),
+        (1, "k", Disposition::Interrupted("crashed".into()), CloseOutcome::Interrupted),
         (3, "l", Disposition::Dead("failed".into()), MORE),
     ] {
         put(&t, [fired(n, key), timer(n + 1, key, 1)]).await;
         next(&t, &a, key).await;
-        finish(&t.store, vec![Ended { claim: claim(n, 1), disposition: end }]).await;
+        finish(&t.store, vec![FinishedAttempt { claim: claim(n, 1), disposition: end }]).await;
         t.clock.advance(MS);
         let turn = CloseTurn { previous: Some(id(n)), ..firing(n + 1, key) };
         assert_eq!(close(&t.store, &a, turn).await, expected);

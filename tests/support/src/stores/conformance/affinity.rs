@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{JobId, Owner, Tenant};
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::peers::Peers;
 use meshwork_protocol::router::Router;
-use meshwork_protocol::store::affinity::{Left, Reserve};
+use meshwork_protocol::store::affinity::{Reserve, ReservedRange};
 use meshwork_protocol::store::*;
 
 use super::fixtures::serial;
@@ -21,12 +21,17 @@ fn keyed(n: u64, key: &str, affinity: &str) -> NewJob {
     unclaimed(JobSpec { key: Some(key.into()), ..spec(n) }, affinity)
 }
 
-fn left(affinity: &str, due_for: Duration) -> Left {
-    Left { node: node(affinity), priority: 0, tenant: Tenant::default_tenant(), due_for }
+fn left(affinity: &str, due_for: Duration) -> ReservedRange {
+    ReservedRange { node: node(affinity), priority: 0, tenant: Tenant::default_tenant(), due_for }
 }
 
-async fn claim_needing(t: &Subject, owner: &Owner, need: usize) -> (Vec<JobId>, Vec<Left>) {
-    let except = AtLimit { reserve: Some(Reserve { age: WAIT, need }), ..AtLimit::default() };
+async fn claim_needing(
+    t: &Subject,
+    owner: &Owner,
+    need: usize,
+) -> (Vec<JobId>, Vec<ReservedRange>) {
+    let except =
+        ClaimFilter { reserve: Some(Reserve { age: WAIT, need }), ..ClaimFilter::default() };
     let claim = ClaimDue { owner: owner.clone(), max: 20, start: 0, except: except.into() };
     let mut claimed = ask(&t.store, ClaimAndReport(claim)).await.unwrap();
     claimed.left.sort();
@@ -48,7 +53,7 @@ pub(super) async fn a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed(t
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [3, 4].map(|n| (id(n), 1, 1)));
 }
 
-pub(super) async fn old_keyed_jobs_keep_their_tenants_turn(t: Subject) {
+pub(super) async fn old_keyed_jobs_stay_in_the_tenant_rotation(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let tenant = Tenant::new("other").unwrap();
     let other = |n| unclaimed(JobSpec { tenant: tenant.clone(), ..spec(n) }, "a");
@@ -87,7 +92,7 @@ pub(super) async fn a_route_gives_jobs_to_their_owners_and_overflow_to_the_sende
     assert_eq!(claim_needing(&t, &a, 9).await, (vec![id(2)], vec![]));
 }
 
-pub(super) async fn a_message_waits_as_long_for_its_node_as_other_keyed_jobs(t: Subject) {
+pub(super) async fn messages_are_reserved_as_long_as_other_keyed_jobs(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let jobs = [(1, "k", "k", true), (2, "l", "l", false), (3, "m", "other", true)];
     let jobs = jobs.map(|(n, key, of, pinned)| {

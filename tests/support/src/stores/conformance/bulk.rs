@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::future::{pending, ready};
 use std::time::Duration;
 
-use meshwork_actors::admin::{Pruned, Pruning};
+use meshwork_actors::admin::{PruneOptions, Pruned};
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded};
-use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::store::limits::{BULK_STEP_MAX, PRUNE_MAX};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
@@ -42,13 +42,14 @@ async fn claims(t: &Subject, owner: &Owner, jobs: &[u64]) -> Vec<ClaimedJob> {
 
 async fn run(t: &Subject, owner: &Owner, jobs: &[ClaimedJob], disposition: &Disposition) {
     start(&t.store, owner, jobs.iter().map(ClaimedJob::claim).collect()).await;
-    let ended =
-        jobs.iter().map(|job| Ended { claim: job.claim(), disposition: disposition.clone() });
+    let ended = jobs
+        .iter()
+        .map(|job| FinishedAttempt { claim: job.claim(), disposition: disposition.clone() });
     finish(&t.store, ended.collect()).await;
 }
 
 /// Applies `action` to all jobs of `query`. Returns the numbers of changed and skipped jobs.
-async fn to_the_end(
+async fn apply_to_all(
     t: &Subject,
     action: BulkAction,
     query: &JobQuery,
@@ -70,7 +71,7 @@ async fn to_the_end(
     }
 }
 
-pub(super) async fn run_now_keeps_attempts_and_dependants_and_jumps_no_other_job(t: Subject) {
+pub(super) async fn run_now_keeps_attempts_dependants_and_ordering(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     add_run(&t, &a, [(spec(1), backoff(HOUR_MS)), (spec(2), Disposition::Dead("no".into()))]).await;
     let later = |job| JobSpec { due: at(HOUR_MS), ..job };
@@ -99,7 +100,7 @@ pub(super) async fn run_now_keeps_attempts_and_dependants_and_jumps_no_other_job
     claims(&t, &a, &[4, 5]).await;
 }
 
-pub(super) async fn run_now_ends_a_sleep_but_no_pause_limit_or_expiry(t: Subject) {
+pub(super) async fn run_now_ends_a_sleep_but_respects_pauses_limits_and_expiry(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
@@ -145,7 +146,7 @@ pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
         let step = SaveStep::new(claim, name, StepValue::SleepMs(ms));
         assert_eq!(ask(&t.store, step).await, Ok(Saved::Stored));
         let disposition = Disposition::Snoozed { delay, reason: name.into() };
-        finish(&t.store, vec![Ended { claim, disposition }]).await;
+        finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await;
     };
     add(&t, &a, [spec(0)]).await;
     sleep(&claims(&t, &a, &[0]).await[0], "long", 3 * HOUR_MS).await;
@@ -161,7 +162,7 @@ pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
             sleep(job, "short", HOUR_MS).await;
         }
     };
-    let done = to_the_end(&t, BulkAction::RunNow, &scheduled, None, sleep_again).await;
+    let done = apply_to_all(&t, BulkAction::RunNow, &scheduled, None, sleep_again).await;
     assert_eq!(done, (others + 1, 0));
     finds(&t, &scheduled, &[0]).await;
 }
@@ -184,8 +185,8 @@ pub(super) async fn delete_spares_running_jobs_and_needed_outcomes(t: Subject) {
     assert!(why(&t, BulkAction::Delete, 2).await.contains("still needs its outcome"));
     let outcomes = [Some(Recorded::DependencyFailed), Some(Recorded::Cancelled)];
     assert_eq!(recorded(&t, [9, 10]).await, outcomes);
-    let refused = ask(&t.store, CheckReplay { jobs: vec![id(9)] }).await;
-    assert_eq!(refused, Ok(vec![(id(9), replay::Refusal::PrerequisiteMissing)]));
+    let refused = ask(&t.store, CheckRetry { jobs: vec![id(9)] }).await;
+    assert_eq!(refused, Ok(vec![(id(9), replay::RetryRefusal::PrerequisiteMissing)]));
     claims(&t, &a, &[11]).await;
 
     changes(&t, BulkAction::Delete, &[2, 7, 9, 10, 11], &[2, 7, 9, 10, 11]).await;
@@ -220,19 +221,19 @@ pub(super) async fn a_bulk_action_changes_each_job_once_although_it_fails_again(
         run(&t, &a, &claimed, disposition).await;
     };
     let everything = JobQuery::default();
-    let retried = to_the_end(&t, BulkAction::Retry, &everything, None, async |jobs| {
+    let retried = apply_to_all(&t, BulkAction::Retry, &everything, None, async |jobs| {
         fail_again(jobs, &dead).await;
     });
     assert_eq!(retried.await, (all, 0));
     assert_eq!(seen.take(), Vec::from_iter((0..all).map(id)), "the oldest job is first");
 
     let soon = backoff(10);
-    to_the_end(&t, BulkAction::Retry, &everything, None, async |jobs| {
+    apply_to_all(&t, BulkAction::Retry, &everything, None, async |jobs| {
         fail_again(jobs, &soon).await;
     })
     .await;
     add(&t, &a, [delayed(all, HOUR_MS), after(all + 1, &[(0, true)])]).await;
-    let early = to_the_end(&t, BulkAction::RunNow, &everything, None, async |jobs| {
+    let early = apply_to_all(&t, BulkAction::RunNow, &everything, None, async |jobs| {
         fail_again(jobs, &soon).await;
     });
     assert_eq!(early.await, (all + 1, 1));
@@ -260,7 +261,7 @@ pub(super) async fn a_bulk_action_spares_jobs_accepted_after_the_count(t: Subjec
         (BulkAction::Retry, &all, 2),
         (BulkAction::Delete, &all, 2),
     ] {
-        let done = to_the_end(&t, action, query, Some(start.clone()), async |_| {}).await;
+        let done = apply_to_all(&t, action, query, Some(start.clone()), async |_| {}).await;
         assert_eq!(done, (changed, 0), "{action:?}");
     }
     finds(&t, &all, &[4, 5]).await;
@@ -299,7 +300,7 @@ pub(super) async fn deleting_a_group_deletes_exactly_its_jobs(t: Subject) {
         }
         for group in found.groups {
             let done =
-                to_the_end(&t, BulkAction::Delete, &of(&group.search), None, async |_| {}).await;
+                apply_to_all(&t, BulkAction::Delete, &of(&group.search), None, async |_| {}).await;
             assert_eq!(done, (group.count, 0), "{group:?}");
             assert_eq!(t.admin().lookup(vec![group.example]).await, Ok(vec![]));
         }
@@ -316,13 +317,13 @@ pub(super) async fn a_bulk_action_spares_jobs_that_finished_after_the_count(t: S
     t.clock.advance(Duration::from_millis(5));
     run(&t, &a, &claims(&t, &a, &[2]).await, &dies).await;
     for (action, changed) in [(BulkAction::Delete, counted), (BulkAction::Retry, 0)] {
-        let done = to_the_end(&t, action, &dead, Some(start.clone()), async |_| {}).await;
+        let done = apply_to_all(&t, action, &dead, Some(start.clone()), async |_| {}).await;
         assert_eq!(done, (changed, 0), "{action:?}");
     }
     finds(&t, &dead, &[2]).await;
     // A clock that is set back hides no job.
-    t.clock.set_time_of_day(-60_000);
-    assert_eq!(to_the_end(&t, BulkAction::Delete, &dead, None, async |_| {}).await, (1, 0));
+    t.clock.shift_wall_clock(-60_000);
+    assert_eq!(apply_to_all(&t, BulkAction::Delete, &dead, None, async |_| {}).await, (1, 0));
 }
 
 pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject) {
@@ -330,7 +331,8 @@ pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject)
     let succeeded =
         (1..=PRUNE_MAX as u64 + 1).map(|n| (spec(n), Disposition::Succeeded("1".into())));
     add_run(&t, &a, succeeded.chain([(spec(0), Disposition::Dead("no".into()))])).await;
-    let pruning = Pruning { states: &[JobState::Succeeded, JobState::Dead], ..Pruning::default() };
+    let pruning =
+        PruneOptions { states: &[JobState::Succeeded, JobState::Dead], ..PruneOptions::default() };
     let mut counts = Pruned::default();
     let stopped = t.admin().prune(pruning, &mut counts, ready("signal")).await;
     assert_eq!((stopped, counts.removed), (Ok(Some("signal")), PRUNE_MAX));
@@ -343,7 +345,7 @@ pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
     let (all, mut jobs) = (JobQuery::default(), Vec::new());
     // Create one dead and one sleeping job under each of a fast, a slow and a correct clock.
     for (n, error_ms) in [(0, YEAR_MS), (2, -YEAR_MS), (4, 0)] {
-        t.clock.set_time_of_day(error_ms);
+        t.clock.shift_wall_clock(error_ms);
         insert(&t.store, &a, vec![claimed(n, &a)]).await;
         start(&t.store, &a, vec![claim(n, 1)]).await;
         let (value, delay) = (StepValue::SleepMs(HOUR_MS), Duration::from_millis(HOUR_MS));
@@ -351,12 +353,12 @@ pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
         finish(&t.store, vec![ended(n, Disposition::Snoozed { delay, reason: "nap".into() })])
             .await;
         add_run(&t, &a, [(spec(n + 1), Disposition::Dead("no".into()))]).await;
-        t.clock.set_time_of_day(-error_ms);
+        t.clock.shift_wall_clock(-error_ms);
         jobs.extend([n, n + 1]);
         finds(&t, &all, &jobs).await;
         assert_eq!(count(&t, &all).await.0, n + 2);
     }
-    let totals = take_census(&t.store, Budget::default(), &[], &[]).await.unwrap().totals;
+    let totals = take_census(&t.store, CensusBudget::default(), &[], &[]).await.unwrap().totals;
     assert_eq!((totals.scheduled, totals.dead), (3, 3));
     for (action, status, jobs) in [
         (BulkAction::RunNow, JobStatus::Scheduled, 3),
@@ -366,7 +368,7 @@ pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
     ] {
         let query = with_status(&[status]);
         let (counted, start) = count(&t, &query).await;
-        let done = to_the_end(&t, action, &query, Some(start), async |_| {}).await;
+        let done = apply_to_all(&t, action, &query, Some(start), async |_| {}).await;
         assert_eq!((counted, done), (jobs, (jobs, 0)), "{action:?}");
     }
 }
@@ -376,7 +378,7 @@ pub(super) async fn pruning_continues_after_the_clock_is_corrected(t: Subject) {
     let age = Duration::from_secs(2);
     let prune = async || ask(&t.store, Prune { state: JobState::Dead, age, max: 9 }).await;
     for (n, step_ms) in [(1, YEAR_MS), (2, -2 * YEAR_MS), (3, YEAR_MS)] {
-        t.clock.set_time_of_day(step_ms);
+        t.clock.shift_wall_clock(step_ms);
         add_run(&t, &a, [(spec(n), Disposition::Dead("no".into()))]).await;
         for removed in [0, 1] {
             t.clock.advance(age / 2);

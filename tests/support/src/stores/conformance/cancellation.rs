@@ -10,14 +10,14 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn what_no_handler_has_begun_ends_when_it_is_cancelled(t: Subject) {
+pub(super) async fn unstarted_jobs_are_cancelled_immediately(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let later = JobSpec { due: Due::At { unix_ms: START_MS + 1 }, ..spec(1) };
     let jobs = vec![unclaimed(later, "a"), unclaimed(spec(2), "a"), claimed(3, &a), claimed(4, &a)];
     insert(&t.store, &a, jobs).await;
     start(&t.store, &a, vec![claim(4, 1)]).await;
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "e".into() };
-    finish(&t.store, vec![Ended { claim: claim(4, 1), disposition }]).await;
+    finish(&t.store, vec![FinishedAttempt { claim: claim(4, 1), disposition }]).await;
     let ended = [4, 3, 2, 1].map(id).into();
     assert_eq!(cancel(&t, [4, 3, 2, 1, 9, 2]).await, Cancelled { ended, running: vec![] });
     assert_eq!(recorded(&t, [1, 2, 3, 4]).await, [const { Some(Recorded::Cancelled) }; 4]);
@@ -30,7 +30,7 @@ pub(super) async fn what_no_handler_has_begun_ends_when_it_is_cancelled(t: Subje
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
 }
 
-pub(super) async fn what_runs_is_marked_and_its_node_hears_of_it_until_it_has_ended(t: Subject) {
+pub(super) async fn cancelled_running_job_is_reported_at_each_renewal(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(5, &b)]).await;
@@ -53,8 +53,8 @@ pub(super) async fn what_runs_is_marked_and_its_node_hears_of_it_until_it_has_en
         (renew(&a).await, renew(&b).await),
         (vec![claim(1, 1), claim(2, 1)], vec![claim(5, 1)])
     );
-    let dropped = Ended { claim: claim(1, 1), disposition: Disposition::Cancelled };
-    let stale = Ended { claim: claim(3, 7), ..dropped.clone() };
+    let dropped = FinishedAttempt { claim: claim(1, 1), disposition: Disposition::Cancelled };
+    let stale = FinishedAttempt { claim: claim(3, 7), ..dropped.clone() };
     assert_eq!(finish(&t.store, vec![stale, dropped, succeeded(2, 1)]).await, [false, true, true]);
     assert_eq!(renew(&a).await, []);
     let result = Some(Recorded::Succeeded("2".into()));
@@ -62,7 +62,7 @@ pub(super) async fn what_runs_is_marked_and_its_node_hears_of_it_until_it_has_en
     assert_eq!(cancel(&t, [1, 2]).await, Cancelled::default());
 }
 
-pub(super) async fn what_was_cancelled_never_waits_again(t: Subject) {
+pub(super) async fn cancelled_running_job_is_never_requeued(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=5).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(6, &b)]).await;
@@ -72,7 +72,7 @@ pub(super) async fn what_was_cancelled_never_waits_again(t: Subject) {
     let (delay, error) = (Duration::ZERO, String::new());
     let again = Disposition::RetryAfter { delay, error: error.clone() };
     let ended = [(1, again), (2, Disposition::GivenUp { delay, error })];
-    let ended = ended.map(|(n, disposition)| Ended { claim: claim(n, 1), disposition });
+    let ended = ended.map(|(n, disposition)| FinishedAttempt { claim: claim(n, 1), disposition });
     assert_eq!(finish(&t.store, ended.into()).await, [true, true]);
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(3, 1)], due_for: None };
     assert_eq!(ask(&t.store, unstart).await, Ok(1));
@@ -85,7 +85,7 @@ pub(super) async fn what_was_cancelled_never_waits_again(t: Subject) {
     assert_eq!(recorded(&t, [1, 2, 3, 4, 6]).await, [const { Some(Recorded::Cancelled) }; 5]);
 }
 
-pub(super) async fn what_no_handler_has_begun_in_time_has_expired_and_never_is(t: Subject) {
+pub(super) async fn job_not_started_in_time_expires_and_never_runs(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let in_5_ms = Due::After { ms: 5 };
     let later = JobSpec { due: Due::After { ms: 9 }, ..expiring(1, in_5_ms) };
@@ -115,7 +115,7 @@ pub(super) async fn what_no_handler_has_begun_in_time_has_expired_and_never_is(t
     assert_eq!(cancel(&t, [6]).await, Cancelled::default());
 }
 
-pub(super) async fn a_job_expires_by_its_own_clock_and_not_once_it_has_begun(t: Subject) {
+pub(super) async fn expiry_uses_the_jobs_clock_and_spares_jobs_that_have_run(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let at_5_ms = Due::At { unix_ms: START_MS + 5 };
     let held = |n| NewJob { claim: true, ..unclaimed(expiring(n, Due::After { ms: 5 }), "a") };
@@ -124,10 +124,10 @@ pub(super) async fn a_job_expires_by_its_own_clock_and_not_once_it_has_begun(t: 
     start(&t.store, &a, vec![claim(2, 1), claim(3, 1)]).await;
     // Job 2 has run and will be retried. Job 3 never ran.
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
-    finish(&t.store, vec![Ended { claim: claim(2, 1), disposition }]).await;
+    finish(&t.store, vec![FinishedAttempt { claim: claim(2, 1), disposition }]).await;
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(3, 1)], due_for: None };
     assert_eq!(ask(&t.store, unstart).await, Ok(1));
-    t.clock.set_time_of_day(5);
+    t.clock.shift_wall_clock(5);
     renew(&t.store, &a).await.unwrap();
     assert_eq!(recorded(&t, [1, 2, 3, 4]).await, [Some(Recorded::Expired), None, None, None]);
     t.clock.advance(Duration::from_millis(5));
@@ -138,9 +138,7 @@ pub(super) async fn a_job_expires_by_its_own_clock_and_not_once_it_has_begun(t: 
 }
 
 /// The expiry time passes while the job's next attempt is claimed but not yet running.
-pub(super) async fn what_has_begun_once_is_run_again_past_its_time_whatever_its_node_does(
-    t: Subject,
-) {
+pub(super) async fn job_that_has_run_is_retried_past_its_expiry(t: Subject) {
     let owners = register(&t.store, ["a", "b", "c", "d"]).await;
     for (n, owner) in (1..).zip(&owners) {
         let job = unclaimed(expiring(n, Due::After { ms: 5 }), "a");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::job::{Disposition, Due, JobSpec};
 use meshwork_protocol::overview::Workload;
-use meshwork_protocol::overview::count::{Budget, Findings};
+use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
 use meshwork_protocol::store::census::*;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
@@ -17,14 +17,14 @@ use crate::stores::*;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Makes a few hundred jobs a large backlog.
-const SMALL: Budget = Budget { range: 40, total: 400, samples: 256, arrivals: 128 };
+const SMALL: CensusBudget = CensusBudget { range: 40, total: 400, samples: 256, arrivals: 128 };
 
 async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
     let jobs = jobs.into_iter().map(|job| unclaimed(job, "a")).collect();
     insert(&t.store, &owner("a", 1), jobs).await;
 }
 
-async fn census(t: &Subject, budget: Budget) -> Findings {
+async fn census(t: &Subject, budget: CensusBudget) -> CensusFindings {
     let paused = ask(&t.store, ReadCensus::default()).await.unwrap().paused;
     take_census(&t.store, budget, &paused, &[]).await.unwrap()
 }
@@ -34,12 +34,12 @@ fn numbers(jobs: &Workload) -> [u64; 5] {
     Workload::STATUSES.map(|status| jobs.of(status).unwrap())
 }
 
-fn rows(found: &Findings) -> Vec<(&str, [u64; 5], Option<u64>)> {
+fn rows(found: &CensusFindings) -> Vec<(&str, [u64; 5], Option<u64>)> {
     let rows = found.queues.iter();
     rows.map(|it| (it.queue.as_str(), numbers(&it.jobs), it.oldest_due_age_ms)).collect()
 }
 
-fn messages(found: &Findings) -> Vec<&str> {
+fn messages(found: &CensusFindings) -> Vec<&str> {
     found.attention.iter().map(|item| item.message.as_str()).collect()
 }
 
@@ -49,7 +49,7 @@ fn assert_near(estimate: u64, truth: u64) {
 }
 
 pub(super) async fn a_census_counts_each_status_of_each_queue(t: Subject) {
-    let empty = census(&t, Budget::default()).await;
+    let empty = census(&t, CensusBudget::default()).await;
     assert_eq!((rows(&empty), empty.counted_ms), (vec![("default", [0; 5], None)], START_MS));
 
     let [a] = register(&t.store, ["a"]).await;
@@ -75,7 +75,7 @@ pub(super) async fn a_census_counts_each_status_of_each_queue(t: Subject) {
 
     // Some jobs become due here, but no claim moves them to the queued state.
     t.clock.advance(5 * SECOND);
-    let found = census(&t, Budget::default()).await;
+    let found = census(&t, CensusBudget::default()).await;
     assert_eq!(
         rows(&found),
         [
@@ -90,16 +90,16 @@ pub(super) async fn a_census_counts_each_status_of_each_queue(t: Subject) {
     assert_eq!(messages(&found), [""; 0]);
 
     t.clock.advance(55 * SECOND);
-    let found = census(&t, Budget::default()).await;
+    let found = census(&t, CensusBudget::default()).await;
     assert_eq!((numbers(&found.totals), found.totals.enqueued_per_s), ([10, 3, 1, 0, 1], 0.0));
 }
 
 /// PostgreSQL gives only the first eight queues of a handler a lane of their own.
-pub(super) async fn a_census_tells_many_queues_apart(t: Subject) {
+pub(super) async fn census_counts_many_queues_separately(t: Subject) {
     register(&t.store, ["a"]).await;
     let queues = LANES_MAX as u64 + 10;
     store(&t, (0..2 * queues).map(|n| in_queue(n, &format!("q{:03}", n % queues)))).await;
-    let found = census(&t, Budget::default()).await;
+    let found = census(&t, CensusBudget::default()).await;
     assert_eq!(found.queues.len() as u64, queues + 1);
     assert!(rows(&found)[1..].iter().all(|row| row.1 == [2, 0, 0, 0, 0]), "{:?}", rows(&found));
     assert_eq!(found.totals.estimated, []);
@@ -130,7 +130,7 @@ pub(super) async fn a_census_estimates_only_what_exceeds_its_budget(t: Subject) 
     assert_eq!(large.jobs.estimated, [JobStatus::Due, JobStatus::Dead]);
     assert_eq!(small.jobs.estimated, [JobStatus::Scheduled, JobStatus::Retrying, JobStatus::Dead]);
 
-    let exact = census(&t, Budget::default()).await.totals;
+    let exact = census(&t, CensusBudget::default()).await.totals;
     assert_eq!((numbers(&exact), exact.estimated), ([639, 200, 0, 0, 300], vec![]));
 }
 
@@ -145,7 +145,7 @@ pub(super) async fn a_census_reads_the_newest_dead_jobs(t: Subject) {
         finish(&t.store, jobs.map(|n| ended(n, Disposition::Dead("no".into()))).collect()).await;
         t.clock.advance(SECOND);
     }
-    let found = census(&t, Budget { samples: 1, ..SMALL }).await;
+    let found = census(&t, CensusBudget { samples: 1, ..SMALL }).await;
     assert_eq!(rows(&found)[2], ("small", [0, 0, 0, 0, 3], None));
 }
 
@@ -162,7 +162,14 @@ pub(super) async fn a_scan_reads_no_more_jobs_than_it_is_asked_to(t: Subject) {
     t.clock.advance(SECOND);
 
     let lanes = ask(&t.store, ListLanes { after: None }).await.unwrap();
-    for part in [Part::Queued, Part::Overdue, Part::Later, Part::Held, Part::Dead, Part::Fronts] {
+    for part in [
+        CensusPart::Queued,
+        CensusPart::Overdue,
+        CensusPart::Later,
+        CensusPart::Held,
+        CensusPart::Dead,
+        CensusPart::Fronts,
+    ] {
         let lanes = if part.has_lanes() { lanes.clone() } else { Vec::new() };
         let tallies = ask(&t.store, ScanJobs { part, lanes, max: 4, by_tenant: false }).await;
         assert_eq!(tallies.unwrap().iter().map(|it| it.jobs).sum::<u64>(), 4, "{part:?}");
@@ -194,7 +201,7 @@ pub(super) async fn a_census_finds_unserved_jobs_and_reached_limits(t: Subject) 
     let run = ClaimDue { owner: a.clone(), max: 64, start: 64, except: Default::default() };
     assert_eq!(ask(&t.store, run).await.unwrap().len(), 5);
 
-    let found = census(&t, Budget::default()).await;
+    let found = census(&t, CensusBudget::default()).await;
     assert_eq!(
         messages(&found),
         [
@@ -225,7 +232,7 @@ pub(super) async fn a_limit_is_not_blamed_while_its_jobs_wait_for_slots(t: Subje
         job
     };
     store(&t, (0..9).map(keyed)).await;
-    let is_blamed = async || !census(&t, Budget::default()).await.attention.is_empty();
+    let is_blamed = async || !census(&t, CensusBudget::default()).await.attention.is_empty();
     let claimed = claim_due(&t.store, &a, 9).await;
     assert_eq!(claimed.len(), 2);
     for job in &claimed {
@@ -239,7 +246,7 @@ pub(super) async fn a_limit_is_not_blamed_while_its_jobs_wait_for_slots(t: Subje
     }
 }
 
-pub(super) async fn one_reader_of_the_census_row_wins_the_right_to_count(t: Subject) {
+pub(super) async fn only_one_reader_can_claim_the_census(t: Subject) {
     let read = async |known| ask(&t.store, ReadCensus { known }).await.unwrap();
     let claim = async |version, claimed_until_ms, until_ms| {
         ask(&t.store, ClaimCensus { version, claimed_until_ms, until_ms }).await.unwrap()
@@ -264,7 +271,7 @@ pub(super) async fn sleeping_jobs_do_not_hide_a_halted_flow(t: Subject) {
     add_run(&t, &a, [(spec(1), halt()), (spec(2), backoff(1_000))]).await;
     store(&t, [delayed(3, limits::HALT_DELAY.as_millis() as u64)]).await;
     store(&t, (10..310).map(|n| delayed(n, 60_000))).await;
-    assert_eq!(numbers(&census(&t, Budget::default()).await.totals), [0, 301, 0, 2, 0]);
+    assert_eq!(numbers(&census(&t, CensusBudget::default()).await.totals), [0, 301, 0, 2, 0]);
 
     let found = census(&t, SMALL).await;
     assert_eq!((found.totals.halted, found.queues[0].jobs.halted), (1, 1));

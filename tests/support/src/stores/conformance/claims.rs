@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::fair::{AtLimit, TenantOptions, Tenants};
+use meshwork_protocol::fair::{ClaimFilter, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{FencingToken, Generation, JobId, Owner};
 use meshwork_protocol::job::{
@@ -17,7 +17,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn the_most_urgent_are_claimed_first_and_of_equals_own_ones(t: Subject) {
+pub(super) async fn claims_order_by_priority_then_affinity(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let job = |n, priority, affinity| {
         let spec = JobSpec { priority, ..spec(n) };
@@ -112,7 +112,7 @@ pub(super) async fn a_claim_is_started_once(t: Subject) {
     assert_eq!(state(&t.store, 2).await, JobState::Claimed);
 }
 
-pub(super) async fn a_job_is_inserted_as_started_where_it_is_claimed_and_has_no_terms(t: Subject) {
+pub(super) async fn insert_starts_a_claimed_job_if_its_terms_allow(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let started = |n| NewJob { start: true, ..claimed(n, &a) };
     let once = Terms { at_most_once: true, ..Terms::default() };
@@ -143,7 +143,7 @@ pub(super) async fn a_job_is_inserted_as_started_where_it_is_claimed_and_has_no_
     assert_eq!(brief(&again), [(id(2), 1, 1), (id(5), 3, 1)]);
 }
 
-pub(super) async fn a_claim_starts_as_many_of_its_first_jobs_as_it_is_asked_to(t: Subject) {
+pub(super) async fn claim_starts_the_requested_number_of_jobs(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let in_a_minute = Some(Due::After { ms: 60_000 });
     let terms = [
@@ -207,9 +207,10 @@ pub(super) async fn a_stale_owner_changes_nothing(t: Subject) {
     assert_eq!(brief(&again), [(id(1), 3, 2)], "requeued: 2, claimed: 3; one attempt is spent");
     start(&t.store, &b, vec![claim(1, 3)]).await;
 
-    let dead = Ended { claim: claim(1, 1), disposition: Disposition::Dead("late".into()) };
+    let dead =
+        FinishedAttempt { claim: claim(1, 1), disposition: Disposition::Dead("late".into()) };
     let delay = Duration::ZERO;
-    let retried = Ended {
+    let retried = FinishedAttempt {
         claim: claim(1, 1),
         disposition: Disposition::RetryAfter { delay, error: "late".into() },
     };
@@ -222,7 +223,7 @@ pub(super) async fn a_stale_owner_changes_nothing(t: Subject) {
     assert_eq!(finish(&t.store, vec![succeeded(1, 3)]).await, [true]);
 }
 
-pub(super) async fn progress_is_noted_of_jobs_that_run_by_the_claim(t: Subject) {
+pub(super) async fn progress_is_recorded_only_under_the_running_claim(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
@@ -239,15 +240,16 @@ pub(super) async fn progress_is_noted_of_jobs_that_run_by_the_claim(t: Subject) 
     };
     assert_eq!(say(&[(1, 1), (2, 9), (3, 1), (7, 1)]).await, Ok(1), "one runs by its claim");
     assert_eq!((told(1).await, told(2).await, told(3).await), (Some(progress.clone()), None, None));
-    let dead = Ended { claim: claim(1, 1), disposition: Disposition::Dead("full".into()) };
+    let dead =
+        FinishedAttempt { claim: claim(1, 1), disposition: Disposition::Dead("full".into()) };
     finish(&t.store, vec![dead]).await;
     assert_eq!(say(&[(1, 1)]).await, Ok(0), "it runs no more");
     assert_eq!(told(1).await, Some(progress.clone()), "as far as it was");
-    ask(&t.store, Replay { jobs: vec![id(1)] }).await.unwrap();
+    ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await.unwrap();
     assert_eq!(told(1).await, None);
 }
 
-pub(super) async fn a_claim_leaves_out_who_is_at_a_limit(t: Subject) {
+pub(super) async fn claim_skips_tenants_and_handlers_at_a_limit(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let both = Register {
         node: node("a"),
@@ -274,12 +276,12 @@ pub(super) async fn a_claim_leaves_out_who_is_at_a_limit(t: Subject) {
         of(6, "loud", "archive", 0),
     ];
     insert(&t.store, &a, jobs).await;
-    let at_limit = |tenants: &[&str], names: &[&str]| AtLimit {
+    let at_limit = |tenants: &[&str], names: &[&str]| ClaimFilter {
         tenants: tenants.iter().map(|name| name.parse().unwrap()).collect(),
         handlers: names.iter().map(|name| handler(name)).collect(),
-        ..AtLimit::default()
+        ..ClaimFilter::default()
     };
-    let claim = async |max, except: AtLimit| {
+    let claim = async |max, except: ClaimFilter| {
         let claim = ClaimDue { owner: a.clone(), max, start: 0, except: Arc::new(except) };
         let jobs = ask(&t.store, claim).await.unwrap();
         jobs.iter().map(|job| job.spec.id).collect::<Vec<_>>()
@@ -287,16 +289,16 @@ pub(super) async fn a_claim_leaves_out_who_is_at_a_limit(t: Subject) {
     assert_eq!(claim(1, at_limit(&["loud"], &["archive", "unknown"])).await, [id(5)]);
     let kinds = [("quiet", "digest"), ("loud", "archive"), ("loud", "digest")];
     let kinds = kinds.map(|(tenant, name)| (tenant.parse().unwrap(), handler(name))).into();
-    let of_kind = AtLimit { kinds, ..at_limit(&[], &["archive"]) };
+    let of_kind = ClaimFilter { kinds, ..at_limit(&[], &["archive"]) };
     assert_eq!(claim(9, of_kind).await, []);
     assert_eq!(claim(9, at_limit(&["loud"], &["archive"])).await, [id(4)]);
     assert_eq!(claim(9, at_limit(&["loud", "quiet"], &[])).await, []);
     assert_eq!(claim(9, at_limit(&[], &["archive", "digest"])).await, []);
     assert_eq!(claim(9, at_limit(&["quiet"], &[])).await, [id(1), id(6), id(2)]);
-    assert_eq!(claim(9, AtLimit::default()).await, [id(3)]);
+    assert_eq!(claim(9, ClaimFilter::default()).await, [id(3)]);
 }
 
-pub(super) async fn a_claim_takes_jobs_of_tenants_by_their_weights(t: Subject) {
+pub(super) async fn claim_serves_tenants_by_weight(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let of = |n: u64| {
         let tenant = ["heavy", "light"][usize::from(n.is_multiple_of(2))].parse().unwrap();
@@ -304,8 +306,8 @@ pub(super) async fn a_claim_takes_jobs_of_tenants_by_their_weights(t: Subject) {
     };
     insert(&t.store, &a, (1..=80).map(of).collect()).await;
     let named = [("heavy".parse().unwrap(), TenantOptions::new().weight(3))].into();
-    let options = Arc::new(Tenants { named, ..Tenants::default() });
-    let except = Arc::new(AtLimit { options, ..AtLimit::default() });
+    let options = Arc::new(TenantOptionsMap { named, ..TenantOptionsMap::default() });
+    let except = Arc::new(ClaimFilter { options, ..ClaimFilter::default() });
     let mut heavy = 0;
     for max in [8, 1, 3, 8, 4] {
         let claim = ClaimDue { owner: a.clone(), max, start: 0, except: except.clone() };
@@ -324,7 +326,7 @@ fn ids(jobs: &[ClaimedJob]) -> Vec<JobId> {
     jobs.iter().map(|job| job.spec.id).collect()
 }
 
-pub(super) async fn a_tenant_has_its_turn_whatever_the_affinity_of_its_jobs(t: Subject) {
+pub(super) async fn tenant_rotation_ignores_affinity(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let flood = (1..=20).map(|n| of_tenant(n, "big", if n == 1 { "b" } else { "a" }));
     let small = [(21, "peer", "b"), (22, "small", "nobody"), (23, "small", "a")];
@@ -348,12 +350,12 @@ pub(super) async fn new_tenants_with_rising_names_do_not_prolong_a_round(t: Subj
     assert_eq!(claimed, [3, 4, 5, 6, 99, 7].map(id));
 }
 
-pub(super) async fn a_claim_tells_how_long_its_jobs_were_due(t: Subject) {
+pub(super) async fn claim_reports_how_long_each_job_was_due(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let ms = Duration::from_millis;
     let later = JobSpec { due: Due::After { ms: 300 }, ..spec(2) };
     insert(&t.store, &a, vec![unclaimed(spec(1), "a"), unclaimed(later, "a")]).await;
-    t.clock.set_time_of_day(-3_600_000);
+    t.clock.shift_wall_clock(-3_600_000);
     t.clock.advance(ms(1_000));
     let due_for =
         |jobs: &[ClaimedJob]| jobs.iter().map(|job| (job.spec.id, job.due_for)).collect::<Vec<_>>();
@@ -365,7 +367,7 @@ pub(super) async fn a_claim_tells_how_long_its_jobs_were_due(t: Subject) {
     assert_eq!(due_for(&claim_due(&t.store, &a, 9).await), [(id(1), ms(1_005))]);
 }
 
-pub(super) async fn what_waits_is_told_by_priority(t: Subject) {
+pub(super) async fn next_due_reports_the_highest_priority_and_its_tenants(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let upcoming = async || ask(&t.store, NextDue::of(node("a"))).await.unwrap();
     assert_eq!(upcoming().await, Upcoming::default());
@@ -381,7 +383,7 @@ pub(super) async fn what_waits_is_told_by_priority(t: Subject) {
     assert_eq!(upcoming().await.tenants, (10..18).map(tenant).collect::<Vec<_>>());
 }
 
-pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
+pub(super) async fn claim_takes_only_jobs_of_registered_handlers(t: Subject) {
     let at_least = Generation(1);
     for (name, handlers) in [("a", set(&["digest", "rare"])), ("b", set(&["archive"]))] {
         let (node, gossip, over) = (node(name), None, None);
@@ -448,7 +450,7 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &owner("b", 2), 9).await).len(), 2);
 }
 
-pub(super) async fn what_nobody_runs_is_counted_and_sets_are_on_record(t: Subject) {
+pub(super) async fn unserved_jobs_are_counted_and_handler_sets_are_stored(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let job = |n, name, due_ms| {
         unclaimed(JobSpec { handler: handler(name), due: at(due_ms), ..spec(n) }, "a")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, JobSpec, Recorded, Terms};
 use meshwork_protocol::store::rules::LeaseEnd;
@@ -12,7 +12,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn a_start_is_taken_back_with_its_attempt(t: Subject) {
+pub(super) async fn unstart_refunds_the_attempt(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
@@ -27,7 +27,7 @@ pub(super) async fn a_start_is_taken_back_with_its_attempt(t: Subject) {
     assert_eq!(brief(&again), [(id(1), 3, 1), (id(2), 3, 1)], "the first attempt still");
 }
 
-pub(super) async fn a_crash_costs_an_attempt_whatever_was_started(t: Subject) {
+pub(super) async fn crash_costs_every_started_job_an_attempt(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(3, 1), claim(1, 1)]).await;
@@ -45,9 +45,7 @@ pub(super) async fn a_crash_costs_an_attempt_whatever_was_started(t: Subject) {
     assert_eq!(attempts, [(id(1), 2), (id(2), 2), (id(3), 2), (id(4), 1)]);
 }
 
-pub(super) async fn a_crash_makes_suspects_and_is_charged_to_one_that_was_started_alone(
-    t: Subject,
-) {
+pub(super) async fn crash_marks_suspects_and_charges_only_a_job_running_alone(t: Subject) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     let crash = |owner| ask(&t.store, Reap { owner, renewals: 0, ended: true });
     let suspects = async |owner: &Owner| {
@@ -82,12 +80,12 @@ pub(super) async fn a_crash_makes_suspects_and_is_charged_to_one_that_was_starte
     let failed = Disposition::RetryAfter { delay, error: error.clone() };
     let given_up = Disposition::GivenUp { delay, error };
     let ended = claims.into_iter().zip([failed, given_up]);
-    let ended = ended.map(|(claim, disposition)| Ended { claim, disposition }).collect();
+    let ended = ended.map(|(claim, disposition)| FinishedAttempt { claim, disposition }).collect();
     assert_eq!(finish(&t.store, ended).await, [true, true]);
     assert_eq!(suspects(&c).await.1, [(id(1), false), (id(2), false)]);
 }
 
-pub(super) async fn a_job_is_never_begun_more_often_than_it_has_attempts(t: Subject) {
+pub(super) async fn job_never_starts_more_than_max_attempts_times(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let once = NewJob { spec: JobSpec { max_attempts: 1, ..spec(1) }.into(), ..claimed(1, &a) };
     let twice = NewJob { spec: JobSpec { max_attempts: 2, ..spec(2) }.into(), ..claimed(2, &a) };
@@ -95,7 +93,7 @@ pub(super) async fn a_job_is_never_begun_more_often_than_it_has_attempts(t: Subj
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     // A handler's own failure and a crash count alike.
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
-    finish(&t.store, vec![Ended { claim: claim(2, 1), disposition }]).await;
+    finish(&t.store, vec![FinishedAttempt { claim: claim(2, 1), disposition }]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(2), 2, 2)]);
     start(&t.store, &a, vec![claim(2, 2)]).await;
     let reaped = ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().unwrap();
@@ -105,7 +103,7 @@ pub(super) async fn a_job_is_never_begun_more_often_than_it_has_attempts(t: Subj
     assert_eq!(claim_due(&t.store, &b, 9).await, []);
 }
 
-pub(super) async fn what_runs_at_most_once_is_over_by_whatever_cuts_it_off(t: Subject) {
+pub(super) async fn at_most_once_job_is_dead_after_any_interruption(t: Subject) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     let once = |n, owner: &Owner| {
         let terms = Terms { at_most_once: true, ..Terms::default() };
@@ -116,7 +114,10 @@ pub(super) async fn what_runs_at_most_once_is_over_by_whatever_cuts_it_off(t: Su
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1), claim(3, 1)]).await;
     start(&t.store, &b, vec![claim(5, 1)]).await;
     let error = "too late".to_owned();
-    let ended = Ended { claim: claim(1, 1), disposition: Disposition::Interrupted(error.clone()) };
+    let ended = FinishedAttempt {
+        claim: claim(1, 1),
+        disposition: Disposition::Interrupted(error.clone()),
+    };
     assert_eq!(finish(&t.store, vec![ended]).await, [true]);
     // A job whose handler never ran may be started again.
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(2, 1)], due_for: None };
@@ -142,7 +143,7 @@ pub(super) async fn what_runs_at_most_once_is_over_by_whatever_cuts_it_off(t: Su
     assert_eq!(left, [(id(2), 3, 1), (id(4), 3, 1), (id(6), 3, 1)]);
 }
 
-pub(super) async fn a_lapse_is_no_crash(t: Subject) {
+pub(super) async fn lease_expiry_does_not_count_as_a_crash(t: Subject) {
     let [mut a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     let mut token = 1;
@@ -163,19 +164,19 @@ pub(super) async fn a_lapse_is_no_crash(t: Subject) {
     assert_eq!(row.last_error.as_deref(), Some("interrupted by the expiry of its node's lease"));
 }
 
-pub(super) async fn a_lease_ends_as_it_was_foretold(t: Subject) {
+pub(super) async fn declared_lease_end_overrides_the_observed_one(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
-    let foretell = |end| Foretell { owner: a.clone(), end };
+    let declare = |end| DeclareLeaseEnd { owner: a.clone(), end };
     // A node that is killed while draining counts as neither a crash nor a lease expiry.
-    ask(&t.store, foretell(LeaseEnd::Stop)).await.unwrap();
+    ask(&t.store, declare(LeaseEnd::Stop)).await.unwrap();
     let reap = Reap { owner: a.clone(), renewals: 0, ended: true };
     assert_eq!(ask(&t.store, reap).await.unwrap().unwrap().interrupted, [id(1)]);
     assert_eq!(brief(&claim_due(&t.store, &b, 1).await), [(id(1), 3, 1)]);
     start(&t.store, &b, vec![claim(1, 3)]).await;
     // A node that a handler brought down counts as crashed, even though it retired its lease.
-    ask(&t.store, Foretell { owner: b.clone(), end: LeaseEnd::Crash }).await.unwrap();
+    ask(&t.store, DeclareLeaseEnd { owner: b.clone(), end: LeaseEnd::Crash }).await.unwrap();
     ask(&t.store, Retire { owner: b }).await.unwrap();
     let [c] = register(&t.store, ["c"]).await;
     assert_eq!(brief(&claim_due(&t.store, &c, 1).await), [(id(1), 5, 2)]);
@@ -183,19 +184,22 @@ pub(super) async fn a_lease_ends_as_it_was_foretold(t: Subject) {
     assert_eq!(row.last_error.as_deref(), Some("interrupted by the crash of its node"));
 }
 
-pub(super) async fn what_is_given_up_counts_no_attempt(t: Subject) {
+pub(super) async fn given_up_attempt_is_not_counted(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let (delay, error) = (Duration::from_secs(1), "it lapsed".to_owned());
     let disposition = Disposition::GivenUp { delay, error };
-    assert_eq!(finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await, [true]);
+    assert_eq!(
+        finish(&t.store, vec![FinishedAttempt { claim: claim(1, 1), disposition }]).await,
+        [true]
+    );
     assert_eq!(claim_due(&t.store, &a, 1).await, []);
     t.clock.advance(delay);
     assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(1), 2, 1)]);
 }
 
-pub(super) async fn a_claim_can_leave_out_suspects(t: Subject) {
+pub(super) async fn claim_can_exclude_crash_suspects(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let of_own_tenant = |n| {
         let spec = JobSpec { tenant: format!("t{n}").parse().unwrap(), ..spec(n) };
@@ -204,7 +208,7 @@ pub(super) async fn a_claim_can_leave_out_suspects(t: Subject) {
     insert(&t.store, &a, (1..=4).map(of_own_tenant).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap();
-    let except = std::sync::Arc::new(AtLimit { suspects: true, ..AtLimit::default() });
+    let except = std::sync::Arc::new(ClaimFilter { suspects: true, ..ClaimFilter::default() });
     for expected in [vec![(id(3), 3, 1)], vec![(id(4), 3, 1)], vec![]] {
         let claim = ClaimDue { owner: b.clone(), max: 1, start: 0, except: except.clone() };
         assert_eq!(brief(&ask(&t.store, claim).await.unwrap()), expected);
@@ -222,7 +226,8 @@ pub(super) async fn a_claim_starts_no_job_that_waits_for_a_chunk(t: Subject) {
         spec.terms.serial = serial.map(Into::into);
         insert(&t.store, &a, vec![NewJob { spec: spec.into(), claim: false, ..claimed(n, &a) }])
             .await;
-        let except = AtLimit { gathered: [gathered.clone()].into(), ..AtLimit::default() }.into();
+        let except =
+            ClaimFilter { chunked: [gathered.clone()].into(), ..ClaimFilter::default() }.into();
         let jobs =
             ask(&t.store, ClaimDue { owner: a.clone(), max: 1, start: 1, except }).await.unwrap();
         assert_eq!((jobs[0].spec.id, jobs[0].started_in.is_some()), (id(n), starts));

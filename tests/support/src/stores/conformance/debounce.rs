@@ -6,8 +6,8 @@ use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Recorded};
 use meshwork_protocol::store::limits::SETTLE_MAX;
 use meshwork_protocol::store::mesh_limits::Limit;
-use meshwork_protocol::store::replay::Refusal;
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::replay::RetryRefusal;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
@@ -33,11 +33,11 @@ async fn run(t: &Subject, by: &Owner, n: u64) -> Claim {
 }
 
 async fn end(t: &Subject, claim: Claim, disposition: Disposition) {
-    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
+    assert_eq!(finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await, [true]);
 }
 
-async fn replay(t: &Subject, jobs: &[u64]) -> Vec<JobId> {
-    ask(&t.store, Replay { jobs: jobs.iter().copied().map(id).collect() }).await.unwrap()
+async fn retry_jobs(t: &Subject, jobs: &[u64]) -> Vec<JobId> {
+    ask(&t.store, RetryJobs { jobs: jobs.iter().copied().map(id).collect() }).await.unwrap()
 }
 
 async fn count(t: &Subject, state: JobState) -> u64 {
@@ -69,7 +69,7 @@ pub(super) async fn a_debounced_job_replaces_the_waiting_one_and_postpones_it(t:
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
     assert_eq!(due_in(&t).await, Some(Duration::from_millis(1)));
     let waits = ask(&t.store, ReadWaits { jobs: vec![id(1), id(3)] }).await.unwrap();
-    assert_eq!(waits, [(id(1), vec![Wait::Debounce { job: id(3) }])]);
+    assert_eq!(waits, [(id(1), vec![WaitReason::Debounce { job: id(3) }])]);
     wait(&t, 1);
     let claimed = claim_due(&t.store, &a, 9).await;
     assert_eq!(brief(&claimed), [(id(3), 1, 1)]);
@@ -98,7 +98,7 @@ pub(super) async fn a_debounce_key_is_scoped_to_its_tenant_and_handler(t: Subjec
     assert_eq!(claimed, [1, 2, 3].map(|n| (id(n), 1, 1)));
 }
 
-pub(super) async fn debounced_jobs_that_arrive_during_a_run_cause_one_more(t: Subject) {
+pub(super) async fn debounced_jobs_arriving_during_a_run_cause_one_more_run(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     edit(&t, &a, [1, 2], None).await;
     wait(&t, 10);
@@ -108,7 +108,7 @@ pub(super) async fn debounced_jobs_that_arrive_during_a_run_cause_one_more(t: Su
     wait(&t, 10);
     assert_eq!(claim_due(&t.store, &b, 9).await, []);
     let waits = ask(&t.store, ReadWaits { jobs: vec![id(4)] }).await.unwrap();
-    assert_eq!(waits, [(id(4), vec![Wait::Debounce { job: id(2) }])]);
+    assert_eq!(waits, [(id(4), vec![WaitReason::Debounce { job: id(2) }])]);
     finish(&t.store, vec![succeeded(2, 1)]).await;
     assert_eq!(recorded(&t, [1, 3]).await, [result(2), None]);
     let claim = run(&t, &b, 4).await;
@@ -196,30 +196,30 @@ pub(super) async fn cancelling_a_debounced_job_cancels_those_that_it_replaced(t:
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
 }
 
-pub(super) async fn a_replayed_debounced_job_overrides_no_newer_arguments(t: Subject) {
+pub(super) async fn retried_debounced_job_does_not_override_newer_arguments(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let replay = async |jobs: &[u64]| replay(&t, jobs).await;
+    let retry_jobs = async |jobs: &[u64]| retry_jobs(&t, jobs).await;
     let dead = || Disposition::Dead("no".into());
     edit(&t, &a, [1, 2], None).await;
     wait(&t, 10);
     end(&t, run(&t, &a, 2).await, dead()).await;
-    let refused = ask(&t.store, CheckReplay { jobs: vec![id(1)] }).await.unwrap();
-    assert_eq!(refused, [(id(1), Refusal::Replaced(id(2)))]);
-    assert_eq!(replay(&[1]).await, []);
-    assert_eq!(replay(&[2, 1]).await, [id(2), id(1)]);
+    let refused = ask(&t.store, CheckRetry { jobs: vec![id(1)] }).await.unwrap();
+    assert_eq!(refused, [(id(1), RetryRefusal::Replaced(id(2)))]);
+    assert_eq!(retry_jobs(&[1]).await, []);
+    assert_eq!(retry_jobs(&[2, 1]).await, [id(2), id(1)]);
     end(&t, run(&t, &a, 2).await, dead()).await;
     assert_eq!(state(&t.store, 1).await, JobState::Dead);
-    assert_eq!(replay(&[1, 2]).await, [id(1), id(2)]);
+    assert_eq!(retry_jobs(&[1, 2]).await, [id(1), id(2)]);
     cancel(&t, [2]).await;
     edit(&t, &a, [3], None).await;
-    assert_eq!(replay(&[1, 2]).await, [id(1), id(2)]);
+    assert_eq!(retry_jobs(&[1, 2]).await, [id(1), id(2)]);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
     wait(&t, 10);
     end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
     assert_eq!(recorded(&t, [1, 2]).await, [result(3), result(3)]);
 }
 
-pub(super) async fn a_dead_debounced_job_is_not_replayed_after_a_newer_one(t: Subject) {
+pub(super) async fn dead_debounced_job_cannot_be_retried_after_a_newer_one(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let all = || [1, 2, 3, 4].map(id).to_vec();
     let dead = || Disposition::Dead("no".into());
@@ -233,18 +233,21 @@ pub(super) async fn a_dead_debounced_job_is_not_replayed_after_a_newer_one(t: Su
     wait(&t, 10);
     let claim = run(&t, &a, 2).await;
     edit(&t, &a, [3], None).await;
-    assert_eq!(ask(&t.store, Replay { jobs: all() }).await, Ok(vec![]));
+    assert_eq!(ask(&t.store, RetryJobs { jobs: all() }).await, Ok(vec![]));
     end(&t, claim, dead()).await;
     wait(&t, 10);
     end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
     wait(&t, 10);
     assert_eq!(prune(JobState::Succeeded).await, Ok(1));
-    let refused = ask(&t.store, CheckReplay { jobs: all() }).await.unwrap();
-    assert_eq!(refused, [(id(1), Refusal::Replaced(id(2))), (id(2), Refusal::Replaced(id(3)))]);
+    let refused = ask(&t.store, CheckRetry { jobs: all() }).await.unwrap();
+    assert_eq!(
+        refused,
+        [(id(1), RetryRefusal::Replaced(id(2))), (id(2), RetryRefusal::Replaced(id(3)))]
+    );
     edit(&t, &a, [4], None).await;
     wait(&t, 10);
     end(&t, run(&t, &a, 4).await, dead()).await;
-    assert_eq!(ask(&t.store, Replay { jobs: all() }).await, Ok(vec![id(4)]));
+    assert_eq!(ask(&t.store, RetryJobs { jobs: all() }).await, Ok(vec![id(4)]));
     end(&t, run(&t, &a, 4).await, dead()).await;
     wait(&t, 10);
     assert_eq!(prune(JobState::Dead).await, Ok(3));
@@ -254,7 +257,7 @@ pub(super) async fn a_dead_debounced_job_is_not_replayed_after_a_newer_one(t: Su
     run(&t, &a, 4).await;
 }
 
-pub(super) async fn a_long_debounced_burst_is_cancelled_and_replayed_as_a_whole(t: Subject) {
+pub(super) async fn long_debounced_burst_is_cancelled_and_retried_as_a_whole(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     edit_long(&t, &a).await;
     assert_eq!(cancel(&t, [LONG]).await.ended, [id(LONG)]);
@@ -263,12 +266,12 @@ pub(super) async fn a_long_debounced_burst_is_cancelled_and_replayed_as_a_whole(
     assert_eq!(count(&t, JobState::Cancelled).await, LONG);
     wait(&t, 10);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
-    assert_eq!(replay(&t, &[LONG]).await, [id(LONG)]);
+    assert_eq!(retry_jobs(&t, &[LONG]).await, [id(LONG)]);
     assert_eq!(burst(LONG).await, LONG);
     assert_eq!(count(&t, JobState::Cancelled).await, 0);
     end(&t, run(&t, &a, LONG).await, Disposition::Dead("no".into())).await;
     assert_eq!(count(&t, JobState::Dead).await, LONG);
-    assert_eq!(replay(&t, &[LONG]).await, [id(LONG)]);
+    assert_eq!(retry_jobs(&t, &[LONG]).await, [id(LONG)]);
     end(&t, run(&t, &a, LONG).await, Disposition::Succeeded("1".into())).await;
     assert_eq!(count(&t, JobState::Succeeded).await, LONG);
 }
@@ -285,7 +288,7 @@ pub(super) async fn cancelling_a_replaced_job_of_a_long_burst_affects_no_other(t
     assert_eq!(count(&t, JobState::Succeeded).await, LONG - 1);
 }
 
-pub(super) async fn a_replayed_debounced_job_brings_its_burst_and_their_dependants(t: Subject) {
+pub(super) async fn retrying_a_debounced_job_includes_its_burst_and_their_dependants(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let dependants = async || t.admin().cancelled_because_of(&[id(3)], 9).await.unwrap();
     edit(&t, &a, [1, 2, 3], None).await;
@@ -295,25 +298,25 @@ pub(super) async fn a_replayed_debounced_job_brings_its_burst_and_their_dependan
     end(&t, run(&t, &a, 3).await, Disposition::Dead("no".into())).await;
     wait(&t, 10);
     assert_eq!(dependants().await, [id(9)]);
-    assert_eq!(replay(&t, &[3]).await, [id(3)]);
+    assert_eq!(retry_jobs(&t, &[3]).await, [id(3)]);
     assert_eq!(dependants().await, [id(9)]);
-    assert_eq!(replay(&t, &[9]).await, [id(9)]);
+    assert_eq!(retry_jobs(&t, &[9]).await, [id(9)]);
     end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
     assert_eq!(recorded(&t, [1, 2]).await, [result(3), Some(Recorded::Cancelled)]);
     run(&t, &a, 9).await;
 }
 
-pub(super) async fn a_replaced_job_is_replayed_by_taking_the_newer_result(t: Subject) {
+pub(super) async fn retried_replaced_job_gets_the_newer_result(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     edit(&t, &a, [1, 2], None).await;
     insert(&t.store, &a, vec![unclaimed(after(9, &[(1, true)]), "a")]).await;
     wait(&t, 10);
     end(&t, run(&t, &a, 2).await, Disposition::Dead("no".into())).await;
     edit(&t, &a, [3], None).await;
-    assert_eq!(replay(&t, &[2, 9]).await, []);
+    assert_eq!(retry_jobs(&t, &[2, 9]).await, []);
     wait(&t, 10);
     end(&t, run(&t, &a, 3).await, Disposition::Succeeded("3".into())).await;
-    assert_eq!(replay(&t, &[2, 9]).await, [id(2), id(9)]);
+    assert_eq!(retry_jobs(&t, &[2, 9]).await, [id(2), id(9)]);
     assert_eq!(recorded(&t, [1, 2]).await, [result(3), result(3)]);
     run(&t, &a, 9).await;
 }

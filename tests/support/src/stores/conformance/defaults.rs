@@ -66,7 +66,7 @@ pub(super) async fn a_job_inherits_the_options_that_it_does_not_name(t: Subject)
     assert_one_of_each(&t, &a).await;
 }
 
-pub(super) async fn the_first_registration_completes_earlier_jobs(t: Subject) {
+pub(super) async fn first_registration_applies_defaults_to_earlier_jobs(t: Subject) {
     set_paused(&t, "mail", true).await;
     enqueue(&t, one_of_each()).await;
     let queues = ask(&t.store, ListQueues).await.unwrap();
@@ -79,7 +79,7 @@ pub(super) async fn the_first_registration_completes_earlier_jobs(t: Subject) {
     assert_one_of_each(&t, &a).await;
 }
 
-pub(super) async fn no_job_of_a_large_early_backlog_escapes_its_paused_queue(t: Subject) {
+pub(super) async fn large_backlog_inherits_a_paused_queue_before_any_claim(t: Subject) {
     set_paused(&t, "mail", true).await;
     // PostgreSQL needs three batches for this many jobs.
     enqueue(&t, (0..2_100).map(|n| (spec(n), true, true))).await;

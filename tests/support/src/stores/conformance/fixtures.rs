@@ -43,8 +43,8 @@ pub(super) fn after(n: u64, others: &[(u64, bool)]) -> JobSpec {
     JobSpec { terms: Terms { after: Some(others.collect()), ..Terms::default() }, ..spec(n) }
 }
 
-pub(super) fn ended(n: u64, disposition: Disposition) -> Ended {
-    Ended { claim: claim(n, 1), disposition }
+pub(super) fn ended(n: u64, disposition: Disposition) -> FinishedAttempt {
+    FinishedAttempt { claim: claim(n, 1), disposition }
 }
 
 pub(super) fn in_queue(n: u64, queue: &str) -> JobSpec {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec};
-use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Tie};
+use meshwork_protocol::store::mailbox::{ChildKind, PostSignal, Posted, ReadMailbox, Receiver};
 use meshwork_protocol::store::*;
 
 use super::fixtures::ended;
@@ -41,17 +41,17 @@ pub(super) async fn tie(
     t: &Subject,
     claim: Claim,
     name: &str,
-    tie: Tie,
+    tie: ChildKind,
     jobs: Vec<JobSpec>,
 ) -> Saved {
     let jobs = jobs.into_iter().map(|job| unclaimed(job, "a")).collect();
     let step = SaveStep::new(claim, name, StepValue::Result("0".into()));
-    ask(&t.store, SaveStep { jobs, tie, ..step }).await.unwrap()
+    ask(&t.store, SaveStep { jobs, child_kind: tie, ..step }).await.unwrap()
 }
 
 pub(super) async fn snooze(t: &Subject, claim: Claim) {
     let disposition = Disposition::Snoozed { delay: 1_000_000 * MS, reason: "waits".into() };
-    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
+    assert_eq!(finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await, [true]);
 }
 
 /// Starts all due jobs.
@@ -85,7 +85,7 @@ pub(super) async fn delete(t: &Subject, n: u64) {
 
 /// Returns `true` if the job was requeued.
 pub(super) async fn retry(t: &Subject, n: u64) -> bool {
-    ask(&t.store, Replay { jobs: vec![id(n)] }).await.unwrap() == [id(n)]
+    ask(&t.store, RetryJobs { jobs: vec![id(n)] }).await.unwrap() == [id(n)]
 }
 
 /// Checks that the jobs become due one at a time, each after the previous one has succeeded.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use meshwork_actors::store::rollups::{self, Writer};
-use meshwork_protocol::history::{Period, Rollup, Selection};
+use meshwork_actors::store::rollups::{self, RollupWriter};
+use meshwork_protocol::history::{HistoryFilter, Period, Rollup};
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::attempts::{ReadAttempts, Run};
+use meshwork_protocol::store::attempts::{AttemptDetails, ReadAttempts};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 
@@ -22,7 +22,8 @@ pub(super) async fn an_attempt_has_the_times_that_its_node_has_observed(t: Subje
     start(&t.store, &a, (1..=4).map(|n| claim(n, 1)).collect()).await;
     t.clock.advance(SECOND);
     let ends = vec![succeeded(1, 1), ended(2, Disposition::Dead("no".into())), succeeded(3, 1)];
-    let run = |n| Run { ahead_ms: n, ran_ms: 10 * n, log: Some(format!("[{n}]").into()) };
+    let run =
+        |n| AttemptDetails { ahead_ms: n, ran_ms: 10 * n, log: Some(format!("[{n}]").into()) };
     ask(&t.store, Finish { runs: vec![run(1), run(2)], ..Finish::new(ends) }).await.unwrap();
     let mut all = Vec::new();
     for n in 1..=6 {
@@ -72,7 +73,7 @@ pub(super) async fn a_sweep_lists_old_jobs_and_never_splits_a_millisecond(t: Sub
 
 pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subject) {
     let add = async |failed| {
-        let (mut writer, mut addition) = (Writer::default(), Rollup::default());
+        let (mut writer, mut addition) = (RollupWriter::default(), Rollup::default());
         addition.at_ms = START_MS;
         addition.queues.update("h", "q", |it| it.failed = failed);
         writer.add(addition);
@@ -81,13 +82,13 @@ pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subje
     try_join_all([1, 10, 100, 1_000].map(add)).await.unwrap();
     for period in Period::ALL {
         let history = serde_json::json!(
-            rollups::read(&t.store, period, &Selection::default()).await.unwrap()
+            rollups::read(&t.store, period, &HistoryFilter::default()).await.unwrap()
         );
         assert_eq!(history["points"].as_array().unwrap().last().unwrap()["failed"], 1_111);
     }
 }
 
-pub(super) async fn pruning_returns_for_a_job_that_it_had_to_spare(t: Subject) {
+pub(super) async fn pruning_later_deletes_a_job_that_it_had_to_spare(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let (max, last) = (limits::PRUNE_MAX, limits::PRUNE_MAX as u64 + 3);
     insert(&t.store, &a, vec![claimed(2, &a)]).await;

@@ -43,7 +43,7 @@ pub(super) async fn one_duplicate_does_not_stop_the_others(t: Subject) {
     assert_eq!(claimed[0].spec.arguments, spec(2).arguments, "the first one is kept");
 }
 
-pub(super) async fn of_a_unique_key_one_job_is_there_until_it_has_ended(t: Subject) {
+pub(super) async fn unique_key_admits_one_unfinished_job(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let elsewhere = JobSpec { handler: handler("archive"), ..unique(4, "k") };
     let jobs = vec![
@@ -73,7 +73,7 @@ pub(super) async fn of_a_unique_key_one_job_is_there_until_it_has_ended(t: Subje
     start(&t.store, &a, vec![claim(1, 1)]).await;
     assert_eq!(again().await, another, "running");
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
-    finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await;
+    finish(&t.store, vec![FinishedAttempt { claim: claim(1, 1), disposition }]).await;
     assert_eq!(again().await, another, "to be tried again");
     claim_due(&t.store, &a, 1).await;
     start(&t.store, &a, vec![claim(1, 2)]).await;
@@ -85,7 +85,7 @@ pub(super) async fn of_a_unique_key_one_job_is_there_until_it_has_ended(t: Subje
     assert_eq!(old, [Inserted::Duplicate], "its id has an outcome, and another has the key");
 }
 
-pub(super) async fn a_unique_key_is_free_after_every_end(t: Subject) {
+pub(super) async fn unique_key_is_freed_by_every_outcome(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let ends = [
         Disposition::Succeeded("1".into()),
@@ -96,11 +96,11 @@ pub(super) async fn a_unique_key_is_free_after_every_end(t: Subject) {
         let job = NewJob { claim: true, ..unclaimed(unique(n, "k"), "a") };
         assert_eq!(insert(&t.store, &a, vec![job]).await, [Inserted::Claimed(FencingToken(1))]);
         start(&t.store, &a, vec![claim(n, 1)]).await;
-        finish(&t.store, vec![Ended { claim: claim(n, 1), disposition }]).await;
+        finish(&t.store, vec![FinishedAttempt { claim: claim(n, 1), disposition }]).await;
     }
 }
 
-pub(super) async fn each_tenant_has_a_job_of_its_own_of_a_unique_key(t: Subject) {
+pub(super) async fn unique_keys_are_scoped_to_their_tenant(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let of = |n, tenant: &str| {
         unclaimed(JobSpec { tenant: tenant.parse().unwrap(), ..unique(n, "k") }, "a")
@@ -117,8 +117,8 @@ pub(super) async fn each_tenant_has_a_job_of_its_own_of_a_unique_key(t: Subject)
     );
     cancel(&t, [1, 2]).await;
     assert_eq!(insert(&t.store, &a, vec![of(5, "y")]).await, [Inserted::Unclaimed]);
-    let replay = Replay { jobs: vec![id(1), id(2)] };
-    assert_eq!(ask(&t.store, replay).await, Ok(vec![id(1)]), "only its own tenant has taken a key");
+    let retry = RetryJobs { jobs: vec![id(1), id(2)] };
+    assert_eq!(ask(&t.store, retry).await, Ok(vec![id(1)]), "only its own tenant has taken a key");
 }
 
 pub(super) async fn a_job_is_inserted_claimed_only_when_asked_and_due(t: Subject) {
@@ -143,19 +143,19 @@ pub(super) async fn a_job_is_inserted_claimed_only_when_asked_and_due(t: Subject
 }
 
 pub(super) async fn accepting_needs_no_lease_but_claiming_does(t: Subject) {
-    let stranger = owner("a", 1);
+    let unregistered = owner("a", 1);
     assert_eq!(
-        insert(&t.store, &stranger, vec![unclaimed(spec(1), "a")]).await,
+        insert(&t.store, &unregistered, vec![unclaimed(spec(1), "a")]).await,
         [Inserted::Unclaimed]
     );
-    let jobs = vec![unclaimed(spec(2), "a"), claimed(3, &stranger)];
+    let jobs = vec![unclaimed(spec(2), "a"), claimed(3, &unregistered)];
     assert_eq!(
-        ask(&t.store, Insert { owner: stranger.clone(), jobs }).await,
-        Err(StoreError::LeaseLost(stranger.clone()))
+        ask(&t.store, Insert { owner: unregistered.clone(), jobs }).await,
+        Err(StoreError::LeaseLost(unregistered.clone()))
     );
     assert_eq!(ask(&t.store, CountJobs).await.unwrap().total(), 1, "all or none");
-    let claim = ClaimDue { owner: stranger.clone(), max: 1, start: 0, except: Arc::default() };
-    assert_eq!(ask(&t.store, claim).await, Err(StoreError::LeaseLost(stranger)));
+    let claim = ClaimDue { owner: unregistered.clone(), max: 1, start: 0, except: Arc::default() };
+    assert_eq!(ask(&t.store, claim).await, Err(StoreError::LeaseLost(unregistered)));
 }
 
 fn unique_until(n: u64, key: &str, expires: Due) -> JobSpec {
@@ -205,14 +205,14 @@ pub(super) async fn a_job_that_is_inserted_past_its_expiry_holds_no_key(t: Subje
     assert_eq!(recorded(&t, [2, 3, 4]).await, outcomes.map(Some));
 }
 
-pub(super) async fn a_job_past_its_expiry_prevents_no_replay(t: Subject) {
+pub(super) async fn expired_key_holder_does_not_block_a_retry(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let replay = async || ask(&t.store, Replay { jobs: vec![id(1)] }).await.unwrap();
+    let retry = async || ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await.unwrap();
     insert(&t.store, &a, vec![unclaimed(unique(1, "k"), "a")]).await;
     cancel(&t, [1]).await;
     insert(&t.store, &a, vec![unclaimed(unique_until(2, "k", at(5)), "a")]).await;
-    assert_eq!(replay().await, []);
+    assert_eq!(retry().await, []);
     t.clock.advance(Duration::from_millis(5));
-    assert_eq!(replay().await, [id(1)]);
+    assert_eq!(retry().await, [id(1)]);
     assert_eq!(recorded(&t, [2]).await, [Some(Recorded::Expired)]);
 }

@@ -2,12 +2,12 @@
 
 use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::output::limits::{
-    ACTIVE_FOR, OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX, POLL_PAUSES,
+    ACTIVE_FOR, OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX, POLL_INTERVALS,
 };
 use meshwork_protocol::output::polls::PollSchedule;
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::output::Appended::{NotOwner, Stored};
-use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds, Wanted};
+use meshwork_protocol::store::output::{AppendOutput, ChunkSelection, ReadOutput, ReadOutputEnds};
 use meshwork_protocol::store::runs::ReadFlow;
 use meshwork_protocol::store::{Cancel, NoteProgress, Reap};
 use meshwork_protocol::time::Instant;
@@ -16,7 +16,7 @@ use super::fixtures::{after, expiring};
 use super::flow_fixtures::{MS, begin, delete, die, retry, running};
 use crate::stores::*;
 
-async fn page(t: &Subject, wanted: Wanted) -> Vec<u64> {
+async fn page(t: &Subject, wanted: ChunkSelection) -> Vec<u64> {
     let chunks = ask(&t.store, ReadOutput { job: id(1), wanted }).await.unwrap();
     assert!(chunks.iter().all(|it| *it == output_chunk(it.next, it.bytes)), "{chunks:?}");
     chunks.iter().map(|it| it.next).collect()
@@ -45,7 +45,7 @@ pub(super) async fn only_the_running_owner_appends_output_and_only_once(t: Subje
         assert_eq!(claim_due(&t.store, &a, 1).await[0].has_steps, n == 1);
         assert_eq!(ask(&t.store, ReadFlow { job: id(n) }).await.unwrap().has_output, n == 1);
     }
-    assert_eq!(page(&t, Wanted::All(0)).await, [2]);
+    assert_eq!(page(&t, ChunkSelection::All(0)).await, [2]);
 }
 
 pub(super) async fn output_is_paged_trimmed_and_deleted_with_its_job(t: Subject) {
@@ -54,11 +54,11 @@ pub(super) async fn output_is_paged_trimmed_and_deleted_with_its_job(t: Subject)
         append_output(&t.store, claim(1, 1), next, bytes).await;
     }
     for (wanted, expected) in [
-        (Wanted::All(1), vec![2, 3, 6]),
-        (Wanted::All(2), vec![3, 6, 8]),
-        (Wanted::All(u64::MAX), vec![]),
-        (Wanted::Outline(0), vec![2, 6]),
-        (Wanted::Last, vec![8]),
+        (ChunkSelection::All(1), vec![2, 3, 6]),
+        (ChunkSelection::All(2), vec![3, 6, 8]),
+        (ChunkSelection::All(u64::MAX), vec![]),
+        (ChunkSelection::Outline(0), vec![2, 6]),
+        (ChunkSelection::Last, vec![8]),
     ] {
         assert_eq!(page(&t, wanted).await, expected, "{wanted:?}");
     }
@@ -66,16 +66,16 @@ pub(super) async fn output_is_paged_trimmed_and_deleted_with_its_job(t: Subject)
         .take(PAGE_CHUNKS_MAX + 1)
         .map(|next| (claim(1, 1), output_chunk(next, OUTPUT_BYTES_MAX + 2)));
     ask(&t.store, AppendOutput { chunks: many.collect() }).await.unwrap();
-    assert_eq!(page(&t, Wanted::All(0)).await, [3, 6, 8]);
-    assert_eq!(page(&t, Wanted::All(8)).await.len(), PAGE_CHUNKS_MAX);
+    assert_eq!(page(&t, ChunkSelection::All(0)).await, [3, 6, 8]);
+    assert_eq!(page(&t, ChunkSelection::All(8)).await.len(), PAGE_CHUNKS_MAX);
 
     die(&t, 1).await;
     delete(&t, 1).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
-    assert!(page(&t, Wanted::Last).await.is_empty());
+    assert!(page(&t, ChunkSelection::Last).await.is_empty());
 }
 
-pub(super) async fn one_check_finds_any_change_among_idle_followed_jobs(t: Subject) {
+pub(super) async fn revisions_detect_every_change_among_many_idle_jobs(t: Subject) {
     const JOBS: u64 = 300;
     let later = |job: JobSpec| JobSpec { due: Due::After { ms: 3_600_000 }, ..job };
     let a = begin(&t, [1, 2, 3].map(spec)).await;
@@ -87,7 +87,7 @@ pub(super) async fn one_check_finds_any_change_among_idle_followed_jobs(t: Subje
     (1..=JOBS).for_each(|n| schedule.activate(Instant::ZERO, id(n)));
     schedule.take_polls(now);
     let mut changed = async || {
-        now = now + POLL_PAUSES.1;
+        now = now + POLL_INTERVALS.1;
         let check = schedule.take_checks(now).remove(0);
         let found = ask(&t.store, check.clone()).await.unwrap();
         let jobs = schedule.checked(&check.jobs, &found);

@@ -10,7 +10,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn a_lease_is_reaped_only_if_it_did_not_move(t: Subject) {
+pub(super) async fn lease_is_reaped_only_if_it_was_not_renewed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     ask(&t.store, Renew { owner: a.clone() }).await.unwrap();
@@ -265,7 +265,7 @@ pub(super) async fn retiring_requeues_without_a_charge(t: Subject) {
     assert_eq!(row.last_error, None);
 }
 
-pub(super) async fn hidden_claims_are_listed_and_readopted(t: Subject) {
+pub(super) async fn untracked_claims_are_listed_and_readopted(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(4, &b)]).await;
@@ -287,7 +287,7 @@ pub(super) async fn hidden_claims_are_listed_and_readopted(t: Subject) {
     assert_eq!(start(&t.store, &a, vec![claim(2, 1), claim(2, 2)]).await, [false, true]);
 }
 
-pub(super) async fn of_two_processes_started_at_once_one_is_told_of_the_other(t: Subject) {
+pub(super) async fn second_concurrent_registration_is_rejected(t: Subject) {
     let register = |over| Register {
         node: node("a"),
         at_least: Generation(1),

@@ -3,8 +3,8 @@
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Tie};
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::mailbox::{ChildKind, PostSignal, Posted, ReadMailbox, Receiver};
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -46,7 +46,7 @@ pub(super) async fn a_signal_wakes_its_job_whether_it_arrives_before_or_after_th
     assert_eq!(pending(&t).await, ["signal a 1", "signal a 2", "signal b 3"]);
 }
 
-pub(super) async fn the_earliest_source_that_meets_the_deadline_wins_and_losers_stay(t: Subject) {
+pub(super) async fn wait_consumes_only_the_earliest_source_within_its_deadline(t: Subject) {
     running(&t).await;
     let both = |name, ms| poll(&t, claim(1, 1), name, &["signal a", "signal b"], Some(ms));
     assert_eq!(both("short", 9).await, Saved::Waiting(Some(9)));
@@ -105,7 +105,7 @@ pub(super) async fn the_last_child_wakes_its_parent_and_deleted_children_do_not_
 ) {
     let a = running(&t).await;
     let children = || vec![spec(2), serial(3, "s"), serial(4, "s"), expiring(5, at(0))];
-    tie(&t, claim(1, 1), "c", Tie::Attached, children()).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, children()).await;
     assert_eq!(poll(&t, claim(1, 1), "w", &["children c"], None).await, Saved::Waiting(None));
     snooze(&t, claim(1, 1)).await;
     assert_eq!(run(&t, &a).await, [id(2), id(3)]);
@@ -115,7 +115,7 @@ pub(super) async fn the_last_child_wakes_its_parent_and_deleted_children_do_not_
     assert_eq!(ask(&t.store, Delete { jobs: (2..6).map(id).collect() }).await.unwrap().len(), 4);
 
     assert_eq!(run(&t, &a).await, [id(1)]);
-    assert_eq!(tie(&t, claim(1, 2), "c", Tie::Attached, children()).await, Saved::Stored);
+    assert_eq!(tie(&t, claim(1, 2), "c", ChildKind::Attached, children()).await, Saved::Stored);
     assert_eq!(run(&t, &a).await, []);
     let all = r#"{"succeeded":2},{"dead":{"error":"n\"ö\n","attempts":1}},"cancelled","expired""#;
     for name in ["w", "again"] {
@@ -128,10 +128,10 @@ pub(super) async fn the_last_child_wakes_its_parent_and_deleted_children_do_not_
 
 pub(super) async fn cancelling_a_parent_cancels_its_attached_descendants(t: Subject) {
     let a = running(&t).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2), spec(3)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2), spec(3)]).await;
     run(&t, &a).await;
-    tie(&t, claim(1, 1), "d", Tie::Detached, vec![spec(4)]).await;
-    tie(&t, claim(2, 1), "c", Tie::Attached, vec![spec(5)]).await;
+    tie(&t, claim(1, 1), "d", ChildKind::Detached, vec![spec(4)]).await;
+    tie(&t, claim(2, 1), "c", ChildKind::Attached, vec![spec(5)]).await;
     insert(&t.store, &a, vec![unclaimed(after(7, &[(5, true)]), "a")]).await;
     snooze(&t, claim(1, 1)).await;
     snooze(&t, claim(2, 1)).await;
@@ -140,7 +140,10 @@ pub(super) async fn cancelling_a_parent_cancels_its_attached_descendants(t: Subj
         assert_eq!(state(&t.store, n).await, JobState::Cancelled, "{n}");
     }
     assert_eq!(renew(&t.store, &a).await, Ok(vec![claim(3, 1)]));
-    assert_eq!(tie(&t, claim(3, 1), "late", Tie::Detached, vec![spec(6)]).await, Saved::Cancelled);
+    assert_eq!(
+        tie(&t, claim(3, 1), "late", ChildKind::Detached, vec![spec(6)]).await,
+        Saved::Cancelled
+    );
     assert_eq!(run(&t, &a).await, [id(4)]);
 }
 
@@ -150,13 +153,13 @@ pub(super) async fn compensations_run_in_reverse_after_the_children_have_stopped
     let terms = Terms { metadata, serial: Some("s".into()), ..Terms::default() };
     let first =
         JobSpec { terms, priority: 3, arguments: r#"{"b": "\u0000", "a": 1.0}"#.into(), ..spec(2) };
-    tie(&t, claim(1, 1), "x", Tie::Undo, vec![first.clone()]).await;
-    tie(&t, claim(1, 1), "a", Tie::Undo, vec![spec(3)]).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(4)]).await;
+    tie(&t, claim(1, 1), "x", ChildKind::Undo, vec![first.clone()]).await;
+    tie(&t, claim(1, 1), "a", ChildKind::Undo, vec![spec(3)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(4)]).await;
     assert_eq!(run(&t, &a).await, [id(4)]);
     finish(&t.store, vec![ended(1, Disposition::Dead("no".into()))]).await;
-    let refusals = ask(&t.store, CheckReplay { jobs: vec![id(1)] }).await;
-    assert_eq!(refusals, Ok(vec![(id(1), Refusal::Compensated)]));
+    let refusals = ask(&t.store, CheckRetry { jobs: vec![id(1)] }).await;
+    assert_eq!(refusals, Ok(vec![(id(1), RetryRefusal::Compensated)]));
     ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
     assert_eq!(run(&t, &a).await, []);
     finish(&t.store, vec![succeeded(4, 1)]).await;
@@ -167,9 +170,9 @@ pub(super) async fn compensations_run_in_reverse_after_the_children_have_stopped
 
 pub(super) async fn compensations_wait_for_the_running_descendants_of_every_generation(t: Subject) {
     let a = running(&t).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await;
     for n in 1..4 {
-        tie(&t, claim(n, 1), "c", Tie::Attached, vec![spec(n + 1)]).await;
+        tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(n + 1)]).await;
         assert_eq!(run(&t, &a).await, [id(n + 1)]);
     }
     for n in [1, 2] {
@@ -183,26 +186,26 @@ pub(super) async fn compensations_wait_for_the_running_descendants_of_every_gene
     assert_eq!(run(&t, &a).await, [id(9)]);
 }
 
-pub(super) async fn only_a_crash_or_failure_with_compensations_unwinds_a_job(t: Subject) {
+pub(super) async fn dead_job_unwinds_only_if_it_has_compensations(t: Subject) {
     let a = running(&t).await;
     let fragile = JobSpec { max_attempts: 1, ..spec(3) };
     insert(&t.store, &a, vec![unclaimed(spec(2), "a"), unclaimed(fragile, "a")]).await;
     run(&t, &a).await;
     for (n, undo) in [(1, vec![spec(11)]), (2, vec![]), (3, vec![spec(13)])] {
-        tie(&t, claim(n, 1), "undo", Tie::Undo, undo).await;
-        tie(&t, claim(n, 1), "c", Tie::Attached, vec![spec(20 + n)]).await;
+        tie(&t, claim(n, 1), "undo", ChildKind::Undo, undo).await;
+        tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(20 + n)]).await;
     }
     finish(&t.store, vec![succeeded(1, 1), ended(2, Disposition::Dead("no".into()))]).await;
     let [restarted] = register(&t.store, ["a"]).await;
     assert_eq!(run(&t, &restarted).await, [id(21), id(22), id(13)]);
-    assert_eq!(ask(&t.store, Replay { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
+    assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
 }
 
 pub(super) async fn bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job(
     t: Subject,
 ) {
     let a = running(&t).await;
-    for (n, how) in [(2, Tie::Undo), (3, Tie::Attached), (4, Tie::Detached)] {
+    for (n, how) in [(2, ChildKind::Undo), (3, ChildKind::Attached), (4, ChildKind::Detached)] {
         tie(&t, claim(1, 1), &n.to_string(), how, vec![spec(n)]).await;
     }
     let waiting = poll(&t, claim(1, 1), "w", &["signal a"], Some(99)).await;
@@ -211,16 +214,16 @@ pub(super) async fn bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of
     cancel(&t, [3, 4]).await;
     assert_eq!(run(&t, &a).await, [id(1)]);
     assert_eq!(poll(&t, claim(1, 2), "w", &["signal a"], Some(99)).await, waiting);
-    let refusals = async || ask(&t.store, CheckReplay { jobs: vec![id(3), id(4)] }).await.unwrap();
+    let refusals = async || ask(&t.store, CheckRetry { jobs: vec![id(3), id(4)] }).await.unwrap();
     assert_eq!(refusals().await, []);
     snooze(&t, claim(1, 2)).await;
     cancel(&t, [1]).await;
-    assert_eq!(refusals().await, [(id(3), Refusal::Compensated)]);
+    assert_eq!(refusals().await, [(id(3), RetryRefusal::Compensated)]);
 }
 
 pub(super) async fn a_cancelled_parent_that_dies_first_still_cancels_its_children(t: Subject) {
     running(&t).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
     cancel(&t, [1]).await;
     finish(&t.store, vec![ended(1, Disposition::Dead("no".into()))]).await;
     assert_eq!(state(&t.store, 2).await, JobState::Cancelled);
@@ -243,7 +246,7 @@ pub(super) async fn a_repeated_signal_does_not_reach_the_next_holder_of_a_unique
     assert_eq!([send(1).await, send(2).await], [Posted::Unknown, Posted::Stored(id(2))]);
 }
 
-pub(super) async fn an_undelivered_signal_does_not_swallow_its_repeat(t: Subject) {
+pub(super) async fn undelivered_signal_can_be_sent_again(t: Subject) {
     let a = begin(&t, [unique(1, "k")]).await;
     for n in [1, 2] {
         ask(&t.store, keyed(n)).await.unwrap();
@@ -291,7 +294,7 @@ pub(super) async fn signals_start_one_job_if_their_key_has_no_holder(t: Subject)
 
 pub(super) async fn the_next_outcome_of_a_retried_child_replaces_the_earlier_one(t: Subject) {
     let a = running(&t).await;
-    for (n, how) in [(2, Tie::Attached), (3, Tie::Detached)] {
+    for (n, how) in [(2, ChildKind::Attached), (3, ChildKind::Detached)] {
         let source = format!("children {n}");
         let outcome = async |name: &str| {
             poll(&t, claim(1, 1), &format!("{name} {n}"), &[&source], None).await
@@ -309,12 +312,12 @@ pub(super) async fn the_next_outcome_of_a_retried_child_replaces_the_earlier_one
     }
 }
 
-pub(super) async fn the_errors_of_children_are_shortened_and_take_no_room(t: Subject) {
+pub(super) async fn child_errors_are_truncated_and_exempt_from_the_size_limit(t: Subject) {
     let a = running(&t).await;
     for (first, count, chars) in [(100, 2, 1_000), (200, 64, 512), (300, 150, 256)] {
         let (children, source) = (first..first + count, format!("children {first}"));
         let jobs = children.clone().map(spec).collect();
-        tie(&t, claim(1, 1), &first.to_string(), Tie::Attached, jobs).await;
+        tie(&t, claim(1, 1), &first.to_string(), ChildKind::Attached, jobs).await;
         while !run(&t, &a).await.is_empty() {}
         let dead = children.skip(1).map(|n| ended(n, Disposition::Dead("ö\"".repeat(500))));
         finish(&t.store, dead.chain([succeeded(first, 1)]).collect()).await;

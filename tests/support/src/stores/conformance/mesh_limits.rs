@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::fair::{AtLimit, Reserve};
+use meshwork_protocol::fair::{ClaimFilter, Reserve};
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, Permit, Recorded, Terms};
 use meshwork_protocol::store::affinity::{ClaimAndReport, Claimed, FinishAndClaim};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
@@ -71,14 +71,15 @@ async fn run(t: &Subject, owner: &Owner, max: usize) -> Vec<ClaimedJob> {
     ask(&t.store, request).await.unwrap()
 }
 
-async fn take_except(t: &Subject, owner: &Owner, except: AtLimit) -> Vec<u64> {
+async fn take_except(t: &Subject, owner: &Owner, except: ClaimFilter) -> Vec<u64> {
     let request = ClaimDue { owner: owner.clone(), max: 16, start: 0, except: except.into() };
     numbers(&ask(&t.store, request).await.unwrap())
 }
 
 async fn complete(t: &Subject, jobs: &[ClaimedJob]) {
     let disposition = Disposition::Succeeded("null".into());
-    let end = |job: &ClaimedJob| Ended { claim: job.claim(), disposition: disposition.clone() };
+    let end =
+        |job: &ClaimedJob| FinishedAttempt { claim: job.claim(), disposition: disposition.clone() };
     assert!(finish(&t.store, jobs.iter().map(end).collect()).await.iter().all(|is_done| *is_done));
 }
 
@@ -92,7 +93,7 @@ pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other
         let scarce = first.iter().filter(|job| job.permit == Permit::Scarce);
         assert_eq!(numbers(&scarce.cloned().collect::<Vec<_>>()), [base + 1, base + 2]);
         assert_eq!(take(&t, &b).await, [0; 0], "{target}");
-        let wait = Wait::Limit { scope: target.scope, name: target.pattern.to_string() };
+        let wait = WaitReason::Limit { scope: target.scope, name: target.pattern.to_string() };
         let waits = ask(&t.store, ReadWaits { jobs: vec![id(base + 40)] }).await.unwrap();
         assert_eq!(waits, [(id(base + 40), vec![wait])]);
         assert_eq!(finish(&t.store, vec![succeeded(base + 2, 1)]).await, [true]);
@@ -101,7 +102,7 @@ pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other
     }
 }
 
-pub(super) async fn a_batch_beyond_its_key_starts_by_priority_and_age(t: Subject) {
+pub(super) async fn batch_exceeding_its_key_limit_starts_by_priority_and_age(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "*", Some(at_once(2))).await;
     // Eight rounds include the one claim in eight that starts from the lowest priority.
@@ -160,7 +161,7 @@ pub(super) async fn a_default_limit_never_replaces_one_set_at_run_time(t: Subjec
     assert_eq!(ask(&t.store, ListLimits::EXACT).await, Ok(vec![]));
 }
 
-pub(super) async fn whatever_takes_a_job_from_its_node_frees_its_permit(t: Subject) {
+pub(super) async fn permit_is_freed_whenever_a_node_loses_the_job(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;
     store(&t, (1..=5).map(keyed)).await;
@@ -249,7 +250,7 @@ pub(super) async fn a_new_limit_revokes_the_claims_that_have_not_started(t: Subj
     }
 }
 
-pub(super) async fn an_undone_start_returns_its_token_less_the_time_that_it_was_held(t: Subject) {
+pub(super) async fn undone_start_refunds_its_token_minus_the_time_held(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(Limit::new().rate(1, 60 * SECOND))).await;
@@ -271,7 +272,7 @@ pub(super) async fn an_undone_start_returns_its_token_less_the_time_that_it_was_
     }
 }
 
-pub(super) async fn a_returned_token_goes_to_a_job_that_was_waiting_for_the_next(t: Subject) {
+pub(super) async fn refunded_token_goes_to_a_waiting_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(Limit::new().rate(1, 3_600 * SECOND))).await;
@@ -287,26 +288,26 @@ pub(super) async fn a_returned_token_goes_to_a_job_that_was_waiting_for_the_next
 
 /// Records the success of `jobs` and claims in the same commit. The claim leaves permits for all
 /// rivals except those in the `overtaken` lanes.
-async fn pass_on(
+async fn finish_and_claim(
     t: &Subject,
     owner: &Owner,
     jobs: &[ClaimedJob],
     overtaken: &[HandlerQueue],
 ) -> Claimed {
-    let end = |job: &ClaimedJob| Ended {
+    let end = |job: &ClaimedJob| FinishedAttempt {
         claim: job.claim(),
         disposition: Disposition::Succeeded("null".into()),
     };
     let finish = Finish::new(jobs.iter().map(end).collect());
     let yields_except = Some(overtaken.iter().cloned().collect());
-    let except = AtLimit { yields_except, by_age: true, ..AtLimit::default() }.into();
+    let except = ClaimFilter { yields_except, by_age: true, ..ClaimFilter::default() }.into();
     let claim = ClaimAndReport(ClaimDue { owner: owner.clone(), max: 9, start: 9, except });
     let (finished, claimed) = ask(&t.store, FinishAndClaim(finish, claim)).await.unwrap();
     assert_eq!(finished, Ok(vec![true; jobs.len()]));
     claimed.unwrap()
 }
 
-pub(super) async fn a_free_place_goes_to_the_first_job_of_any_node(t: Subject) {
+pub(super) async fn free_permit_goes_to_the_first_job_across_nodes(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let b = register_for(&t.store, "b", set(&["urgent"])).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
@@ -314,25 +315,25 @@ pub(super) async fn a_free_place_goes_to_the_first_job_of_any_node(t: Subject) {
         let lane = HandlerQueue::of(&of_b(0, 0));
         set_limit(&t, target.clone(), Some(at_once(1))).await;
         store(&t, (1..=3).map(|n| job(base + n))).await;
-        let mut running = pass_on(&t, &a, &[], &[]).await.jobs;
+        let mut running = finish_and_claim(&t, &a, &[], &[]).await.jobs;
         store(&t, [of_b(4, 5), of_b(5, 0)]).await;
-        assert_eq!(pass_on(&t, &b, &[], &[]).await.jobs, []);
+        assert_eq!(finish_and_claim(&t, &b, &[], &[]).await.jobs, []);
 
         // Priority decides, and then age.
         for (from, to, rival, next) in [(&a, &b, 5, 4), (&b, &a, 0, 2)] {
-            let yielded = pass_on(&t, from, &running, &[]).await;
+            let yielded = finish_and_claim(&t, from, &running, &[]).await;
             assert_eq!(
                 (yielded.jobs, Vec::from_iter(yielded.rivals.values().map(|it| it.priority))),
                 (vec![], vec![rival]),
                 "{target}"
             );
             t.clock.advance(SECOND);
-            running = pass_on(&t, to, &[], &[]).await.jobs;
+            running = finish_and_claim(&t, to, &[], &[]).await.jobs;
             assert_eq!((numbers(&running), running[0].permit), (vec![base + next], Permit::Scarce));
         }
         store(&t, [of_b(6, 5)]).await;
-        assert_eq!(pass_on(&t, &b, &[], &[]).await.jobs, []);
-        running = pass_on(&t, &a, &running, &[lane]).await.jobs;
+        assert_eq!(finish_and_claim(&t, &b, &[], &[]).await.jobs, []);
+        running = finish_and_claim(&t, &a, &running, &[lane]).await.jobs;
         assert_eq!(numbers(&running), [base + 3], "{target}: the lane is overtaken");
         complete(&t, &running).await;
         cancel(&t, [base + 5, base + 6]).await;
@@ -346,7 +347,7 @@ pub(super) async fn one_request_ends_a_serial_job_and_starts_the_next(t: Subject
     store(&t, (1..=3).map(serial)).await;
     let mut running = Vec::new();
     for n in 1..=3 {
-        running = pass_on(&t, &a, &running, &[]).await.jobs;
+        running = finish_and_claim(&t, &a, &running, &[]).await.jobs;
         assert_eq!((numbers(&running), running[0].started_in), (vec![n], Some(a.generation)));
     }
 }
@@ -365,9 +366,7 @@ pub(super) async fn each_job_of_a_large_insert_counts_under_its_limits(t: Subjec
     }
 }
 
-pub(super) async fn an_insert_takes_places_and_tokens_only_while_half_of_them_stay_free(
-    t: Subject,
-) {
+pub(super) async fn insert_takes_permits_and_tokens_only_while_half_stay_free(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let limits = [at_once(7), at_once(99).rate(7, 3_600 * SECOND)];
     let cases = scopes().into_iter().flat_map(|scope| limits.map(|limit| (scope.clone(), limit)));
@@ -420,7 +419,7 @@ pub(super) async fn jobs_that_wait_for_a_limit_keep_their_order_and_can_end(t: S
     }
     assert_eq!(recorded(&t, [3, 4]).await, [Some(Recorded::Cancelled), Some(Recorded::Expired)]);
     complete(&t, &running).await;
-    ask(&t.store, Replay { jobs: vec![id(3)] }).await.unwrap();
+    ask(&t.store, RetryJobs { jobs: vec![id(3)] }).await.unwrap();
     assert_eq!(take(&t, &a).await, [3]);
 }
 
@@ -450,7 +449,7 @@ pub(super) async fn a_tenant_at_its_limit_does_not_block_the_rest_of_a_limit_key
     assert_eq!(take(&t, &a).await, [40]);
 }
 
-pub(super) async fn tenants_take_turns_at_a_shared_limit(t: Subject) {
+pub(super) async fn tenants_share_a_limit_round_robin(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, LimitTarget::handler("digest"), Some(at_once(1))).await;
     store(&t, (0..40).map(|n| of_tenant(n, ["x", "y"][n as usize / 20]))).await;
@@ -464,7 +463,7 @@ pub(super) async fn tenants_take_turns_at_a_shared_limit(t: Subject) {
     assert_eq!(of_y, 5);
 }
 
-pub(super) async fn tenant_limits_are_used_fully_above_many_limit_keys(t: Subject) {
+pub(super) async fn tenant_limits_are_fully_used_with_many_limit_keys(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, LimitTarget::tenant("*"), Some(at_once(1))).await;
     set_limit(&t, "*", Some(at_once(2))).await;
@@ -498,15 +497,18 @@ pub(super) async fn a_queue_at_its_cap_does_not_block_the_rest_of_a_limit_key(t:
     let jobs = [(10, "capped"), (11, "capped"), (12, "free"), (13, "free")];
     store(&t, jobs.map(|(n, queue)| with_key(in_queue(n, queue), "k"))).await;
     let queues = [Some("capped".parse().unwrap())].into_iter().collect();
-    assert_eq!(take_except(&t, &a, AtLimit { queues, ..AtLimit::default() }).await, [12]);
+    assert_eq!(take_except(&t, &a, ClaimFilter { queues, ..ClaimFilter::default() }).await, [12]);
 }
 
-pub(super) async fn jobs_at_a_limit_do_not_count_towards_the_need_for_reserved_jobs(t: Subject) {
+pub(super) async fn reserved_jobs_blocked_by_a_limit_are_replaced_by_others(t: Subject) {
     let [_, b] = register(&t.store, ["a", "b"]).await;
     let jobs = (1..=3).map(keyed).chain((4..=9).map(spec));
     store(&t, jobs.map(|job| JobSpec { key: Some("document".into()), ..job })).await;
     set_limit(&t, "k", Some(at_once(1))).await;
     t.clock.advance(SECOND);
     let reserve = Some(Reserve { age: SECOND, need: 3 });
-    assert_eq!(take_except(&t, &b, AtLimit { reserve, ..AtLimit::default() }).await, [1, 4, 5]);
+    assert_eq!(
+        take_except(&t, &b, ClaimFilter { reserve, ..ClaimFilter::default() }).await,
+        [1, 4, 5]
+    );
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::obstacle::{Excluded, Obstacle};
+use meshwork_protocol::obstacle::{ExcludedJobs, Obstacle};
 use meshwork_protocol::report::{AttemptCounts, LastError, NodeReport};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::*;
@@ -25,7 +25,7 @@ fn report() -> NodeReport {
             JobScope::new(handler("mail"), None),
             JobScope::new(handler("digest"), "acme".parse().ok()),
         ],
-        exclusions: vec![(Excluded::Queue(None), Obstacle::QueueCap)],
+        exclusions: vec![(ExcludedJobs::Queue(None), Obstacle::QueueCap)],
         moving: None,
         links: Some(1),
         unlinked: vec!["b".parse().unwrap()],
@@ -116,7 +116,7 @@ pub(super) async fn a_drain_request_reaches_only_the_current_lease(t: Subject) {
 
     let [a] = register(&t.store, ["a"]).await;
     assert!(!is_asked(&a).await);
-    ask(&t.store, Foretell { owner: b.clone(), end: LeaseEnd::Stop }).await.unwrap();
+    ask(&t.store, DeclareLeaseEnd { owner: b.clone(), end: LeaseEnd::Stop }).await.unwrap();
     assert_eq!(list(&t, |node| node.state).await, [Alive, Draining]);
     ask(&t.store, Retire { owner: b }).await.unwrap();
     assert!(!drain("b").await);
@@ -128,7 +128,7 @@ pub(super) async fn a_lease_that_ends_without_a_shutdown_is_listed_as_crashed(t:
     let [alive, killed, lapsed, panicked, stopped, stopping] = register(&t.store, names).await;
     insert(&t.store, &alive, vec![unclaimed(spec(1), "only-named")]).await;
     for (owner, end) in [(panicked.clone(), LeaseEnd::Crash), (stopping.clone(), LeaseEnd::Stop)] {
-        ask(&t.store, Foretell { owner, end }).await.unwrap();
+        ask(&t.store, DeclareLeaseEnd { owner, end }).await.unwrap();
     }
     for owner in [panicked, stopped] {
         ask(&t.store, Retire { owner }).await.unwrap();
@@ -142,6 +142,6 @@ pub(super) async fn a_lease_that_ends_without_a_shutdown_is_listed_as_crashed(t:
     assert_eq!(crashed().await, ["killed", "panicked"].map(node));
     t.clock.advance(Duration::from_secs(1));
     assert_eq!(crashed().await, []);
-    t.clock.set_time_of_day(-3_600_000);
+    t.clock.shift_wall_clock(-3_600_000);
     assert_eq!(crashed().await, []);
 }

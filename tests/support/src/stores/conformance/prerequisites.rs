@@ -11,7 +11,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_back(t: Subject) {
+pub(super) async fn fast_wall_clock_does_not_delay_dependants(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let dues = [Due::AtOnce, Due::After { ms: 5 }, at(5), at(7_200_000)];
     let waiting =
@@ -19,14 +19,14 @@ pub(super) async fn a_clock_that_is_ahead_when_a_prerequisite_ends_holds_no_job_
     insert(&t.store, &a, [claimed(1, &a)].into_iter().chain(waiting).collect()).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
     t.clock.advance(Duration::from_secs(1));
-    t.clock.set_time_of_day(3_600_000);
+    t.clock.shift_wall_clock(3_600_000);
     finish(&t.store, vec![succeeded(1, 1)]).await;
-    t.clock.set_time_of_day(-3_600_000);
+    t.clock.shift_wall_clock(-3_600_000);
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [2, 3, 4].map(|n| (id(n), 1, 1)));
     assert_eq!(due_in(&t).await, Some(Duration::from_secs(7_199)));
 }
 
-pub(super) async fn a_job_is_due_once_all_that_it_waits_for_has_ended(t: Subject) {
+pub(super) async fn job_is_due_once_all_prerequisites_have_finished(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let last = after(3, &[(1, false), (2, true)]);
     let later = JobSpec { due: Due::After { ms: 9 }, ..after(4, &[(1, true)]) };
@@ -53,7 +53,7 @@ pub(super) async fn a_job_is_due_once_all_that_it_waits_for_has_ended(t: Subject
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(4), 1, 1)]);
 }
 
-pub(super) async fn whatever_ends_a_job_lets_those_follow_that_wait_for_it(t: Subject) {
+pub(super) async fn every_outcome_of_a_job_unblocks_its_dependants(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let once = JobSpec { terms: Terms { at_most_once: true, ..Terms::default() }, ..spec(1) };
     let mut jobs = vec![unclaimed(once, "a")];
@@ -92,7 +92,7 @@ pub(super) async fn whatever_ends_a_job_lets_those_follow_that_wait_for_it(t: Su
     next(6).await;
 }
 
-pub(super) async fn however_many_wait_for_a_job_all_hear_of_its_end(t: Subject) {
+pub(super) async fn dependants_beyond_one_transaction_are_all_unblocked(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let waiting = SETTLE_MAX as u64 + 9;
     let mut jobs = vec![claimed(0, &a)];
@@ -103,9 +103,7 @@ pub(super) async fn however_many_wait_for_a_job_all_hear_of_its_end(t: Subject) 
     assert_eq!(claim_due(&t.store, &a, CLAIM_MAX).await.len() as u64, waiting);
 }
 
-pub(super) async fn what_depends_on_a_job_that_fails_ends_and_so_does_what_depends_on_that(
-    t: Subject,
-) {
+pub(super) async fn failed_prerequisite_cancels_dependants_transitively(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let of_key = |spec: JobSpec| {
         let terms = Terms { serial: Some("k".into()), ..spec.terms };
@@ -133,7 +131,7 @@ pub(super) async fn what_depends_on_a_job_that_fails_ends_and_so_does_what_depen
     assert_eq!(free, [id(5), id(6)], "a callback, and the next of the serial key");
 }
 
-pub(super) async fn what_has_ended_counts_at_once_and_what_is_unknown_has_failed(t: Subject) {
+pub(super) async fn finished_prerequisites_apply_at_insert_and_unknown_ones_fail(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=2).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
@@ -182,15 +180,15 @@ pub(super) async fn a_stored_prerequisite_counts_although_the_request_repeats_it
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [2, 3].map(|n| (id(n), 1, 1)));
 }
 
-pub(super) async fn nobody_waits_for_another_life_of_a_job(t: Subject) {
+pub(super) async fn dependant_does_not_wait_for_a_retried_prerequisite(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let replay = async |n| ask(&t.store, Replay { jobs: vec![id(n)] }).await.unwrap();
+    let retry = async |n| ask(&t.store, RetryJobs { jobs: vec![id(n)] }).await.unwrap();
     let waits = unclaimed(after(3, &[(1, false), (2, false)]), "a");
     let depends = unclaimed(after(4, &[(1, true), (2, true)]), "a");
     insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a), waits, depends]).await;
     cancel(&t, [1]).await;
     assert_eq!(recorded(&t, [4]).await, [Some(Recorded::DependencyFailed)]);
-    assert_eq!(replay(1).await, [id(1)]);
+    assert_eq!(retry(1).await, [id(1)]);
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 3, 1)]);
     cancel(&t, [1]).await;
     assert_eq!(claim_due(&t.store, &a, 9).await, [], "its second end is not that of the other job");
@@ -198,7 +196,7 @@ pub(super) async fn nobody_waits_for_another_life_of_a_job(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(3), 1, 1)]);
 }
 
-pub(super) async fn what_others_have_waited_for_is_kept_and_read_in_its_order(t: Subject) {
+pub(super) async fn prerequisites_are_retained_and_read_in_order(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     let waits = after(4, &[(3, false), (99, false), (1, true), (2, false)]);

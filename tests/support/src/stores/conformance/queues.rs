@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{FencingToken, Generation};
 use meshwork_protocol::job::{Due, JobSpec, JobState, Terms};
 use meshwork_protocol::store::limits::PROMOTE_MAX;
@@ -49,7 +49,7 @@ pub(super) async fn no_job_of_a_paused_queue_is_claimed_or_started(t: Subject) {
     assert_eq!(ask(&t.store, ListQueues).await, Ok(vec![]));
 }
 
-pub(super) async fn jobs_that_became_due_elsewhere_hold_up_no_others(t: Subject) {
+pub(super) async fn due_backlog_in_other_lanes_does_not_delay_a_job(t: Subject) {
     let register = Register {
         node: node("a"),
         at_least: Generation(1),
@@ -105,7 +105,7 @@ pub(super) async fn jobs_that_name_no_queue_are_in_the_default_one(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 1, 1)]);
 }
 
-pub(super) async fn what_is_of_a_handler_is_of_all_its_queues(t: Subject) {
+pub(super) async fn unique_keys_filters_and_registrations_span_a_handlers_queues(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let mut first = in_queue(1, "x");
     first.terms.unique = Some("k".into());
@@ -118,7 +118,7 @@ pub(super) async fn what_is_of_a_handler_is_of_all_its_queues(t: Subject) {
         ask(&t.store, Unserved { by: vec![handlers().digest()], known: vec![] }).await,
         Ok(vec![])
     );
-    let limited = AtLimit { handlers: [handler("digest")].into(), ..AtLimit::default() };
+    let limited = ClaimFilter { handlers: [handler("digest")].into(), ..ClaimFilter::default() };
     let due = ClaimDue { owner: a.clone(), max: 9, start: 0, except: limited.into() };
     assert_eq!(ask(&t.store, due).await, Ok(vec![]));
     let filter = JobFilter { handler: Some(handler("digest")), ..JobFilter::default() };

@@ -12,12 +12,15 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn lookups_tell_the_outcome(t: Subject) {
+pub(super) async fn lookup_returns_the_outcome(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &a, vec![unclaimed(spec(4), "a")]).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
-    let dead = Ended { claim: claim(2, 1), disposition: Disposition::Dead("no such file".into()) };
+    let dead = FinishedAttempt {
+        claim: claim(2, 1),
+        disposition: Disposition::Dead("no such file".into()),
+    };
     finish(&t.store, vec![succeeded(1, 1), dead]).await;
     let row = |n, state, attempts, recorded| JobRow {
         id: id(n),
@@ -44,7 +47,7 @@ pub(super) async fn lookups_tell_the_outcome(t: Subject) {
     assert_eq!(ask(&t.store, CountJobs).await, Ok(counts));
 }
 
-pub(super) async fn what_is_unknown_is_left_out(t: Subject) {
+pub(super) async fn requests_ignore_unknown_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     assert_eq!(ask(&t.store, Lookup { jobs: vec![id(1)] }).await, Ok(vec![]));
     assert_eq!(cancel(&t, [1]).await, Cancelled::default());
@@ -56,14 +59,14 @@ pub(super) async fn what_is_unknown_is_left_out(t: Subject) {
         Ok(Holdings::default())
     );
     assert_eq!(ask(&t.store, Retire { owner: owner("nobody", 1) }).await, Ok(0));
-    let stranger = owner("nobody", 1);
+    let unregistered = owner("nobody", 1);
     assert_eq!(
-        ask(&t.store, Renew { owner: stranger.clone() }).await,
-        Err(StoreError::LeaseLost(stranger))
+        ask(&t.store, Renew { owner: unregistered.clone() }).await,
+        Err(StoreError::LeaseLost(unregistered))
     );
 }
 
-pub(super) async fn a_closed_store_has_answered_what_was_sent_before(t: Subject) {
+pub(super) async fn close_answers_earlier_requests_and_rejects_later_ones(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let insert = t.store.call(Insert { owner: a.clone(), jobs: vec![claimed(1, &a)] });
     let (inserted, ()) = futures_util::future::join(insert, t.store.close()).await;
@@ -93,7 +96,7 @@ pub(super) async fn jobs_are_listed_newest_first_in_pages(t: Subject) {
     assert_eq!(none.jobs.len(), 1, "a page has room for one");
 }
 
-pub(super) async fn a_list_has_what_its_filter_says(t: Subject) {
+pub(super) async fn listing_applies_its_filter(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let of = |n, name: &str, tenant: &str| {
         let (handler, tenant) = (handler(name), tenant.parse().unwrap());
@@ -114,7 +117,7 @@ pub(super) async fn a_list_has_what_its_filter_says(t: Subject) {
     start(&t.store, &a, vec![claim(6, 1), claim(8, 1)]).await;
     finish(
         &t.store,
-        vec![Ended { claim: claim(8, 1), disposition: Disposition::Dead("no".into()) }],
+        vec![FinishedAttempt { claim: claim(8, 1), disposition: Disposition::Dead("no".into()) }],
     )
     .await;
     ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
@@ -154,7 +157,7 @@ pub(super) async fn a_list_has_what_its_filter_says(t: Subject) {
     assert_eq!(told, [(id(9), Some("ada"), -3)]);
 }
 
-pub(super) async fn a_summary_tells_how_a_job_stands(t: Subject) {
+pub(super) async fn summary_reports_state_and_times(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let later = unclaimed(JobSpec { due: Due::After { ms: 500 }, ..spec(1) }, "a");
     insert(&t.store, &a, vec![later, claimed(2, &a), claimed(3, &a)]).await;
@@ -162,7 +165,11 @@ pub(super) async fn a_summary_tells_how_a_job_stands(t: Subject) {
     t.clock.advance(Duration::from_millis(20));
     let delay = Duration::from_millis(70);
     let again = Disposition::RetryAfter { delay, error: "io".into() };
-    finish(&t.store, vec![Ended { claim: claim(2, 1), disposition: again }, succeeded(3, 1)]).await;
+    finish(
+        &t.store,
+        vec![FinishedAttempt { claim: claim(2, 1), disposition: again }, succeeded(3, 1)],
+    )
+    .await;
     t.clock.advance(Duration::from_millis(10));
     let jobs = ask(&t.store, ListJobs { max: 9, ..ListJobs::default() }).await.unwrap().jobs;
     let of = |n| JobSummary {
@@ -198,7 +205,7 @@ pub(super) async fn a_summary_tells_how_a_job_stands(t: Subject) {
     assert_eq!(jobs, [ended, failed, scheduled]);
 }
 
-pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: Subject) {
+pub(super) async fn job_record_includes_recent_attempt_errors(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     assert_eq!(ask(&t.store, ReadJob { job: id(1) }).await, Ok(None));
     let full = JobSpec { key: Some("k".into()), priority: 3, max_attempts: 99, ..spec(1) };
@@ -224,7 +231,7 @@ pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: 
         } else {
             Disposition::RetryAfter { delay, error }
         };
-        assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [true]);
+        assert_eq!(finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await, [true]);
     }
     let error = |n: u64| AttemptError {
         at_ms: START_MS + n,
@@ -242,7 +249,7 @@ pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: 
     let reap = Reap { owner: a.clone(), renewals: 0, ended: true };
     assert!(ask(&t.store, reap).await.unwrap().is_some());
     let disposition = Disposition::Dead("late".into());
-    assert_eq!(finish(&t.store, vec![Ended { claim, disposition }]).await, [false]);
+    assert_eq!(finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await, [false]);
     let crashed = read().await;
     let last = crashed.errors.last().unwrap();
     assert_eq!((last.attempt, &*last.error), (attempts as u32, INTERRUPTED));
@@ -250,17 +257,17 @@ pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: 
     assert_eq!(crashed.errors.len(), ATTEMPT_ERRORS_MAX);
 }
 
-pub(super) async fn the_dead_are_replayed_from_the_beginning(t: Subject) {
+pub(super) async fn retried_dead_job_restarts_from_its_first_attempt(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let jobs = vec![claimed(1, &a), unclaimed(spec(2), "a"), claimed(3, &a), claimed(4, &a)];
     insert(&t.store, &a, jobs).await;
     start(&t.store, &a, vec![claim(1, 1), claim(3, 1)]).await;
-    let dead = Ended { claim: claim(1, 1), disposition: Disposition::Dead("no".into()) };
+    let dead = FinishedAttempt { claim: claim(1, 1), disposition: Disposition::Dead("no".into()) };
     finish(&t.store, vec![dead, succeeded(3, 1)]).await;
     ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
     t.clock.advance(Duration::from_millis(40));
     let all = [2, 9, 3, 4, 1].map(id).to_vec();
-    let replay = Replay { jobs: all };
+    let replay = RetryJobs { jobs: all };
     assert_eq!(ask(&t.store, replay.clone()).await, Ok(vec![id(2), id(1)]));
     assert_eq!(ask(&t.store, replay).await, Ok(vec![]), "once");
     let read = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
@@ -280,13 +287,14 @@ pub(super) async fn the_dead_are_replayed_from_the_beginning(t: Subject) {
     assert_eq!((counts.of(JobState::Succeeded), counts.of(JobState::Dead)), (2, 0));
 }
 
-pub(super) async fn old_jobs_are_pruned_in_steps_by_the_time_of_their_end(t: Subject) {
+pub(super) async fn old_jobs_are_pruned_in_batches_by_completion_time(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=6).map(|n| claimed(n, &a)).collect()).await;
     // The jobs finish in the order 3, 1, 2, 4, one second apart. Jobs 5 and 6 never finish.
     for n in [3, 1, 2, 4] {
         start(&t.store, &a, vec![claim(n, 1)]).await;
-        let dead = Ended { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
+        let dead =
+            FinishedAttempt { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
         finish(&t.store, vec![if n == 1 { dead } else { succeeded(n, 1) }]).await;
         t.clock.advance(Duration::from_secs(1));
     }
@@ -295,9 +303,9 @@ pub(super) async fn old_jobs_are_pruned_in_steps_by_the_time_of_their_end(t: Sub
     };
     let left = async || list(&t, JobFilter::default()).await;
     assert_eq!(prune(JobState::Succeeded, 5, 10).await, 0);
-    t.clock.set_time_of_day(3_600_000);
+    t.clock.shift_wall_clock(3_600_000);
     assert_eq!(prune(JobState::Succeeded, 5, 10).await, 0, "a clock that is set ages nobody");
-    t.clock.set_time_of_day(-3_600_000);
+    t.clock.shift_wall_clock(-3_600_000);
     assert_eq!(prune(JobState::Succeeded, u64::MAX, 10).await, 0);
     assert_eq!(prune(JobState::Claimed, 0, 10).await, 0, "what has not ended stays");
     assert_eq!(prune(JobState::Succeeded, 2, 1).await, 1);

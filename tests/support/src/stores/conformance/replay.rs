@@ -5,21 +5,21 @@ use std::time::Duration;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded, Terms};
 use meshwork_protocol::store::limits::{CLAIM_MAX, SETTLE_MAX};
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
 
 use super::fixtures::*;
 
-async fn replay<const N: usize>(t: &Subject, jobs: [u64; N]) -> Vec<JobId> {
-    ask(&t.store, Replay { jobs: jobs.map(id).into() }).await.unwrap()
+async fn retry_jobs<const N: usize>(t: &Subject, jobs: [u64; N]) -> Vec<JobId> {
+    ask(&t.store, RetryJobs { jobs: jobs.map(id).into() }).await.unwrap()
 }
 
 /// Asserts that a retry of job `n` is refused, and returns the reason.
-async fn refusal(t: &Subject, n: u64) -> Refusal {
-    assert_eq!(replay(t, [n]).await, []);
-    ask(&t.store, CheckReplay { jobs: vec![id(n)] }).await.unwrap()[0].1
+async fn refusal(t: &Subject, n: u64) -> RetryRefusal {
+    assert_eq!(retry_jobs(t, [n]).await, []);
+    ask(&t.store, CheckRetry { jobs: vec![id(n)] }).await.unwrap()[0].1
 }
 
 /// Runs all due jobs, finishes them with `disposition`, and returns their sorted ids.
@@ -27,7 +27,8 @@ async fn run_due(t: &Subject, owner: &Owner, disposition: Disposition) -> Vec<Jo
     let claims: Vec<_> =
         claim_due(&t.store, owner, CLAIM_MAX).await.iter().map(ClaimedJob::claim).collect();
     start(&t.store, owner, claims.clone()).await;
-    let ended = claims.iter().map(|&claim| Ended { claim, disposition: disposition.clone() });
+    let ended =
+        claims.iter().map(|&claim| FinishedAttempt { claim, disposition: disposition.clone() });
     finish(&t.store, ended.collect()).await;
     let mut jobs: Vec<_> = claims.iter().map(|claim| claim.job).collect();
     jobs.sort_unstable();
@@ -52,39 +53,39 @@ fn of_key(key: &str, spec: JobSpec) -> JobSpec {
     JobSpec { terms: Terms { serial: Some(key.into()), ..spec.terms }, ..spec }
 }
 
-pub(super) async fn a_replayed_job_waits_again_for_unfinished_prerequisites(t: Subject) {
+pub(super) async fn retried_job_waits_again_for_unfinished_prerequisites(t: Subject) {
     let chain = [after(2, &[(1, true), (1, false)]), after(3, &[(2, true)])];
     let [second, third] = chain.map(|job| of_key("k", job));
     let a = store(&t, [spec(1), second, third, after(4, &[(3, false)])]).await;
     assert_eq!(fail(&t, &a).await, [id(1)]);
     assert_eq!(fail(&t, &a).await, [id(4)]);
-    assert_eq!(refusal(&t, 2).await, Refusal::PrerequisiteFailed(id(1), JobState::Dead));
-    assert_eq!(refusal(&t, 3).await, Refusal::PrerequisiteFailed(id(2), JobState::Cancelled));
-    assert_eq!(replay(&t, [4]).await, [id(4)], "any outcome of its prerequisite will do");
+    assert_eq!(refusal(&t, 2).await, RetryRefusal::PrerequisiteFailed(id(1), JobState::Dead));
+    assert_eq!(refusal(&t, 3).await, RetryRefusal::PrerequisiteFailed(id(2), JobState::Cancelled));
+    assert_eq!(retry_jobs(&t, [4]).await, [id(4)], "any outcome of its prerequisite will do");
     assert_eq!(fail(&t, &a).await, [id(4)]);
 
-    assert_eq!(replay(&t, [1]).await, [id(1)]);
-    assert_eq!(replay(&t, [4, 3, 2, 3]).await, [4, 3, 2].map(id));
+    assert_eq!(retry_jobs(&t, [1]).await, [id(1)]);
+    assert_eq!(retry_jobs(&t, [4, 3, 2, 3]).await, [4, 3, 2].map(id));
     for n in 1..=4 {
         assert_eq!(succeed(&t, &a).await, [id(n)]);
     }
 }
 
-pub(super) async fn a_replayed_job_is_cancelled_again_if_its_prerequisite_fails_again(t: Subject) {
+pub(super) async fn retried_job_is_cancelled_if_its_prerequisite_fails_again(t: Subject) {
     let a = store(&t, [spec(1), after(2, &[(1, true)])]).await;
     // Cancel the dependant first, so that no job is waiting when the prerequisite dies.
     cancel(&t, [2]).await;
     assert_eq!(fail(&t, &a).await, [id(1)]);
-    assert_eq!(replay(&t, [2, 1]).await, [2, 1].map(id));
+    assert_eq!(retry_jobs(&t, [2, 1]).await, [2, 1].map(id));
     assert_eq!(fail(&t, &a).await, [id(1)]);
     assert_eq!(recorded(&t, [2]).await, [Some(Recorded::DependencyFailed)]);
-    assert_eq!(replay(&t, [1]).await, [id(1)]);
+    assert_eq!(retry_jobs(&t, [1]).await, [id(1)]);
     assert_eq!(succeed(&t, &a).await, [id(1)]);
-    assert_eq!(replay(&t, [2]).await, [id(2)]);
+    assert_eq!(retry_jobs(&t, [2]).await, [id(2)]);
     assert_eq!(succeed(&t, &a).await, [id(2)]);
 }
 
-pub(super) async fn a_missing_prerequisite_refuses_a_replay_unless_it_had_succeeded(t: Subject) {
+pub(super) async fn missing_prerequisite_blocks_a_retry_unless_it_had_succeeded(t: Subject) {
     let prune = async |state| ask(&t.store, Prune { state, age: Duration::ZERO, max: 9 }).await;
     let unknown = after(1, &[(99, true)]);
     let too_early = after(2, &[(3, true)]);
@@ -99,15 +100,15 @@ pub(super) async fn a_missing_prerequisite_refuses_a_replay_unless_it_had_succee
     t.clock.advance(Duration::from_secs(1));
     assert_eq!([prune(JobState::Dead).await, prune(JobState::Succeeded).await], [Ok(1), Ok(1)]);
     for n in [1, 2, 4] {
-        assert_eq!(refusal(&t, n).await, Refusal::PrerequisiteMissing, "job {n}");
+        assert_eq!(refusal(&t, n).await, RetryRefusal::PrerequisiteMissing, "job {n}");
     }
-    assert_eq!(replay(&t, [5, 7]).await, [5, 7].map(id));
+    assert_eq!(retry_jobs(&t, [5, 7]).await, [5, 7].map(id));
     assert_eq!(succeed(&t, &a).await, [5, 7].map(id));
 }
 
 /// Job 5 must give up the front of key "y". Otherwise there would be a cycle: 3 depends on 2, 2 is
 /// behind 5 in key "y", 5 depends on 4, and 4 is behind 3 in key "x".
-pub(super) async fn a_replay_cannot_form_a_cycle_through_serial_keys(t: Subject) {
+pub(super) async fn retry_cannot_form_a_cycle_through_serial_keys(t: Subject) {
     let jobs = [
         of_key("x", spec(1)),
         of_key("y", spec(2)),
@@ -117,15 +118,15 @@ pub(super) async fn a_replay_cannot_form_a_cycle_through_serial_keys(t: Subject)
     ];
     let a = store(&t, jobs).await;
     cancel(&t, [2]).await;
-    assert_eq!(replay(&t, [2]).await, [id(2)]);
-    assert_eq!(replay(&t, [3]).await, [id(3)]);
+    assert_eq!(retry_jobs(&t, [2]).await, [id(2)]);
+    assert_eq!(retry_jobs(&t, [3]).await, [id(3)]);
     assert_eq!(succeed(&t, &a).await, [1, 2].map(id));
     for n in [3, 4, 5] {
         assert_eq!(succeed(&t, &a).await, [id(n)]);
     }
 }
 
-pub(super) async fn cancelled_dependants_are_found_and_replayed_however_many(t: Subject) {
+pub(super) async fn many_cancelled_dependants_are_found_and_retried(t: Subject) {
     let last = SETTLE_MAX as u64 + 9;
     let fan = (3..last).map(|n| after(n, &[(0, true)]));
     let withdrawn = [after(1, &[(0, true)]), after(2, &[(0, false)])];
@@ -142,7 +143,7 @@ pub(super) async fn cancelled_dependants_are_found_and_replayed_however_many(t: 
     assert_eq!(t.admin().cancelled_because_of(&[id(0)], 7).await.unwrap().len(), 7);
 
     let jobs = [dependants, vec![id(0)]].concat();
-    assert_eq!(ask(&t.store, Replay { jobs: jobs.clone() }).await, Ok(jobs));
+    assert_eq!(ask(&t.store, RetryJobs { jobs: jobs.clone() }).await, Ok(jobs));
     assert_eq!(succeed(&t, &a).await, [id(0)]);
     let mut ran = Vec::new();
     for _ in 0..4 {
@@ -152,7 +153,7 @@ pub(super) async fn cancelled_dependants_are_found_and_replayed_however_many(t: 
     assert_eq!(ran, (3..=last).map(id).collect::<Vec<_>>());
 }
 
-pub(super) async fn a_replayed_dependant_keeps_a_start_time_that_is_still_ahead(t: Subject) {
+pub(super) async fn retried_dependant_keeps_a_future_start_time(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     let dependant = |n, due| unclaimed(JobSpec { due, ..after(n, &[(1, true)]) }, "a");
@@ -162,7 +163,7 @@ pub(super) async fn a_replayed_dependant_keeps_a_start_time_that_is_still_ahead(
     finish(&t.store, vec![ended(1, Disposition::Dead("no".into()))]).await;
     t.clock.advance(Duration::from_secs(1));
     let jobs: Vec<_> = (1..=4).map(id).collect();
-    assert_eq!(ask(&t.store, Replay { jobs: jobs.clone() }).await.unwrap(), jobs);
+    assert_eq!(ask(&t.store, RetryJobs { jobs: jobs.clone() }).await.unwrap(), jobs);
     let first = claim_due(&t.store, &a, 9).await[0].claim();
     start(&t.store, &a, vec![first]).await;
     finish(&t.store, vec![succeeded(1, first.token.0)]).await;

@@ -4,9 +4,9 @@
 use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::id::{FencingToken, Owner};
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::store::mailbox::{Source, Tie};
+use meshwork_protocol::store::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::resume::{Events, FlowChanges, ReadEvents, ResumeFlow};
+use meshwork_protocol::store::resume::{FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow};
 use meshwork_protocol::store::runs::Rewind;
 use meshwork_protocol::store::*;
 
@@ -62,7 +62,7 @@ pub(super) async fn a_step_claims_its_children_unless_something_holds_them_back(
 
 pub(super) async fn a_quiet_wait_wakes_its_job_once_without_another_poll(t: Subject) {
     let a = running(&t).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2), spec(3)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2), spec(3)]).await;
     run(&t, &a).await;
     let waits: [&[&str]; 3] = [&["signal a"], &["signal x", "signal b"], &["children c"]];
     for (token, quiet) in [(1, 0), (2, 3)] {
@@ -93,7 +93,7 @@ pub(super) async fn a_quiet_wait_wakes_its_job_once_without_another_poll(t: Subj
 }
 
 /// Three nodes alternate in resuming a flow that changes in every possible way.
-pub(super) async fn changes_add_up_to_the_whole_flow(t: Subject) {
+pub(super) async fn incremental_reads_reconstruct_the_whole_flow(t: Subject) {
     let (a, mut rng) = (running(&t).await, fastrand::Rng::with_seed(67));
     let (mut nodes, mut held) = (<[KnownFlow; 3]>::default(), claim(1, 1));
     for round in 0..120 {
@@ -144,13 +144,13 @@ pub(super) async fn events_are_listed_in_their_order_by_the_wall_clock(t: Subjec
     let sources = ["signal a", "signal b", "children done", "children open", "children none"];
     let read = ReadEvents {
         job: id(1),
-        sources: sources.map(|it| Source(it.into())).into(),
+        sources: sources.map(|it| MailSource(it.into())).into(),
         steps: ["none", "now", "later", "wait", "answered", "past"].map(Into::into).to_vec(),
     };
-    assert_eq!(ask(&t.store, read.clone()).await, Ok(Events::default()));
+    assert_eq!(ask(&t.store, read.clone()).await, Ok(FlowEventTimes::default()));
     let (a, held) = (running(&t).await, claim(1, 1));
-    tie(&t, held, "done", Tie::Attached, vec![spec(2), spec(3)]).await;
-    tie(&t, held, "open", Tie::Attached, vec![spec(4), spec(5)]).await;
+    tie(&t, held, "done", ChildKind::Attached, vec![spec(2), spec(3)]).await;
+    tie(&t, held, "open", ChildKind::Attached, vec![spec(4), spec(5)]).await;
     run(&t, &a).await;
     for (name, ms) in [("past", 3), ("other", 3), ("now", 10), ("later", 11)] {
         ask(&t.store, SaveStep::new(held, name, StepValue::SleepMs(ms))).await.unwrap();
@@ -165,13 +165,13 @@ pub(super) async fn events_are_listed_in_their_order_by_the_wall_clock(t: Subjec
     send(&t, "a", 4).await;
     finish(&t.store, vec![succeeded(2, 1)]).await;
     t.clock.advance(5 * MS);
-    t.clock.set_time_of_day(-700);
+    t.clock.shift_wall_clock(-700);
 
     let start_ms = START_MS - 700;
     let arrivals = [("signal b", 0), ("signal a", 0), ("children done", 5), ("signal a", 5)];
     let deadlines = [("now", 10), ("wait", 2), ("past", 3)];
-    let expected = Events {
-        arrivals: arrivals.map(|(it, ms)| (Source(it.into()), start_ms + ms)).to_vec(),
+    let expected = FlowEventTimes {
+        arrivals: arrivals.map(|(it, ms)| (MailSource(it.into()), start_ms + ms)).to_vec(),
         deadlines: deadlines.map(|(it, ms)| (it.into(), start_ms + ms)).to_vec(),
     };
     assert_eq!(ask(&t.store, read).await, Ok(expected));

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use meshwork_actors::admin::{Pruned, Pruning};
+use meshwork_actors::admin::{PruneOptions, Pruned};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::limits::{DECLARATION_KEPT, DEPARTED_KEPT, PRUNE_MAX};
 use meshwork_protocol::store::retention_policy::NodeRetention;
@@ -55,7 +55,7 @@ pub(super) async fn pruning_spares_the_jobs_that_are_kept_forever(t: Subject) {
         ("succeeded:handler:digest", None, false, true, max, 0),
     ] {
         t.admin().set_retention(selector, age).await.unwrap();
-        let pruning = Pruning {
+        let pruning = PruneOptions {
             states: &[JobState::Succeeded],
             age: Duration::ZERO,
             includes_kept,
@@ -67,14 +67,14 @@ pub(super) async fn pruning_spares_the_jobs_that_are_kept_forever(t: Subject) {
     }
 }
 
-pub(super) async fn a_departed_node_is_forgotten_once_nothing_names_it(t: Subject) {
+pub(super) async fn departed_node_is_deleted_once_unreferenced(t: Subject) {
     let gone = register(&t.store, ["affinity", "owner", "error", "unused"]).await;
     let [_, ran, failed, _] = &gone;
     let running = |n| vec![NewJob { claim: true, start: true, ..unclaimed(spec(n), "affinity") }];
     insert(&t.store, ran, running(1)).await;
     insert(&t.store, failed, running(2)).await;
     finish(&t.store, vec![succeeded(1, 1), ended(2, Disposition::Dead("no".into()))]).await;
-    ask(&t.store, Replay { jobs: vec![id(2)] }).await.unwrap();
+    ask(&t.store, RetryJobs { jobs: vec![id(2)] }).await.unwrap();
     ask(&t.store, Cancel { jobs: vec![id(2)] }).await.unwrap();
     let defaults = register_for(&t.store, "defaults", set(&["rare"])).await;
     for owner in gone.into_iter().chain([defaults]) {

@@ -2,8 +2,8 @@
 
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
 use meshwork_protocol::store::limits::{HALT_DELAY, UNREAD_SIGNALS_MAX};
-use meshwork_protocol::store::mailbox::Tie;
-use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::mailbox::ChildKind;
+use meshwork_protocol::store::replay::RetryRefusal;
 use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
 use meshwork_protocol::store::*;
 
@@ -35,8 +35,8 @@ pub(super) async fn continuing_keeps_keys_and_signals_and_drops_the_rest(t: Subj
     assert_eq!(flow(&t).await, StoredFlow::default());
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
     ask(&t.store, SaveStep { version: Some(7), ..step(claim(1, 1), "v") }).await.unwrap();
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(3)]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(3)]).await;
     run(&t, &a).await;
     snooze(&t, claim(3, 1)).await;
     for n in [1, 2] {
@@ -90,7 +90,7 @@ pub(super) async fn a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_
     assert_eq!(pending(&t).await, ["signal a 1"]);
     for _ in 0..2 {
         assert_eq!(ask(&t.store, step(claim(1, 1), "s")).await, Ok(Saved::Last));
-        assert_eq!(tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await, Saved::Last);
+        assert_eq!(tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await, Saved::Last);
     }
     assert_eq!(next_run(&t, claim(1, 1), 1).await, Continued::Cancelled);
     assert_eq!(names(&t).await, ["s", "u"]);
@@ -127,9 +127,7 @@ pub(super) async fn rewinding_restores_the_signals_of_discarded_and_forgotten_wa
     }
 }
 
-pub(super) async fn the_signal_of_a_forgotten_wait_belongs_to_the_forgetting_step_until_the_run_ends(
-    t: Subject,
-) {
+pub(super) async fn step_inherits_the_signal_of_a_wait_it_deletes_until_the_run_ends(t: Subject) {
     let a = running(&t).await;
     let forget = async |token: u64, name: &str, forgotten: &str| {
         let note = SaveStep { forgets: vec![forgotten.into()], ..step(claim(1, token), name) };
@@ -156,10 +154,11 @@ pub(super) async fn the_signal_of_a_forgotten_wait_belongs_to_the_forgetting_ste
     assert!(pending(&t).await.is_empty());
 }
 
-pub(super) async fn rewinding_parts_with_later_children_and_keeps_compensations(t: Subject) {
+pub(super) async fn rewinding_discards_later_children_and_keeps_compensations(t: Subject) {
     let a = running(&t).await;
-    let (attached, undo) = (Tie::Attached, Tie::Undo);
-    for (n, how) in [(2, attached), (3, attached), (4, Tie::Detached), (11, undo), (12, undo)] {
+    let (attached, undo) = (ChildKind::Attached, ChildKind::Undo);
+    for (n, how) in [(2, attached), (3, attached), (4, ChildKind::Detached), (11, undo), (12, undo)]
+    {
         tie(&t, claim(1, 1), &n.to_string(), how, vec![spec(n)]).await;
     }
     run(&t, &a).await;
@@ -167,7 +166,7 @@ pub(super) async fn rewinding_parts_with_later_children_and_keeps_compensations(
     for n in [1, 2, 4] {
         snooze(&t, claim(n, 1)).await;
     }
-    assert_eq!(rewind(&t, 1, 1, "3").await, Rewound::Refused(Refusal::DescendantBusy(id(3))));
+    assert_eq!(rewind(&t, 1, 1, "3").await, Rewound::Refused(RetryRefusal::DescendantBusy(id(3))));
     snooze(&t, claim(3, 1)).await;
     assert_eq!(rewind(&t, 1, 1, "3").await, Rewound::Done);
     let entries = [("children", 2), ("undo", 11), ("undo", 12)];
@@ -192,7 +191,7 @@ pub(super) async fn a_refused_rewind_changes_nothing_and_an_accepted_one_voids_t
     for n in 1..5 {
         ask(&t.store, step(claim(n, 1), "s")).await.unwrap();
     }
-    tie(&t, claim(3, 1), "u", Tie::Undo, vec![spec(13)]).await;
+    tie(&t, claim(3, 1), "u", ChildKind::Undo, vec![spec(13)]).await;
     die(&t, 1).await;
     finish(&t.store, vec![succeeded(2, 1)]).await;
     die(&t, 3).await;
@@ -204,8 +203,8 @@ pub(super) async fn a_refused_rewind_changes_nothing_and_an_accepted_one_voids_t
         (2, 1, "x", Rewound::Succeeded),
         (4, 1, "x", Rewound::Running),
         (1, 1, "x", Rewound::NoSuchStep),
-        (1, 1, "s", Rewound::Refused(Refusal::UniqueKeyHeld(id(5)))),
-        (3, 1, "s", Rewound::Refused(Refusal::Compensated)),
+        (1, 1, "s", Rewound::Refused(RetryRefusal::UniqueKeyHeld(id(5)))),
+        (3, 1, "s", Rewound::Refused(RetryRefusal::Compensated)),
     ] {
         assert_eq!(rewind(&t, n, run, from).await, expected);
     }
@@ -243,7 +242,7 @@ pub(super) async fn rewinding_cancels_the_descendants_of_deleted_children(t: Sub
     let a = running(&t).await;
     for (name, n) in [("kept", 10), ("discarded", 20)] {
         for (parent, child) in [(1, n), (n, n + 1), (n + 1, n + 2)] {
-            tie(&t, claim(parent, 1), name, Tie::Attached, vec![spec(child)]).await;
+            tie(&t, claim(parent, 1), name, ChildKind::Attached, vec![spec(child)]).await;
             run(&t, &a).await;
         }
         snooze(&t, claim(n + 2, 1)).await;
@@ -260,12 +259,12 @@ pub(super) async fn rewinding_cancels_the_descendants_of_deleted_children(t: Sub
 
 pub(super) async fn rewinding_is_refused_until_a_discarded_child_is_compensated(t: Subject) {
     let a = running(&t).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
     run(&t, &a).await;
-    tie(&t, claim(2, 1), "u", Tie::Undo, vec![spec(12)]).await;
+    tie(&t, claim(2, 1), "u", ChildKind::Undo, vec![spec(12)]).await;
     snooze(&t, claim(2, 1)).await;
     die(&t, 1).await;
-    let busy = Rewound::Refused(Refusal::DescendantBusy(id(2)));
+    let busy = Rewound::Refused(RetryRefusal::DescendantBusy(id(2)));
     assert_eq!(rewind(&t, 1, 1, "c").await, busy);
     cancel(&t, [2]).await;
     delete(&t, 2).await;

@@ -29,7 +29,7 @@ pub(super) async fn scheduled_jobs_become_due(t: Subject) {
     assert_eq!(state(&t.store, 4).await, JobState::Scheduled);
 }
 
-pub(super) async fn the_time_of_day_moves_what_is_due_by_it_and_nothing_else(t: Subject) {
+pub(super) async fn wall_clock_jumps_affect_neither_delays_nor_queue_order(t: Subject) {
     const HOUR_MS: i64 = 3_600_000;
     let [a] = register(&t.store, ["a"]).await;
     let with = |n, due| unclaimed(JobSpec { due, ..spec(n) }, "a");
@@ -42,16 +42,16 @@ pub(super) async fn the_time_of_day_moves_what_is_due_by_it_and_nothing_else(t: 
         insert(&t.store, &a, vec![with(step + 2, delay)]).await;
         t.clock.advance(2 * second);
         assert_eq!(due_in(&t).await, Some(3 * second));
-        t.clock.set_time_of_day(by_ms);
+        t.clock.shift_wall_clock(by_ms);
         let disposition = Disposition::RetryAfter { delay: second, error: "io".into() };
-        finish(&t.store, vec![Ended { claim: claim(step + 1, 1), disposition }]).await;
+        finish(&t.store, vec![FinishedAttempt { claim: claim(step + 1, 1), disposition }]).await;
         assert_eq!(due_in(&t).await, Some(second));
         t.clock.advance(second);
         assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(step + 1), 2, 2)]);
         assert_eq!(due_in(&t).await, Some(2 * second));
         // Older jobs stay ahead of newer ones, even if the wall clock is set back between them.
         insert(&t.store, &a, vec![unclaimed(spec(step + 3), "a")]).await;
-        t.clock.set_time_of_day(-7_000);
+        t.clock.shift_wall_clock(-7_000);
         insert(&t.store, &a, vec![unclaimed(spec(step + 4), "a")]).await;
         t.clock.advance(2 * second);
         let due = claim_due(&t.store, &a, 9).await;
@@ -61,19 +61,19 @@ pub(super) async fn the_time_of_day_moves_what_is_due_by_it_and_nothing_else(t: 
     }
 }
 
-pub(super) async fn a_job_at_a_time_of_day_comes_when_the_clock_shows_it(t: Subject) {
+pub(super) async fn job_scheduled_for_a_fixed_time_follows_the_wall_clock(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let with = |n, due| unclaimed(JobSpec { due, ..spec(n) }, "a");
     let soon = Due::After { ms: 1_800_000 };
     insert(&t.store, &a, vec![with(1, at(3_600_000)), with(2, at(7_200_000)), with(3, soon)]).await;
-    t.clock.set_time_of_day(3_599_000);
+    t.clock.shift_wall_clock(3_599_000);
     assert_eq!(due_in(&t).await, Some(Duration::from_secs(1)));
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
-    t.clock.set_time_of_day(1_000);
+    t.clock.shift_wall_clock(1_000);
     assert_eq!(due_in(&t).await, Some(Duration::ZERO));
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 1, 1)]);
     // The wall clock is set back by a minute, and then the machine sleeps for an hour.
-    t.clock.set_time_of_day(-60_000);
+    t.clock.shift_wall_clock(-60_000);
     t.clock.advance(Duration::from_secs(3_600));
     assert_eq!(due_in(&t).await, Some(Duration::ZERO));
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(3), 1, 1)]);
@@ -88,7 +88,10 @@ pub(super) async fn failed_jobs_are_tried_again_at_their_time(t: Subject) {
         delay: Duration::from_micros(10_001),
         error: "no route to host".into(),
     };
-    assert_eq!(finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await, [true]);
+    assert_eq!(
+        finish(&t.store, vec![FinishedAttempt { claim: claim(1, 1), disposition }]).await,
+        [true]
+    );
     assert_eq!(
         ask(&t.store, Lookup { jobs: vec![id(1)] }).await,
         Ok(vec![JobRow {

@@ -60,8 +60,10 @@ pub(super) async fn add_run(
     let jobs = specs.into_iter().map(|job| NewJob { claim: true, ..unclaimed(job, "a") });
     insert(&t.store, owner, jobs.collect()).await;
     start(&t.store, owner, claims.clone()).await;
-    let ended =
-        claims.into_iter().zip(ends).map(|(claim, disposition)| Ended { claim, disposition });
+    let ended = claims
+        .into_iter()
+        .zip(ends)
+        .map(|(claim, disposition)| FinishedAttempt { claim, disposition });
     assert!(finish(&t.store, ended.collect()).await.into_iter().all(|is_done| is_done));
 }
 
@@ -156,7 +158,7 @@ pub(super) async fn a_search_finds_each_job_under_one_status(t: Subject) {
     finds(&t, &query(|it| it.error = Some("later".into())), &[]).await;
 }
 
-pub(super) async fn a_search_has_what_its_query_names(t: Subject) {
+pub(super) async fn search_applies_each_query_condition(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let (tenant, key) = ("acme".parse().unwrap(), Some("k".into()));
     let arguments = format!("\"\\\\{}\"", "é".repeat(200)).into();
@@ -185,7 +187,7 @@ pub(super) async fn a_search_has_what_its_query_names(t: Subject) {
         finds(&t, &query, &Vec::from_iter(jobs.iter().copied().filter(|n| *n != 2))).await;
     }
 
-    t.clock.set_time_of_day(7);
+    t.clock.shift_wall_clock(7);
     let retrying = with_status(&[JobStatus::Retrying]);
     let page = whole(async || t.admin().search(&retrying, None, 1).await, |it| it.cut_short);
     let mut page = page.await;

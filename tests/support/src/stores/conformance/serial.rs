@@ -53,7 +53,7 @@ pub(super) async fn jobs_of_a_serial_key_are_claimed_one_after_another_in_their_
     // Neither a failure nor a crash lets the next job overtake.
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
-    finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await;
+    finish(&t.store, vec![FinishedAttempt { claim: claim(1, 1), disposition }]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 2, 2)]);
     start(&t.store, &a, vec![claim(1, 2)]).await;
     ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().unwrap();
@@ -70,7 +70,7 @@ pub(super) async fn jobs_of_a_serial_key_are_claimed_one_after_another_in_their_
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(3), 1, 1)]);
 }
 
-pub(super) async fn whatever_ends_a_job_lets_the_next_of_its_serial_key_follow(t: Subject) {
+pub(super) async fn every_outcome_of_a_job_advances_its_serial_key(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let in_5_ms = Terms { expires: Some(Due::After { ms: 5 }), ..serial(0, "k").terms };
     let mut jobs: Vec<_> = (1..=8).map(|n| serial(n, "k")).collect();
@@ -87,7 +87,7 @@ pub(super) async fn whatever_ends_a_job_lets_the_next_of_its_serial_key_follow(t
     start(&t.store, &a, vec![claim(1, 1)]).await;
     ask(&t.store, Retire { owner: a }).await.unwrap();
     next(2).await;
-    let dead = Ended { claim: claim(2, 1), disposition: Disposition::Dead("no".into()) };
+    let dead = FinishedAttempt { claim: claim(2, 1), disposition: Disposition::Dead("no".into()) };
     finish(&t.store, vec![dead]).await;
     next(3).await;
     cancel(&t, [4, 3]).await;
@@ -96,7 +96,7 @@ pub(super) async fn whatever_ends_a_job_lets_the_next_of_its_serial_key_follow(t
         [],
         "one that was behind, and one that still runs"
     );
-    let dropped = Ended { claim: claim(3, 1), disposition: Disposition::Cancelled };
+    let dropped = FinishedAttempt { claim: claim(3, 1), disposition: Disposition::Cancelled };
     finish(&t.store, vec![dropped]).await;
     next(5).await;
     t.clock.advance(Duration::from_millis(5));
@@ -107,24 +107,24 @@ pub(super) async fn whatever_ends_a_job_lets_the_next_of_its_serial_key_follow(t
     next(8).await;
 }
 
-pub(super) async fn a_replayed_job_keeps_to_its_keys(t: Subject) {
+pub(super) async fn retried_job_respects_its_unique_and_serial_keys(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let replay = async |n| ask(&t.store, Replay { jobs: vec![id(n)] }).await.unwrap();
+    let retry = async |n| ask(&t.store, RetryJobs { jobs: vec![id(n)] }).await.unwrap();
     let late = JobSpec { terms: expiring(4, Due::After { ms: 0 }).terms, ..unique(4, "u") };
     let jobs = vec![unclaimed(unique(1, "k"), "a"), unclaimed(late, "a")];
     insert(&t.store, &a, jobs).await;
     cancel(&t, [1]).await;
     insert(&t.store, &a, vec![unclaimed(unique(2, "k"), "a")]).await;
-    assert_eq!(replay(1).await, [], "another has its key by now");
+    assert_eq!(retry(1).await, [], "another has its key by now");
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(2), 1, 1)]);
     assert_eq!(recorded(&t, [4]).await, [Some(Recorded::Expired)]);
-    assert_eq!(replay(4).await, [id(4)], "it may begin at any time from now on");
+    assert_eq!(retry(4).await, [id(4)], "it may begin at any time from now on");
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(4), 2, 1)]);
     // A retried job waits for the front job of its serial key, but runs before the younger jobs.
     insert(&t.store, &a, (5..=7).map(|n| unclaimed(serial(n, "s"), "a")).collect()).await;
     cancel(&t, [5]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(6), 1, 1)]);
-    assert_eq!(replay(5).await, [id(5)]);
+    assert_eq!(retry(5).await, [id(5)]);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
     start(&t.store, &a, vec![claim(6, 1)]).await;
     finish(&t.store, vec![succeeded(6, 1)]).await;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::{Due, JobSpec};
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -65,7 +65,8 @@ pub(super) async fn jobs_of_queues_that_no_node_serves_are_unserved(t: Subject) 
     let unserved = ask(&t.store, Unserved { by, known: vec![] }).await.unwrap();
     assert_eq!(unserved, [UnservedHandler { handler: handler("digest"), waiting: 10 }]);
     let waits = ask(&t.store, ReadWaits { jobs: [1, 2, 10, 11, 12].map(id).into() }).await;
-    let lacks = |n| (id(n), vec![Wait::UnservedQueue { queue: format!("q{n}").parse().unwrap() }]);
+    let lacks =
+        |n| (id(n), vec![WaitReason::UnservedQueue { queue: format!("q{n}").parse().unwrap() }]);
     assert_eq!(waits, Ok(vec![lacks(2), lacks(11)]));
     assert_eq!(ask(&t.store, HandlersOf { digest: of_b.digest() }).await, Ok(Some(of_b)));
     let (_, of_c) = register_in(&t, "c", &[]).await;
@@ -73,10 +74,11 @@ pub(super) async fn jobs_of_queues_that_no_node_serves_are_unserved(t: Subject) 
     assert_eq!(ask(&t.store, Unserved { by, known: vec![] }).await, Ok(vec![]));
 }
 
-pub(super) async fn a_claim_leaves_out_queues_at_their_cap(t: Subject) {
+pub(super) async fn claim_skips_queues_at_their_cap(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     fill(&t, &a).await;
-    let except = AtLimit { queues: queues(&["default", "q1", "q10"]), ..AtLimit::default() };
+    let except =
+        ClaimFilter { queues: queues(&["default", "q1", "q10"]), ..ClaimFilter::default() };
     let claim = ClaimDue { owner: a.clone(), max: 99, start: 0, except: except.into() };
     assert_eq!(ask(&t.store, claim).await.unwrap().len(), 10);
     let rest = claim_due(&t.store, &a, 99).await;

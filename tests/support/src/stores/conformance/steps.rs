@@ -81,7 +81,7 @@ pub(super) async fn a_sleep_keeps_its_first_deadline_on_the_monotonic_clock(t: S
     };
     assert!(sleep("nap", 100).await);
     t.clock.advance(Duration::from_millis(30));
-    t.clock.set_time_of_day(5_000);
+    t.clock.shift_wall_clock(5_000);
     assert!(sleep("nap", 900).await);
     let nap = |left| StepRecord::new("nap".into(), 1, START_MS, None, Some(left));
     assert_eq!(steps(&t, 1).await, [nap(70)]);
@@ -92,13 +92,13 @@ pub(super) async fn a_sleep_keeps_its_first_deadline_on_the_monotonic_clock(t: S
     assert_eq!(steps(&t, 1).await[1].wakes_in, Some(left));
 }
 
-pub(super) async fn steps_survive_a_replay_and_are_pruned_with_their_job(t: Subject) {
+pub(super) async fn steps_survive_a_manual_retry_and_are_pruned_with_their_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let running = |n| NewJob { start: true, ..claimed(n, &a) };
     insert(&t.store, &a, vec![running(1), running(2)]).await;
     assert!(save(&t, claim(1, 1), "a", "1").await && save(&t, claim(2, 1), "a", "2").await);
     finish(&t.store, vec![ended(1, Disposition::Dead("no".into())), succeeded(2, 1)]).await;
-    assert_eq!(ask(&t.store, Replay { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
+    assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
     assert!(claim_due(&t.store, &a, 1).await[0].has_steps);
 
     let prune = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };

@@ -7,11 +7,11 @@ use meshwork_protocol::durable::Holder;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{Disposition, Due, JobSpec};
 use meshwork_protocol::overview::actors::add_absent;
-use meshwork_protocol::overview::count::{Budget, Findings};
+use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
 use meshwork_protocol::overview::{AttentionKind, Urgency};
-use meshwork_protocol::store::Ended;
-use meshwork_protocol::store::mailbox::Tie;
-use meshwork_protocol::store::turns::{CommitTurn, State};
+use meshwork_protocol::store::FinishedAttempt;
+use meshwork_protocol::store::mailbox::ChildKind;
+use meshwork_protocol::store::turns::{CommitSerialChunk, State};
 
 use super::actor_fixtures::put;
 use super::fixtures::*;
@@ -24,8 +24,10 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: u64 = 3_600_000;
 
 /// Takes a census that reads 10 waiting jobs of each kind.
-async fn census(t: &Subject) -> Findings {
-    take_census(&t.store, Budget { total: 400, ..Budget::default() }, &[], &[]).await.unwrap()
+async fn census(t: &Subject) -> CensusFindings {
+    take_census(&t.store, CensusBudget { total: 400, ..CensusBudget::default() }, &[], &[])
+        .await
+        .unwrap()
 }
 
 async fn items(t: &Subject) -> Vec<(AttentionKind, Urgency, Option<JobId>)> {
@@ -47,7 +49,7 @@ pub(super) async fn a_job_that_keeps_failing_is_found_among_sleeping_ones(t: Sub
                 Urgency::Warning => Disposition::RetryAfter { delay, error },
                 _ => Disposition::GivenUp { delay, error },
             };
-            finish(&t.store, vec![Ended { claim, disposition }]).await;
+            finish(&t.store, vec![FinishedAttempt { claim, disposition }]).await;
         }
         assert_eq!(items(&t).await, [(AttentionKind::StuckJob, urgency, Some(id(n)))]);
         assert!(census(&t).await.attention[0].message.ends_with("Its last error: why"));
@@ -56,7 +58,7 @@ pub(super) async fn a_job_that_keeps_failing_is_found_among_sleeping_ones(t: Sub
     assert_eq!(items(&t).await, []);
 }
 
-pub(super) async fn a_key_is_blocked_only_by_a_job_that_is_not_about_to_run(t: Subject) {
+pub(super) async fn key_is_reported_as_blocked_only_if_its_front_job_is_stalled(t: Subject) {
     register(&t.store, ["a"]).await;
     let late = |job: JobSpec, ms: u64| JobSpec { due: Due::After { ms }, ..job };
     put(
@@ -84,7 +86,7 @@ pub(super) async fn a_singleton_without_a_node_is_reported_until_it_is_dismissed
         let holder =
             Holder { token: 7, lease: on.map(|it| (node(it), a.generation)), ..Holder::default() };
         let change = Some((Holder::key(name), 0, holder.encode(&State::default(), 1)));
-        ask(&t.store, CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+        ask(&t.store, CommitSerialChunk { change, ..CommitSerialChunk::default() }).await.unwrap();
     }
     let first = census(&t).await;
     let absent = async || {
@@ -105,9 +107,13 @@ pub(super) async fn a_dead_compensation_is_reported_until_it_is_retried_or_delet
         let claim = claim_due(&t.store, &a, 1).await[0].claim();
         assert_eq!(claim.job, id(n));
         start(&t.store, &a, vec![claim]).await;
-        finish(&t.store, vec![Ended { claim, disposition: Disposition::Dead("why".into()) }]).await;
+        finish(
+            &t.store,
+            vec![FinishedAttempt { claim, disposition: Disposition::Dead("why".into()) }],
+        )
+        .await;
     };
-    tie(&t, claim(1, 1), "refund", Tie::Undo, vec![spec(2)]).await;
+    tie(&t, claim(1, 1), "refund", ChildKind::Undo, vec![spec(2)]).await;
     die(&t, 1).await;
     assert_eq!(items(&t).await, []);
     kill(2).await;

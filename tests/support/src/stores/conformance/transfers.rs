@@ -25,7 +25,7 @@ pub(super) async fn a_transfer_moves_an_unstarted_claim_under_a_new_token(t: Sub
     assert_eq!(start(&t.store, &b, vec![claim(1, 1), claim(1, 2)]).await, [false, true]);
 }
 
-pub(super) async fn only_the_holder_of_the_right_token_gives_a_claim_away(t: Subject) {
+pub(super) async fn transfer_requires_the_current_owner_and_token(t: Subject) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     insert(&t.store, &a, vec![claimed(1, &a), unclaimed(spec(2), "a")]).await;
     for (from, claims) in [
@@ -75,7 +75,7 @@ pub(super) async fn a_thief_without_a_lease_gets_nothing(t: Subject) {
     assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [true]);
 }
 
-pub(super) async fn released_jobs_are_anyones_and_keep_their_age(t: Subject) {
+pub(super) async fn released_jobs_are_claimable_by_others_and_keep_their_age(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(3, 1)]).await;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
 use meshwork_protocol::job::{Due, JobSpec, JobState, Recorded};
-use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use meshwork_protocol::store::turns::{
+    CommitSerialChunk, Committed, ReadSerialChunk, State, StateKey,
+};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -17,7 +19,7 @@ fn key() -> StateKey {
     StateKey::of(&serial(1, "k")).unwrap()
 }
 
-pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
+pub(super) async fn serial_chunk_commit_is_atomic_and_idempotent(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let later = JobSpec { due: Due::After { ms: 9 }, ..serial(5, "k") };
     let jobs =
@@ -29,12 +31,14 @@ pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
     )
     .await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
-    let read = async || ask(&t.store, ReadTurn { max: 9, ..ReadTurn::state(key()) }).await.unwrap();
+    let read = async || {
+        ask(&t.store, ReadSerialChunk { max: 9, ..ReadSerialChunk::state(key()) }).await.unwrap()
+    };
     assert_eq!(read().await, (version(0), (2..5).map(|n| serial(n, "k").into()).collect()));
 
     cancel(&t, [3]).await;
     let commit = async |token, known, follower| {
-        let turn = CommitTurn {
+        let turn = CommitSerialChunk {
             leader: Some((claim(1, token), "1".into())),
             followers: vec![(id(follower), "2".into())],
             change: Some((key(), known, version(-7))),
@@ -59,23 +63,29 @@ pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
     );
 }
 
-pub(super) async fn a_state_is_replaced_and_deleted_only_at_its_version(t: Subject) {
+pub(super) async fn keyed_state_changes_only_if_its_version_matches(t: Subject) {
     let mut stored = 0;
     for (known, new) in
         [(0, 0), (0, 1), (0, 2), (0, 0), (1, 1), (2, 0), (1, 3), (1, 1), (3, 0), (3, 4)]
     {
-        let swap =
-            CommitTurn { change: Some((key(), known, version(new))), ..CommitTurn::default() };
+        let swap = CommitSerialChunk {
+            change: Some((key(), known, version(new))),
+            ..CommitSerialChunk::default()
+        };
         let expected = if known == stored { (DONE, new) } else { (Committed::Conflict, stored) };
         stored = expected.1;
         assert_eq!(ask(&t.store, swap).await, Ok(expected.0));
-        assert_eq!(ask(&t.store, ReadTurn::state(key())).await, Ok((version(stored), vec![])));
-        let cached = ask(&t.store, ReadTurn { known: stored, ..ReadTurn::state(key()) }).await;
+        assert_eq!(
+            ask(&t.store, ReadSerialChunk::state(key())).await,
+            Ok((version(stored), vec![]))
+        );
+        let cached =
+            ask(&t.store, ReadSerialChunk { known: stored, ..ReadSerialChunk::state(key()) }).await;
         assert_eq!(cached.unwrap().0, State { version: stored, record: None });
     }
 }
 
-pub(super) async fn concurrent_turns_each_get_their_own_outcome(t: Subject) {
+pub(super) async fn concurrent_serial_chunks_each_get_their_own_outcome(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let job = |n: u64| serial(n, &(n % 10).to_string());
     let key = |n| StateKey::of(&job(n)).unwrap();
@@ -87,7 +97,10 @@ pub(super) async fn concurrent_turns_each_get_their_own_outcome(t: Subject) {
         )
         .await;
         assert_eq!(start(&t.store, &a, vec![claim(n, 1)]).await, [true]);
-        let create = CommitTurn { change: Some((key(n), 0, version(1))), ..CommitTurn::default() };
+        let create = CommitSerialChunk {
+            change: Some((key(n), 0, version(1))),
+            ..CommitSerialChunk::default()
+        };
         assert_eq!(ask(&t.store, create).await, Ok(DONE));
     }
     // Each case is a job, its token, the version that it has read, and the outcome. The last commit
@@ -107,13 +120,13 @@ pub(super) async fn concurrent_turns_each_get_their_own_outcome(t: Subject) {
         } else {
             (1, None)
         };
-        let turn = CommitTurn {
+        let turn = CommitSerialChunk {
             leader: Some((claim(n, token), result)),
             change: Some((key(n), known, version(2))),
-            ..CommitTurn::default()
+            ..CommitSerialChunk::default()
         };
         assert_eq!(ask(&t.store, turn).await, Ok(outcome), "job {n}");
-        assert_eq!(ask(&t.store, ReadTurn::state(key(n))).await.unwrap().0, version(stored));
+        assert_eq!(ask(&t.store, ReadSerialChunk::state(key(n))).await.unwrap().0, version(stored));
         assert_eq!(recorded(&t, [n]).await, [recorded_as]);
     };
     join_all(turns.map(check)).await;

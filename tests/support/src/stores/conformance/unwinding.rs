@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::mailbox::{ReadMailbox, Tie};
-use meshwork_protocol::store::replay::Refusal;
-use meshwork_protocol::store::turns::{ReadTurn, StateKey};
+use meshwork_protocol::store::mailbox::{ChildKind, ReadMailbox};
+use meshwork_protocol::store::replay::RetryRefusal;
+use meshwork_protocol::store::turns::{ReadSerialChunk, StateKey};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -16,12 +16,12 @@ pub(super) async fn descendants_below_finished_deleted_and_pruned_children_are_u
     let [a] = register(&t.store, ["a"]).await;
     for (root, deleted) in [(10, &[][..]), (20, &[1, 2]), (30, &[2, 1]), (40, &[2]), (50, &[])] {
         insert(&t.store, &a, vec![NewJob { start: true, ..claimed(root, &a) }]).await;
-        tie(&t, claim(root, 1), "u", Tie::Undo, vec![spec(root + 9)]).await;
+        tie(&t, claim(root, 1), "u", ChildKind::Undo, vec![spec(root + 9)]).await;
         for n in root..root + 3 {
-            tie(&t, claim(n, 1), "c", Tie::Attached, vec![spec(n + 1)]).await;
+            tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(n + 1)]).await;
             assert_eq!(run(&t, &a).await, [id(n + 1)]);
         }
-        tie(&t, claim(root + 3, 1), "c", Tie::Attached, vec![spec(root + 4)]).await;
+        tie(&t, claim(root + 3, 1), "c", ChildKind::Attached, vec![spec(root + 4)]).await;
         finish(&t.store, vec![succeeded(root + 1, 1), succeeded(root + 2, 1)]).await;
         die(&t, root + 3).await;
         for n in deleted {
@@ -36,21 +36,19 @@ pub(super) async fn descendants_below_finished_deleted_and_pruned_children_are_u
         delete(&t, root).await;
         run_in_order(&t, &a, &[root + 9]).await;
         let undone = [root + 3, root + 4].map(id);
-        let refusals = ask(&t.store, CheckReplay { jobs: undone.into() }).await.unwrap();
-        assert_eq!(refusals, undone.map(|job| (job, Refusal::Compensated)));
+        let refusals = ask(&t.store, CheckRetry { jobs: undone.into() }).await.unwrap();
+        assert_eq!(refusals, undone.map(|job| (job, RetryRefusal::Compensated)));
         assert!(!retry(&t, root + 3).await);
     }
 }
 
-pub(super) async fn unwinding_spares_detached_families_and_the_successor_of_a_deleted_row(
-    t: Subject,
-) {
+pub(super) async fn unwinding_spares_detached_families_and_reused_rows(t: Subject) {
     let a = running(&t).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(9)]).await;
-    tie(&t, claim(1, 1), "d", Tie::Detached, vec![spec(2)]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await;
+    tie(&t, claim(1, 1), "d", ChildKind::Detached, vec![spec(2)]).await;
     run(&t, &a).await;
-    tie(&t, claim(2, 1), "c", Tie::Attached, vec![spec(3)]).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(4)]).await;
+    tie(&t, claim(2, 1), "c", ChildKind::Attached, vec![spec(3)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(4)]).await;
     die(&t, 2).await;
     cancel(&t, [4]).await;
     for n in [2, 4] {
@@ -63,7 +61,7 @@ pub(super) async fn unwinding_spares_detached_families_and_the_successor_of_a_de
 
 pub(super) async fn the_child_of_a_cancelled_job_without_compensations_can_be_retried(t: Subject) {
     let a = running(&t).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
     let end = || finish(&t.store, vec![ended(1, Disposition::Cancelled)]);
     assert_eq!(end().await, [true]);
     assert!(retry(&t, 2).await);
@@ -76,11 +74,11 @@ pub(super) async fn compensations_wait_for_those_of_descendants(t: Subject) {
     for (n, child) in [(10, "running"), (20, "waiting"), (30, "dead"), (40, "deleted")] {
         insert(&t.store, &a, vec![NewJob { start: true, ..claimed(n, &a) }]).await;
         // The shared key must not put the parent's blocked compensation ahead of the child's.
-        tie(&t, claim(n, 1), "u", Tie::Undo, vec![serial(n + 4, "s")]).await;
-        tie(&t, claim(n, 1), "c", Tie::Attached, vec![spec(n + 1)]).await;
+        tie(&t, claim(n, 1), "u", ChildKind::Undo, vec![serial(n + 4, "s")]).await;
+        tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(n + 1)]).await;
         run(&t, &a).await;
-        tie(&t, claim(n + 1, 1), "u", Tie::Undo, vec![spec(n + 3)]).await;
-        tie(&t, claim(n + 1, 1), "v", Tie::Undo, vec![serial(n + 2, "s")]).await;
+        tie(&t, claim(n + 1, 1), "u", ChildKind::Undo, vec![spec(n + 3)]).await;
+        tie(&t, claim(n + 1, 1), "v", ChildKind::Undo, vec![serial(n + 2, "s")]).await;
         match child {
             "running" => {}
             "waiting" => snooze(&t, claim(n + 1, 1)).await,
@@ -101,11 +99,11 @@ pub(super) async fn compensations_wait_for_those_of_descendants(t: Subject) {
 pub(super) async fn compensations_of_any_key_finish_before_the_next_job_of_their_flow(t: Subject) {
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
     for undo in [serial(14, "s"), spec(13), serial(12, "other"), serial(11, "s")] {
-        tie(&t, claim(1, 1), &undo.id.to_string(), Tie::Undo, vec![undo]).await;
+        tie(&t, claim(1, 1), &undo.id.to_string(), ChildKind::Undo, vec![undo]).await;
     }
     die(&t, 1).await;
     delete(&t, 1).await;
-    let turn = ReadTurn { key: StateKey::of(&serial(1, "s")).unwrap(), known: 0, max: 9 };
+    let turn = ReadSerialChunk { key: StateKey::of(&serial(1, "s")).unwrap(), known: 0, max: 9 };
     assert_eq!(ask(&t.store, turn).await.unwrap().1, []);
     run_in_order(&t, &a, &[11, 12, 13, 14, 2]).await;
 }
@@ -113,7 +111,7 @@ pub(super) async fn compensations_of_any_key_finish_before_the_next_job_of_their
 pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_key(t: Subject) {
     let a = begin(&t, [serial(1, "s")]).await;
     for n in [14, 13, 12, 11] {
-        tie(&t, claim(1, 1), &n.to_string(), Tie::Undo, vec![spec(n)]).await;
+        tie(&t, claim(1, 1), &n.to_string(), ChildKind::Undo, vec![spec(n)]).await;
     }
     die(&t, 1).await;
     assert_eq!(run(&t, &a).await, [id(11)]);
@@ -121,7 +119,7 @@ pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_ke
     let next = NewJob { claim: true, ..unclaimed(serial(2, "s"), "a") };
     assert_eq!(insert(&t.store, &a, vec![next]).await, [Inserted::Unclaimed]);
     let explained = ask(&t.store, ReadWaits { jobs: vec![id(2)] }).await.unwrap();
-    assert_eq!(explained, [(id(2), vec![waits::Wait::SerialKey { job: id(11) }])]);
+    assert_eq!(explained, [(id(2), vec![waits::WaitReason::SerialKey { job: id(11) }])]);
     assert_eq!(run(&t, &a).await, []);
     die(&t, 11).await;
     run_in_order(&t, &a, &[13, 2]).await;
@@ -129,8 +127,8 @@ pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_ke
 
 pub(super) async fn flows_whose_compensations_have_each_others_keys_do_not_deadlock(t: Subject) {
     let a = begin(&t, [serial(1, "x"), serial(2, "y"), serial(3, "x"), serial(4, "y")]).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![serial(11, "y")]).await;
-    tie(&t, claim(2, 1), "u", Tie::Undo, vec![serial(12, "x")]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![serial(11, "y")]).await;
+    tie(&t, claim(2, 1), "u", ChildKind::Undo, vec![serial(12, "x")]).await;
     die(&t, 1).await;
     assert_eq!(run(&t, &a).await, []);
     die(&t, 2).await;
@@ -141,12 +139,12 @@ pub(super) async fn flows_whose_compensations_have_each_others_keys_do_not_deadl
     assert_eq!(run(&t, &a).await, [id(3), id(4)]);
 }
 
-pub(super) async fn a_compensation_passes_only_the_blocked_jobs_of_another_key(t: Subject) {
+pub(super) async fn compensation_overtakes_only_blocked_jobs_of_another_key(t: Subject) {
     let mut blocked = after(5, &[(2, true)]);
     blocked.terms.serial = Some("y".into());
     let a =
         begin(&t, [serial(1, "x"), serial(2, "x"), serial(3, "y"), serial(4, "y"), blocked]).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![serial(11, "y")]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![serial(11, "y")]).await;
     die(&t, 1).await;
     die(&t, 3).await;
     run_in_order(&t, &a, &[4, 11, 2, 5]).await;
@@ -154,10 +152,10 @@ pub(super) async fn a_compensation_passes_only_the_blocked_jobs_of_another_key(t
 
 pub(super) async fn the_child_of_a_compensation_can_use_the_held_key(t: Subject) {
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(11)]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(11)]).await;
     die(&t, 1).await;
     assert_eq!(run(&t, &a).await, [id(11)]);
-    tie(&t, claim(11, 1), "c", Tie::Attached, vec![serial(12, "s")]).await;
+    tie(&t, claim(11, 1), "c", ChildKind::Attached, vec![serial(12, "s")]).await;
     run_in_order(&t, &a, &[12]).await;
     assert_eq!(run(&t, &a).await, []);
     die(&t, 11).await;
@@ -168,12 +166,12 @@ pub(super) async fn a_key_waits_for_the_compensations_of_children_but_not_after_
     t: Subject,
 ) {
     let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(11)]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(11)]).await;
     finish(&t.store, vec![succeeded(1, 1)]).await;
     assert_eq!(run(&t, &a).await, [id(2)]);
-    tie(&t, claim(2, 1), "c", Tie::Attached, vec![spec(4)]).await;
+    tie(&t, claim(2, 1), "c", ChildKind::Attached, vec![spec(4)]).await;
     run(&t, &a).await;
-    tie(&t, claim(4, 1), "u", Tie::Undo, vec![spec(14)]).await;
+    tie(&t, claim(4, 1), "u", ChildKind::Undo, vec![spec(14)]).await;
     for n in [2, 4] {
         snooze(&t, claim(n, 1)).await;
     }
@@ -185,30 +183,30 @@ pub(super) async fn a_key_waits_for_a_child_that_unwinds_before_or_after_its_par
     t: Subject,
 ) {
     let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(4)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(4)]).await;
     run(&t, &a).await;
-    tie(&t, claim(4, 1), "u", Tie::Undo, vec![spec(14)]).await;
+    tie(&t, claim(4, 1), "u", ChildKind::Undo, vec![spec(14)]).await;
     die(&t, 4).await;
     die(&t, 1).await;
     run_in_order(&t, &a, &[14]).await;
 
     assert_eq!(run(&t, &a).await, [id(2)]);
-    tie(&t, claim(2, 1), "c", Tie::Attached, vec![spec(5)]).await;
+    tie(&t, claim(2, 1), "c", ChildKind::Attached, vec![spec(5)]).await;
     run(&t, &a).await;
     finish(&t.store, vec![ended(2, Disposition::Cancelled)]).await;
     assert_eq!(run(&t, &a).await, []);
-    tie(&t, claim(5, 1), "u", Tie::Undo, vec![spec(15)]).await;
+    tie(&t, claim(5, 1), "u", ChildKind::Undo, vec![spec(15)]).await;
     die(&t, 5).await;
     run_in_order(&t, &a, &[15, 3]).await;
 }
 
 pub(super) async fn retried_descendants_of_a_compensation_can_use_the_held_key(t: Subject) {
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
-    tie(&t, claim(1, 1), "u", Tie::Undo, vec![spec(11)]).await;
+    tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(11)]).await;
     die(&t, 1).await;
     run(&t, &a).await;
     for (parent, child) in [(11, spec(12)), (12, serial(13, "s"))] {
-        tie(&t, claim(parent, 1), "c", Tie::Attached, vec![child]).await;
+        tie(&t, claim(parent, 1), "c", ChildKind::Attached, vec![child]).await;
         run(&t, &a).await;
     }
     die(&t, 13).await;
@@ -219,9 +217,9 @@ pub(super) async fn retried_descendants_of_a_compensation_can_use_the_held_key(t
 
 pub(super) async fn a_key_waits_for_a_child_that_dies_in_the_same_request(t: Subject) {
     let a = begin(&t, [1, 2].map(|n| serial(n, "s"))).await;
-    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(3)]).await;
+    tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(3)]).await;
     run(&t, &a).await;
-    tie(&t, claim(3, 1), "u", Tie::Undo, vec![spec(13)]).await;
+    tie(&t, claim(3, 1), "u", ChildKind::Undo, vec![spec(13)]).await;
     finish(&t.store, [1, 3].map(|n| ended(n, Disposition::Dead("no".into()))).into()).await;
     run_in_order(&t, &a, &[13, 2]).await;
 }

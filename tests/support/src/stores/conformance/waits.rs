@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
-use meshwork_protocol::store::waits::Wait;
+use meshwork_protocol::store::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
 
 use super::fixtures::*;
 
-async fn waits(t: &Subject, n: u64) -> Vec<Wait> {
+async fn waits(t: &Subject, n: u64) -> Vec<WaitReason> {
     let mut waits = ask(&t.store, ReadWaits { jobs: vec![id(99), id(n)] }).await.unwrap();
     waits.pop().map(|(_, waits)| waits).unwrap_or_default()
 }
@@ -25,10 +25,10 @@ pub(super) async fn a_job_lists_everything_that_it_waits_for(t: Subject) {
     insert(&t.store, &a, [claimed(1, &a), claimed(2, &a)].into_iter().chain(jobs).collect()).await;
     set_paused(&t, "mail", true).await;
     let all = [
-        Wait::Prerequisite { job: id(1) },
-        Wait::SerialKey { job: id(3) },
-        Wait::PausedQueue { queue: "mail".parse().unwrap() },
-        Wait::Handler { handler: handler("rare") },
+        WaitReason::Prerequisite { job: id(1) },
+        WaitReason::SerialKey { job: id(3) },
+        WaitReason::PausedQueue { queue: "mail".parse().unwrap() },
+        WaitReason::Handler { handler: handler("rare") },
     ];
     assert_eq!(waits(&t, 4).await, all);
     for n in [1, 3, 5] {
@@ -36,7 +36,7 @@ pub(super) async fn a_job_lists_everything_that_it_waits_for(t: Subject) {
     }
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
     finish(&t.store, vec![succeeded(1, 1)]).await;
-    assert_eq!(waits(&t, 4).await[0], Wait::Prerequisite { job: id(2) });
+    assert_eq!(waits(&t, 4).await[0], WaitReason::Prerequisite { job: id(2) });
     finish(&t.store, vec![succeeded(2, 1)]).await;
     assert_eq!(waits(&t, 4).await, all[1..]);
     cancel(&t, [3]).await;
@@ -46,7 +46,7 @@ pub(super) async fn a_job_lists_everything_that_it_waits_for(t: Subject) {
     cancel(&t, [4]).await;
     assert_eq!(waits(&t, 4).await, []);
     ask(&t.store, Retire { owner: a }).await.unwrap();
-    assert_eq!(waits(&t, 5).await, [Wait::Handler { handler: handler("digest") }]);
+    assert_eq!(waits(&t, 5).await, [WaitReason::Handler { handler: handler("digest") }]);
 }
 
 pub(super) async fn a_snoozed_job_is_scheduled_and_has_no_error(t: Subject) {
@@ -66,7 +66,7 @@ pub(super) async fn a_snoozed_job_is_scheduled_and_has_no_error(t: Subject) {
     };
     assert_clean(1, JobState::Scheduled).await;
     assert_clean(3, JobState::Cancelled).await;
-    assert_eq!(waits(&t, 1).await, [Wait::Snooze { reason: "not paid".into() }]);
+    assert_eq!(waits(&t, 1).await, [WaitReason::Snooze { reason: "not paid".into() }]);
     assert_eq!(ask(&t.store, CountJobs).await.unwrap().of(JobState::Failed), 0);
     assert_eq!((claim_due(&t.store, &a, 9).await, due_in(&t).await), (vec![], Some(delay)));
     cancel(&t, [2]).await;

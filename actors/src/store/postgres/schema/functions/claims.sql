@@ -1,7 +1,7 @@
 -- Claims due jobs.
 --
 -- It takes the same jobs in the same order as
--- `ClaimTurns`, which is the specification. A
+-- `ClaimRotation`, which is the specification. A
 -- model test compares the two on random requests. Rows that another node has locked are skipped.
 
 -- Queues the scheduled and failed jobs that are due, about {PROMOTE_MAX} in all. Each lane that has any gets an equal
@@ -204,7 +204,7 @@ BEGIN
             search.floors := meshwork.note_own_floor(me, search, r, level, locked[1]);
         END IF;
         IF reserved_ms IS NOT NULL AND (locked[quota]).is_reserved IS NOT FALSE THEN
-            others := others || meshwork.reserved(me, r, level, quota + {LOOK_PAST});
+            others := others || meshwork.reserved(me, r, level, quota + {SKIPPED_JOBS_MAX});
         END IF;
         IF fresh_ms IS NOT NULL AND cardinality(locked) < quota THEN
             others := others || meshwork.fresh(me, r, level, fresh_ms);

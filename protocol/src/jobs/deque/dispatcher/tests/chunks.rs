@@ -3,7 +3,7 @@
 use super::*;
 use crate::job::Permit;
 use crate::jobs::executor::ChunkRule;
-use crate::store::limits::GATHERED_MAX;
+use crate::store::limits::CHUNK_BUFFERED_MAX;
 
 /// A dispatcher whose chunks have three jobs and wait for `wait_ms`.
 fn batching(slots: usize, wait_ms: u64, sharing: Sharing) -> Dispatcher {
@@ -15,7 +15,10 @@ fn batching(slots: usize, wait_ms: u64, sharing: Sharing) -> Dispatcher {
 }
 
 fn tenants(others: TenantOptions) -> Sharing {
-    Sharing { tenants: Tenants { others, ..Tenants::default() }, ..Sharing::default() }
+    Sharing {
+        tenants: TenantOptionsMap { others, ..TenantOptionsMap::default() },
+        ..Sharing::default()
+    }
 }
 
 fn concurrency(jobs: u32) -> Sharing {
@@ -31,7 +34,7 @@ fn plain(n: u64, priority: i16) -> ClaimedJob {
 fn feed(it: &mut Dispatcher, ms: u64, jobs: impl IntoIterator<Item = ClaimedJob>) -> String {
     it.handle(
         at_ms(ms),
-        Input::PushSorted { jobs: Vec::from_iter(jobs), source: Source::Readopted },
+        Input::PushSorted { jobs: Vec::from_iter(jobs), source: JobSource::Readopted },
     );
     let describe = |input| match input {
         executor::Input::Run(it) => Some(numbers([&it.job.spec.id])[0].to_string()),
@@ -47,8 +50,12 @@ fn feed(it: &mut Dispatcher, ms: u64, jobs: impl IntoIterator<Item = ClaimedJob>
 /// the slot was charged to.
 fn leave_chunk(it: &mut Dispatcher, n: u64, charged_to: Option<u64>) {
     let (ran, charged_to) = (Some(Duration::ZERO), charged_to.map(id));
-    let left = vec![Left { job: job(n).into(), is_urgent: false, ran, charged_to }];
-    report(it, at_ms(0), Report::Credit { more: charged_to.iter().len(), left, pace: it.pace });
+    let left = vec![DepartedJob { job: job(n).into(), is_urgent: false, ran, charged_to }];
+    report(
+        it,
+        at_ms(0),
+        ExecutorReport::Credit { more: charged_to.iter().len(), left, pace: it.pace },
+    );
 }
 
 #[test]
@@ -102,7 +109,7 @@ fn rates_and_concurrency_limits_count_jobs() {
 }
 
 #[test]
-fn a_chunk_without_a_wait_takes_the_queued_jobs_that_may_share_a_call() {
+fn chunk_with_zero_wait_takes_compatible_queued_jobs() {
     let mut it = batching(9, 0, Sharing::default());
     let once = JobSpec { terms: Terms { at_most_once: true, ..Terms::default() }, ..spec(3) };
     let suspect = ClaimedJob { is_suspect: true, ..job(4) };
@@ -118,7 +125,7 @@ fn higher_priorities_overtake_a_due_chunk_but_do_not_starve_it() {
 }
 
 #[test]
-fn a_chunk_holds_the_places_of_a_limit_no_longer_than_a_queued_job() {
+fn chunk_holds_permits_no_longer_than_a_queued_job() {
     for (permit, ms) in [(Permit::Scarce, 250), (Permit::Spare, 1_000), (Permit::None, 9_000)] {
         let mut it = batching(1, 9_000, Sharing::default());
         assert_eq!(feed(&mut it, 0, [job(1), ClaimedJob { permit, ..job(2) }]), "");
@@ -127,7 +134,7 @@ fn a_chunk_holds_the_places_of_a_limit_no_longer_than_a_queued_job() {
 }
 
 #[test]
-fn a_job_that_is_claimed_again_is_gathered_once_with_its_newest_claim() {
+fn reclaimed_job_is_buffered_once_with_its_newest_claim() {
     let mut it = batching(1, 100, concurrency(2));
     for token in [1, 3, 2] {
         assert_eq!(feed(&mut it, 0, [claimed(spec(1), token)]), "");
@@ -142,18 +149,22 @@ fn a_lost_lease_or_an_obstacle_empties_a_chunk_and_frees_its_limits() {
     it.handle(at_ms(0), Input::LeaseLost);
     assert_eq!(feed(&mut it, 0, [3, 4].map(job)), "");
     effects(&mut it);
-    report(&mut it, at_ms(0), Report::HeldUp([(spec(0).tenant, spec(0).handler)].into()));
+    report(
+        &mut it,
+        at_ms(0),
+        ExecutorReport::BlockedKinds([(spec(0).tenant, spec(0).handler)].into()),
+    );
     assert_eq!(trace(&mut it), ["release [3, 4]"]);
-    report(&mut it, at_ms(0), Report::HeldUp(HeldUp::new()));
+    report(&mut it, at_ms(0), ExecutorReport::BlockedKinds(BlockedKinds::new()));
     assert_eq!(feed(&mut it, 0, [5, 6, 7].map(job)), "[5, 6, 7]");
 }
 
 #[test]
-fn the_oldest_chunk_starts_early_when_too_many_jobs_are_gathered() {
+fn oldest_chunk_starts_early_when_the_buffer_is_full() {
     let mut it = batching(2, 100, Sharing::default());
-    for n in 1..=GATHERED_MAX as u64 {
+    for n in 1..=CHUNK_BUFFERED_MAX as u64 {
         let started = feed(&mut it, 0, [claimed(of(n, &format!("t{n}")), 1)]);
-        assert_eq!(started, if n == GATHERED_MAX as u64 { "[1]" } else { "" });
+        assert_eq!(started, if n == CHUNK_BUFFERED_MAX as u64 { "[1]" } else { "" });
     }
 }
 
@@ -173,7 +184,7 @@ fn a_job_with_an_expiry_makes_its_chunk_due() {
 }
 
 #[test]
-fn a_due_chunk_without_a_slot_gives_up_the_places_of_a_limit() {
+fn due_chunk_without_a_slot_releases_its_permits() {
     for (permit, wait_ms, ms) in [(Permit::Scarce, 100, 350), (Permit::Spare, 9_000, 2_000)] {
         let mut it = batching(1, wait_ms, Sharing::default());
         assert_eq!(feed(&mut it, 0, [job(1), ClaimedJob { permit, ..job(2) }]), "");

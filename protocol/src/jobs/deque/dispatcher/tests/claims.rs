@@ -14,8 +14,8 @@ fn claiming(polling: PollConfig) -> Dispatcher {
     let (config, here) = ((DequeConfig::default(), polling), handlers(&["digest"]));
     let mut it =
         Dispatcher::new(owner("worker-1"), config, here, digest_here(), Sharing::default(), 1);
-    let pace = Pace { spare_credits: usize::MAX, ..Pace::default() };
-    report(&mut it, at_ms(0), Report::Credit { more: 1_000, left: vec![], pace });
+    let pace = ExecutorPace { spare_credits: usize::MAX, ..ExecutorPace::default() };
+    report(&mut it, at_ms(0), ExecutorReport::Credit { more: 1_000, left: vec![], pace });
     assert_eq!(trace(&mut it), ["claim 16"]);
     it
 }
@@ -34,8 +34,8 @@ fn requests(it: &mut Dispatcher, ms: u64) -> Vec<String> {
         !matches!(it, Effect::Executor(_) | Effect::ReadUnserved { .. } | Effect::ReadHandlers(_))
     });
     for effect in &effects {
-        if let Effect::FindWork { permits } = effect {
-            it.handle(at_ms(ms), Input::Release(*permits));
+        if let Effect::FindWork { space } = effect {
+            it.handle(at_ms(ms), Input::Release(*space));
         }
     }
     effects.iter().map(describe).collect()
@@ -57,9 +57,14 @@ fn nudged(it: &mut Dispatcher, ms: u64, priority: i16, due_in: u64) -> Vec<Strin
     input(it, ms, Input::Nudged(Nudge { priority, due_in: Duration::from_millis(due_in) }))
 }
 
-fn looked(it: &mut Dispatcher, now: u64, due_in: Option<u64>, highest: Option<i16>) -> Vec<String> {
+fn due_checked(
+    it: &mut Dispatcher,
+    now: u64,
+    due_in: Option<u64>,
+    highest: Option<i16>,
+) -> Vec<String> {
     let upcoming = Upcoming { due_in: due_in.map(ms), highest, tenants: vec![] };
-    input(it, now, Input::Looked(Some(upcoming)))
+    input(it, now, Input::DueChecked(Some(upcoming)))
 }
 
 fn next_ms(it: &Dispatcher) -> u64 {
@@ -73,16 +78,16 @@ fn wait(it: &mut Dispatcher, ms: u64) -> Vec<String> {
 
 /// Adds `n` members, whose handlers differ from this node's.
 fn know_peers(it: &mut Dispatcher, n: u64) {
-    let colleague =
-        |n| Colleague { handlers: HandlersDigest(n), is_suspect: n % 2 == 0, is_linked: true };
-    let others = (0..n).map(|n| (node(&format!("x{n}")), colleague(n))).collect();
+    let peer =
+        |n| PeerProfile { handlers: HandlersDigest(n), is_suspect: n % 2 == 0, is_linked: true };
+    let others = (0..n).map(|n| (node(&format!("x{n}")), peer(n))).collect();
     input(it, 0, Input::Members(others));
 }
 
 /// Creates a dispatcher with 16 queued jobs and no credit.
-fn content() -> Dispatcher {
+fn with_queued_jobs() -> Dispatcher {
     let mut it = claiming(PollConfig::default());
-    it.budget = Budget::default();
+    it.budget = StartBudget::default();
     assert_eq!(found(&mut it, 0, 16), NONE);
     it
 }
@@ -95,7 +100,7 @@ fn a_claim_is_a_quarter_of_the_deque_shared_with_the_peers() {
 }
 
 #[test]
-fn jitter_is_a_nodes_own_and_under_half_a_period() {
+fn poll_jitter_differs_by_node_and_is_under_half_a_period() {
     let jitter = |name: &str, period| poll_jitter(&node(name), ms(period));
     assert_eq!(
         ["worker-0", "worker-1", "us-east-1"].map(|it| jitter(it, 500)),
@@ -120,7 +125,7 @@ fn claims_share_the_store_with_all_present_members_until_it_is_empty() {
 fn claims_are_sized_by_throughput_between_a_full_claim_and_a_short_one() {
     let mut it = drained();
     know_peers(&mut it, 15);
-    let pace = Pace { claim: 20, ..it.pace };
+    let pace = ExecutorPace { claim: 20, ..it.pace };
     set_pace(&mut it, pace);
     assert_eq!(nudged(&mut it, 1, 0, 0), ["claim 1"]);
     assert_eq!(found(&mut it, 1, 1), ["claim 20"]);
@@ -140,7 +145,7 @@ fn an_empty_store_is_polled_while_the_deque_is_low() {
 }
 
 #[test]
-fn a_nudge_during_a_claim_outlives_it() {
+fn nudge_during_a_claim_causes_another_claim() {
     let mut it = drained();
     assert_eq!(nudged(&mut it, 10, 0, 0), ["claim 16"]);
     assert_eq!(nudged(&mut it, 11, 0, 0), NONE);
@@ -149,9 +154,9 @@ fn a_nudge_during_a_claim_outlives_it() {
 }
 
 #[test]
-fn a_nudge_while_the_deque_is_full_is_remembered_until_it_is_not() {
+fn nudge_is_remembered_until_the_deque_has_room() {
     let mut it = claiming(PollConfig::default());
-    it.budget = Budget::default();
+    it.budget = StartBudget::default();
     assert_eq!(found(&mut it, 0, 15), ["look"]);
     assert_eq!(nudged(&mut it, 10, 0, 0), NONE);
     credit(&mut it, at_ms(500), 13);
@@ -159,7 +164,7 @@ fn a_nudge_while_the_deque_is_full_is_remembered_until_it_is_not() {
 }
 
 #[test]
-fn failed_claims_back_off_by_doubling_and_a_nudge_does_not_hurry_them() {
+fn failed_claims_back_off_exponentially_despite_nudges() {
     let (mut it, mut now) = (claiming(PollConfig::default()), 0);
     for pause in [250, 500, 1_000, 1_000, 1_000] {
         assert_eq!(input(&mut it, now, Input::Claimed(None)), ["steal 56"]);
@@ -176,41 +181,41 @@ fn failed_claims_back_off_by_doubling_and_a_nudge_does_not_hurry_them() {
 fn the_next_claim_is_sent_when_the_next_job_becomes_due() {
     let mut it = drained();
     for (due_in, next) in [(None, 1_041), (Some(5_000), 1_041), (Some(300), 301)] {
-        assert_eq!((looked(&mut it, 1, due_in, None), next_ms(&it)), (vec![], next));
+        assert_eq!((due_checked(&mut it, 1, due_in, None), next_ms(&it)), (vec![], next));
     }
     assert_eq!(wait(&mut it, 301), ["claim 16"]);
 }
 
 #[test]
-fn a_store_that_has_said_when_the_next_job_is_due_is_not_asked_again_until_then() {
+fn next_due_time_is_cached_until_it_passes() {
     let poll = |it: &mut Dispatcher| {
         let now = next_ms(it);
         assert_eq!(wait(it, now), ["claim 16"]);
         (now, found(it, now, 0).contains(&"look".into()))
     };
     let mut it = drained();
-    looked(&mut it, 1, Some(3_000), None);
+    due_checked(&mut it, 1, Some(3_000), None);
     let polls = [(); 4].map(|()| poll(&mut it));
     assert_eq!(polls, [(1_041, false), (2_082, false), (3_001, true), (4_042, true)]);
-    looked(&mut it, 4_042, None, None);
+    due_checked(&mut it, 4_042, None, None);
     let looks: Vec<_> = (0..20).filter(|_| poll(&mut it).1).collect();
     assert_eq!(looks, (9..20).collect::<Vec<_>>(), "none of these was answered");
 }
 
 #[test]
-fn a_nudge_ends_what_the_store_has_said_of_later_jobs() {
+fn nudge_invalidates_the_cached_due_time() {
     let mut it = drained();
-    looked(&mut it, 1, None, None);
+    due_checked(&mut it, 1, None, None);
     // Only the first of two due times is remembered.
     assert_eq!([100, 300].map(|later| nudged(&mut it, 2, 0, later).len()), [0, 0]);
     assert_eq!((next_ms(&it), wait(&mut it, 102)), (102, vec!["claim 16".into()]));
     assert_eq!(found(&mut it, 103, 1)[0], "look");
-    looked(&mut it, 104, Some(198), None);
+    due_checked(&mut it, 104, Some(198), None);
     assert_eq!((next_ms(&it), wait(&mut it, 302)), (302, vec!["claim 16".into()]));
     // A reply to a request from before the nudge does not cover the nudged job.
     found(&mut it, 303, 0);
     nudged(&mut it, 304, 0, 5_000);
-    looked(&mut it, 305, None, None);
+    due_checked(&mut it, 305, None, None);
     wait(&mut it, 1_344);
     assert_eq!(found(&mut it, 1_344, 0)[0], "look");
 }
@@ -219,7 +224,7 @@ fn a_nudge_ends_what_the_store_has_said_of_later_jobs() {
 fn the_longest_poll_interval_does_not_overflow() {
     let mut it = claiming(PollConfig { poll_interval: Duration::MAX, ..PollConfig::default() });
     found(&mut it, 0, 0);
-    looked(&mut it, 1, None, None);
+    due_checked(&mut it, 1, None, None);
     assert!(next_ms(&it) > 1 << 40);
 }
 
@@ -231,7 +236,7 @@ fn an_answer_without_a_claim_is_ignored() {
 }
 
 #[test]
-fn what_a_generation_that_is_over_claimed_goes_back_to_the_store() {
+fn jobs_claimed_by_an_old_generation_return_to_the_store() {
     let mut it = claiming(PollConfig::default());
     input(&mut it, 1, Input::Generation(Generation(2)));
     answer(&mut it, at_ms(2), [job(1), ClaimedJob { started_in: Some(Generation(1)), ..job(2) }]);
@@ -251,8 +256,8 @@ fn the_next_generation_claims_without_backoff() {
 }
 
 #[test]
-fn a_higher_priority_is_claimed_beside_a_filled_deque_while_jobs_of_it_come() {
-    let mut it = content();
+fn filled_deque_keeps_claiming_while_higher_priorities_arrive() {
+    let mut it = with_queued_jobs();
     assert_eq!(nudged(&mut it, 1, 7, 0), ["claim 1"]);
     nudged(&mut it, 1, 5, 0);
     answer(&mut it, at_ms(2), [claimed(JobSpec { priority: 7, ..spec(99) }, 1)]);
@@ -264,22 +269,22 @@ fn a_higher_priority_is_claimed_beside_a_filled_deque_while_jobs_of_it_come() {
 
 #[test]
 fn a_node_with_a_filled_deque_looks_for_higher_priorities() {
-    let mut it = content();
+    let mut it = with_queued_jobs();
     assert_eq!((next_ms(&it), wait(&mut it, 1_041)), (1_041, vec!["look".into()]));
-    assert_eq!(looked(&mut it, 1_042, Some(5_000), Some(0)), NONE);
-    assert_eq!(looked(&mut it, 1_042, Some(5_000), Some(2)), ["claim 1"]);
+    assert_eq!(due_checked(&mut it, 1_042, Some(5_000), Some(0)), NONE);
+    assert_eq!(due_checked(&mut it, 1_042, Some(5_000), Some(2)), ["claim 1"]);
     answer(&mut it, at_ms(1_043), []);
     assert_eq!(requests(&mut it, 1_043), ["look"]);
     // The priority of the job that becomes due is not known.
-    assert_eq!((looked(&mut it, 1_044, Some(100), None), next_ms(&it)), (vec![], 1_144));
+    assert_eq!((due_checked(&mut it, 1_044, Some(100), None), next_ms(&it)), (vec![], 1_144));
     assert_eq!(wait(&mut it, 1_144), ["claim 1"]);
 }
 
 #[test]
-fn a_nudge_causes_a_look_only_if_its_claim_finds_nothing() {
+fn nudge_causes_a_due_check_only_if_its_claim_is_empty() {
     for got in [0, 1] {
         let mut it = drained();
-        looked(&mut it, 1, None, None);
+        due_checked(&mut it, 1, None, None);
         nudged(&mut it, 2, 0, 0);
         assert_eq!(found(&mut it, 3, got).contains(&"look".into()), got == 0);
     }

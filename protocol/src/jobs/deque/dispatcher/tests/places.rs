@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::job::Permit;
-use crate::jobs::executor::{Completions, Serial};
+use crate::jobs::executor::{CompletionBatch, Serial};
 use crate::limits::{RIVAL_CHECK, RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::queue::HandlerQueue;
 use crate::store::affinity::Rival;
@@ -11,9 +11,9 @@ fn holding(n: u64, permit: Permit) -> ClaimedJob {
     ClaimedJob { permit, ..job(n) }
 }
 
-fn handover() -> Report {
-    let completions = Completions { serials: vec![Serial(0)], ..Completions::default() };
-    Report::Handover { completions, priority: 0 }
+fn handover() -> ExecutorReport {
+    let completions = CompletionBatch { serials: vec![Serial(0)], ..CompletionBatch::default() };
+    ExecutorReport::Handover { completions, priority: 0 }
 }
 
 /// A node with 4 slots, whose peer "b" runs only another handler, and whose claim is in flight.
@@ -21,7 +21,7 @@ fn claiming(credits: usize) -> Dispatcher {
     let (mut it, of_b) = (new(newest_first(64)), handlers(&["archive"]));
     members(&mut it, 0, [("b", of_b.digest())]);
     it.handle(at_ms(0), Input::Handlers(of_b.digest(), Some(of_b)));
-    set_pace(&mut it, Pace { slots: 4, ..Pace::default() });
+    set_pace(&mut it, ExecutorPace { slots: 4, ..ExecutorPace::default() });
     credit(&mut it, at_ms(0), credits);
     it.handle(at_ms(0), Input::Nudged(Nudge::now(0)));
     effects(&mut it);
@@ -29,7 +29,7 @@ fn claiming(credits: usize) -> Dispatcher {
 }
 
 #[test]
-fn a_job_without_a_slot_gives_up_its_place_and_the_node_claims_no_other() {
+fn job_without_a_slot_releases_its_permit_and_claims_pause() {
     for (permit, wait) in [(Permit::Scarce, SCARCE_WAIT_MAX), (Permit::Spare, SPARE_WAIT_MAX)] {
         let mut it = claiming(0);
         answer(&mut it, at_ms(0), [holding(1, permit)]);
@@ -78,7 +78,7 @@ fn completions_do_not_wait_for_a_claim_during_a_shutdown() {
 }
 
 #[test]
-fn a_rival_is_nudged_and_is_overtaken_for_a_while_if_it_leaves_its_place_unused() {
+fn rival_is_nudged_then_overtaken_if_its_permit_stays_unused() {
     let (mut it, mut now) = (claiming(4), at_ms(0));
     let lane = HandlerQueue { handler: handler("archive"), queue: None };
     for check in 1..=RIVAL_CHECKS {
@@ -96,7 +96,7 @@ fn a_rival_is_nudged_and_is_overtaken_for_a_while_if_it_leaves_its_place_unused(
 }
 
 #[test]
-fn checks_count_for_one_rival_whatever_claims_come_between() {
+fn rival_checks_accumulate_per_job_across_other_claims() {
     let lane = HandlerQueue { handler: handler("archive"), queue: None };
     for is_same_job in [true, false] {
         let (mut it, mut now, mut overtaken) = (claiming(4), at_ms(0), None);
@@ -105,7 +105,7 @@ fn checks_count_for_one_rival_whatever_claims_come_between() {
             for rivals in [BTreeMap::new(), [(lane.clone(), rival)].into()] {
                 it.handle(now, Input::Claimed(Some(Claimed { rivals, ..Claimed::default() })));
                 for effect in effects(&mut it) {
-                    if let Effect::FindWork { permits } = effect {
+                    if let Effect::FindWork { space: permits } = effect {
                         it.handle(now, Input::Release(permits));
                     }
                 }

@@ -14,7 +14,7 @@ struct Node {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Seen {
     claims: Vec<u64>,
-    looks: Vec<u64>,
+    due_checks: Vec<u64>,
     /// One entry per nudged peer.
     wakes: Vec<u64>,
     steals: Vec<u64>,
@@ -44,12 +44,12 @@ impl Node {
         let handlers = handlers(&["digest"]).digest();
         let worker = |n| {
             let is_suspect = is_first_suspect && n == first;
-            (node(&format!("worker-{n}")), Colleague { handlers, is_suspect, is_linked: true })
+            (node(&format!("worker-{n}")), PeerProfile { handlers, is_suspect, is_linked: true })
         };
         let mut others: BTreeMap<_, _> = (first..3).map(worker).collect();
         others.insert(
             node("other"),
-            Colleague { handlers: HandlersDigest(7), is_suspect: false, is_linked: true },
+            PeerProfile { handlers: HandlersDigest(7), is_suspect: false, is_linked: true },
         );
         others.remove(&self.it.owner.node);
         self.handle(Input::Members(others));
@@ -59,18 +59,18 @@ impl Node {
     fn fill(&mut self) {
         let urgent = |n: u64| claimed(JobSpec { priority: i16::MAX, ..spec(10_000 + n) }, 1);
         let jobs = (0..64).map(urgent).collect();
-        self.handle(Input::PushSorted { jobs, source: Source::Readopted });
+        self.handle(Input::PushSorted { jobs, source: JobSource::Readopted });
     }
 
     /// Lets the node run this number of further jobs, none of them started by a claim.
     fn credit(&mut self, more: usize) {
-        let pace = Pace { spare_credits: usize::MAX, ..Pace::default() };
-        self.handle(Input::Reports(vec![Report::Credit { more, left: vec![], pace }]));
+        let pace = ExecutorPace { spare_credits: usize::MAX, ..ExecutorPace::default() };
+        self.handle(Input::Reports(vec![ExecutorReport::Credit { more, left: vec![], pace }]));
     }
 
     fn handle(&mut self, input: Input) {
         self.it.handle(at_ms(self.now_ms), input);
-        self.carry();
+        self.apply_effects();
     }
 
     fn announce(&mut self, named: Option<&str>, ticket: u64) {
@@ -84,13 +84,13 @@ impl Node {
             self.now_ms += 1;
             if self.it.poll_timeout().is_some_and(|due| due <= at_ms(self.now_ms)) {
                 self.it.handle_timeout(at_ms(self.now_ms));
-                self.carry();
+                self.apply_effects();
             }
         }
         std::mem::take(&mut self.seen)
     }
 
-    fn carry(&mut self) {
+    fn apply_effects(&mut self) {
         while let Some(effect) = self.it.poll_effect() {
             let now = at_ms(self.now_ms);
             match effect {
@@ -100,12 +100,12 @@ impl Node {
                     answer(&mut self.it, now, (left..self.stored).map(job));
                     self.stored = left;
                 }
-                Effect::Look(_) => {
-                    self.seen.looks.push(self.now_ms);
+                Effect::CheckDue(_) => {
+                    self.seen.due_checks.push(self.now_ms);
                     let highest = (self.stored > 0).then_some(0);
                     self.it.handle(
                         now,
-                        Input::Looked(Some(Upcoming { highest, ..Upcoming::default() })),
+                        Input::DueChecked(Some(Upcoming { highest, ..Upcoming::default() })),
                     );
                 }
                 Effect::Send(to, body) => {
@@ -113,9 +113,9 @@ impl Node {
                     assert_eq!(body, Nudge::WAKE.to_peer());
                     self.seen.wakes.push(self.now_ms);
                 }
-                Effect::FindWork { permits } => {
+                Effect::FindWork { space } => {
                     self.seen.steals.push(self.now_ms);
-                    self.it.handle(now, Input::Release(permits));
+                    self.it.handle(now, Input::Release(space));
                 }
                 _ => {}
             }
@@ -132,7 +132,7 @@ fn the_first_member_polls_and_the_next_takes_over_when_it_dies() {
     assert_eq!(Node::new(0).run_to(20_000).claims, every(1_000, 1_000, 20_000));
     let mut second = Node::new(1);
     let seen = second.run_to(20_500);
-    assert_eq!((seen.claims, seen.looks), (vec![10_000, 20_000], vec![]));
+    assert_eq!((seen.claims, seen.due_checks), (vec![10_000, 20_000], vec![]));
     second.know(1, false);
     assert_eq!(second.run_to(23_000).claims, [21_000, 22_000, 23_000]);
 }
@@ -184,7 +184,7 @@ fn a_woken_node_does_not_pass_the_wake_on() {
 }
 
 #[test]
-fn jobs_without_room_wake_the_group_and_a_pause_only_delays_the_wake() {
+fn full_node_wakes_its_group_and_throttling_only_delays_the_wake() {
     let mut node = Node::new(1);
     node.fill();
     for _ in 0..3 {
@@ -204,7 +204,7 @@ fn a_poller_without_room_or_with_exclusions_wakes_the_group() {
     assert_eq!(full.run_to(2_500).wakes, [1_000, 1_000, 2_000, 2_000]);
     let mut blocked = Node::new(0);
     let kinds = [(spec(0).tenant, spec(0).handler)].into();
-    blocked.handle(Input::Reports(vec![Report::HeldUp(kinds)]));
+    blocked.handle(Input::Reports(vec![ExecutorReport::BlockedKinds(kinds)]));
     assert_eq!(blocked.run_to(2_500).wakes, [1_000, 1_000, 2_000, 2_000]);
 }
 
@@ -214,7 +214,7 @@ fn an_announcement_makes_one_member_poll_quickly_without_other_traffic() {
         for n in 0..3 {
             let mut node = Node::new(n);
             node.announce(named, ticket);
-            let polls = Seen { claims: every(8, 0, 152), looks: vec![160], ..Seen::default() };
+            let polls = Seen { claims: every(8, 0, 152), due_checks: vec![160], ..Seen::default() };
             assert_eq!(node.run_to(900), if n == picked { polls } else { Seen::default() });
         }
     }
@@ -240,7 +240,7 @@ fn a_picked_member_without_room_wakes_the_group_throughout_its_window() {
 }
 
 #[test]
-fn without_announcements_the_poller_polls_often_and_quickly_after_a_job() {
+fn poller_without_notifications_polls_often_and_speeds_up_after_a_job() {
     let [mut poller, mut other] = [0, 1].map(Node::new);
     for node in [&mut poller, &mut other] {
         node.handle(Input::Notice(Notice::Listening(false)));
@@ -251,7 +251,7 @@ fn without_announcements_the_poller_polls_often_and_quickly_after_a_job() {
     let claims = [every(8, 300, 452), vec![552]].concat();
     assert_eq!(
         poller.run_to(600),
-        Seen { claims, looks: vec![460], steals: vec![300], wakes: vec![] }
+        Seen { claims, due_checks: vec![460], steals: vec![300], wakes: vec![] }
     );
     poller.handle(Input::Notice(Notice::Listening(true)));
     assert_eq!(poller.run_to(1_600).claims, [1_552]);
