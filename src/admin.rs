@@ -29,12 +29,12 @@
 
 pub use meshwork_actors::admin::QueueError;
 pub use meshwork_protocol::job::JobState;
-pub use meshwork_protocol::store::attempts::AttemptRecord;
-pub use meshwork_protocol::store::rules::Charges;
-pub use meshwork_protocol::store::search::{
+pub use meshwork_protocol::store::inspect::search::{
     BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,
 };
-pub use meshwork_protocol::store::status::{JobStatus, UnknownStatus};
+pub use meshwork_protocol::store::inspect::status::{JobStatus, UnknownStatus};
+pub use meshwork_protocol::store::jobs::attempts::AttemptRecord;
+pub use meshwork_protocol::store::nodes::recovery::Charges;
 pub use meshwork_protocol::store::{
     AttemptError, Counts, JobDetails, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
     QueueStatus, UnservedHandler,

@@ -39,7 +39,7 @@
 //! ```
 
 pub use meshwork_actors::admin::RewindError;
-pub use meshwork_protocol::store::steps::StepRecord;
+pub use meshwork_protocol::store::flows::steps::StepRecord;
 
 #[cfg(feature = "postgres")]
 pub use crate::handler::steps::transaction::{StepRecorder, StepStatement};

@@ -39,7 +39,7 @@ pub use meshwork_protocol::job::{Due, Overrides, Prerequisite, Recorded};
 pub use meshwork_protocol::metadata::{Metadata, MetadataError};
 pub use meshwork_protocol::options::EnqueueOptions;
 pub use meshwork_protocol::progress::Progress;
-pub use meshwork_protocol::store::debounce::DebounceError;
+pub use meshwork_protocol::store::jobs::debounce::DebounceError;
 pub use meshwork_protocol::trace::TraceContext;
 
 pub use crate::follow::JobUpdate;

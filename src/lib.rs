@@ -300,7 +300,7 @@ pub use meshwork_actors::runtime::overseer::StopReason;
 pub use meshwork_actors::runtime::subscribers::{Delivery, Subscribe};
 pub use meshwork_protocol::id::{JobId, NodeId, Tenant};
 pub use meshwork_protocol::store::StoreError;
-pub use meshwork_protocol::store::mesh_limits::Limit;
+pub use meshwork_protocol::store::limits::rules::Limit;
 #[cfg(feature = "periodic")]
 pub use node::Schedule;
 pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError, Store};

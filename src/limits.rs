@@ -18,7 +18,7 @@
 
 pub use meshwork_actors::admin::LimitError;
 pub use meshwork_protocol::fair::{Limits as TenantLimits, OptionsError, Rate, TenantOptions};
-pub use meshwork_protocol::store::mesh_limits::{
+pub use meshwork_protocol::store::limits::rules::{
     InvalidLimit, LimitScope, LimitStatus, LimitTarget, LimitUse,
 };
 

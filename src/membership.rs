@@ -29,7 +29,7 @@ pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
 pub use meshwork_protocol::membership::hash_ring::HashRing;
 pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
-pub use meshwork_protocol::store::nodes::{NodeState, NodeStatus, QueueRates};
+pub use meshwork_protocol::store::nodes::reports::{NodeState, NodeStatus, QueueRates};
 pub use meshwork_protocol::tags::{Tags, TagsError};
 
 #[doc(no_inline)]

@@ -23,7 +23,7 @@ use meshwork_protocol::durable::singleton::limits::CALLS_MAX;
 use meshwork_protocol::durable::singleton::wire::{Reply, Request, SingletonPayload};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::Member;
-use meshwork_protocol::store::turns::ReadSerialChunk;
+use meshwork_protocol::store::jobs::serial_chunks::ReadSerialChunk;
 use meshwork_protocol::wire::codec;
 use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::mpsc::error::TrySendError;

@@ -1,5 +1,5 @@
 //! The options that a job inherits from its handler unless it sets them. The store
-//! [applies them](crate::store::defaults).
+//! [applies them](crate::store::jobs::defaults).
 
 use crate::id::QueueName;
 

@@ -26,7 +26,7 @@ pub fn schedule_origin() -> NodeId {
 
 pub(crate) const TIMER_ORIGIN: &str = "(timer)";
 
-/// Returns the origin of the [timers](crate::store::actors) of durable actors.
+/// Returns the origin of the [timers](crate::store::actors::turns::requests) of durable actors.
 pub fn timer_origin() -> NodeId {
     NodeId::new(TIMER_ORIGIN).expect("visible text")
 }
@@ -135,7 +135,7 @@ pub struct Terms {
     pub serial: Option<Arc<str>>,
     /// The limit key. The job counts against the mesh-wide limit whose pattern matches this key.
     pub limit: Option<Arc<str>>,
-    /// The [debounce](crate::store::debounce) options. They exclude a unique key, a serial key, an
+    /// The [debounce](crate::store::jobs::debounce) options. They exclude a unique key, a serial key, an
     /// expiry and prerequisites.
     pub debounce: Option<Debounce>,
     /// The queue that the job belongs to. The [default queue](QueueName::default_queue) is always
@@ -305,7 +305,7 @@ pub struct ClaimedJob {
     pub permit: Permit,
 }
 
-/// The kind of permit that a claimed job holds under [mesh-wide limits](crate::store::mesh_limits).
+/// The kind of permit that a claimed job holds under [mesh-wide limits](crate::store::limits::rules).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Permit {
     /// No limit applies to the job.
@@ -550,7 +550,7 @@ pub enum AttemptEnd {
     /// Wraps the result of an attempt in which a step reset the job's attempt count. The attempt
     /// counts as the first.
     Renewed(Box<AttemptEnd>),
-    /// The job has succeeded as the leader of a [serial chunk](crate::store::turns), which is
+    /// The job has succeeded as the leader of a [serial chunk](crate::store::jobs::serial_chunks), which is
     /// already committed.
     Led {
         /// The result of the leader.

@@ -2,7 +2,7 @@
 //!
 //! These structs were released with public fields and without `#[non_exhaustive]`, so a new field
 //! would break the programs that build or destructure them. The rest of meshwork uses the types of
-//! the same names in [`job`] and [`operator`], which can grow, and converts at the API's boundary.
+//! the same names in [`job`] and [`crate::store::inspect::jobs`], which can grow, and converts at the API's boundary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::{self, Disposition, Due, Overrides, Prerequisite};
 use crate::progress::Progress;
-use crate::store::operator::{self, AttemptError, JobDetails, JobSummary};
-use crate::store::rules::Charges;
+use crate::store::inspect::jobs::{self, AttemptError, JobDetails, JobSummary};
+use crate::store::nodes::recovery::Charges;
 use crate::trace::TraceContext;
 
 /// The immutable description of a job, fixed when the job is accepted.
@@ -138,7 +138,7 @@ pub struct JobRecord {
     pub progress: Option<Progress>,
     /// The result of the job as JSON text, if it succeeded.
     pub result: Option<Arc<str>>,
-    /// The last 10 ([`ATTEMPT_ERRORS_MAX`](crate::store::limits::ATTEMPT_ERRORS_MAX)) attempts that
+    /// The last 10 ([`ATTEMPT_ERRORS_MAX`](crate::store::bounds::ATTEMPT_ERRORS_MAX)) attempts that
     /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,
@@ -150,7 +150,7 @@ impl Serialize for JobRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { summary, spec, affinity, charges, progress, result, errors } = self.clone();
         let spec = Arc::new(Arc::unwrap_or_clone(spec).into());
-        let record = operator::JobRecord {
+        let record = jobs::JobRecord {
             summary,
             spec,
             affinity,
@@ -164,8 +164,8 @@ impl Serialize for JobRecord {
     }
 }
 
-impl From<operator::JobRecord> for JobRecord {
-    fn from(record: operator::JobRecord) -> Self {
+impl From<jobs::JobRecord> for JobRecord {
+    fn from(record: jobs::JobRecord) -> Self {
         Self {
             summary: record.summary,
             spec: Arc::new(Arc::unwrap_or_clone(record.spec).into()),

@@ -8,8 +8,8 @@ use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitStatus, LimitTarget};
-use meshwork_protocol::store::retention_policy::{RetentionError, RetentionStatus};
+use meshwork_protocol::store::jobs::retention::policy::{RetentionError, RetentionStatus};
+use meshwork_protocol::store::limits::rules::{Limit, LimitStatus, LimitTarget};
 use meshwork_protocol::store::{
     BulkAction, Counts, JobDetails, JobQuery, JobRow, NodeStatus, QueueStatus, SearchCursor,
     SearchPage, StepRecord, StoreError,

@@ -20,7 +20,7 @@ use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::relay::{Effect, Input, StoreRoute};
 use meshwork_protocol::store::Leases;
-use meshwork_protocol::store::relay::SendHints;
+use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::time::Instant;
 use tokio::sync::Mutex;
 

@@ -10,9 +10,9 @@ use meshwork_actors::request::signal::SendSignal;
 use meshwork_protocol::durable::{TimerEntry, Timers, address, message_of_timer, timer_origin};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::limits::{BATCH_UNITS_MAX, STEP_NAME_BYTES_MAX, TIMERS_MAX};
-use meshwork_protocol::store::mailbox::PostSignal;
-use meshwork_protocol::store::rules::insert_units;
+use meshwork_protocol::store::bounds::{BATCH_UNITS_MAX, STEP_NAME_BYTES_MAX, TIMERS_MAX};
+use meshwork_protocol::store::flows::signals::PostSignal;
+use meshwork_protocol::store::jobs::insert::insert_units;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

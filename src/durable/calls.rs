@@ -10,7 +10,7 @@ use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::mesh_limits::LimitTarget;
+use meshwork_protocol::store::limits::rules::LimitTarget;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 

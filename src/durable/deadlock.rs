@@ -13,9 +13,11 @@ use meshwork_protocol::durable::deadlock::{
 use meshwork_protocol::durable::limits::{DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
-use meshwork_protocol::store::bulk::{CancelUnstarted, Delete};
-use meshwork_protocol::store::mesh_limits::{LimitTarget, ListLimits};
-use meshwork_protocol::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk};
+use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete};
+use meshwork_protocol::store::jobs::serial_chunks::{
+    CommitSerialChunk, Committed, ReadSerialChunk,
+};
+use meshwork_protocol::store::limits::rules::{LimitTarget, ListLimits};
 use meshwork_protocol::store::{Lookup, ReadJob, StoreResult};
 
 /// Watches a pending call for a deadlock. Dropping this removes the call from the store's records.

@@ -17,9 +17,9 @@ use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::retention::{Retention, given_periods, rules_of};
-use meshwork_protocol::store::retention_rules::RuleScope;
+use meshwork_protocol::store::jobs::retention::sweeps::RuleScope;
+use meshwork_protocol::store::jobs::retention::{Retention, given_periods, rules_of};
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::version::WireVersion;
 
@@ -38,17 +38,17 @@ use crate::node::config::sources::{self, SettingError};
 use crate::node::config::store::Store;
 use crate::node::config::{Config, ConfigError, keys};
 use crate::node::control::socket;
-use crate::node::diagnose::{self, finding::Finding};
+use crate::node::diagnose;
+use crate::node::diagnose::finding::Finding;
 use crate::node::handle::context::OwnMesh;
 use crate::node::handle::mesh::Mesh;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::{AppParts, NodeRunners, start_actors};
 use crate::node::lifecycle::registrations::HandlerRegistration;
 #[cfg(feature = "periodic")]
-use crate::node::schedules::{
-    cron::Schedule,
-    declaration::{ScheduleDeclaration, duplicate_name},
-};
+use crate::node::schedules::cron::Schedule;
+#[cfg(feature = "periodic")]
+use crate::node::schedules::declaration::{ScheduleDeclaration, duplicate_name};
 #[cfg(target_os = "linux")]
 use crate::passes::PassesBuilder;
 use crate::wiring::placement::Placement;

@@ -9,7 +9,7 @@ use meshwork_protocol::flow::Journal;
 use meshwork_protocol::id::{FencingToken, JobId, NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, RetryPolicy, schedule_origin};
 use meshwork_protocol::store::StepRecord;
-use meshwork_protocol::store::runs::StoredFlow;
+use meshwork_protocol::store::flows::runs::StoredFlow;
 use meshwork_protocol::time::Instant;
 use serde::Serialize;
 use tokio::sync::watch;

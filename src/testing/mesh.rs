@@ -16,8 +16,8 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::limits::{HALT_DELAY, LIST_MAX};
-use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::store::bounds::{HALT_DELAY, LIST_MAX};
+use meshwork_protocol::store::jobs::retention::Retention;
 use meshwork_protocol::store::{JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register};
 use tokio::sync::oneshot;
 

@@ -29,7 +29,7 @@ use meshwork_actors::singletons::messages::{AwaitSingletons, CallSingleton};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::{
     DeclareLeaseEnd, NoteProgress, Prune, Release, Retire, Shrink, WriteReport,
 };
@@ -39,10 +39,10 @@ use tokio::sync::{mpsc, watch};
 use crate::handler::enqueuer::Enqueuer;
 use crate::handler::steps::store::{NodeFlows, StepStore};
 use crate::links::Links;
-use crate::wiring::courier;
 use crate::wiring::durable::{self, DurableWiring};
 use crate::wiring::jobs::{self, JobWiring};
-use crate::wiring::live;
+pub(crate) use crate::wiring::jobs::{JobMachines, Setup as JobSetup};
+pub(crate) use crate::wiring::membership::MembershipMachines;
 use crate::wiring::membership::{self, MembershipWiring};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::{self, PassParts, StopWorkers, WiredPasses};
@@ -51,9 +51,7 @@ use crate::wiring::record::{STORE, Wiring, WiringRecord};
 use crate::wiring::shared::Shared;
 use crate::wiring::singletons::Singletons;
 use crate::wiring::unstarted::UnstartedNode;
-
-pub(crate) use crate::wiring::jobs::{JobMachines, Setup as JobSetup};
-pub(crate) use crate::wiring::membership::MembershipMachines;
+use crate::wiring::{courier, live};
 
 /// The components from which a node is assembled.
 pub(crate) struct NodeParts {

@@ -2,6 +2,9 @@
 //!
 //! The check runs on each folder. Its parts are the folder's `mod.rs`, its other files and its
 //! subfolders, and the imports among those parts must be acyclic.
+//!
+//! The feature folders of a store are not layers: finishing a job updates its flow, and a flow
+//! inserts jobs. The contents of these folders are therefore checked together, as parts of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +13,36 @@ use petgraph::graphmap::DiGraphMap;
 
 use crate::imports::Imports;
 use crate::report;
-use crate::sources::{Crate, crates};
+use crate::sources::{Crate, SourceFile, crates};
+use crate::store_layout::topic;
+
+/// Returns the module path of a file, with a store's feature and topic joined into one segment.
+fn part_path(file: &SourceFile) -> Vec<String> {
+    let mut path = file.module.clone();
+    if let Some(topic) = topic(&file.path)
+        && let Some(at) = path.windows(2).position(|pair| pair.join("/") == topic)
+    {
+        path.splice(at..at + 2, [topic]);
+    }
+    path
+}
 
 /// Returns each import cycle in `sources`, as its parts and the imports that form it.
 fn cycles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, String)>> {
     let imports = Imports::new(sources);
+    let paths: Vec<_> = sources.files.iter().map(part_path).collect();
     let mut levels: BTreeMap<&[String], Vec<(usize, usize)>> = BTreeMap::new();
     for (from, needed) in imports.of.iter().enumerate() {
         for &to in needed {
-            let (a, b) = (&sources.files[from], &sources.files[to]);
-            let common = a.module.iter().zip(&b.module).take_while(|(a, b)| a == b).count();
-            levels.entry(&a.module[..common]).or_default().push((from, to));
+            let (a, b) = (&paths[from], &paths[to]);
+            let common = a.iter().zip(b).take_while(|(a, b)| a == b).count();
+            levels.entry(&a[..common]).or_default().push((from, to));
         }
     }
     let mut cycles = BTreeMap::new();
     for (level, edges) in levels {
         // The name of the part that contains a file, or `None` for the folder's own module file.
-        let part = |file: usize| sources.files[file].module.get(level.len()).map(String::as_str);
+        let part = |file: usize| paths[file].get(level.len()).map(String::as_str);
         let mut graph = DiGraphMap::<Option<&str>, ()>::new();
         for &(from, to) in &edges {
             graph.add_edge(part(from), part(to), ());
@@ -55,11 +71,11 @@ fn no_two_files_and_no_two_folders_import_each_other() {
     let mut text = String::new();
     for (parts, imports) in all.iter().flat_map(cycles) {
         found += 1;
-        text.push_str(&format!("circle: {}\n", Vec::from_iter(parts).join(", ")));
+        text.push_str(&format!("cycle: {}\n", Vec::from_iter(parts).join(", ")));
         for (from, to) in imports {
             text.push_str(&format!("    {from} needs {to}\n"));
         }
     }
-    report(&format!("\ncircles {found}\n"));
-    assert_eq!(found, 0, "what both name belongs below both:\n{text}");
+    report(&format!("\ncycles {found}\n"));
+    assert_eq!(found, 0, "move the shared items to a file that both parts can import:\n{text}");
 }

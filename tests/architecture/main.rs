@@ -17,6 +17,7 @@ mod runtime;
 mod settings;
 mod signatures;
 mod sources;
+mod store_layout;
 
 use std::io::Write;
 

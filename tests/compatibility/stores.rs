@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meshwork_actors::store::sqlite::SqliteOptions;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::actors::NextWork;
+use meshwork_protocol::store::actors::turns::NextWork;
 use meshwork_protocol::store::{Prune, RetryJobs};
 use meshwork_test_support::released::{Sandbox, check_store, store_file};
 use meshwork_test_support::stores::hosted::{open, reading, version};

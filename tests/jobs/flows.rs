@@ -14,7 +14,7 @@ use meshwork::{
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle};
-use meshwork_protocol::store::kin::{Ancestry, ReadAncestry};
+use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};

@@ -17,11 +17,11 @@ use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
-use meshwork_protocol::store::limits::{
+use meshwork_protocol::store::bounds::{
     CACHED_MS_PER_STEP, FIRST_POLL_DELAY, FLOW_CACHE_BYTES_MAX,
 };
-use meshwork_protocol::store::mailbox::MailSource;
-use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
+use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::store::flows::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::{Cancel, Lookup, SaveStep, Saved, StepRecord, StoreResult};
 use meshwork_protocol::time::Instant;
 use meshwork_test_support::stores::spec;

@@ -13,7 +13,7 @@ use meshwork::{AttentionKind, Enqueue, Mesh, Overviews, Store};
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
 use meshwork_protocol::overview::census::{CLAIM_MS, FORCED_BURST};
 use meshwork_protocol::schedule::{CatchUp, ScheduleDefinition, ScheduleRecord, ScheduleSource};
-use meshwork_protocol::store::census::{ClaimCensus, ReadCensus};
+use meshwork_protocol::store::inspect::census::{ClaimCensus, ReadCensus};
 use meshwork_protocol::store::{Request, SetPaused, StoreResult, SwapSchedule};
 use meshwork_test_support::stores::{START_MS, Subject, insert, owner, spec, unclaimed};
 use meshwork_test_support::wait::eventually;

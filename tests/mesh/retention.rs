@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use meshwork::{Mesh, Retention, Store};
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::limits::SWEEP_MAX;
-use meshwork_protocol::store::retention_policy::Policy;
-use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::bounds::SWEEP_MAX;
+use meshwork_protocol::store::jobs::retention::policy::Policy;
+use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 

@@ -7,9 +7,10 @@ use meshwork_protocol::durable::roster::{
 };
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::fired_origin;
-use meshwork_protocol::store::roster::{ActorRow, ReadActors};
-use meshwork_protocol::store::turns::{
-    CommitSerialChunk, Committed, ReadSerialChunk, State, StateKey,
+use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::inspect::actors::{ActorRow, ReadActors};
+use meshwork_protocol::store::jobs::serial_chunks::{
+    CommitSerialChunk, Committed, ReadSerialChunk,
 };
 use meshwork_protocol::store::{BulkAction, Describe, FoundJob, StoreResult};
 use serde_json::value::RawValue;

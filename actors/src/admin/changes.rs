@@ -9,12 +9,12 @@ use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::bulk::pause_after;
-use meshwork_protocol::store::limits::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX};
-use meshwork_protocol::store::relay::SendHints;
-use meshwork_protocol::store::replay::RetryRefusal;
-use meshwork_protocol::store::search::{Scanned, Walk};
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::bounds::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX};
+use meshwork_protocol::store::inspect::search::{Scanned, Walk};
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::jobs::bulk::pause_after;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::store::{
     BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckRetry, Delete, FoundJob,
     JobQuery, JobStatus, ReadBursts, ReadWaits, RetryJobs, RunNow, SearchCursor, StoreError,

@@ -2,8 +2,8 @@
 
 use meshwork_protocol::history::{Mark, MarkKind, Rollup};
 use meshwork_protocol::id::{NameError, NodeId, QueueName};
-use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::mesh_limits::{InvalidLimit, Limit, LimitTarget};
+use meshwork_protocol::store::inspect::census::ReadClock;
+use meshwork_protocol::store::limits::rules::{InvalidLimit, Limit, LimitTarget};
 use meshwork_protocol::store::{
     RequestDrain, SetLimit, SetPaused, StoreError, StoreResult, WasQueueUsed,
 };

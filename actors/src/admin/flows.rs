@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
-use meshwork_protocol::store::mailbox::PostSignal;
-use meshwork_protocol::store::runs::{ReadFlow, StoredFlow};
-use meshwork_protocol::store::waits::{WaitReason, awaits_event};
+use meshwork_protocol::store::flows::runs::{ReadFlow, StoredFlow};
+use meshwork_protocol::store::flows::signals::PostSignal;
+use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
 use meshwork_protocol::store::{NewJob, ReadWaits, StepRecord, StoreResult};
 
 use super::Admin;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::limits::PRUNE_MAX;
-use meshwork_protocol::store::retention_policy::Periods;
-use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::bounds::PRUNE_MAX;
+use meshwork_protocol::store::jobs::retention::policy::Periods;
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::{ForgetNodes, Prune, Shrink, StoreResult};
 
 use super::Admin;

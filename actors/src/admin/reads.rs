@@ -9,14 +9,14 @@ use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::redaction::ChildHandlers;
-use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
-use meshwork_protocol::store::limits::{
+use meshwork_protocol::store::bounds::{
     LIST_MAX, LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX,
 };
-use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
-use meshwork_protocol::store::mesh_limits::LimitStatus;
-use meshwork_protocol::store::search::{Hit, Scan, flow_version};
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::flows::mailbox::{MailRecord, ReadMailbox};
+use meshwork_protocol::store::inspect::search::{Hit, Scan, flow_version};
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::jobs::attempts::{AttemptRecord, ReadAttempts};
+use meshwork_protocol::store::limits::rules::LimitStatus;
 use meshwork_protocol::store::{
     CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,
     JobSummary, ListJobs, ListLimits, ListNodes, ListPlace, ListQueues, Lookup, NodeStatus,

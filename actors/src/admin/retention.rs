@@ -1,11 +1,11 @@
-//! Reads and changes the [retention rules](meshwork_protocol::store::retention_policy) of the mesh.
+//! Reads and changes the [retention rules](meshwork_protocol::store::jobs::retention::policy) of the mesh.
 
 use std::time::Duration;
 
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::limits::RETENTION_TRIES_MAX;
-use meshwork_protocol::store::retention_policy::{
+use meshwork_protocol::store::bounds::RETENTION_TRIES_MAX;
+use meshwork_protocol::store::inspect::census::ReadClock;
+use meshwork_protocol::store::jobs::retention::policy::{
     NodeRetention, Periods, Policy, RetentionError, RetentionStatus,
 };
 use meshwork_protocol::store::{Leases, StoreError, StoreResult};

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use meshwork_protocol::flow::notes::rewind_point;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::mesh_limits::excerpt;
-use meshwork_protocol::store::runs::{Rewind, Rewound};
+use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
+use meshwork_protocol::store::limits::rules::excerpt;
 use meshwork_protocol::store::{Describe, FoundJob, StoreError, StoreResult};
 
 use super::Admin;

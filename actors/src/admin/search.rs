@@ -3,8 +3,8 @@
 //! Each method sends one bounded [`Scan`] at a time, so other requests reach the store in between.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::store::limits::{LIST_MAX, LISTED_PREREQUISITES_MAX, SEARCH_TIME_MAX};
-use meshwork_protocol::store::search::{
+use meshwork_protocol::store::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX, SEARCH_TIME_MAX};
+use meshwork_protocol::store::inspect::search::{
     During, Grouper, Hit, IndexPosition, Scan, Scanned, SearchIndex, Walk,
 };
 use meshwork_protocol::store::{

@@ -7,8 +7,8 @@ use meshwork_protocol::flow::culprit::FailedStep;
 use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, FamilyBars, Recording, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::kin::ReadAncestry;
-use meshwork_protocol::store::trace::{
+use meshwork_protocol::store::flows::family::ReadAncestry;
+use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
 };
 use meshwork_protocol::store::{CheckRetry, Describe, StoreResult};

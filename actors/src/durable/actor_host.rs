@@ -34,7 +34,7 @@ use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::store::turns::StateKey;
+use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::{oneshot, watch};
 

@@ -14,7 +14,7 @@ use futures_util::future::Abortable;
 use meshwork_protocol::durable::{Cache, Decoded, TurnOutcome};
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::jobs::executor::Serial;
-use meshwork_protocol::store::limits::CACHED_IDLE;
+use meshwork_protocol::store::bounds::CACHED_IDLE;
 
 use super::messages::{InspectRecord, NewTurn, RunTurns, TurnsRan};
 use super::stage::TurnRunner;

@@ -12,8 +12,8 @@ use meshwork_protocol::durable::{
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::ChunkPosition;
-use meshwork_protocol::store::actors::MessageOutcome;
-use meshwork_protocol::store::limits::FOLLOWER_TIME_MAX;
+use meshwork_protocol::store::actors::turns::MessageOutcome;
+use meshwork_protocol::store::bounds::FOLLOWER_TIME_MAX;
 use tokio::sync::watch;
 use tracing::Instrument;
 

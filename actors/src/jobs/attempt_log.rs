@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meshwork_protocol::store::limits::ATTEMPT_LOG_BYTES_MAX;
+use meshwork_protocol::store::bounds::ATTEMPT_LOG_BYTES_MAX;
 
 /// Until a subscriber records events, attempts allocate no log.
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);

@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, Shared};
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Journal, Origin};
 use meshwork_protocol::job::AttemptEnd;
-use meshwork_protocol::store::mailbox::MailSource;
+use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 use serde_json::value::RawValue;

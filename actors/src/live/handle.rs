@@ -15,7 +15,7 @@ use meshwork_protocol::live::limits::{
     PUBLISH_QUEUE_BYTES, SUBJECTS_MAX,
 };
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn};
+use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn};
 use meshwork_protocol::wire::codec;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::coop;

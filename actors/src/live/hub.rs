@@ -15,7 +15,7 @@ use meshwork_protocol::live::frame::{HubFrame, LivePayload};
 use meshwork_protocol::live::hub::{Hub, Input};
 use meshwork_protocol::live::limits::BACKLOG_BYTES;
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::store::roster::ReadActors;
+use meshwork_protocol::store::inspect::actors::ReadActors;
 use meshwork_protocol::wire::codec;
 use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::oneshot;

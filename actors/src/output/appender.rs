@@ -10,7 +10,7 @@ use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::limits::{RETRY_AFTER, WRITE_BYTES, WRITE_EVERY};
 use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::output::{AppendOutput, Appended};
+use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::news::JobAnnouncement;

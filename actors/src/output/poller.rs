@@ -9,7 +9,9 @@ use actix_rt::time::sleep_until;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::output::limits::POLLED_JOBS_MAX;
 use meshwork_protocol::output::polls::PollSchedule;
-use meshwork_protocol::store::output::{ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds};
+use meshwork_protocol::store::jobs::output::{
+    ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds,
+};
 use meshwork_protocol::store::{JobRow, Lookup, StoreError, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -10,8 +10,8 @@ use meshwork_protocol::limits::{
     ARGUMENT_BYTES_MAX, INSERTS_MAX, KEY_BYTES_MAX, PREREQUISITES_MAX,
 };
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::debounce::DebounceError;
-use meshwork_protocol::store::mesh_limits::LIMIT_KEY_RULE;
+use meshwork_protocol::store::jobs::debounce::DebounceError;
+use meshwork_protocol::store::limits::rules::LIMIT_KEY_RULE;
 
 /// The error returned when a job or a batch is not accepted.
 ///

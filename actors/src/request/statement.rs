@@ -4,7 +4,7 @@ use std::fmt;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::Inserted;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::limits::rules::excerpt;
 
 use super::batch::{Batch, Tickets};
 use super::enqueue::{Accepted, Enqueue, EnqueueError, Job, Ticket};

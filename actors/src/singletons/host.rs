@@ -21,7 +21,10 @@ use meshwork_protocol::durable::singleton::wire::Reply;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::LeaseOf;
-use meshwork_protocol::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk, State};
+use meshwork_protocol::store::actors::state::State;
+use meshwork_protocol::store::jobs::serial_chunks::{
+    CommitSerialChunk, Committed, ReadSerialChunk,
+};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::{consume_budget, unconstrained};

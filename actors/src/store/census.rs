@@ -15,12 +15,12 @@ use meshwork_protocol::overview::actors::{add_singletons, add_unreadable};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings, Count};
 use meshwork_protocol::overview::sample::{cells, landmarks, recent};
 use meshwork_protocol::overview::stuck;
-use meshwork_protocol::store::census::{
+use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors, after};
+use meshwork_protocol::store::inspect::census::{
     CensusPart, LANES_MAX, Lane, ListLanes, ReadBasis, SampleArrivals, SampleJobs, Sampled,
     ScanJobs,
 };
-use meshwork_protocol::store::roster::{ListKeys, ReadActors, after};
-use meshwork_protocol::store::stuck::StuckCandidate;
+use meshwork_protocol::store::inspect::stuck::StuckCandidate;
 use meshwork_protocol::store::{Describe, HandlersOf, Leases, ReadJob, ReadWaits, StoreResult};
 
 use super::messages::{StoreHandle, StoreRequest};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use meshwork_protocol::store::limits::NUMBER_MAX;
+use meshwork_protocol::store::bounds::NUMBER_MAX;
 
 use crate::runtime::clock::{Clock, unix_ms};
 

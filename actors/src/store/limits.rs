@@ -1,6 +1,6 @@
 //! The limits and timeouts of the store actors, each with its reason.
 //!
-//! Limits that belong to the store protocol are in [`meshwork_protocol::store::limits`].
+//! Limits that belong to the store protocol are in [`meshwork_protocol::store::bounds`].
 
 use std::time::Duration;
 

@@ -5,35 +5,39 @@ use actix::dev::{RecipientRequest, ToEnvelope};
 use actix::prelude::*;
 use futures_util::FutureExt;
 use futures_util::future::Map;
-use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
-use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
-use meshwork_protocol::store::attempts::ReadAttempts;
-use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
-use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::census::{
-    ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
+use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
+use meshwork_protocol::store::flows::family::ReadAncestry;
+use meshwork_protocol::store::flows::mailbox::ReadMailbox;
+use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
+use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, Rewind};
+use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal};
+use meshwork_protocol::store::flows::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors};
+use meshwork_protocol::store::inspect::census::{
+    ClaimCensus, ListLanes, ReadBasis, ReadCensus, ReadClock, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
-use meshwork_protocol::store::kin::ReadAncestry;
-use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
-use meshwork_protocol::store::nodes::{
-    CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
-};
-use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions};
-use meshwork_protocol::store::relay::{SendHints, SwapParcels};
-use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
-use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
-use meshwork_protocol::store::roster::{ListKeys, ReadActors};
-use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
-use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
-use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
-use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
-use meshwork_protocol::store::stuck::FindStuck;
-use meshwork_protocol::store::trace::{
+use meshwork_protocol::store::inspect::jobs::ReadOptions;
+use meshwork_protocol::store::inspect::search::{Describe, ReadHorizon, Scan};
+use meshwork_protocol::store::inspect::stuck::FindStuck;
+use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
 };
-use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::jobs::affinity::Route;
+use meshwork_protocol::store::jobs::attempts::ReadAttempts;
+use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::jobs::output::{
+    AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
+};
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::jobs::retry::ReadBursts;
+use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
+use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
+use meshwork_protocol::store::nodes::reports::{
+    CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
+};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListLimits, ListQueues,

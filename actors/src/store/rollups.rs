@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 
 use futures_util::future::try_join_all;
 use meshwork_protocol::history::{History, HistoryFilter, Period, Rollup};
-use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::turns::{CommitSerialChunk, Committed, ReadSerialChunk};
+use meshwork_protocol::store::inspect::census::ReadClock;
+use meshwork_protocol::store::jobs::serial_chunks::{
+    CommitSerialChunk, Committed, ReadSerialChunk,
+};
 use meshwork_protocol::store::{StoreError, StoreResult};
 
 use super::messages::StoreHandle;

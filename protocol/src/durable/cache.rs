@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::store::limits::{CACHED_BYTES_MAX, CACHED_IDLE, CACHED_STATES_MAX};
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::bounds::{CACHED_BYTES_MAX, CACHED_IDLE, CACHED_STATES_MAX};
 use crate::time::Instant;
 
 /// A cache with a young and an old generation of values. When the young generation is full or

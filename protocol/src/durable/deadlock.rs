@@ -13,8 +13,8 @@ use super::limits::{DEADLOCK_CHECK_EVERY, DEADLOCK_CHECK_EVERY_MAX, WAITING_CALL
 use crate::id::{JobId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::store::JobRow;
-use crate::store::mesh_limits::{LimitScope, LimitStatus, LimitTarget};
-use crate::store::turns::{State, StateKey};
+use crate::store::actors::state::{State, StateKey};
+use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget};
 
 /// Returns the concurrency limits that apply to both jobs and may be exhausted, each with its
 /// number of permits.

@@ -1,5 +1,8 @@
 //! Converts between an actor's record and the value that its handlers change.
 
+#[cfg(test)]
+mod tests;
+
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::fields::{self, ShelvedFields, StateField};
 use super::limits::{PROBED_FIELDS_MAX, SHELVED_FIELDS_TTL};
 use super::record::{StoredActor, Timers};
-use crate::store::limits::STATE_BYTES_MAX;
+use crate::store::bounds::STATE_BYTES_MAX;
 
 /// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
 /// never panic.
@@ -215,6 +218,3 @@ fn restore(
 fn names(fields: &[StateField]) -> BTreeSet<&str> {
     fields.iter().map(|field| &*field.name).collect()
 }
-
-#[cfg(test)]
-mod tests;

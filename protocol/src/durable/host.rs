@@ -45,8 +45,8 @@ use crate::jobs::polling::PollConfig;
 use crate::jobs::tidings::{HostEvent, MeshView};
 use crate::machine::Machine;
 use crate::queue::HandlerQueue;
-use crate::store::actors::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, NextDue, Start};
 use crate::time::Instant;
 

@@ -18,7 +18,7 @@ use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
 use crate::jobs::tidings::MeshView;
 use crate::limits::RIVAL_CHECK;
-use crate::store::affinity::{Claimed, Rival, Route, Routed};
+use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
 

@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use crate::limits::RECORD_AGAIN;
-use crate::store::limits::BATCH_UNITS_MAX;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::bounds::BATCH_UNITS_MAX;
 use crate::store::{StoreError, StoreResult};
 use crate::time::Instant;
 

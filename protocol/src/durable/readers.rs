@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::{PEER_BACKOFF, READERS_TIMEOUT, READERS_TTL, VERDICTS_MAX};
 use crate::id::NodeId;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]

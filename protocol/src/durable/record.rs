@@ -12,7 +12,7 @@ use super::limits::{CRASHED_TIMER_DELAY, CRASHED_TIMER_DELAY_MAX};
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec};
 use crate::store::NewJob;
-use crate::store::limits::LISTED_TIMERS_MAX;
+use crate::store::bounds::LISTED_TIMERS_MAX;
 
 /// The prefix of the error text for a message that is handed over to a node with matching code. A
 /// handover is not a failure.
@@ -117,7 +117,7 @@ impl Timers {
         self.0.values().any(|timer| ids.contains(&timer.message()))
     }
 
-    /// Keeps the timers whose jobs the store [has listed](crate::store::actors::Opened::timers).
+    /// Keeps the timers whose jobs the store [has listed](crate::store::actors::turns::Opened::timers).
     pub fn keep_live(&mut self, jobs: &[JobId]) {
         if jobs.len() < LISTED_TIMERS_MAX {
             let live: BTreeSet<_> =

@@ -15,7 +15,7 @@ use crate::fair::{ClaimFilter, NodeGates, Sharing};
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
 use crate::queue::HandlerQueue;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 use crate::time::Instant;
 
 /// Identifies a group of turns that are subject to the same limits.

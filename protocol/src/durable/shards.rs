@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::record::type_of;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 
 /// Returns the shard for a turn. `blocker` returns the actor whose handler blocks a shard's thread, if any.
 ///

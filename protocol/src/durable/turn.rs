@@ -15,11 +15,11 @@ use super::record::Timers;
 use crate::id::{JobId, Owner};
 use crate::job::{AttemptEnd, ClaimedJob, fired_origin, timer_origin};
 use crate::store::NewJob;
-use crate::store::actors::MessageOutcome;
-use crate::store::limits::{BATCH_UNITS_MAX, TURN_TIME_MAX};
-use crate::store::mailbox::PostSignal;
-use crate::store::rules::insert_units;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::actors::turns::MessageOutcome;
+use crate::store::bounds::{BATCH_UNITS_MAX, TURN_TIME_MAX};
+use crate::store::flows::signals::PostSignal;
+use crate::store::jobs::insert::insert_units;
 use crate::time::Instant;
 
 /// The work of one turn.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
-use crate::store::limits::{
+use crate::store::bounds::{
     HIDDEN_GRACE, RESIDENCY, RESIDENT_RUN_MAX, SUSPEND_GRACE, WAIT_POLL_EVERY,
 };
-use crate::store::mailbox::MailSource;
+use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
 /// The rank of a step that has nothing to replay.

@@ -1,5 +1,5 @@
 //! Caches the steps of recently resumed flows, so that the node reads only their
-//! [changes](crate::store::resume) next time.
+//! [changes](crate::store::flows::resume) next time.
 //!
 //! The cache holds only data read from the store, never an attempt's own writes.
 
@@ -11,9 +11,9 @@ use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
 use crate::job::ClaimedJob;
 use crate::store::StepRecord;
-use crate::store::limits::{CACHED_MS_PER_STEP, CACHED_STEPS_MIN, FLOW_CACHE_BYTES_MAX};
-use crate::store::resume::{FlowChanges, ResumeFlow};
-use crate::store::runs::StoredFlow;
+use crate::store::bounds::{CACHED_MS_PER_STEP, CACHED_STEPS_MIN, FLOW_CACHE_BYTES_MAX};
+use crate::store::flows::resume::{FlowChanges, ResumeFlow};
+use crate::store::flows::runs::StoredFlow;
 
 /// The memory that a step uses, excluding its strings.
 const STEP_BYTES: usize = 256;
@@ -23,7 +23,7 @@ const STEP_BYTES: usize = 256;
 pub struct KnownFlow {
     /// The flow, with all its steps.
     pub flow: StoredFlow,
-    /// The names of the flow's [quiet](crate::store::resume) waits.
+    /// The names of the flow's [quiet](crate::store::flows::resume) waits.
     pub quiet: BTreeSet<Arc<str>>,
     token: Option<FencingToken>,
     now_ms: u64,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::job::JobState;
 use crate::store::JobSummary;
-use crate::store::attempts::AttemptRecord;
+use crate::store::jobs::attempts::AttemptRecord;
 
 const TARGET: &str = "meshwork::failed_step";
 /// The number of earlier unfinished steps whose run times are kept. A handler may clean up first,

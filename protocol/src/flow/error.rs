@@ -1,6 +1,6 @@
 //! The reasons for which a journal refuses a step.
 
-use crate::store::limits::{
+use crate::store::bounds::{
     CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
 };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::branches::{Branches, OutsideAwaits};
 use super::journal::{Fault, FlowStop};
 use crate::job::AttemptEnd;
-use crate::store::limits::RESIDENCY;
+use crate::store::bounds::RESIDENCY;
 use crate::time::Instant;
 
 /// The circumstances of a flow whose steps all sleep or wait.

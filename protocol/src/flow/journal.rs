@@ -17,12 +17,12 @@ use super::notes::{Note, NoteHistory, StepFailure, StoredFailure, UnsentNotes, i
 use super::setbacks::{FailureCause, ObservedFailure, ObservedFailures};
 use super::undecodable::is_deadline;
 use crate::job::Claim;
-use crate::store::limits::{
+use crate::store::bounds::{
     CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
 };
-use crate::store::mailbox::{Arrival, MailSource};
-use crate::store::resume::FlowEventTimes;
-use crate::store::runs::StoredFlow;
+use crate::store::flows::mailbox::{Arrival, MailSource};
+use crate::store::flows::resume::FlowEventTimes;
+use crate::store::flows::runs::StoredFlow;
 use crate::store::{SaveStep, StepRecord, StoreResult};
 use crate::time::{Instant, micros};
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::JobId;
-use crate::store::limits::HIDDEN_GRACE;
-use crate::store::mailbox::MailSource;
-use crate::store::resume::{FlowEventTimes, ReadEvents};
+use crate::store::bounds::HIDDEN_GRACE;
+use crate::store::flows::mailbox::MailSource;
+use crate::store::flows::resume::{FlowEventTimes, ReadEvents};
 use crate::time::Instant;
 
 /// The wall-clock time of an event in milliseconds, and a tie-breaker among simultaneous events.

@@ -11,8 +11,8 @@
 //! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
 //!   steps (`idle.rs`).
 //!
-//! The [mailbox](crate::store::mailbox) has the rules for signals, children and compensations, and
-//! [runs](crate::store::runs) those for continuing and rewinding.
+//! The [mailbox](crate::store::flows::mailbox) has the rules for signals, children and compensations, and
+//! [runs](crate::store::flows::runs) those for continuing and rewinding.
 
 mod branches;
 pub mod cache;

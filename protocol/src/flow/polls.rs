@@ -1,6 +1,6 @@
 //! Decides which waits can skip their first poll.
 //!
-//! - A [quiet](crate::store::resume) wait is polled only after a hint, or at its deadline.
+//! - A [quiet](crate::store::flows::resume) wait is polled only after a hint, or at its deadline.
 //! - A wait for children that have only just been started is *postponed*, so that one poll usually both
 //!   stores and answers it. Until then the store does not know the wait. If the flow is suspended
 //!   meanwhile, it wakes by itself when the poll is due.
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::cache::KnownFlow;
 use crate::store::StepRecord;
-use crate::store::limits::{FIRST_POLL_DELAY, WAIT_SNOOZE};
-use crate::store::mailbox::MailSource;
+use crate::store::bounds::{FIRST_POLL_DELAY, WAIT_SNOOZE};
+use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
 /// Tracks the sources that an attempt knows are not ready, by their [digests](MailSource::digest).

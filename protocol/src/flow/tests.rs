@@ -8,8 +8,8 @@ use super::*;
 use crate::id::{FencingToken, JobId};
 use crate::job::{AttemptEnd, Claim};
 use crate::store::StepRecord;
-use crate::store::limits::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX};
-use crate::store::runs::StoredFlow;
+use crate::store::bounds::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX};
+use crate::store::flows::runs::StoredFlow;
 use crate::time::Instant;
 
 const NOW: Instant = Instant::ZERO;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::notes::is_notes;
 use crate::job::JobSpec;
 use crate::store::StepRecord;
-use crate::store::limits::{
+use crate::store::bounds::{
     UNDECODABLE_SERIAL_TIMEOUT, UNDECODABLE_SIGNAL_TIMEOUT, UNDECODABLE_TIMEOUT,
 };
 

@@ -1,6 +1,6 @@
 //! The figures of the last hour, day and week, which outlast nodes and jobs.
 //!
-//! Each [`Period`] is a ring of [`Rollup`]s, stored as [versioned states](crate::store::turns). A node
+//! Each [`Period`] is a ring of [`Rollup`]s, stored as [versioned states](crate::store::jobs::serial_chunks). A node
 //! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
 //! oldest, so the history has a fixed number of rows and needs no pruning.
 

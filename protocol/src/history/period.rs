@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::id::Tenant;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 
 /// How often a node writes its figures. The interval divides a minute evenly, so that no write
 /// spans two rollups.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 
 const MINUTE: u64 = 60_000;
 

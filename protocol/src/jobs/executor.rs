@@ -35,6 +35,8 @@ mod report;
 mod residents;
 mod shards;
 mod solitude;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -60,7 +62,7 @@ use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, R
 use crate::limits::{LEASE_EXPIRY_DELAY, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
 use crate::machine::{Machine, take_batch};
 use crate::peers::Peers;
-use crate::store::attempts::AttemptDetails;
+use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
 
 /// The settings of an executor.
@@ -1303,6 +1305,3 @@ impl Machine for Executor {
             .min()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -79,7 +79,7 @@ pub enum Notice {
     Mail {
         /// The job.
         job: JobId,
-        /// The [digest](crate::store::mailbox::Source::digest) of the source.
+        /// The [digest](crate::store::flows::mailbox::Source::digest) of the source.
         source: u32,
     },
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::frame::{HubFrame, LivePayload};
 use super::subject::Subject;
 use crate::id::NodeId;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 
 /// The next deliveries for the subscribers of a subject. `L` is a list of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]

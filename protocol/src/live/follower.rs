@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use super::effect::SubjectUpdate;
 use super::frame::{ActorStateChange, LivePayload};
 use super::limits::{BACKLOG_BYTES, OVERTAKEN_WAIT, PENDING_CHANGES_MAX};
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 use crate::time::Instant;
 
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::{FRAME_ITEMS_MAX, MESSAGE_OVERHEAD};
 use super::subject::Subject;
 use crate::limits::PARCEL_BYTES_MAX;
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 use crate::wire::codec;
 
 /// An encoded message.

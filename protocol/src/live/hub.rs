@@ -12,7 +12,7 @@ use super::states::WatchedActors;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::machine::Machine;
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 use crate::time::Instant;
 
 /// An event for the [`Hub`].

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::limits::{KEY_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX};
-use crate::store::limits::STATE_BYTES_MAX;
+use crate::store::bounds::STATE_BYTES_MAX;
 
 /// The maximum size of a subject's name. It fits the address of any actor.
 pub const SUBJECT_BYTES_MAX: usize = KEY_BYTES_MAX;

@@ -9,7 +9,7 @@ use super::follower::Follower;
 use super::frame::ActorStateChange;
 use super::limits::{STATE_POLL_EVERY, STATE_READ_MAX};
 use super::subject::Subject;
-use crate::store::turns::{State, StateKey};
+use crate::store::actors::state::{State, StateKey};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]

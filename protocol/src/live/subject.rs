@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::LiveError;
 use super::limits::SUBJECT_BYTES_MAX;
 use crate::id::{JobId, Tenant};
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
 
 /// A source of messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use super::times::{parse_duration, parse_time, write_duration, write_time};
 use crate::id::{JobId, QueueName, Tenant};
 use crate::job::Prerequisite;
 use crate::metadata::Metadata;
-use crate::store::mesh_limits::excerpt;
+use crate::store::limits::rules::excerpt;
 
 /// The type of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use crate::store::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
+pub use crate::store::jobs::output::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 
 /// The maximum size of one item as JSON. A chunk with such an item still fits into an announcement.
 pub const ITEM_BYTES_MAX: usize = 256 << 10;

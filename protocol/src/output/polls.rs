@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::limits::{ACTIVE_FOR, CHECKED_JOBS_MAX, POLL_INTERVALS, POLLED_JOBS_MAX};
 use crate::id::JobId;
-use crate::store::output::{ReadRevisions, Revisions};
+use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
 /// The result of an idle job's last check.

@@ -11,8 +11,8 @@ use super::writer::{OutputWriter, TooLarge};
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StepRecord;
-use crate::store::output::{OutputChunk, ReadOutput};
-use crate::store::runs::StoredFlow;
+use crate::store::flows::runs::StoredFlow;
+use crate::store::jobs::output::{OutputChunk, ReadOutput};
 
 fn resume(log: &[OutputChunk], (run, fresh_run): (u32, u32), steps: &str) -> OutputWriter {
     let step = |name: &str| StepRecord::new(name.into(), 1, 0, Some("0".into()), None);

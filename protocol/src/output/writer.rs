@@ -15,7 +15,7 @@ use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StoreResult;
-use crate::store::output::{ChunkSelection, OutputChunk, ReadOutput};
+use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
 
 /// The limit that an item exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,7 @@ use super::limits::ABSENT_AFTER_MS;
 use super::words::{counted, span};
 use crate::durable::{Holder, type_of};
 use crate::store::LeaseRow;
-use crate::store::stuck::StuckCandidate;
+use crate::store::inspect::stuck::StuckCandidate;
 
 /// Adds one item per actor type for the actors whose first queued message failed on an unreadable
 /// actor state.

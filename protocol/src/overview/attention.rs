@@ -8,8 +8,8 @@ use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
 use super::words::{counted, number, span};
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::store::JobStatus;
-use crate::store::mesh_limits::LimitTarget;
-use crate::store::nodes::{NodeState, NodeStatus};
+use crate::store::limits::rules::LimitTarget;
+use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// The most items of one kind in an overview.
 pub const ITEMS_MAX: usize = 100;

@@ -11,7 +11,7 @@ use super::count::CensusFindings;
 use super::figures::{QueueOverview, Workload};
 use crate::history::{HandlerTable, Rollup};
 use crate::id::{JobId, QueueName};
-use crate::store::census::{CensusRow, ClaimCensus};
+use crate::store::inspect::census::{CensusRow, ClaimCensus};
 
 /// The most queues in a census. This keeps the shared row to about 200 KB.
 pub const QUEUES_MAX: usize = 1_000;

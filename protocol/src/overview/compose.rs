@@ -13,7 +13,7 @@ use super::stalls::stalled_queues;
 use crate::history::Rollup;
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
-use crate::store::nodes::{NodeState, NodeStatus};
+use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// The work of the whole mesh, and what needs attention.
 ///

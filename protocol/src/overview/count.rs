@@ -17,8 +17,8 @@ use crate::handlers::HandlerSet;
 use crate::history::HandlerTable;
 use crate::id::QueueName;
 use crate::store::JobStatus;
-use crate::store::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
-use crate::store::mesh_limits::LimitScope;
+use crate::store::inspect::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
+use crate::store::limits::rules::LimitScope;
 
 /// The depth to which every range is read first.
 const FIRST_DEPTH: usize = 16;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, QueueName};
 use crate::store::JobStatus;
-use crate::store::nodes::NodeState;
+use crate::store::nodes::reports::NodeState;
 
 /// The numbers and rates of jobs in one queue, or in all queues.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

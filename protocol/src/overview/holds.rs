@@ -9,10 +9,10 @@ use super::words::{counted, number, period};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, QueueName};
 use crate::store::JobStatus;
-use crate::store::census::{CensusPart, JobTally};
-use crate::store::gates::{Names, Rules};
-use crate::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
-use crate::store::queues::{HandlerQueue, unless_default};
+use crate::store::inspect::census::{CensusPart, JobTally};
+use crate::store::jobs::queues::{HandlerQueue, unless_default};
+use crate::store::limits::gates::{Names, Rules};
+use crate::store::limits::rules::{Limit, LimitScope, LimitTarget, SetLimit};
 
 /// A rate limit is reported if it needs at least this long to admit the waiting jobs.
 const RATE_DELAY_MS: u128 = 10_000;

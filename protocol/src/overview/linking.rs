@@ -2,7 +2,7 @@
 
 use crate::id::NodeId;
 use crate::report::REPORT_UNLINKED_MAX;
-use crate::store::nodes::{NodeState, NodeStatus};
+use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 const ADVICE: &str = "Some nodes share only the database. Every feature works between them. Linking \
     would add work stealing, direct calls to actors, faster detection of crashes and fewer queries. \

@@ -9,7 +9,7 @@ use super::limits::{BACKLOG_SEEN_MS, FILLING_MS, STUCK_AFTER_MS};
 use super::words::{counted, span};
 use crate::id::QueueName;
 use crate::report::MOVING_WINDOW;
-use crate::store::nodes::{NodeState, NodeStatus};
+use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 fn explains(item: &Attention, row: &QueueOverview) -> bool {
     use AttentionKind::{Limit, NoNodes, PausedQueue, Store, Unserved};

@@ -16,9 +16,9 @@ use super::limits::{
 use crate::durable::{UNREADABLE, type_of};
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
-use crate::store::census::{LANES_MAX, Lane};
-use crate::store::stuck::{FindStuck, StuckCandidate, StuckReason};
-use crate::store::waits::WaitReason;
+use crate::store::inspect::census::{LANES_MAX, Lane};
+use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
+use crate::store::inspect::waits::WaitReason;
 use crate::store::{FoundJob, JobRecord, JobStatus};
 
 /// Returns the requests that list the suspects.

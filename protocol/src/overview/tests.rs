@@ -13,8 +13,8 @@ use super::*;
 use crate::id::{Generation, JobId, QueueName};
 use crate::member::MemberState;
 use crate::store::JobStatus;
-use crate::store::census::{CensusBasis, CensusPart, CensusRow, JobTally, Lane};
-use crate::store::nodes::{NodeState, NodeStatus, QueueRates};
+use crate::store::inspect::census::{CensusBasis, CensusPart, CensusRow, JobTally, Lane};
+use crate::store::nodes::reports::{NodeState, NodeStatus, QueueRates};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 const MINUTE_MS: u64 = 60_000;

@@ -9,7 +9,7 @@ use crate::durable::roster::{
 };
 use crate::overview::{Attention, NodeOverview, Overview};
 use crate::progress::Progress;
-use crate::store::waits::WaitReason;
+use crate::store::inspect::waits::WaitReason;
 use crate::store::{
     AttemptError, ErrorGroup, ErrorGroups, FoundJob, JobDetails, JobSummary, SearchPage,
 };

@@ -13,9 +13,9 @@ use crate::job::Recorded;
 use crate::metadata::Metadata;
 use crate::options::EnqueueOptions;
 use crate::store::StepRecord;
-use crate::store::attempts::AttemptRecord;
-use crate::store::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
-use crate::store::search::before_quotes;
+use crate::store::flows::mailbox::{Arrival, MailSource, outcome_json, read_outcome};
+use crate::store::inspect::search::before_quotes;
+use crate::store::jobs::attempts::AttemptRecord;
 
 /// The handler of each known child of a flow, by the step that started it.
 pub type ChildHandlers = BTreeMap<MailSource, Vec<HandlerName>>;

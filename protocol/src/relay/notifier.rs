@@ -10,7 +10,7 @@ use crate::hint::Hint;
 use crate::id::NodeId;
 use crate::jobs::nudge::Nudge;
 use crate::limits::FINISHED_IDS_MAX;
-use crate::store::relay::SendHints;
+use crate::store::nodes::relay::SendHints;
 use crate::time::Instant;
 
 /// The hints that wait to be sent.

@@ -9,11 +9,10 @@ use crate::durable::host;
 use crate::id::{JobId, StoreId};
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::jobs::audit::Audit;
-use crate::jobs::executor;
-use crate::jobs::{deque, lease, outcomes};
+use crate::jobs::{deque, executor, lease, outcomes};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{FlowReply, Message, SimStoreCall, ToActors, ToDeque, ToHandler, ToStealer};
-use crate::store::mailbox::ChildKind;
+use crate::store::flows::mailbox::ChildKind;
 use crate::store::{
     Apply, ClaimAndReport, ClaimStatus, CrashRule, Inserted, JobTable, LeaseRow, Leases, ReadSteps,
     Release, Request, StepRecord, StoreError, StoreResult, StoreTime,

@@ -18,8 +18,8 @@
 
 use std::collections::VecDeque;
 
+use super::bounds::{BATCH_UNITS_MAX, WAITING_UNITS_MAX};
 use super::error::StoreError;
-use super::limits::{BATCH_UNITS_MAX, WAITING_UNITS_MAX};
 use crate::machine::Machine;
 use crate::time::Instant;
 
@@ -43,7 +43,7 @@ pub enum Input<T, C> {
     Arrived {
         /// When the request runs within its batch.
         precedence: Precedence,
-        /// The request's size, in the units of [`limits`](super::limits). At least 1.
+        /// The request's size, in the units of [`limits`](super::bounds). At least 1.
         units: usize,
         /// The request.
         request: T,

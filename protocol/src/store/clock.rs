@@ -10,7 +10,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::limits::NUMBER_MAX;
+use super::bounds::NUMBER_MAX;
 use crate::job::{Due, JobState};
 use crate::limits::LEASE_EXPIRY_DELAY;
 use crate::time::micros;

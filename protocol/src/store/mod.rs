@@ -1,10 +1,11 @@
 //! The rules of the store, which is the source of truth for jobs and leases.
 //!
-//! - [`requests`] defines the requests that nodes send to a store, for any database backend.
-//! - [`operator`], [`replay`], [`waits`] and [`queues`] define the administrative requests.
-//! - [`rules`] holds the decisions that all backends share.
-//! - [`JobTable`] is the in-memory reference model. It answers each request immediately, and every
-//!   backend must give the same answers.
+//! The requests and their shared rules are grouped by feature: [`jobs`], [`flows`], [`actors`],
+//! [`limits`], [`nodes`] and [`inspect`]. Each store has the same folders, and implements a request
+//! under the path of its definition.
+//!
+//! [`JobTable`], in `model`, is the in-memory reference model. It answers each request immediately,
+//! and every SQL store must give the same answers.
 //!
 //! Invariant: a job has one owner. Every write to a job carries the claim (job, token) under which
 //! it is made. Every write that relies on a node's lease carries the owner (node, generation), and
@@ -13,70 +14,57 @@
 //! to repeat one after a lost response.
 
 pub mod actors;
-pub mod affinity;
-pub mod attempts;
 pub mod batch;
-pub mod bulk;
-pub mod census;
-pub mod claims;
+pub mod bounds;
 pub mod clock;
-pub mod debounce;
-pub mod defaults;
 mod error;
-pub mod gates;
-pub mod hosting;
-mod json;
-pub mod kin;
+pub mod flows;
+pub mod inspect;
+pub mod jobs;
 pub mod limits;
-pub mod mailbox;
-pub mod mesh_limits;
+mod model;
 pub mod nodes;
-pub mod operator;
-pub mod output;
-pub mod prerequisites;
-pub mod queues;
-pub mod relay;
-pub mod replay;
-pub mod requests;
-pub mod resume;
-pub mod retention;
-pub mod retention_policy;
-pub mod retention_rules;
-pub mod roster;
-pub mod rules;
-pub mod runs;
-pub mod schedules;
-pub mod search;
-pub mod status;
-pub mod steps;
-pub mod stuck;
-mod table;
-pub mod trace;
-pub mod turns;
-pub mod unwinding;
-pub mod waits;
+pub mod request;
 
-pub use affinity::{ClaimAndReport, FinishAndClaim, Route};
-pub use bulk::{BulkAction, CancelUnstarted, Delete, RunNow};
-pub use clock::StoreTime;
-pub use error::{StoreError, StoreResult};
-pub use mesh_limits::{ListLimits, SetLimit};
-pub use nodes::{
-    ForgetNodes, ListCrashed, ListNodes, NodeRow, NodeState, NodeStatus, QueueRates, RequestDrain,
-    WriteReport,
+pub use self::clock::StoreTime;
+pub use self::error::{StoreError, StoreResult};
+pub use self::flows::steps::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
+pub use self::inspect::census::{CountJobs, Counts};
+pub use self::inspect::jobs::{
+    AttemptError, JobDetails, JobRecord, JobSummary, ReadJob, ReadOptions,
 };
-pub use operator::*;
-pub use prerequisites::{PrerequisitePage, ReadPrerequisites};
-pub use queues::*;
-pub use replay::{CancelledDependants, CheckRetry, RetryJobs};
-pub use requests::*;
-pub use rules::CrashRule;
-pub use schedules::{ReadSchedules, ScheduleRow, Schedules, SwapSchedule, Swapped};
-pub use search::{
+pub use self::inspect::search::list::{JobFilter, JobPage, ListJobs, ListPlace};
+pub use self::inspect::search::{
     BadCursor, BulkProgress, Describe, ErrorGroup, ErrorGroups, FoundJob, JobCount, JobQuery,
     ReadHorizon, Scan, SearchCursor, SearchPage,
 };
-pub use status::{JobStatus, Readiness, UnknownStatus};
-pub use steps::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
-pub use table::{Apply, ClaimStatus, JobTable};
-pub use waits::ReadWaits;
+pub use self::inspect::status::{JobStatus, Readiness, UnknownStatus};
+pub use self::inspect::waits::ReadWaits;
+pub use self::jobs::affinity::Route;
+pub use self::jobs::attempts::{
+    AttemptDetails, Finish, FinishedAttempt, NoteProgress, Start, Unstart,
+};
+pub use self::jobs::bulk::{BulkAction, CancelUnstarted, Delete, RunNow};
+pub use self::jobs::cancel::{Cancel, Cancelled};
+pub use self::jobs::claims::{ClaimAndReport, ClaimDue, FinishAndClaim};
+pub use self::jobs::insert::{Insert, Inserted, NewJob};
+pub use self::jobs::lookup::{JobRow, Lookup};
+pub use self::jobs::polls::{NextDue, Unserved, UnservedHandler, Upcoming};
+pub use self::jobs::prerequisites::{PrerequisitePage, ReadPrerequisites};
+pub use self::jobs::queues::*;
+pub use self::jobs::retention::requests::{Prune, Shrink};
+pub use self::jobs::retry::{CancelledDependants, CheckRetry, ReadBursts, RetryJobs};
+pub use self::jobs::schedules::{ReadSchedules, ScheduleRow, Schedules, SwapSchedule, Swapped};
+pub use self::jobs::transfer::{Readopt, Release, Retake, Transfer, Transferred};
+pub use self::limits::rules::{ListLimits, SetLimit};
+pub use self::model::{Apply, ClaimStatus, JobTable};
+pub use self::nodes::leases::{
+    ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,
+    Reaped, Register, Registered, Renew, Renewal, Retire, RunningClaim,
+};
+pub use self::nodes::recovery::CrashRule;
+pub use self::nodes::reports::{
+    ForgetNodes, ListCrashed, ListNodes, NodeRow, NodeState, NodeStatus, QueueRates, RequestDrain,
+    WriteReport,
+};
+pub use self::request::Request;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use meshwork_protocol::durable::roster::{ActorCursor, ActorListing, ActorQuery};
-use meshwork_protocol::store::roster::{ActorRow, KeyPosition};
-use meshwork_protocol::store::turns::State;
+use meshwork_protocol::store::actors::state::State;
+use meshwork_protocol::store::inspect::actors::{ActorRow, KeyPosition};
 
 /// Lists all pages of actors whose records are `bytes` long. Returns the actors, and the number of
 /// requests for each page.

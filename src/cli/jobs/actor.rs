@@ -7,8 +7,8 @@ use clap::Args;
 use meshwork::Tenant;
 use meshwork::durable_actors::ActorVersion;
 use meshwork_actors::admin::Admin;
-use meshwork_protocol::store::limits::STATE_BYTES_MAX;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::bounds::STATE_BYTES_MAX;
+use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::json;
 use serde_json::value::RawValue;
 

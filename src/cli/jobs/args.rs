@@ -11,7 +11,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use meshwork::{JobId, JobQuery, JobState, JobStatus, QueueName, Tenant, parse_duration};
 use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::store::search::WaitFilter;
+use meshwork_protocol::store::inspect::search::WaitFilter;
 
 use crate::cli::database::Database;
 use crate::cli::jobs::flags::JobFlags;

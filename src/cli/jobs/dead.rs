@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use comfy_table::CellAlignment;
 use meshwork::JobState;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::store::limits::LIST_MAX;
-use meshwork_protocol::store::search::{ErrorGroup, Grouper};
+use meshwork_protocol::store::bounds::LIST_MAX;
+use meshwork_protocol::store::inspect::search::{ErrorGroup, Grouper};
 use serde_json::json;
 
 use crate::cli::database;

@@ -6,15 +6,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use meshwork::parse_duration;
 use meshwork::stores::RetentionStatus;
-use meshwork_protocol::store::limits::RETENTION_MIN;
-use meshwork_protocol::store::retention_rules::check_rule;
+use meshwork_protocol::store::bounds::RETENTION_MIN;
+use meshwork_protocol::store::jobs::retention::sweeps::check_rule;
 use serde_json::json;
 
-use crate::cli::database;
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::{limits, show};
-use crate::cli::output;
 use crate::cli::text::{align, new_table, push};
+use crate::cli::{database, output};
 
 #[derive(Args, Clone, Debug)]
 #[command(

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use meshwork::{JobId, JobState};
 use meshwork_actors::admin::{Admin, Retried, RetrySelection, Skipped};
-use meshwork_protocol::store::replay::RetryRefusal;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{BulkAction, StoreError};
 use serde_json::json;
 

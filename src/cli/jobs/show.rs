@@ -4,12 +4,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use meshwork::AttemptRecord;
-use meshwork::{JobId, JobState, QueueName, Recorded, TraceContext};
+use meshwork::{AttemptRecord, JobId, JobState, QueueName, Recorded, TraceContext};
 use meshwork_actors::admin::{Inspection, Listed, TracedJob};
 use meshwork_protocol::flow::trace::Trace;
 use meshwork_protocol::options::OPTIONS;
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary};
 use serde::Serialize;
 use serde_json::Value;

@@ -6,8 +6,8 @@ use clap::Args;
 use meshwork::{HandlerName, SendSignal, SignalError, Tenant, UntypedEnqueue};
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_protocol::store::Leases;
-use meshwork_protocol::store::mailbox::Receiver;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::flows::signals::Receiver;
+use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::json;
 use serde_json::value::RawValue;
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use meshwork::durable_actors::SingletonStatus;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::limits::rules::excerpt;
 
 use crate::cli::database;
 use crate::cli::jobs::args::StoreArgs;

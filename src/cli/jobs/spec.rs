@@ -77,7 +77,7 @@ mod tests {
 
     use meshwork::{Due, HashRing, NodeId};
     use meshwork_protocol::job::Terms;
-    use meshwork_protocol::store::defaults::Inherits;
+    use meshwork_protocol::store::jobs::defaults::Inherits;
     use meshwork_test_support::stores::json_cases::{DURATIONS, TIMESTAMPS};
 
     use super::*;

@@ -10,7 +10,7 @@ use meshwork_actors::store::notices::MailRouter;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
-use meshwork_protocol::store::runs::{Continue, Continued};
+use meshwork_protocol::store::flows::runs::{Continue, Continued};
 
 use super::emit;
 use super::kin::check_result;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::flow::{StepKind, StepLookup};
 use meshwork_protocol::store::StepValue;
-use meshwork_protocol::store::mailbox::ChildKind;
+use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::time::micros;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

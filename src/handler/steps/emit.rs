@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meshwork_actors::output::appender::Appender;
 use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::output::ReadOutput;
+use meshwork_protocol::store::jobs::output::ReadOutput;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::oneshot;

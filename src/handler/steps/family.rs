@@ -7,8 +7,8 @@ use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::limits::{CHILDREN_BYTES_MAX, CHILDREN_MAX};
-use meshwork_protocol::store::mailbox::{ChildKind, MailSource};
+use meshwork_protocol::store::bounds::{CHILDREN_BYTES_MAX, CHILDREN_MAX};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

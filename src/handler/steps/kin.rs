@@ -4,14 +4,14 @@ use meshwork_protocol::flow::{Fault, FlowStop};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::kin::{
-    Ancestry, DescendantSearch, ReadAncestry, UndoCheck, blocked_key, must_be_undone,
-};
-use meshwork_protocol::store::limits::{
+use meshwork_protocol::store::bounds::{
     CHECKED_ANCESTORS_MAX, RESULT_CHECK_BACKOFF, RESULT_CHECKS_MAX,
 };
-use meshwork_protocol::store::mailbox::ReadMailbox;
-use meshwork_protocol::store::runs::ReadFlow;
+use meshwork_protocol::store::flows::family::{
+    Ancestry, DescendantSearch, ReadAncestry, UndoCheck, blocked_key, must_be_undone,
+};
+use meshwork_protocol::store::flows::mailbox::ReadMailbox;
+use meshwork_protocol::store::flows::runs::ReadFlow;
 
 use super::running::ActiveStep;
 use super::state::flow;

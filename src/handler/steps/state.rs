@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use meshwork_actors::jobs::steps::{FlowState, StepWrite};
 use meshwork_actors::store::notices::MailRouter;
 use meshwork_protocol::flow::{EventTimesQuery, FlowStop, Journal};
-use meshwork_protocol::store::runs::StoredFlow;
+use meshwork_protocol::store::flows::runs::StoredFlow;
 use meshwork_protocol::store::{SaveStep, Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 

@@ -8,8 +8,8 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::job::ClaimedJob;
-use meshwork_protocol::store::mailbox::PostSignal;
-use meshwork_protocol::store::runs::{Continue, Continued, StoredFlow};
+use meshwork_protocol::store::flows::runs::{Continue, Continued, StoredFlow};
+use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::{
     Request, SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult,
 };

@@ -13,7 +13,7 @@ use futures_util::future::maybe_done;
 use meshwork_actors::jobs::messages::SlotsHandle;
 use meshwork_actors::runtime::throttle::Throttle;
 use meshwork_protocol::flow::{BranchAction, FlowStop, Idle, OutsideAwaits, ResidencyPlan};
-use meshwork_protocol::store::limits::{HIDDEN_GRACE, RESIDENCY};
+use meshwork_protocol::store::bounds::{HIDDEN_GRACE, RESIDENCY};
 use meshwork_protocol::time::Instant;
 
 use super::bell::FlagWaker;

@@ -10,7 +10,8 @@ use meshwork_protocol::flow::undecodable::{
     Undecodable, undecodable_delay, undecodable_step, undecodable_timeout,
 };
 use meshwork_protocol::job::{AttemptEnd, Claim};
-use meshwork_protocol::store::mailbox::{MailSource, PeekSignals};
+use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::store::flows::signals::PeekSignals;
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
 use serde_json::value::RawValue;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::store::limits::RETENTION_RULES_MAX;
-use meshwork_protocol::store::retention::Retention;
-use meshwork_protocol::store::retention_policy::NodeRetention;
-use meshwork_protocol::store::retention_rules::{RetentionRule, check_rule};
+use meshwork_protocol::store::bounds::RETENTION_RULES_MAX;
+use meshwork_protocol::store::jobs::retention::Retention;
+use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
+use meshwork_protocol::store::jobs::retention::sweeps::{RetentionRule, check_rule};
 
 use crate::node::config::{Config, ConfigError, redacted};
 

@@ -11,22 +11,25 @@ use std::time::Duration;
 use jiff::{Span, SpanRelativeTo};
 #[cfg(feature = "sqlite")]
 use meshwork_actors::store::sqlite::Durability;
+#[cfg(feature = "settings")]
+use meshwork_protocol::fair::Limits;
 use meshwork_protocol::fair::Rate;
+#[cfg(feature = "settings")]
+use meshwork_protocol::id::NodeId;
 use meshwork_protocol::limits::{
     DEQUE_CAPACITY_MAX, INDIRECT_PINGS_MAX, KEYS_MAX, NODE_QUEUES_MAX, STEAL_BATCH_MAX,
     STEAL_RATE_MAX, TAGS_BYTES_MAX, TENANT_WEIGHT_MAX, VIRTUAL_NODES_MAX,
 };
-use meshwork_protocol::store::limits::RETENTION_MIN;
-use meshwork_protocol::store::retention_rules::RetentionRule;
+use meshwork_protocol::store::bounds::RETENTION_MIN;
+use meshwork_protocol::store::jobs::retention::sweeps::RetentionRule;
 use meshwork_protocol::transport::keyring::{Encryption, Key};
-#[cfg(feature = "settings")]
-use meshwork_protocol::{fair::Limits, id::NodeId};
 
-use crate::node::config::retention;
-use crate::node::config::store::Store;
-use crate::node::config::{Config, ConfigError};
 #[cfg(feature = "settings")]
-use crate::node::config::{address, check_seed, keys::refuse_key_in, queues, redacted, tags_of};
+use crate::node::config::keys::refuse_key_in;
+use crate::node::config::store::Store;
+use crate::node::config::{Config, ConfigError, retention};
+#[cfg(feature = "settings")]
+use crate::node::config::{address, check_seed, queues, redacted, tags_of};
 
 /// Stands for an optional value that is not set.
 pub(super) const NONE: &str = "none";

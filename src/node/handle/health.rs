@@ -10,7 +10,7 @@ use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::overseer::JoinStatus;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::LeaseOf;
-use meshwork_protocol::store::nodes::CheckWrites;
+use meshwork_protocol::store::nodes::reports::CheckWrites;
 use serde::Serialize;
 use tokio::sync::oneshot;
 

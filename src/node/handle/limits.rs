@@ -2,7 +2,7 @@
 
 use meshwork_actors::admin::LimitError;
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitStatus, LimitTarget};
+use meshwork_protocol::store::limits::rules::{Limit, LimitStatus, LimitTarget};
 
 use crate::node::handle::mesh::Mesh;
 

@@ -152,7 +152,7 @@ struct Inner {
 #[cfg(feature = "metrics")]
 pub(crate) struct Instruments {
     pub(crate) actors: Vec<(&'static str, Arc<meshwork_actors::runtime::fair::SliceRecorder>)>,
-    pub(crate) pruner: watch::Receiver<meshwork_protocol::store::retention::Pruner>,
+    pub(crate) pruner: watch::Receiver<meshwork_protocol::store::jobs::retention::Pruner>,
     pub(crate) handlers: meshwork_protocol::handlers::HandlerSet,
 }
 

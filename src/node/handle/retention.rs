@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::retention_policy::{RetentionError, RetentionStatus};
+use meshwork_protocol::store::jobs::retention::policy::{RetentionError, RetentionStatus};
 
 use crate::node::handle::mesh::Mesh;
 

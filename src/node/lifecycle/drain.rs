@@ -24,7 +24,7 @@ use meshwork_actors::store::messages::{AskStore, Close};
 use meshwork_protocol::jobs::drain::{Drain, DrainPhase, Effect, Input, PhaseResult, Report};
 use meshwork_protocol::limits::STOP_PHASE_TIMEOUT;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::store::rules::LeaseEnd;
+use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::{DeclareLeaseEnd, Release, Retire};
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use meshwork_protocol::fair::OptionsError;
 use meshwork_protocol::handlers::TooManyHandlers;
 use meshwork_protocol::id::{NameError, NodeId};
 use meshwork_protocol::store::StoreError;
-use meshwork_protocol::store::mesh_limits::{InvalidLimit, LimitTarget};
+use meshwork_protocol::store::limits::rules::{InvalidLimit, LimitTarget};
 
 use crate::node::config::ConfigError;
 #[cfg(target_os = "linux")]

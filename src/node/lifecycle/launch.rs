@@ -30,9 +30,9 @@ use meshwork_protocol::id::Owner;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::retention::Pruner;
-use meshwork_protocol::store::retention_policy::NodeRetention;
+use meshwork_protocol::store::jobs::retention::Pruner;
+use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::{Retire, SetLimit};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
@@ -52,12 +52,11 @@ use crate::node::config::PassSettings;
 use crate::node::config::check::check;
 use crate::node::config::keys::Exposure;
 use crate::node::lifecycle::error::StartError;
-use crate::node::lifecycle::machines;
 use crate::node::lifecycle::registrations::{
     HandlerRegistration, RegisteredHandlers, Registrations,
 };
 use crate::node::lifecycle::start::{self, OpenedStore, Ports, StartupWait};
-use crate::node::lifecycle::system;
+use crate::node::lifecycle::{machines, system};
 use crate::node::tasks::retention;
 #[cfg(target_os = "linux")]
 use crate::passes::{PassWorkers, Passes, PassesBuilder, WorkerRunner};

@@ -12,8 +12,8 @@ use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
-use meshwork_protocol::store::defaults::HandlerDefaults;
-use meshwork_protocol::store::limits::{CHUNK_JOBS_MAX, CHUNK_WAIT_MAX};
+use meshwork_protocol::store::bounds::{CHUNK_JOBS_MAX, CHUNK_WAIT_MAX};
+use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;

@@ -17,8 +17,8 @@ use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose, onsets};
 use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::overview::{Overview, stalls, stuck};
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
-use meshwork_protocol::store::nodes::{CheckWrites, ListCrashed, ListNodes};
+use meshwork_protocol::store::inspect::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
+use meshwork_protocol::store::nodes::reports::{CheckWrites, ListCrashed, ListNodes};
 use tokio::task::JoinSet;
 
 use super::shared::{OverviewConsumer, Published, Shared};

@@ -19,8 +19,8 @@ use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS}
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::Describe;
-use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::retention::PRUNE_KEY;
+use meshwork_protocol::store::inspect::census::ReadClock;
+use meshwork_protocol::store::jobs::retention::PRUNE_KEY;
 
 use crate::node::overview::Overviews;
 

@@ -7,7 +7,7 @@ use meshwork_protocol::durable::roster::limits::PAGE_MAX;
 use meshwork_protocol::durable::roster::{ActorDetails, ActorError, ActorQuery, ActorVersion};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::redaction::{REDACTED, Redacted};
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::limits::rules::excerpt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;

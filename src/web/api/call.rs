@@ -9,7 +9,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::Bytes;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::limits::rules::excerpt;
 use serde::Serialize;
 use serde_json::json;
 

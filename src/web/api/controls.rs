@@ -6,7 +6,7 @@ use meshwork_actors::admin::LimitError;
 use meshwork_protocol::id::{NodeId, QueueName};
 use meshwork_protocol::limits::{LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX};
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
+use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
 use serde_json::json;
 
 use super::call::{ApiRequest, ApiResult, ok};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use actix_web::http::StatusCode;
 use actix_web::web::Query;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::limits::rules::excerpt;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;

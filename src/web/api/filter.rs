@@ -2,8 +2,8 @@
 
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::redaction::Redaction;
-use meshwork_protocol::store::limits::NUMBER_MAX;
-use meshwork_protocol::store::search::{GroupId, WaitFilter};
+use meshwork_protocol::store::bounds::NUMBER_MAX;
+use meshwork_protocol::store::inspect::search::{GroupId, WaitFilter};
 use meshwork_protocol::store::{JobQuery, JobStatus};
 
 use super::fields::RequestFields;

@@ -6,7 +6,7 @@ use meshwork_actors::request::json::{JobJson, JsonError};
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::options::OPTIONS;
-use meshwork_protocol::store::mesh_limits::excerpt;
+use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::Value;
 
 use super::fields::JsonMembers;

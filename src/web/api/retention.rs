@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::limits::RETENTION_MIN;
-use meshwork_protocol::store::retention_policy::RetentionError;
-use meshwork_protocol::store::retention_rules::check_rule;
+use meshwork_protocol::store::bounds::RETENTION_MIN;
+use meshwork_protocol::store::jobs::retention::policy::RetentionError;
+use meshwork_protocol::store::jobs::retention::sweeps::check_rule;
 use serde_json::json;
 
 use super::call::{ApiRequest, ApiResult, ok};

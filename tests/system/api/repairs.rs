@@ -5,8 +5,8 @@ use meshwork::Client;
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork_protocol::job::Disposition;
-use meshwork_protocol::store::limits::HALT_DELAY;
-use meshwork_protocol::store::mailbox::ChildKind;
+use meshwork_protocol::store::bounds::HALT_DELAY;
+use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::{FinishedAttempt, SaveStep, StepValue};
 use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::stores::{

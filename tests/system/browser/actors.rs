@@ -4,7 +4,8 @@ use meshwork::durable_actors::ActorVersion;
 use meshwork::prelude::*;
 use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::store::turns::{CommitSerialChunk, State};
+use meshwork_protocol::store::actors::state::State;
+use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
 use serde::{Deserialize, Serialize};
 
 use super::shop::{LATER, node, open};

@@ -10,7 +10,11 @@ use meshwork_protocol::job::{
 };
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn};
+use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn};
+use meshwork_protocol::store::bounds::PRUNE_MAX;
+use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::inspect::search::{IndexPosition, SearchIndex, Walk};
+use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::postgres::proxy::Proxy;
@@ -128,7 +132,7 @@ async fn reads_for_signals_polls_and_children_do_not_grow_with_flow_size() {
         for token in [1, 2] {
             // Mail reaches the flow while it is snoozed, and then while it runs.
             let (n, flow) = (10 * token, claim(1, token));
-            add_child(store, flow, mailbox::ChildKind::Attached, n).await;
+            add_child(store, flow, ChildKind::Attached, n).await;
             poll(store, flow, &format!("s{n}"), "signal s").await;
             snooze(store, flow).await;
             if token == 2 {
@@ -142,7 +146,7 @@ async fn reads_for_signals_polls_and_children_do_not_grow_with_flow_size() {
             poll(store, flow, &format!("wide{n}"), &format!("children {n}")).await;
 
             let n = n + 1;
-            add_child(store, flow, mailbox::ChildKind::Attached, n).await;
+            add_child(store, flow, ChildKind::Attached, n).await;
             let both = async || {
                 let child = poll(store, flow, &format!("c{n}"), &format!("children {n}")).await;
                 [child, poll(store, flow, &format!("s{n}"), "signal s").await]
@@ -244,8 +248,8 @@ async fn pruning_round_scans_retained_messages_at_most_twice() {
         SELECT md5(n::text)::uuid, 0, 0, 1, 1, 1, 0, 4, 1, 'default', n > 5000, c.unix_ms - n
         FROM generate_series(1, 25000) n, meshwork.clock() c";
     SERVER.ask(&t.database(), finished);
-    let step = || Prune { state: JobState::Succeeded, age: Duration::ZERO, max: limits::PRUNE_MAX };
-    while ask(&t.store, step()).await.unwrap() == limits::PRUNE_MAX {}
+    let step = || Prune { state: JobState::Succeeded, age: Duration::ZERO, max: PRUNE_MAX };
+    while ask(&t.store, step()).await.unwrap() == PRUNE_MAX {}
     let read = read_statistic(&t, ALL_READS).await;
     assert!(read < 60_000, "read {read} entries");
     assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.job_states"), "20000");
@@ -333,11 +337,9 @@ async fn do_everything(t: &Subject, first: u64) {
     }
     let mut query = JobQuery::default();
     query.node = Some(node("b"));
-    for source in search::SearchIndex::ALL {
-        let scan = search::Walk::new(query.clone(), None).scan(9).unwrap();
-        ask(store, Scan { from: search::IndexPosition::start(source), rows: 9, ..scan })
-            .await
-            .unwrap();
+    for source in SearchIndex::ALL {
+        let scan = Walk::new(query.clone(), None).scan(9).unwrap();
+        ask(store, Scan { from: IndexPosition::start(source), rows: 9, ..scan }).await.unwrap();
     }
     ask(store, ReadHorizon).await.unwrap();
     ask(store, Describe::Prerequisites { of: id(n5), max: 9 }).await.unwrap();
@@ -467,10 +469,8 @@ async fn floors_do_not_hide_the_next_job_of_a_serial_key() {
             let both = FinishAndClaim(Finish::new(vec![succeeded(n, 1)]), ClaimAndReport(next));
             ask(&t.store, both).await.unwrap().1.unwrap().jobs
         } else {
-            let turn = turns::CommitSerialChunk {
-                leader: Some((claim(n, 1), "1".into())),
-                ..Default::default()
-            };
+            let turn =
+                CommitSerialChunk { leader: Some((claim(n, 1), "1".into())), ..Default::default() };
             ask(&t.store, turn).await.unwrap();
             ask(&t.store, next).await.unwrap()
         };
@@ -601,7 +601,7 @@ async fn rows_read_grow_linearly_with_the_width_of_a_suspended_flow() {
         insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
         let (mut held, children) = (claim(1, 1), 2..2 + width);
         for n in children.clone() {
-            add_child(store, held, mailbox::ChildKind::Attached, n).await;
+            add_child(store, held, ChildKind::Attached, n).await;
             poll(store, held, &format!("w{n}"), &format!("children {n}")).await;
         }
         begin(store, &a, 100).await;

@@ -8,7 +8,7 @@ use meshwork::prelude::{Data, Enqueue, Job, JobError, Mesh, Outcome, Store, Tick
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::CountJobs;
-use meshwork_protocol::store::limits::SETTLE_MAX;
+use meshwork_protocol::store::bounds::SETTLE_MAX;
 use meshwork_test_support::stores::*;
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};

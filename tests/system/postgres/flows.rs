@@ -11,10 +11,10 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::store::mailbox::{
-    ChildKind, MailSource, PostSignal, Posted, ReadMailbox, Receiver,
-};
-use meshwork_protocol::store::runs::{Continue, Continued, Rewind, Rewound};
+use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, ReadMailbox};
+use meshwork_protocol::store::flows::runs::{Continue, Continued, Rewind, Rewound};
+use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
 use meshwork_protocol::store::*;
 use meshwork_test_support::sized;
 use meshwork_test_support::stores::*;
@@ -551,12 +551,12 @@ async fn ancestry_reports_parent_and_serial_keys() {
         .await
         .unwrap();
     add_child(&t.store, claim(1, 1), ChildKind::Detached, 2).await;
-    let read = async |n| ask(&t.store, kin::ReadAncestry { job: id(n) }).await.unwrap();
-    assert_eq!(read(2).await, kin::Ancestry { parent: Some(id(1)), ..Default::default() });
+    let read = async |n| ask(&t.store, ReadAncestry { job: id(n) }).await.unwrap();
+    assert_eq!(read(2).await, Ancestry { parent: Some(id(1)), ..Default::default() });
     let key = Some((spec(1).tenant.to_string(), "k".into()));
     assert_eq!(
         read(1).await,
-        kin::Ancestry { key, undo_keys: vec!["undo".into()], ..Default::default() }
+        Ancestry { key, undo_keys: vec!["undo".into()], ..Default::default() }
     );
     add_child(&t.store, claim(1, 1), ChildKind::Attached, 3).await;
     assert!(read(3).await.is_attached);

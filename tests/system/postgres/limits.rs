@@ -10,7 +10,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, migrate};
 use meshwork_protocol::id::{FencingToken, JobId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, JobState, Permit, Terms};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
+use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget, SetLimit};
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;

@@ -7,6 +7,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::PostgresOptions;
 use meshwork_protocol::id::{FencingToken, Generation, Owner};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Terms};
+use meshwork_protocol::store::flows::signals::Posted;
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
@@ -84,7 +85,7 @@ async fn solo_calls_are_repeated_and_unreported_children_are_released() {
         proxy.lose("marker", loss);
         assert_eq!(ask(&store, step("marker")).await, Ok(Saved::Stored));
         proxy.lose("marker", loss);
-        assert_eq!(ask(&store, signal(1, "marker", 7)).await, Ok(mailbox::Posted::Stored(id(1))));
+        assert_eq!(ask(&store, signal(1, "marker", 7)).await, Ok(Posted::Stored(id(1))));
         for (name, is_answered) in [("first", true), ("second", false)] {
             proxy.lose("marker", loss);
             let saved = super::flows::poll(&store, claim(1, 1), name, "signal marker").await;

@@ -8,7 +8,7 @@ use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Disposition, Due, JobState, Prerequisite, Recorded, Terms,
 };
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 use meshwork_test_support::sized;
 use meshwork_test_support::stores::*;

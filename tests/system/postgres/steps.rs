@@ -9,7 +9,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::store::output::Appended;
+use meshwork_protocol::store::jobs::output::Appended;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;

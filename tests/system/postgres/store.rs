@@ -10,7 +10,8 @@ use futures_util::future::{join, join_all};
 use meshwork_actors::store::postgres::{PostgresOptions, Transactions};
 use meshwork_protocol::job::{Due, JobSpec, JobState, Prerequisite, Terms};
 use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::limits::SETTLE_MAX;
+use meshwork_protocol::store::bounds::SETTLE_MAX;
+use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use meshwork_test_support::postgres::Server;
@@ -25,7 +26,7 @@ async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
     let enqueue =
         format!("SELECT meshwork.enqueue('typo', '1', serial_key => 'k', id => '{}')", id(1));
     SERVER.ask(&t.database(), &enqueue);
-    let waits = vec![(id(1), vec![waits::WaitReason::Handler { handler: handler("typo") }])];
+    let waits = vec![(id(1), vec![WaitReason::Handler { handler: handler("typo") }])];
     assert_eq!(ask(&t.store, ReadWaits { jobs: vec![id(1)] }).await, Ok(waits));
     // A renewal gives the job its lane, even if no node claims anything.
     renew(&t.store, &a).await.unwrap();

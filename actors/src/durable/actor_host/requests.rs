@@ -4,7 +4,7 @@ use actix::Recipient;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::durable::host::{HostRequest, Response};
-use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
+use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::{ClaimAndReport, Finish, Insert, NextDue, Release, Route, Start};
 
 use crate::live::handle::Live;

@@ -9,7 +9,8 @@ use futures_util::FutureExt;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::jobs::deque::Input;
 use meshwork_protocol::jobs::executor::CompletionBatch;
-use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
+use meshwork_protocol::store::jobs::affinity::Route;
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
 use meshwork_protocol::store::{
     ClaimDue, HandlersOf, Insert, NextDue, Release, Retake, SaveStep, StoreError, StoreResult,
     Unserved,

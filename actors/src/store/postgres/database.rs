@@ -9,10 +9,10 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::sync::watch;
 
-use super::history::CommitHistory;
 use super::notices::NoticeListener;
 use super::options::PostgresOptions;
 use super::schema::MIGRATIONS;
+use super::stamps::CommitHistory;
 
 /// A database whose schema has been checked. Clones share their state.
 #[derive(Clone)]

@@ -9,10 +9,10 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Error, Row};
 
 use super::connect::{ConnectFailure, RawConnection, connect, explain};
+use super::migration_plan::{ConcurrentIndex, MigrationPhase, begin, lift_timeouts};
 use super::options::PostgresOptions;
 use super::repair::{Damage, REPAIR, has_lagging_sequences};
 use super::schema::{MIGRATIONS, Migration, in_schema};
-use super::stage::{ConcurrentIndex, MigrationPhase, begin, lift_timeouts};
 use crate::store::limits::{
     BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_REPORT_EVERY, MIGRATION_TRIES_MAX, RECONNECT_BACKOFF,
     RECONNECT_BACKOFF_MAX,

@@ -14,56 +14,33 @@
 //! Invariant: a request succeeds only after the commit that it depends on is as durable as the
 //! server's settings promise, even if the connection breaks during that commit.
 
-mod admin;
-mod affinity;
-mod blocked;
-mod bulk;
-mod census;
-mod children;
+mod actors;
 mod connect;
+mod connection;
 mod database;
-mod ended;
 mod exchange;
-mod history;
-mod insert;
-mod insert_batch;
-mod kin;
-mod leases;
-mod link;
-mod listings;
-mod mailbox;
-mod mesh_limits;
+mod flows;
+mod inspect;
+mod jobs;
+mod limits;
+mod maintenance;
 mod migrate;
+mod migration_plan;
 mod nodes;
 mod notices;
 mod options;
-mod orphans;
-mod output;
 mod posts;
-mod reads;
-mod relay;
+mod query;
+mod read;
 mod repair;
-mod replay;
-mod requests;
-mod rewind;
-mod roster;
+mod request_queue;
 mod rows;
-mod scan;
-mod schedules;
 mod schema;
 mod server;
 mod session;
-mod signals;
 mod solo;
-mod stage;
-mod step;
-mod stuck;
+mod stamps;
 mod task;
-mod trace;
-mod transactions;
-mod turns;
-mod upkeep;
-mod waits;
 mod worker;
 
 use std::fmt;
@@ -74,38 +51,42 @@ use actix::prelude::*;
 use actix_rt::time::Instant;
 use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
-use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
-use meshwork_protocol::store::attempts::ReadAttempts;
+use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::batch::Precedence;
-use meshwork_protocol::store::bulk::{CancelUnstarted, Delete, RunNow};
-use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::census::{
-    ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
+use meshwork_protocol::store::bounds::CLAIM_MAX;
+use meshwork_protocol::store::flows::family::ReadAncestry;
+use meshwork_protocol::store::flows::mailbox::ReadMailbox;
+use meshwork_protocol::store::flows::resume::{ReadEvents, ResumeFlow};
+use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, Rewind};
+use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal};
+use meshwork_protocol::store::flows::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors};
+use meshwork_protocol::store::inspect::census::{
+    ClaimCensus, ListLanes, ReadBasis, ReadCensus, ReadClock, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
-use meshwork_protocol::store::kin::ReadAncestry;
-use meshwork_protocol::store::limits::CLAIM_MAX;
-use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
-use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
-use meshwork_protocol::store::nodes::{
-    CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
-};
-use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions};
-use meshwork_protocol::store::relay::{SendHints, SwapParcels};
-use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
-use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
-use meshwork_protocol::store::roster::{ListKeys, ReadActors};
-use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
-use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
-use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
-use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
-use meshwork_protocol::store::stuck::FindStuck;
-use meshwork_protocol::store::trace::{
+use meshwork_protocol::store::inspect::jobs::ReadOptions;
+use meshwork_protocol::store::inspect::search::{Describe, ReadHorizon, Scan};
+use meshwork_protocol::store::inspect::stuck::FindStuck;
+use meshwork_protocol::store::inspect::trace::{
     FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes,
 };
-use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::jobs::affinity::Route;
+use meshwork_protocol::store::jobs::attempts::ReadAttempts;
+use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::jobs::output::{
+    AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions,
+};
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::jobs::retry::ReadBursts;
+use meshwork_protocol::store::jobs::schedules::{ReadSchedules, SwapSchedule};
+use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::limits::rules::{ListLimits, SetLimit};
+use meshwork_protocol::store::nodes::relay::{SendHints, SwapParcels};
+use meshwork_protocol::store::nodes::reports::{
+    CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
+};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
@@ -117,20 +98,20 @@ use tokio::sync::oneshot;
 
 use self::database::PgDatabase;
 use self::exchange::ExchangeRequest;
-pub use self::insert::insert;
-pub use self::insert_batch::insert_batch;
+pub use self::jobs::enqueue::insert;
+pub use self::jobs::enqueue_batch::insert_batch;
+pub use self::jobs::transactions::{CommitError, JobTransaction, Transactions, step_parameter};
 pub use self::migrate::{ConnectError, Migrated, migrate, migrate_to};
+pub use self::migration_plan::migration_sql;
 use self::notices::NoticeListener;
 pub use self::options::{
     PASSWORD_VARIABLE, PostgresOptions, SCHEMA_DEFAULT, UrlError, check_schema,
     is_connection_string,
 };
-use self::requests::PendingRequest;
+use self::request_queue::PendingRequest;
 pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{ServerActivity, ServerFacts, Snapshot};
 use self::session::{ConnectionRole, PgSession};
-pub use self::stage::migration_sql;
-pub use self::transactions::{CommitError, JobTransaction, Transactions, step_parameter};
 use self::worker::{ConnectionWorker, RequestQueues, WorkItem};
 use super::limits::{MAILBOX_MAX, TASK_UNITS};
 use super::messages::{Call, Close};
@@ -310,7 +291,7 @@ impl PgOperation for Insert {
 
 impl PgOperation for PostSignal {
     fn enter(queues: &RequestQueues, asked: PendingRequest<Self>) {
-        signals::send_signal(queues, asked);
+        flows::signals::send_signal(queues, asked);
     }
 }
 

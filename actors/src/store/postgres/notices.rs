@@ -9,7 +9,7 @@ use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
-use meshwork_protocol::store::mailbox::MailSource;
+use meshwork_protocol::store::flows::mailbox::MailSource;
 use tokio::sync::mpsc;
 
 /// The affinity of jobs that belong to no node, and the receiver of hints for all nodes.

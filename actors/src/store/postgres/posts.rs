@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::convert::identity;
 use std::time::Duration;
 
-use meshwork_protocol::store::mailbox::{ChildKind, MailSource, PostSignal};
-use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
-use meshwork_protocol::store::runs::{Continue, ReadFlow, StoredFlow};
-use meshwork_protocol::store::turns::{CommitSerialChunk, ReadSerialChunk, State, StateKey};
+use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
+use meshwork_protocol::store::flows::resume::{FlowChanges, ResumeFlow};
+use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, StoredFlow};
+use meshwork_protocol::store::flows::signals::PostSignal;
+use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_protocol::store::{
     ReadSteps, Request, SaveStep, StepRecord, StepValue, StoreError, StoreResult,
 };
@@ -15,15 +17,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use super::children::Claimant;
+use super::connection::PgConnection;
 use super::database::PgDatabase;
 use super::exchange::{AddedJobs, to_json};
-use super::link::PgConnection;
-use super::requests::PendingRequest;
+use super::flows::children::Claimant;
+use super::query::query;
+use super::request_queue::PendingRequest;
 use super::rows::{EncodedJob, millis, number, saturated, uuid};
 use super::session::{AccessMode, PgSession, RetryState};
 use super::solo::Solo;
-use super::step::query;
 
 pub(super) const POST: &str = "SELECT meshwork.post($1, $2, $3)";
 const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";

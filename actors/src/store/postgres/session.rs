@@ -21,8 +21,8 @@ use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 
 use super::connect::explain;
+use super::connection::{PgConnection, PgError};
 use super::database::PgDatabase;
-use super::link::{PgConnection, PgError};
 use super::schema::in_schema;
 use crate::store::limits::{
     CONFLICTS_MAX, KEY_LOCK_WAIT, LOCK_WAIT, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX,

@@ -1,13 +1,14 @@
 //! The fast path for a step or signal that is alone in its round trip (`solo.sql`).
 
-use meshwork_protocol::store::mailbox::{ChildKind, MailSource, PostSignal, Receiver};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
+use meshwork_protocol::store::flows::signals::{PostSignal, Receiver};
 use meshwork_protocol::store::{SaveStep, StepValue};
 
-use super::children::Claimant;
 use super::database::PgDatabase;
 use super::exchange::job_json;
+use super::flows::children::Claimant;
+use super::query::{Query, query};
 use super::rows::{number, saturated, uuid};
-use super::step::{Query, query};
 
 const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7)";
 const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8)";

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::store::batch::Precedence;
-use meshwork_protocol::store::rules::insert_units;
+use meshwork_protocol::store::jobs::insert::insert_units;
 use meshwork_protocol::store::{Insert, StoreError};
 
-use super::blocked::{BlockedInserts, InsertProbe};
 use super::exchange::{ExchangeRequest, exchange};
+use super::jobs::blocked::{BlockedInserts, InsertProbe};
 use super::posts::{Post, send_posts};
-use super::requests::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
+use super::request_queue::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
 use super::session::{ConnectionRole, PgSession};
 use super::task::AnyTask;
 use crate::store::limits::{BATCH_DELAY, INSERT_APART, SERIAL_KEYS_APART};

@@ -10,21 +10,21 @@ use std::time::Instant;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
-use meshwork_protocol::store::claims::ClaimRotation;
+use meshwork_protocol::store::jobs::claims::ClaimRotation;
 use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
 use rusqlite::{ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 
-use super::announcements;
 use super::clock::MonotonicClock;
 use super::columns::{number, unsigned};
 use super::connection::Connection;
-use super::layout::Layout;
-use super::open::{self, OpenError, SqliteOptions};
-use super::place::DatabaseFiles;
-use super::remembered::QueueCache;
-use super::statistics::remove_statistics;
-use super::turns::WriteLock;
+use super::file::identity::DatabaseFiles;
+use super::file::layout::Layout;
+use super::file::open::{self, OpenError, SqliteOptions};
+use super::file::statistics::remove_statistics;
+use super::jobs::announcements;
+use super::queue_cache::QueueCache;
+use super::write_lock::WriteLock;
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
 use crate::store::limits::{

@@ -10,75 +10,28 @@
 #[macro_use]
 mod named;
 
-mod admission;
-mod affinity;
-mod announcements;
-mod bulk;
-mod census;
-mod claims;
+mod actors;
 mod clock;
 mod columns;
 mod connection;
 mod database;
-mod debounce;
-mod defaults;
-mod due;
-mod dump;
-mod duplicates;
-mod ends;
-mod events;
-mod family;
-mod gates;
-mod holds;
-mod hosting;
-mod inbox;
+mod file;
+mod flows;
+mod inspect;
 mod jobs;
-mod kin;
-mod layout;
-mod leases;
-mod mailbox;
-mod mesh_limits;
+mod limits;
 mod nodes;
-mod open;
 mod operation;
-mod operator;
-mod output;
-mod pages;
-mod place;
 #[cfg(test)]
 mod plans;
-mod prerequisites;
-mod queues;
-mod reads;
-mod relay;
-mod remembered;
-mod replay;
-mod roster;
-mod runs;
-mod scan;
-mod schedules;
+mod queue_cache;
 mod schema;
-mod served;
-mod signals;
-mod space;
-mod states;
-mod statistics;
-mod steps;
-mod stuck;
-mod timers;
-mod trace;
-mod turns;
-mod unwinding;
-mod v7;
-mod waits;
-mod whole;
+mod write_lock;
 
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::platform::filesystem::{Filesystem, Medium};
-use crate::runtime::fair::FairContext;
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
@@ -87,13 +40,15 @@ use meshwork_protocol::store::Request;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
 use meshwork_protocol::time::Instant;
 
-use self::admission::InboxAdmission;
 use self::database::{Database, PendingRequest};
-pub use self::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
+pub use self::file::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
+use self::jobs::inbox_drain::InboxAdmission;
 use self::operation::{Operation, OperationResult, QueuedOperation};
 use super::limits::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
+use crate::platform::filesystem::{Filesystem, Medium};
+use crate::runtime::fair::FairContext;
 
 /// The schema version that this build reads and writes.
 pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
@@ -163,7 +118,7 @@ impl SqliteStore {
     /// Returns an [`OpenError`] that names the remedy.
     pub fn open_shared(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
         if options.upgrade {
-            open::share(path.as_ref(), options)?;
+            file::open::share(path.as_ref(), options)?;
         }
         Self::open(path, options).map_err(|error| match error {
             OpenError::NotMeshwork(path) => {

@@ -25,6 +25,20 @@ macro_rules! sql {
     ($($part:tt)+) => { concat!($(sql!(@ $part)),+) };
 }
 
+/// Matches the row of the job with id `?1`.
+macro_rules! of_job {
+    () => {
+        " WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)"
+    };
+}
+
+/// Matches job `?1` if owner `?3` has claimed it with token `?2` and has not started it.
+macro_rules! unstarted {
+    () => {
+        concat!(of_job!(), sql!(" AND state = " CLAIMED " AND token = ?2 AND owner = ?3"))
+    };
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -77,12 +91,16 @@ mod tests {
 
     #[test]
     fn statements_name_their_states() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/sqlite");
-        for entry in fs::read_dir(directory).expect("the store's sources") {
-            let path = entry.expect("a directory entry").path();
+        let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/sqlite")];
+        while let Some(path) = paths.pop() {
             // Migrations keep their numbers, and this file has the examples below.
-            let is_exempt = path.ends_with("schema.rs") || path.ends_with("named.rs");
-            if !is_exempt && path.extension().is_some_and(|it| it == "rs") {
+            if path.ends_with("schema") || path.ends_with("named.rs") {
+                continue;
+            }
+            if path.is_dir() {
+                let entries = fs::read_dir(path).expect("the store's sources");
+                paths.extend(entries.map(|it| it.expect("a directory entry").path()));
+            } else if path.extension().is_some_and(|it| it == "rs") {
                 let source = fs::read_to_string(&path).expect("a source file");
                 assert_eq!(bare_state(&source), None, "name the state with `sql!` in {path:?}");
             }

@@ -1,6 +1,7 @@
 //! The interface through which each type of store request is executed on the database.
 
 use actix::dev::OneshotSender;
+use meshwork_protocol::id::Owner;
 pub(super) use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
 
@@ -11,7 +12,7 @@ pub(super) trait Operation: Request {
     /// The request's scheduling class in the batcher.
     const PRECEDENCE: Precedence;
 
-    /// Returns the request's size, in the units of [`limits`](meshwork_protocol::store::limits).
+    /// Returns the request's size, in the units of [`limits`](meshwork_protocol::store::bounds).
     fn units(&self) -> usize {
         1
     }
@@ -79,4 +80,8 @@ impl<O: Operation> PendingRequest for QueuedOperation<O> {
             let _ = caller.send(answer);
         }
     }
+}
+
+pub(crate) fn lost<T>(owner: &Owner) -> Result<T, StoreError> {
+    Err(StoreError::LeaseLost(owner.clone()))
 }

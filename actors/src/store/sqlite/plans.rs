@@ -1,26 +1,39 @@
 //! Tests the query plans of frequent statements: each must use its intended index, whatever the
 //! table size.
 
-use super::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
+use super::actors::timers::OF_ACTOR;
+use super::actors::turns::{FIND, LINE};
 use super::connection::Connection;
-use super::debounce::{FINISHED_WITH, WAITING_FOR};
-use super::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
-use super::ends::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
-use super::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};
-use super::jobs::{
-    DEAD_LETTER, GIVE_UP, HOLDER, MOVE_CLAIM, RELEASE, RELEASE_IF_PAUSED, RETRY, RUNNING, SNOOZE,
-    START, SUCCEED, UNSTART,
+use super::file::open::{SqliteOptions, open};
+use super::flows::compensation::{END_WAITS, FIRST_WAIT};
+use super::flows::family::{FINISHED, REPORT};
+use super::flows::holds::{IS_HELD, POSITIONS, UNDOER};
+use super::flows::mailbox::{OPEN_WAITS, READY};
+use super::flows::resume::{CHILDREN, DEADLINE, SIGNALS};
+use super::flows::signals::{COUNT_UNREAD, IS_READ, SENT};
+use super::inspect::actors::{MESSAGES, SERIAL_KEY, STATE_KEYS};
+use super::inspect::search::{
+    self, ACCEPTED, BODY, LATER, QUEUED, SET_ASIDE, SET_ASIDE_OLDEST_FIRST,
 };
-use super::leases::{CANCELLING, HELD, REQUEUE};
-use super::open::{SqliteOptions, open};
-use super::operator::{ENDED, OLD};
-use super::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
-use super::queues::OF_SET;
-use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
-use super::replay::{CANDIDATE, DEPENDANTS, EDGES};
-use super::waits::WAITS;
-use super::whole::{BY_ID, BY_SEQ};
-use super::{events, family, holds, hosting, mailbox, roster, scan, signals, timers, unwinding};
+use super::inspect::waits::WAITS;
+use super::jobs::attempts::{
+    DEAD_LETTER, GIVE_UP, RELEASE_IF_PAUSED, RETRY, RUNNING, SNOOZE, START, SUCCEED, UNSTART,
+};
+use super::jobs::claims::{CLAIM, CLAIM_STARTED, HANDLERS_LATER, PROMOTE};
+use super::jobs::debounce::{FINISHED_WITH, WAITING_FOR};
+use super::jobs::due::{LEVEL, LOWEST, NEXT_HANDLER, OF_TENANT, TENANT};
+use super::jobs::insert::HOLDER;
+use super::jobs::lookup::LOOKUP;
+use super::jobs::polls::{NEXT_DUE, UNSERVED};
+use super::jobs::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
+use super::jobs::queues::OF_SET;
+use super::jobs::retention::{ENDED, OLD};
+use super::jobs::retry::{CANDIDATE, DEPENDANTS, EDGES};
+use super::jobs::rows::{BY_ID, BY_SEQ};
+use super::jobs::settle::{ANY_BEHIND, EXPIRED, FOLLOW, FOLLOW_JOB, IS_BEHIND, STEP_BACK};
+use super::jobs::transfer::{MOVE_CLAIM, RELEASE};
+use super::limits::gates::{FORGET_BUCKETS, HELD_NAMES, NAMES, PARKED_JOBS, WAKES};
+use super::nodes::leases::{CANCELLING, CLAIMS_OF, HELD, REQUEUE};
 
 fn plan(connection: &Connection, sql: &str) -> Vec<String> {
     let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
@@ -128,35 +141,32 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
         (DEAD_LETTER, by_id.to_vec()),
         (REQUEUE, vec![by_seq]),
         (RUNNING, by_id.to_vec()),
-        (scan::ACCEPTED, listed("SEARCH s USING INTEGER PRIMARY KEY (rowid<?)")),
-        (scan::SET_ASIDE, listed("SEARCH s USING INDEX set_aside (seq<?)")),
-        (scan::SET_ASIDE_OLDEST_FIRST, listed("SEARCH s USING INDEX set_aside (seq>?)")),
+        (ACCEPTED, listed("SEARCH s USING INTEGER PRIMARY KEY (rowid<?)")),
+        (SET_ASIDE, listed("SEARCH s USING INDEX set_aside (seq<?)")),
+        (SET_ASIDE_OLDEST_FIRST, listed("SEARCH s USING INDEX set_aside (seq>?)")),
         (
-            scan::LATER[0],
+            LATER[0],
             listed("SEARCH s USING INDEX later (handler=? AND due_by=? AND due_ms=? AND rowid<?)"),
         ),
         (
-            scan::LATER[1],
+            LATER[1],
             listed("SEARCH s USING INDEX later (handler=? AND due_by=? AND due_ms>? AND due_ms<?)"),
         ),
         (
-            scan::QUEUED[0],
+            QUEUED[0],
             listed(
                 "SEARCH s USING INDEX due (handler=? AND priority=? AND tenant=? AND due_ms=? AND rowid<?)",
             ),
         ),
         (
-            scan::QUEUED[1],
+            QUEUED[1],
             listed("SEARCH s USING INDEX due (handler=? AND priority=? AND tenant=? AND due_ms<?)"),
         ),
-        (
-            scan::QUEUED[2],
-            listed("SEARCH s USING INDEX due (handler=? AND priority=? AND tenant<?)"),
-        ),
-        (scan::QUEUED[3], listed("SEARCH s USING INDEX due (handler=? AND priority>?)")),
+        (QUEUED[2], listed("SEARCH s USING INDEX due (handler=? AND priority=? AND tenant<?)")),
+        (QUEUED[3], listed("SEARCH s USING INDEX due (handler=? AND priority>?)")),
         // Sorting is fine here, because nodes hold few jobs regardless of the backlog.
         (
-            scan::HELD,
+            search::HELD,
             [listed("SCAN s USING INDEX held"), vec!["USE TEMP B-TREE FOR ORDER BY"]].concat(),
         ),
         (
@@ -249,12 +259,12 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
         (CANDIDATE, vec![]),
         (EDGES, vec![]),
         (ENDED, vec![]),
-        (hosting::LINE, vec![]),
-        (hosting::FIND, vec![]),
-        (timers::OF_ACTOR, vec![]),
-        (roster::STATE_KEYS, vec![]),
-        (roster::SERIAL_KEY, vec![]),
-        (roster::MESSAGES, vec![]),
+        (LINE, vec![]),
+        (FIND, vec![]),
+        (OF_ACTOR, vec![]),
+        (STATE_KEYS, vec![]),
+        (SERIAL_KEY, vec![]),
+        (MESSAGES, vec![]),
         (STEP_BACK, vec![]),
         (FINISHED_WITH, vec![]),
         (WAITING_FOR, vec![]),
@@ -263,8 +273,8 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
         (PARKED_JOBS, vec![]),
         (FORGET_BUCKETS, vec![]),
         (DEPENDANTS, vec![]),
-        (scan::BODY, vec![]),
-        (scan::DEPENDANTS, vec![]),
+        (BODY, vec![]),
+        (search::DEPENDANTS, vec![]),
         (WAITS, vec!["n", "n"]),
         (UNSERVED, vec!["h", "json_each", "json_each"]),
     ] {
@@ -280,21 +290,21 @@ fn signals_polls_and_completions_do_not_scan_flow_history() {
     let folder = tempfile::tempdir().unwrap();
     let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
     for (sql, search) in [
-        (signals::SENT, "meshwork_keyed_signals (address=?)"),
-        (signals::IS_READ, "meshwork_signal_ids (job=? AND id=?"),
-        (signals::COUNT_UNREAD, "meshwork_unread_signals (job=?)"),
-        (mailbox::READY, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
-        (mailbox::OPEN_WAITS, "meshwork_open_waits (job=? AND token=?)"),
-        (family::FINISHED, "meshwork_mailboxes (job=? AND source>? AND source<?)"),
-        (events::SIGNALS, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
-        (events::CHILDREN, "meshwork_mailboxes (job=? AND source=?)"),
-        (events::DEADLINE, "(job=? AND name=?)"),
-        (family::REPORT, "(child=?)"),
-        (holds::IS_HELD, "meshwork_held_keys (tenant=? AND serial_key=?)"),
-        (holds::POSITIONS, "serial_keys (tenant=? AND serial_key=?)"),
-        (holds::UNDOER, "meshwork_undoer_keys (tenant=? AND serial_key=?)"),
-        (unwinding::FIRST_WAIT, "PRIMARY KEY (flow=?)"),
-        (unwinding::END_WAITS, "meshwork_undo_awaited (job=?)"),
+        (SENT, "meshwork_keyed_signals (address=?)"),
+        (IS_READ, "meshwork_signal_ids (job=? AND id=?"),
+        (COUNT_UNREAD, "meshwork_unread_signals (job=?)"),
+        (READY, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
+        (OPEN_WAITS, "meshwork_open_waits (job=? AND token=?)"),
+        (FINISHED, "meshwork_mailboxes (job=? AND source>? AND source<?)"),
+        (SIGNALS, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
+        (CHILDREN, "meshwork_mailboxes (job=? AND source=?)"),
+        (DEADLINE, "(job=? AND name=?)"),
+        (REPORT, "(child=?)"),
+        (IS_HELD, "meshwork_held_keys (tenant=? AND serial_key=?)"),
+        (POSITIONS, "serial_keys (tenant=? AND serial_key=?)"),
+        (UNDOER, "meshwork_undoer_keys (tenant=? AND serial_key=?)"),
+        (FIRST_WAIT, "PRIMARY KEY (flow=?)"),
+        (END_WAITS, "meshwork_undo_awaited (job=?)"),
     ] {
         let plan = plan(&connection, sql).join("\n").replace("SCAN CONSTANT ROW", "");
         assert!(plan.contains(search), "{sql}\n{plan}");

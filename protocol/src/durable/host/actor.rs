@@ -8,8 +8,8 @@ use crate::durable::seats::TurnLane;
 use crate::durable::turn::TurnOutcome;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
-use crate::store::limits::TURN_MESSAGES_MAX;
-use crate::store::turns::{State, StateKey};
+use crate::store::actors::state::{State, StateKey};
+use crate::store::bounds::TURN_MESSAGES_MAX;
 use crate::time::Instant;
 
 /// Marks a stored call that may have crashed a node. This value causes no delay, and every store

@@ -19,8 +19,8 @@ use crate::job::{ClaimedJob, Due, JobSpec, Permit};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::placement::check_job;
 use crate::queue::HandlerQueue;
-use crate::store::rules::insert_units;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::jobs::insert::insert_units;
 use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
 
 impl Host {

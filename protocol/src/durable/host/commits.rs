@@ -19,8 +19,8 @@ use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit, fired_origin};
 use crate::jobs::executor::replace_text;
 use crate::jobs::nudge::Nudge;
 use crate::limits::LEASE_EXPIRY_DELAY;
-use crate::store::actors::{CloseOutcome, CloseTurn};
-use crate::store::limits::UNREAD_SIGNALS_MAX;
+use crate::store::actors::turns::{CloseOutcome, CloseTurn};
+use crate::store::bounds::UNREAD_SIGNALS_MAX;
 use crate::store::{AttemptDetails, FinishedAttempt, NewJob, StoreResult};
 use crate::time::Instant;
 

@@ -10,10 +10,10 @@ use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::tidings::HostEvent;
-use crate::store::actors::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
-use crate::store::affinity::{Claimed, Route, Routed};
-use crate::store::mailbox::PostSignal;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
+use crate::store::flows::signals::PostSignal;
+use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::{
     ClaimDue, Finish, Insert, Inserted, NextDue, Release, Start, StoreError, StoreResult, Upcoming,
 };

@@ -20,8 +20,8 @@ use crate::id::NodeId;
 use crate::job::{Disposition, JobSpec, truncate_error};
 use crate::queue::{HandlerQueue, queue_name};
 use crate::store::AttemptDetails;
-use crate::store::limits::UNREADABLE_STATE_DELAY;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::bounds::UNREADABLE_STATE_DELAY;
 
 /// Returns the id of the question whether peers can read the actor's state. Only peers that can run
 /// the message are asked, so the id covers its handler and queue.

@@ -15,9 +15,10 @@ use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
-use crate::store::actors::{NextWork, OpenTurn, OpenedTurn};
-use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
-use crate::store::turns::{StateKey, may_follow};
+use crate::store::actors::state::StateKey;
+use crate::store::actors::turns::{NextWork, OpenTurn, OpenedTurn};
+use crate::store::bounds::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
+use crate::store::jobs::serial_chunks::may_follow;
 use crate::store::{Release, StoreResult};
 
 /// The weight of one read. It limits a request to 128 reads, because the response can contain a

@@ -8,9 +8,9 @@ use crate::durable::record::StoredActor;
 use crate::id::Tenant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
-use crate::store::limits::STATE_BYTES_MAX;
-use crate::store::mesh_limits::excerpt;
-use crate::store::turns::{State, StateKey};
+use crate::store::actors::state::{State, StateKey};
+use crate::store::bounds::STATE_BYTES_MAX;
+use crate::store::limits::rules::excerpt;
 
 /// The reason why an actor's state was not replaced or deleted. Nothing has changed, unless the store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

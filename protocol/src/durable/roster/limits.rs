@@ -13,7 +13,7 @@ pub const ACTORS_PER_REQUEST: usize = 32;
 
 /// A request stops after reading this many bytes of records, which is the maximum size of one
 /// state.
-pub const BYTES_PER_REQUEST: usize = crate::store::limits::STATE_BYTES_MAX;
+pub const BYTES_PER_REQUEST: usize = crate::store::bounds::STATE_BYTES_MAX;
 
 /// The maximum number of messages counted for one actor. It is enough to tell a backlog from a
 /// burst.

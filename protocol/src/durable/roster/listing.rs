@@ -13,8 +13,8 @@ use super::query::{ActorCursor, ActorQuery};
 use super::views::{ActorPage, ActorSummary, summarize};
 use crate::id::{JobId, Tenant};
 use crate::store::FoundJob;
-use crate::store::roster::{ActorRow, KeyPosition, ListKeys, ReadActors, after};
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::inspect::actors::{ActorRow, KeyPosition, ListKeys, ReadActors, after};
 
 /// Builds one page of actors. It finds keys, then reads their actors, and then reads the actors'
 /// first messages.

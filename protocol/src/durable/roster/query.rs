@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 use crate::id::{HandlerName, Tenant};
 use crate::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX};
-use crate::store::roster::KeyPosition;
+use crate::store::inspect::actors::KeyPosition;
 
 /// Returns the name and the key in an address, or `None` if no actor can have that address.
 pub(super) fn split(address: &str) -> Option<(&str, &str)> {

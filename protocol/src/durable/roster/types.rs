@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::limits::{KEYS_PER_REQUEST, PAGE_UNITS_MAX};
 use super::query::{ActorQuery, split};
 use crate::id::Tenant;
-use crate::store::roster::{KeyPosition, ListKeys, after};
+use crate::store::inspect::actors::{KeyPosition, ListKeys, after};
 
 /// The body of `GET /api/v1/actor-types`, whose fields the OpenAPI file describes.
 #[derive(Debug, Serialize)]

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
 
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 
 /// Identifies one write of a durable actor's state.
 ///

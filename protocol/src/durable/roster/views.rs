@@ -9,8 +9,8 @@ use super::query::{ActorCursor, split};
 use super::version::ActorVersion;
 use crate::durable::record::{StoredActor, TimerEntry, address, message_of_timer};
 use crate::id::{HandlerName, JobId, Tenant};
-use crate::store::roster::{ActorRow, TimerRow};
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::inspect::actors::{ActorRow, TimerRow};
 use crate::store::{FoundJob, StoreError, StoreResult};
 
 /// One page of a list of durable actors.

@@ -9,7 +9,7 @@ use super::limits::{
     POLL_EVERY,
 };
 use crate::id::{Generation, NodeId, Tenant};
-use crate::store::turns::{State, StateKey};
+use crate::store::actors::state::{State, StateKey};
 use crate::store::{LeaseRow, StoreError, StoreResult};
 
 /// The stored record of a singleton. It is replaced by a compare-and-set.

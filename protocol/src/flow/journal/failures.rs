@@ -9,7 +9,7 @@ use super::{DEADLINE_STEP, Fault, FlowStop, Journal, failed_outcomes};
 use crate::flow::notes::{Note, StepFailure, WorkTime};
 use crate::flow::setbacks::{FailureCause, ObservedFailure, Origin};
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, truncate_error};
-use crate::store::mailbox::{Arrival, MailSource, read_outcome};
+use crate::store::flows::mailbox::{Arrival, MailSource, read_outcome};
 
 /// The causes of a handler's error.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use crate::classify;
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
 use crate::redaction::{ChildHandlers, Redact, Redactor};
-use crate::store::mailbox::{Arrival, MailSource};
+use crate::store::flows::mailbox::{Arrival, MailSource};
 
 /// The current run of a flow. A job without steps and signals has no bars.
 #[derive(Debug, Default, Serialize)]

@@ -10,10 +10,10 @@ use crate::flow::culprit::FailedStep;
 use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;
-use crate::store::attempts::AttemptRecord;
-use crate::store::limits::TRACED_MAIL_MAX;
-use crate::store::mailbox::{ChildKind, MailSource};
-use crate::store::trace::{ChildEntry, StepTimes};
+use crate::store::bounds::TRACED_MAIL_MAX;
+use crate::store::flows::mailbox::{ChildKind, MailSource};
+use crate::store::inspect::trace::{ChildEntry, StepTimes};
+use crate::store::jobs::attempts::AttemptRecord;
 use crate::store::{AttemptError, JobSummary, StepRecord};
 
 /// The stored data from which a flow's trace is built.
@@ -290,7 +290,7 @@ fn compensation(entry: &ChildEntry) -> Option<Bar> {
 mod tests {
     use super::*;
     use crate::id::JobId;
-    use crate::store::mailbox::Arrival;
+    use crate::store::flows::mailbox::Arrival;
 
     /// Returns a flow's summary. If `state` is final, the flow finished at 100 ms.
     fn summary(state: JobState) -> JobSummary {

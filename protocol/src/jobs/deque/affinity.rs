@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::id::NodeId;
 use crate::limits::RESERVED_MAX;
 use crate::router::Router;
-use crate::store::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
+use crate::store::jobs::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
 use crate::time::Instant;
 
 /// When a node takes over an owner's jobs (an overflow), it takes this multiple of its need, so

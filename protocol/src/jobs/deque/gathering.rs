@@ -13,7 +13,7 @@ use super::tenants::Limited;
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::executor::ChunkRule;
-use crate::store::limits::{CHUNK_BUFFERED_MAX, CHUNK_BYTES_MAX};
+use crate::store::bounds::{CHUNK_BUFFERED_MAX, CHUNK_BYTES_MAX};
 use crate::time::Instant;
 
 /// The key by which jobs are grouped into chunks. A capped queue has separate chunks, because they

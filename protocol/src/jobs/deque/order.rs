@@ -42,8 +42,8 @@ use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::limits::PERMIT_HEAD_START;
-use crate::store::limits::LISTED_TENANTS_MAX;
-use crate::store::queues::HandlerQueue;
+use crate::store::bounds::LISTED_TENANTS_MAX;
+use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
 
 /// A job in the deque.

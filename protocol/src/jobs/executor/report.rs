@@ -8,7 +8,7 @@ use crate::id::{Generation, JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::ExecutorPace;
-use crate::store::attempts::AttemptDetails;
+use crate::store::jobs::attempts::AttemptDetails;
 use crate::store::{Finish, FinishedAttempt};
 
 /// Identifies a job within one executor. Serials are assigned in arrival order and never reused.

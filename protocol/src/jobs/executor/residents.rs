@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::report::Serial;
 use crate::job::{ClaimedJob, Permit};
-use crate::store::limits::RESIDENTS_PER_SLOT;
+use crate::store::bounds::RESIDENTS_PER_SLOT;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use crate::live::limits::{
 };
 use crate::live::subject::Subject;
 use crate::machine::Machine;
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 use crate::time::Instant;
 use crate::wire::codec;
 

@@ -13,7 +13,7 @@ use crate::live::hub::{Hub, Input};
 use crate::live::limits::{BACKLOG_BYTES, MESSAGE_BYTES_MAX, TERM};
 use crate::live::subject::Subject;
 use crate::machine::Machine;
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 use crate::time::Instant;
 use crate::wire::codec;
 

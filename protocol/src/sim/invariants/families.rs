@@ -12,7 +12,7 @@ use crate::job::JobState;
 use crate::sim::store::Applied;
 use crate::sim::world::{Invariant, World};
 use crate::store::ClaimStatus;
-use crate::store::mailbox::ChildKind;
+use crate::store::flows::mailbox::ChildKind;
 
 #[derive(Debug, Default)]
 pub(super) struct UnwoundFamilies {

@@ -21,7 +21,7 @@ use crate::sim::host::HostIx;
 use crate::sim::jobs::{HandlerPoll, Jobs, Output as JobsOutput};
 use crate::sim::machines::Output;
 use crate::sim::world::{Invariant, Transition, World};
-use crate::store::gates::{Gate, Names};
+use crate::store::limits::gates::{Gate, Names};
 use crate::time::Instant;
 
 /// The deadline for a startable job. It covers a lane being overtaken (2 s), plus one poll with

@@ -11,8 +11,8 @@ use crate::sim::machines::Output;
 use crate::sim::store::Applied;
 use crate::sim::world::{Invariant, Transition, World};
 use crate::store::ClaimStatus;
-use crate::store::gates::{Gate, Names};
-use crate::store::mesh_limits::Limit;
+use crate::store::limits::gates::{Gate, Names};
+use crate::store::limits::rules::Limit;
 
 /// Checks mesh-wide concurrency limits.
 ///

@@ -10,10 +10,9 @@ use crate::id::{JobId, NodeId, Owner};
 use crate::job::{Claim, Disposition, JobState, Terms};
 use crate::sim::jobs::SimStoreCall;
 use crate::sim::store::{Applied, RowChange};
-use crate::sim::world::Invariant;
-use crate::sim::world::World;
-use crate::store::mailbox::ChildKind;
-use crate::store::turns::StateKey;
+use crate::sim::world::{Invariant, World};
+use crate::store::actors::state::StateKey;
+use crate::store::flows::mailbox::ChildKind;
 use crate::store::{ClaimStatus, LeaseRow};
 
 #[derive(Debug)]

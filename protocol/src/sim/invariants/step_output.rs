@@ -7,7 +7,7 @@ use crate::output::entry::{ChunkBody, OutputEntry, current};
 use crate::sim::jobs::{Output as JobsOutput, StepBegan};
 use crate::sim::machines::Output;
 use crate::sim::world::{Invariant, Transition};
-use crate::store::output::OutputChunk;
+use crate::store::jobs::output::OutputChunk;
 
 #[derive(Debug)]
 pub(super) struct StepOutput;

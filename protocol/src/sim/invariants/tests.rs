@@ -28,7 +28,7 @@ use crate::sim::network::Faults;
 use crate::sim::state::JobPlan;
 use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::{Invariant, Swap, Transition, World};
-use crate::store::mailbox::ChildKind;
+use crate::store::flows::mailbox::ChildKind;
 use crate::store::{ClaimStatus, LeaseRow, Leases};
 use crate::time::Instant;
 

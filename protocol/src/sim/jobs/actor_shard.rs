@@ -14,9 +14,9 @@ use crate::durable::host::Input;
 use crate::durable::{Action, Cache, Decoded, Turn, TurnData, TurnOutcome, TurnTask};
 use crate::id::{Generation, Owner};
 use crate::job::{AttemptEnd, Claim, JobSpec};
-use crate::store::actors::MessageOutcome;
-use crate::store::limits::FOLLOWER_TIME_MAX;
-use crate::store::turns::StateKey;
+use crate::store::actors::state::StateKey;
+use crate::store::actors::turns::MessageOutcome;
+use crate::store::bounds::FOLLOWER_TIME_MAX;
 use crate::time::Instant;
 
 /// The handler of one message.

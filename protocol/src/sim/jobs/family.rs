@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::job::JobSpec;
 use crate::store::SaveStep;
-use crate::store::mailbox::ChildKind;
+use crate::store::flows::mailbox::ChildKind;
 
 /// Puts the jobs of a step under the limit key of their `flow`, makes the first child a flow too, and
 /// gives each compensation the serial key `a`, `b` or none.

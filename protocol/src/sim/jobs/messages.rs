@@ -9,19 +9,19 @@ use crate::durable::host;
 use crate::id::{JobId, Owner};
 use crate::job::JobSpec;
 use crate::jobs::audit::Audit;
-use crate::jobs::deque::InsertBatch;
+use crate::jobs::deque::{self, InsertBatch};
 use crate::jobs::executor::{self, FinishReceipt, Serial};
 use crate::jobs::nudge::Nudge;
-use crate::jobs::{deque, lease, outcomes, steal};
+use crate::jobs::{lease, outcomes, steal};
 use crate::links::LinkObservation;
 use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
-use crate::store::actors::CloseTurn;
-use crate::store::affinity::{Claimed, Route};
-use crate::store::output::{AppendOutput, Appended, OutputChunk, ReadOutput};
-use crate::store::resume::{FlowEventTimes, ReadEvents};
-use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
+use crate::store::actors::turns::CloseTurn;
+use crate::store::flows::resume::{FlowEventTimes, ReadEvents};
+use crate::store::flows::runs::{Continue, Continued, ReadFlow, StoredFlow};
+use crate::store::jobs::affinity::{Claimed, Route};
+use crate::store::jobs::output::{AppendOutput, Appended, OutputChunk, ReadOutput};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
     NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, SaveStep, Saved, Start,

@@ -16,7 +16,7 @@ use crate::sim::jobs::{
     LedgerMessage, LedgerOp, Message, NodePart, Refused, SimStoreCall, ToActors, ToDeque,
 };
 use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, SubmittedJob};
-use crate::store::runs::{ReadFlow, Rewind, Rewound};
+use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
 use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
 
 /// How long a client waits for a ticket before it resubmits the job. Also the interval at which it

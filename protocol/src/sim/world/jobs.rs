@@ -19,8 +19,8 @@ use crate::sim::machines::Input;
 use crate::sim::network::within;
 use crate::sim::state::{Event, JobsEvent, JobsWorld, StealPhase};
 use crate::sim::store::{Applied, Sabotage, StoreFaults};
-use crate::store::gates::Rules;
-use crate::store::mesh_limits::{Limit, LimitTarget, SetLimit};
+use crate::store::limits::gates::Rules;
+use crate::store::limits::rules::{Limit, LimitTarget, SetLimit};
 use crate::store::{
     Apply, ClaimStatus, JobRow, Lookup, Register, Registered, SetPaused, StoreTime,
 };

@@ -8,7 +8,7 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sim::jobs::{AttemptAction, JobKind, LedgerOp, SimStoreCall};
 use meshwork_protocol::sim::{JobPlan, Path, SubmittedJob, World, for_seeds};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::{CountJobs, CrashRule};
 
 use super::actors::{check, job, mesh, receipt, to};

@@ -15,8 +15,9 @@ use meshwork_protocol::sim::jobs::{
 use meshwork_protocol::sim::{
     Faults, HostIx, JobPlan, Path, RUNS, StoreFaults, SubmittedJob, World, for_seeds,
 };
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::turns::{ReadSerialChunk, StateKey};
+use meshwork_protocol::store::actors::state::StateKey;
+use meshwork_protocol::store::jobs::serial_chunks::ReadSerialChunk;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 
 use super::jobs_common::{calm, mail, ms, settle_store, small, swim, unlink};
 

@@ -10,8 +10,9 @@ use meshwork_protocol::job::{JobState, Terms};
 use meshwork_protocol::sim::invariants::finished;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript};
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, StoreFaults, World, for_seeds};
-use meshwork_protocol::store::mailbox::{Arrival, PostSignal, Posted, ReadMailbox, Receiver};
-use meshwork_protocol::store::mesh_limits::Limit;
+use meshwork_protocol::store::flows::mailbox::{Arrival, ReadMailbox};
+use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
+use meshwork_protocol::store::limits::rules::Limit;
 use meshwork_protocol::store::{CountJobs, ReadJob, ReadSteps, RunNow};
 
 use super::jobs_common::{calm, ms, settle_store, small, swim, unlink_some};

@@ -11,7 +11,7 @@ use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig, SimStoreCall};
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
 use meshwork_protocol::store::QueueSet;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 
 use super::jobs_common::{mail, ms, settle, small, swim, unlink_some};
 

@@ -10,7 +10,7 @@ use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,
 };
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::time::Instant;
 
 use super::chaos::chaos;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meshwork::flows::RewindError;
 use meshwork::{Client, JobId, JobState, Mesh, SendSignal};
-use meshwork_protocol::store::limits::PRUNE_MAX;
+use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::{Prune, StoreResult};
 
 use super::program::{Label, Mix};

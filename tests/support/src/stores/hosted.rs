@@ -6,8 +6,8 @@ use std::time::Duration;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Owner, Tenant};
 use meshwork_protocol::job::{Due, JobSpec, Terms, fired_origin, timer_origin};
-use meshwork_protocol::store::actors::*;
-use meshwork_protocol::store::turns::{State, StateKey};
+use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::actors::turns::*;
 
 use super::requests::{ask, handlers, spec};
 

@@ -4,7 +4,7 @@ use meshwork_actors::request::json::read_jobs;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, JobId, QueueName};
 use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::store::defaults::HandlerDefaults;
+use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 use meshwork_protocol::store::{ReadJob, Register};
 
 use super::requests::{handler, handlers, node};

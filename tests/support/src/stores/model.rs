@@ -12,11 +12,26 @@ use meshwork_protocol::id::{Generation, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Permit, Prerequisite, Terms,
 };
-use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim};
-use meshwork_protocol::store::defaults::{HandlerDefaults, Inherits};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitStatus, LimitTarget};
-use meshwork_protocol::store::replay::RetryRefusal;
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::actors::state::StateKey;
+use meshwork_protocol::store::bounds::{
+    DEPARTED_KEPT, MESSAGE_KEPT, TIMER_RECHECK, WAKE_FALLBACK_MS,
+};
+use meshwork_protocol::store::flows::family::ReadAncestry;
+use meshwork_protocol::store::flows::mailbox::{ChildKind, ReadMailbox};
+use meshwork_protocol::store::flows::resume::ReadEvents;
+use meshwork_protocol::store::flows::runs::{Continue, ReadFlow, Rewind};
+use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal, Receiver};
+use meshwork_protocol::store::inspect::search::Walk;
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::jobs::attempts::AttemptRecord;
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::jobs::defaults::{HandlerDefaults, Inherits};
+use meshwork_protocol::store::jobs::output::{
+    AppendOutput, ChunkSelection, ReadOutput, ReadOutputEnds,
+};
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget};
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -38,9 +53,9 @@ enum Step {
     Finish(Finish),
     FinishAndClaim(Finish, ClaimDue),
     Save(SaveStep),
-    Signal(mailbox::PostSignal),
-    Continue(runs::Continue),
-    Rewind(runs::Rewind),
+    Signal(PostSignal),
+    Continue(Continue),
+    Rewind(Rewind),
     /// Appends this many entries to the job's output. With 0, it repeats the last chunk.
     Append(Claim, u64),
     /// Each running job with a serial key commits a serial chunk with up to this many followers.
@@ -198,11 +213,7 @@ fn debounce_step() -> impl Strategy<Value = Step> {
 fn flow_step() -> impl Strategy<Value = Step> {
     let (a, few) = (|| owner("a", 1), || prop_oneof![3 => 0_u64..2, 1 => 0..JOBS]);
     let sources = subsequence(vec!["signal a", "signal b", "children x", "children y"], 1..4);
-    let ties = select(vec![
-        mailbox::ChildKind::Attached,
-        mailbox::ChildKind::Detached,
-        mailbox::ChildKind::Undo,
-    ]);
+    let ties = select(vec![ChildKind::Attached, ChildKind::Detached, ChildKind::Undo]);
     let snooze = Disposition::Snoozed { delay: Duration::from_millis(30), reason: "waits".into() };
     prop_oneof![
         3 => step().prop_filter("a tied job has a new id", |step| !matches!(step, Step::Insert(_))),
@@ -216,7 +227,7 @@ fn flow_step() -> impl Strategy<Value = Step> {
             |(n, name, sources, ms, room)| Step::Save(SaveStep::new(claim(n, 1), &format!("w{name}"), wait(&sources, ms, room)))
         ),
         5 => (few(), select(vec!["x", "y", "z"]), ties, 1_usize..3, any::<bool>()).prop_map(|(n, name, tie, count, renews_attempts)| {
-            let jobs = vec![unclaimed(spec(0), "a"); if tie == mailbox::ChildKind::Undo { 1 } else { count }];
+            let jobs = vec![unclaimed(spec(0), "a"); if tie == ChildKind::Undo { 1 } else { count }];
             let step = SaveStep::new(claim(n, 1), name, StepValue::Result("0".into()));
             Step::Save(SaveStep { jobs, child_kind: tie, renews_attempts, ..step })
         }),
@@ -237,7 +248,7 @@ fn family_step() -> impl Strategy<Value = Step> {
             JobSpec { terms: Terms { serial: key.map(Into::into), ..Terms::default() }, ..spec(n) }
         })
     };
-    let ties = select(vec![mailbox::ChildKind::Attached, mailbox::ChildKind::Undo]);
+    let ties = select(vec![ChildKind::Attached, ChildKind::Undo]);
     let (version, forgets) = (proptest::option::of(0_u32..3), proptest::option::of(names()));
     prop_oneof![
         20 => flow_step(),
@@ -253,14 +264,14 @@ fn family_step() -> impl Strategy<Value = Step> {
         }),
         2 => (job(), 0_u64..3, any::<bool>()).prop_map(|(mut job, n, starts)| {
             job.terms.unique = Some("k".into());
-            let to = mailbox::Receiver::Holder { handler: job.handler.clone(), tenant: job.tenant.clone(), unique: "k".into() };
-            Step::Signal(mailbox::PostSignal { to, start: starts.then(|| unclaimed(job, "a")), ..signal(0, "a", n) })
+            let to = Receiver::Holder { handler: job.handler.clone(), tenant: job.tenant.clone(), unique: "k".into() };
+            Step::Signal(PostSignal { to, start: starts.then(|| unclaimed(job, "a")), ..signal(0, "a", n) })
         }),
         2 => (few(), 0_u64..4).prop_map(|(n, entries)| Step::Append(claim(n, 1), entries)),
         1 => (few(), run()).prop_map(|(n, run)| {
-            Step::Continue(runs::Continue { claim: claim(n, 1), run, arguments: run.to_string().into() })
+            Step::Continue(Continue { claim: claim(n, 1), run, arguments: run.to_string().into() })
         }),
-        4 => (few(), run(), names()).prop_map(|(n, run, from)| Step::Rewind(runs::Rewind { job: id(n), run, from: from.into() })),
+        4 => (few(), run(), names()).prop_map(|(n, run, from)| Step::Rewind(Rewind { job: id(n), run, from: from.into() })),
         4 => (few(), some_end()).prop_map(|(n, disposition)| Step::Finish(Finish::new(vec![FinishedAttempt { claim: claim(n, 1), disposition }]))),
         1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
         2 => some_jobs().prop_map(|jobs| Step::RetryJobs(RetryJobs { jobs })),
@@ -372,7 +383,7 @@ fn chain_step() -> impl Strategy<Value = Step> {
 /// Generates steps in which actors get messages and timers and run turns, mixed with general steps.
 fn actor_step() -> impl Strategy<Value = Step> {
     let live = || select(vec![owner("a", 1), owner("a", 1), owner("b", 1)]);
-    let long_ms = [limits::TIMER_RECHECK, limits::MESSAGE_KEPT].map(|it| it.as_millis() as u64);
+    let long_ms = [TIMER_RECHECK, MESSAGE_KEPT].map(|it| it.as_millis() as u64);
     prop_oneof![
         6 => step(),
         9 => (live(), some_plans(JOBS)).prop_map(|(owner, plans)| Step::Host(owner, plans)),
@@ -583,7 +594,7 @@ fn aim(step: Step, how: ClaimChoice, newest: &Newest) -> Step {
         }
         Step::Continue(m) => {
             let claim = newest.get(&m.claim.job).map_or(m.claim, |(claim, _)| *claim);
-            Step::Continue(runs::Continue { claim, ..m })
+            Step::Continue(Continue { claim, ..m })
         }
         step => step,
     }
@@ -612,8 +623,8 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
     macro_rules! changes_flow {
         ($job:expr, $message:expr) => {{
             let job = $job;
-            let _answers = (both!($message), both!(mailbox::ReadMailbox { job }));
-            gives_nothing!(runs::ReadFlow { job })
+            let _answers = (both!($message), both!(ReadMailbox { job }));
+            gives_nothing!(ReadFlow { job })
         }};
     }
     match step {
@@ -651,26 +662,25 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         }
         Step::Save(m) => {
             let job = m.claim.job;
-            let _saved = (both!(m), both!(runs::ReadFlow { job }));
-            let mail = both!(mailbox::ReadMailbox { job });
+            let _saved = (both!(m), both!(ReadFlow { job }));
+            let mail = both!(ReadMailbox { job });
             for entry in mail.iter().flatten().filter(|it| it.source.signal_name().is_some()) {
-                let _unread = both!(mailbox::PeekSignals { job, source: entry.source.clone() });
+                let _unread = both!(PeekSignals { job, source: entry.source.clone() });
             }
-            let _kin = both!(kin::ReadAncestry { job });
+            let _kin = both!(ReadAncestry { job });
             let sources = mail.into_iter().flatten().map(|it| it.source);
             let sources: BTreeSet<_> = sources.filter(|it| !it.0.starts_with("undo ")).collect();
             let steps = both!(ReadSteps::all(job)).unwrap_or_default();
             let steps = steps.into_iter().rev().map(|it| it.name).collect();
-            gives_nothing!(resume::ReadEvents { job, sources: Vec::from_iter(sources), steps })
+            gives_nothing!(ReadEvents { job, sources: Vec::from_iter(sources), steps })
         }
         Step::Append(held, entries) => {
             let job = held.job;
-            let end = both!(output::ReadOutputEnds { jobs: vec![job] }).unwrap()[0];
+            let end = both!(ReadOutputEnds { jobs: vec![job] }).unwrap()[0];
             let next = (end.unwrap_or(0) + entries).max(1);
-            let _stored = both!(output::AppendOutput {
-                chunks: vec![(held, output_chunk(next, next << 23))]
-            });
-            changes_flow!(job, output::ReadOutput { job, wanted: output::ChunkSelection::All(0) })
+            let _stored =
+                both!(AppendOutput { chunks: vec![(held, output_chunk(next, next << 23))] });
+            changes_flow!(job, ReadOutput { job, wanted: ChunkSelection::All(0) })
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),
@@ -684,11 +694,11 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             {
                 let job =
                     ask(&model.store, ReadJob { job: running.claim.job }).await.unwrap().unwrap();
-                let Some(key) = turns::StateKey::of(&job.spec) else { continue };
-                let read = turns::ReadSerialChunk { key: key.clone(), known: 0, max };
+                let Some(key) = StateKey::of(&job.spec) else { continue };
+                let read = ReadSerialChunk { key: key.clone(), known: 0, max };
                 let (state, next) = ask(&model.store, read.clone()).await.unwrap();
                 let new = state.with((max > 0).then(|| max.to_string().into()), state.version + 2);
-                let commit = turns::CommitSerialChunk {
+                let commit = CommitSerialChunk {
                     leader: Some((running.claim, "1".into())),
                     followers: next.iter().map(|job| (job.id, "2".into())).collect(),
                     change: Some((key, state.version, new)),
@@ -765,7 +775,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
 async fn found(t: &Subject, statuses: &[JobStatus]) -> Vec<FoundJob> {
     let mut query = JobQuery::default();
     query.statuses = statuses.to_vec();
-    let (mut walk, mut jobs) = (search::Walk::new(query, None), Vec::<FoundJob>::new());
+    let (mut walk, mut jobs) = (Walk::new(query, None), Vec::<FoundJob>::new());
     while let Some(scan) = walk.scan(3) {
         let scanned = ask(&t.store, scan).await.unwrap();
         jobs.extend(scanned.hits.into_iter().map(|(_, hit)| FoundJob::from(hit)));
@@ -780,7 +790,7 @@ type Overview = (
     Counts,
     Vec<LeaseRow>,
     [Upcoming; 2],
-    Vec<(Option<JobRecord>, PrerequisitePage, Vec<attempts::AttemptRecord>)>,
+    Vec<(Option<JobRecord>, PrerequisitePage, Vec<AttemptRecord>)>,
     Vec<QueueStatus>,
     Vec<LimitStatus>,
     Vec<NodeStatus>,
@@ -881,7 +891,7 @@ async fn claim_alike(
     let claim = async |t: &Subject| {
         if of_keys().any(|it| it.limit.rate.is_some()) {
             // The memory store notices only after this time that a reserved token is free again.
-            t.clock.advance(Duration::from_millis(limits::WAKE_FALLBACK_MS));
+            t.clock.advance(Duration::from_millis(WAKE_FALLBACK_MS));
         }
         let mut claimed = ask(&t.store, m.clone()).await;
         for job in claimed.iter_mut().flatten().filter(|job| job.permit == Permit::Scarce) {
@@ -976,7 +986,7 @@ async fn run_sequence(subject: Subject, steps: Vec<(Step, ClaimChoice)>, parking
         let all = (0..JOBS).map(id).collect();
         assert_eq!(overview(&subject, &all).await, overview(&model, &all).await, "at the end");
         for t in [&model, &subject] {
-            t.clock.advance(2 * limits::DEPARTED_KEPT);
+            t.clock.advance(2 * DEPARTED_KEPT);
         }
         let forgotten = ask(&model.store, ForgetNodes).await;
         assert_eq!(ask(&subject.store, ForgetNodes).await, forgotten, "departed nodes");

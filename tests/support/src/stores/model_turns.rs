@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Due, JobSpec, timer_origin};
-use meshwork_protocol::store::actors::*;
+use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;
 use proptest::bool::weighted;
 use proptest::prelude::*;

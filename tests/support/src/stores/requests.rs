@@ -8,6 +8,9 @@ use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Debounce, Disposition, Due, JobSpec, JobState, Terms,
 };
+use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::store::flows::signals::{PostSignal, Receiver};
+use meshwork_protocol::store::jobs::output::{AppendOutput, Appended, OutputChunk};
 use meshwork_protocol::store::*;
 
 use super::subject::START_MS;
@@ -155,30 +158,25 @@ pub async fn state(store: &StoreHandle, n: u64) -> JobState {
 }
 
 /// Returns a signal to `job`, with `n` as its id and payload.
-pub fn signal(job: u64, name: &str, n: u64) -> mailbox::PostSignal {
-    let (to, text) = (mailbox::Receiver::Job { job: id(job) }, Arc::<str>::from(n.to_string()));
+pub fn signal(job: u64, name: &str, n: u64) -> PostSignal {
+    let (to, text) = (Receiver::Job { job: id(job) }, Arc::<str>::from(n.to_string()));
     let signal = name.parse().unwrap();
-    mailbox::PostSignal { to, signal, id: text.clone(), payload: text, start: None }
+    PostSignal { to, signal, id: text.clone(), payload: text, start: None }
 }
 
 pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue {
-    let sources = sources.iter().map(|source| mailbox::MailSource((*source).into())).collect();
+    let sources = sources.iter().map(|source| MailSource((*source).into())).collect();
     StepValue::Wait { sources, timeout_ms, room }
 }
 
 /// Returns a chunk of output, which belongs to the outline if `next` is even.
-pub fn output_chunk(next: u64, bytes: u64) -> output::OutputChunk {
+pub fn output_chunk(next: u64, bytes: u64) -> OutputChunk {
     let body = format!(r#"["meshwork.größe'", "\u0000", {next}]"#).into();
-    output::OutputChunk { next, bytes, is_outline: next.is_multiple_of(2), body }
+    OutputChunk { next, bytes, is_outline: next.is_multiple_of(2), body }
 }
 
 /// Appends one chunk to a job's output.
-pub async fn append_output(
-    store: &StoreHandle,
-    claim: Claim,
-    next: u64,
-    bytes: u64,
-) -> output::Appended {
+pub async fn append_output(store: &StoreHandle, claim: Claim, next: u64, bytes: u64) -> Appended {
     let chunks = vec![(claim, output_chunk(next, bytes))];
-    ask(store, output::AppendOutput { chunks }).await.unwrap()[0]
+    ask(store, AppendOutput { chunks }).await.unwrap()[0]
 }

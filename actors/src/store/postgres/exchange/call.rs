@@ -8,7 +8,7 @@ use std::time::Duration;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
 use meshwork_protocol::store::FinishedAttempt;
-use meshwork_protocol::store::attempts::AttemptDetails;
+use meshwork_protocol::store::jobs::attempts::AttemptDetails;
 use uuid::Uuid;
 
 use super::change::{ExchangeRequest, needs_lease};
@@ -19,8 +19,8 @@ use super::json::{
 use crate::store::limits::AFFINITY_TIMEOUT;
 use crate::store::postgres::database::PgDatabase;
 use crate::store::postgres::notices::NoticeListener;
+use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{millis, number, text, uuid};
-use crate::store::postgres::step::{Query, query};
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";

@@ -5,7 +5,7 @@ use meshwork_protocol::store::{
     ClaimAndReport, Finish, Insert, Readopt, Release, Retake, Start, StoreError, Transfer, Unstart,
 };
 
-use crate::store::postgres::requests::{PendingRequest, QueuedRequest};
+use crate::store::postgres::request_queue::{PendingRequest, QueuedRequest};
 
 /// A request that inserts, claims or changes jobs.
 pub(in super::super) enum ExchangeRequest {

@@ -6,7 +6,7 @@ use std::ops::Not;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::limits::CLAIM_MAX;
+use meshwork_protocol::store::bounds::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
 use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;

@@ -18,17 +18,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use actix_rt::time::Instant;
-use meshwork_protocol::store::limits::BATCH_UNITS_MAX;
+use meshwork_protocol::store::bounds::BATCH_UNITS_MAX;
 use meshwork_protocol::store::{Insert, StoreError, StoreResult};
 
 use self::call::ExchangeCall;
 pub(super) use self::change::ExchangeRequest;
 pub(super) use self::json::{AddedJobs, JobRow, job_json, to_json};
 use self::reply::ExchangeReply;
-use super::link::PgConnection;
-use super::requests::{PendingRequest, QueuedRequest};
+use super::connection::PgConnection;
+use super::maintenance::{set_aside, tidy};
+use super::request_queue::{PendingRequest, QueuedRequest};
 use super::session::{AccessMode, PgSession, RetryState};
-use super::upkeep::{set_aside, tidy};
 use crate::store::limits::INSERT_WAIT;
 
 /// Executes and answers requests that [fit together](ExchangeRequest::fits).

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
-use meshwork_protocol::store::mesh_limits::LimitScope;
+use meshwork_protocol::store::limits::rules::LimitScope;
 
 /// The labels of gates, each as `SCOPE NAME`.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, Permit};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
-use meshwork_protocol::store::affinity::{Claimed, ReservedRange, Rival};
+use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
 };
@@ -15,9 +15,10 @@ use uuid::Uuid;
 use super::change::{ExchangeRequest, needs_lease};
 use super::permits::GateLabels;
 use crate::store::postgres::database::DatabaseState;
-use crate::store::postgres::history::Reached;
+use crate::store::postgres::jobs::affinity;
+use crate::store::postgres::notices;
 use crate::store::postgres::rows::{EncodedJob, RowError, job_id, list, unsigned};
-use crate::store::postgres::{affinity, notices};
+use crate::store::postgres::stamps::Reached;
 
 /// The decoded reply to an exchange.
 #[derive(Default)]

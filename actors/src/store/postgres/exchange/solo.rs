@@ -11,9 +11,9 @@ use super::call::ExchangeCall;
 use super::change::ExchangeRequest;
 use super::json::job_json;
 use super::reply::ExchangeReply;
-use crate::store::postgres::link::{PgConnection, PgError};
+use crate::store::postgres::connection::{PgConnection, PgError};
+use crate::store::postgres::query::query;
 use crate::store::postgres::rows::{number, text, uuid};
-use crate::store::postgres::step::query;
 
 const INSERT: &str = "SELECT meshwork.solo_insert($1, $2, $3, $4, $5, $6, $7, $8)";
 const SUCCESS: &str = "SELECT meshwork.solo_success($1, $2, $3, $4, $5, $6, $7)";

@@ -7,8 +7,9 @@ use std::fmt::{Display, Write as _};
 
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::limits as protocol;
-use meshwork_protocol::store::mailbox::MailSource;
-use meshwork_protocol::store::{affinity, limits};
+use meshwork_protocol::store::bounds;
+use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::store::jobs::affinity::{SKIPPED_JOBS_MAX, SKIPPED_TENANTS_MAX};
 
 use crate::store::limits::{LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT};
 
@@ -43,10 +44,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "PARKED" => &9,
 
         // The parcels between unlinked nodes.
-        "PARCEL_KEPT_MS" => &limits::PARCEL_KEPT_MS,
-        "PARCEL_RETURN_MS" => &limits::PARCEL_RETURN_MS,
-        "STORED_PARCEL_OVERHEAD" => &limits::STORED_PARCEL_OVERHEAD,
-        "SWAP_BYTES" => &limits::SWAP_BYTES,
+        "PARCEL_KEPT_MS" => &bounds::PARCEL_KEPT_MS,
+        "PARCEL_RETURN_MS" => &bounds::PARCEL_RETURN_MS,
+        "STORED_PARCEL_OVERHEAD" => &bounds::STORED_PARCEL_OVERHEAD,
+        "SWAP_BYTES" => &bounds::SWAP_BYTES,
 
         // `cause`, which distinguishes the outcomes of one state.
         "INTERRUPTED" => &1,
@@ -110,34 +111,34 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "METADATA_BYTES_MAX" => &protocol::METADATA_BYTES_MAX,
         "NAME_BYTES_MAX" => &protocol::NAME_BYTES_MAX,
         "PREREQUISITES_MAX" => &protocol::PREREQUISITES_MAX,
-        "SKIPPED_JOBS_MAX" => &affinity::SKIPPED_JOBS_MAX,
-        "SKIPPED_TENANTS_MAX" => &affinity::SKIPPED_TENANTS_MAX,
+        "SKIPPED_JOBS_MAX" => &SKIPPED_JOBS_MAX,
+        "SKIPPED_TENANTS_MAX" => &SKIPPED_TENANTS_MAX,
         "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
-        "ATTEMPT_ERRORS_MAX" => &limits::ATTEMPT_ERRORS_MAX,
-        "CHILD_ERRORS_CHARS" => &limits::CHILD_ERRORS_CHARS,
-        "CHILD_ERROR_CHARS_MIN" => &limits::CHILD_ERROR_CHARS_MIN,
-        "CHUNK_BYTES_MAX" => &limits::CHUNK_BYTES_MAX,
-        "EXPIRE_MAX" => &limits::EXPIRE_MAX,
-        "LATE_PER_JOB" => &limits::LATE_PER_JOB,
-        "LATE_TENANTS_MAX" => &limits::LATE_TENANTS_MAX,
-        "LISTED_TENANTS_MAX" => &limits::LISTED_TENANTS_MAX,
-        "LISTED_TIMERS_MAX" => &limits::LISTED_TIMERS_MAX,
-        "TIMERS_MAX" => &limits::TIMERS_MAX,
-        "MESSAGE_KEPT_MS" => &const { limits::MESSAGE_KEPT.as_millis() },
-        "TIMER_RECHECK_MS" => &const { limits::TIMER_RECHECK.as_millis() },
+        "ATTEMPT_ERRORS_MAX" => &bounds::ATTEMPT_ERRORS_MAX,
+        "CHILD_ERRORS_CHARS" => &bounds::CHILD_ERRORS_CHARS,
+        "CHILD_ERROR_CHARS_MIN" => &bounds::CHILD_ERROR_CHARS_MIN,
+        "CHUNK_BYTES_MAX" => &bounds::CHUNK_BYTES_MAX,
+        "EXPIRE_MAX" => &bounds::EXPIRE_MAX,
+        "LATE_PER_JOB" => &bounds::LATE_PER_JOB,
+        "LATE_TENANTS_MAX" => &bounds::LATE_TENANTS_MAX,
+        "LISTED_TENANTS_MAX" => &bounds::LISTED_TENANTS_MAX,
+        "LISTED_TIMERS_MAX" => &bounds::LISTED_TIMERS_MAX,
+        "TIMERS_MAX" => &bounds::TIMERS_MAX,
+        "MESSAGE_KEPT_MS" => &const { bounds::MESSAGE_KEPT.as_millis() },
+        "TIMER_RECHECK_MS" => &const { bounds::TIMER_RECHECK.as_millis() },
         "LOCK_WAIT_MS" => &const { LOCK_WAIT.as_millis() },
         "TURN_LOCK_WAIT_MS" => &const { TURN_LOCK_WAIT.as_millis() },
         "NOTIFIED_MESSAGES_MAX" => &NOTIFIED_MESSAGES_MAX,
-        "PROMOTE_MAX" => &limits::PROMOTE_MAX,
-        "RIVALS_MAX" => &limits::RIVALS_MAX,
-        "SETTLE_MAX" => &limits::SETTLE_MAX,
-        "TOKEN_BATCH_US" => &limits::TOKEN_BATCH_US,
-        "CHECKED_SIGNALS_MAX" => &limits::CHECKED_SIGNALS_MAX,
-        "LISTED_MAIL_MAX" => &limits::LISTED_MAIL_MAX,
-        "SIGNAL_BYTES_MAX" => &limits::SIGNAL_BYTES_MAX,
-        "UNREAD_SIGNALS_MAX" => &limits::UNREAD_SIGNALS_MAX,
-        "UNPARK_MAX" => &limits::UNPARK_MAX,
-        "WAKE_FALLBACK_MS" => &limits::WAKE_FALLBACK_MS,
+        "PROMOTE_MAX" => &bounds::PROMOTE_MAX,
+        "RIVALS_MAX" => &bounds::RIVALS_MAX,
+        "SETTLE_MAX" => &bounds::SETTLE_MAX,
+        "TOKEN_BATCH_US" => &bounds::TOKEN_BATCH_US,
+        "CHECKED_SIGNALS_MAX" => &bounds::CHECKED_SIGNALS_MAX,
+        "LISTED_MAIL_MAX" => &bounds::LISTED_MAIL_MAX,
+        "SIGNAL_BYTES_MAX" => &bounds::SIGNAL_BYTES_MAX,
+        "UNREAD_SIGNALS_MAX" => &bounds::UNREAD_SIGNALS_MAX,
+        "UNPARK_MAX" => &bounds::UNPARK_MAX,
+        "WAKE_FALLBACK_MS" => &bounds::WAKE_FALLBACK_MS,
         _ => return None,
     })
 }

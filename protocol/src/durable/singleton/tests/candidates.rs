@@ -1,7 +1,7 @@
 use super::world::World;
 use crate::durable::singleton::candidate::Input;
 use crate::durable::singleton::holder::Holder;
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 
 fn crash(world: &mut World, times: usize) {
     for _ in 0..times {

@@ -5,7 +5,7 @@ use crate::durable::singleton::holder::Holder;
 use crate::id::{Generation, NodeId, Owner};
 use crate::machine::Machine;
 use crate::store::LeaseRow;
-use crate::store::turns::State;
+use crate::store::actors::state::State;
 use crate::time::Instant;
 
 const STEP_MS: u64 = 50;

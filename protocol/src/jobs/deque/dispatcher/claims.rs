@@ -23,7 +23,7 @@ use crate::jobs::polling::{ClaimTrigger, Fill};
 use crate::limits::{DEQUE_CAPACITY_MAX, RIVAL_CHECK};
 use crate::obstacle::ExcludedJobs;
 use crate::queue::HandlerQueue;
-use crate::store::affinity::{Claimed, Rival, Routed};
+use crate::store::jobs::affinity::{Claimed, Rival, Routed};
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
 use crate::time::Instant;
 

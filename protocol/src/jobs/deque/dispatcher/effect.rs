@@ -17,7 +17,7 @@ use crate::jobs::roles::PeerProfile;
 use crate::jobs::tidings::HostEvent;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
-use crate::store::affinity::{Claimed, Route, Routed};
+use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
 use crate::survey::Survey;
 use crate::time::Instant;

@@ -26,7 +26,7 @@ use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
 use crate::obstacle::{Exclusion, Obstacle};
 use crate::queue::HandlerQueue;
-use crate::store::affinity::{Claimed, Rival};
+use crate::store::jobs::affinity::{Claimed, Rival};
 use crate::store::{ClaimDue, Inserted, Upcoming};
 use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;

@@ -19,7 +19,7 @@ use crate::jobs::executor::{Assignment, DepartedJob, ExecutorReport};
 use crate::jobs::placement::{EnqueueRefusal, RunsAt};
 use crate::load::Load;
 use crate::obstacle::{ExcludedJobs, Obstacle};
-use crate::store::affinity::Claimed;
+use crate::store::jobs::affinity::Claimed;
 use crate::store::{Inserted, UnservedHandler, Upcoming};
 use crate::wire::datagram::DatagramBody;
 

@@ -13,7 +13,7 @@ use crate::job::ClaimedJob;
 use crate::jobs::executor::{Input, Serial};
 use crate::output::writer::OutputWriter;
 use crate::sim::jobs::messages::{FlowReply, SimStoreCall, StepBegan};
-use crate::store::runs::StoredFlow;
+use crate::store::flows::runs::StoredFlow;
 use crate::store::{SaveStep, Saved, StoreResult};
 use crate::time::Instant;
 

@@ -4,7 +4,7 @@ use super::attempt::FlowAttempt;
 use crate::output::writer::OutputWriter;
 use crate::sim::jobs::messages::{FlowReply, SimStoreCall};
 use crate::store::StoreResult;
-use crate::store::output::{AppendOutput, Appended, ReadOutput};
+use crate::store::jobs::output::{AppendOutput, Appended, ReadOutput};
 
 /// Loads the output of earlier attempts. The journal must be loaded first.
 pub(super) async fn resume(attempt: &FlowAttempt, has_output: bool) -> StoreResult<()> {

@@ -14,8 +14,8 @@ use crate::job::{AttemptEnd, JobSpec};
 use crate::sim::jobs::family::vary;
 use crate::sim::jobs::messages::StepBegan;
 use crate::sim::jobs::play::{AttemptAction, AttemptScript};
-use crate::store::limits::WAIT_SNOOZE;
-use crate::store::mailbox::{ChildKind, MailSource, TIMED_OUT};
+use crate::store::bounds::WAIT_SNOOZE;
+use crate::store::flows::mailbox::{ChildKind, MailSource, TIMED_OUT};
 use crate::store::{NewJob, SaveStep, Saved, StepValue};
 
 /// Runs the handler. Each attempt polls the branches of a join in a different order.

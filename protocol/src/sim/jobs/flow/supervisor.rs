@@ -17,7 +17,7 @@ use crate::flow::{
 use crate::job::{AttemptEnd, Disposition, RetryPolicy};
 use crate::jobs::executor::Input;
 use crate::sim::jobs::messages::{FlowReply, SimStoreCall};
-use crate::store::runs::{Continue, Continued, ReadFlow};
+use crate::store::flows::runs::{Continue, Continued, ReadFlow};
 
 pub(super) async fn run(
     attempt: Rc<FlowAttempt>,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use meshwork_protocol::job::{JobSpec, JobState, Recorded};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::actors::*;
-use meshwork_protocol::store::attempts::ReadAttempts;
-use meshwork_protocol::store::limits::{MESSAGE_KEPT, UNREAD_SIGNALS_MAX};
-use meshwork_protocol::store::mailbox::ChildKind;
-use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::actors::turns::*;
+use meshwork_protocol::store::bounds::{MESSAGE_KEPT, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::jobs::attempts::ReadAttempts;
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 use meshwork_protocol::trace::TraceContext;
 

@@ -2,9 +2,9 @@
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Disposition, JobSpec};
-use meshwork_protocol::store::actors::{CloseOutcome, CloseTurn, NextWork, OpenedTurn};
-use meshwork_protocol::store::mailbox::ChildKind;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn, NextWork, OpenedTurn};
+use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::flow_fixtures::{MS, die, tie};

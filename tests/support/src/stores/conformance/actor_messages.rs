@@ -2,9 +2,9 @@
 
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Due, JobSpec, JobState};
-use meshwork_protocol::store::actors::*;
-use meshwork_protocol::store::limits::CHUNK_BYTES_MAX;
-use meshwork_protocol::store::turns::{State, StateKey};
+use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::actors::turns::*;
+use meshwork_protocol::store::bounds::CHUNK_BYTES_MAX;
 use meshwork_protocol::store::*;
 
 use super::actor_fixtures::*;

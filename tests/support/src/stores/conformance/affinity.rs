@@ -9,7 +9,7 @@ use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::peers::Peers;
 use meshwork_protocol::router::Router;
-use meshwork_protocol::store::affinity::{Reserve, ReservedRange};
+use meshwork_protocol::store::jobs::affinity::{Reserve, ReservedRange};
 use meshwork_protocol::store::*;
 
 use super::fixtures::serial;

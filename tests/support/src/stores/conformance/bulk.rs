@@ -9,8 +9,9 @@ use meshwork_actors::store::census::take_census;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded};
 use meshwork_protocol::overview::count::CensusBudget;
-use meshwork_protocol::store::limits::{BULK_STEP_MAX, PRUNE_MAX};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::bounds::{BULK_STEP_MAX, PRUNE_MAX};
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
@@ -186,7 +187,7 @@ pub(super) async fn delete_spares_running_jobs_and_needed_outcomes(t: Subject) {
     let outcomes = [Some(Recorded::DependencyFailed), Some(Recorded::Cancelled)];
     assert_eq!(recorded(&t, [9, 10]).await, outcomes);
     let refused = ask(&t.store, CheckRetry { jobs: vec![id(9)] }).await;
-    assert_eq!(refused, Ok(vec![(id(9), replay::RetryRefusal::PrerequisiteMissing)]));
+    assert_eq!(refused, Ok(vec![(id(9), RetryRefusal::PrerequisiteMissing)]));
     claims(&t, &a, &[11]).await;
 
     changes(&t, BulkAction::Delete, &[2, 7, 9, 10, 11], &[2, 7, 9, 10, 11]).await;

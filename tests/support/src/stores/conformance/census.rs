@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::job::{Disposition, Due, JobSpec};
+use meshwork_protocol::limits::HALT_DELAY;
 use meshwork_protocol::overview::Workload;
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
-use meshwork_protocol::store::census::*;
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::inspect::census::*;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -269,7 +270,7 @@ pub(super) async fn only_one_reader_can_claim_the_census(t: Subject) {
 pub(super) async fn sleeping_jobs_do_not_hide_a_halted_flow(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     add_run(&t, &a, [(spec(1), halt()), (spec(2), backoff(1_000))]).await;
-    store(&t, [delayed(3, limits::HALT_DELAY.as_millis() as u64)]).await;
+    store(&t, [delayed(3, HALT_DELAY.as_millis() as u64)]).await;
     store(&t, (10..310).map(|n| delayed(n, 60_000))).await;
     assert_eq!(numbers(&census(&t, CensusBudget::default()).await.totals), [0, 301, 0, 2, 0]);
 

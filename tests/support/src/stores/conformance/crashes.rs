@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, JobSpec, Recorded, Terms};
-use meshwork_protocol::store::rules::LeaseEnd;
+use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Recorded};
-use meshwork_protocol::store::limits::SETTLE_MAX;
-use meshwork_protocol::store::mesh_limits::Limit;
-use meshwork_protocol::store::replay::RetryRefusal;
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::bounds::SETTLE_MAX;
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::limits::rules::Limit;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

@@ -2,7 +2,7 @@
 
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::JobSpec;
-use meshwork_protocol::store::defaults::{HandlerDefaults, Inherits};
+use meshwork_protocol::store::jobs::defaults::{HandlerDefaults, Inherits};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;

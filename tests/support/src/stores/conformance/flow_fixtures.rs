@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec};
-use meshwork_protocol::store::mailbox::{ChildKind, PostSignal, Posted, ReadMailbox, Receiver};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, ReadMailbox};
+use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
 use meshwork_protocol::store::*;
 
 use super::fixtures::ended;

@@ -6,8 +6,9 @@ use futures_util::future::try_join_all;
 use meshwork_actors::store::rollups::{self, RollupWriter};
 use meshwork_protocol::history::{HistoryFilter, Period, Rollup};
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::attempts::{AttemptDetails, ReadAttempts};
-use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::bounds::PRUNE_MAX;
+use meshwork_protocol::store::jobs::attempts::{AttemptDetails, ReadAttempts};
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -90,7 +91,7 @@ pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subje
 
 pub(super) async fn pruning_later_deletes_a_job_that_it_had_to_spare(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let (max, last) = (limits::PRUNE_MAX, limits::PRUNE_MAX as u64 + 3);
+    let (max, last) = (PRUNE_MAX, PRUNE_MAX as u64 + 3);
     insert(&t.store, &a, vec![claimed(2, &a)]).await;
     insert(&t.store, &a, vec![unclaimed(after(1, &[(2, true)]), "a")]).await;
     insert(&t.store, &a, (3..=last).map(|n| claimed(n, &a)).collect()).await;

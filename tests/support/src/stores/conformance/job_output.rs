@@ -6,9 +6,11 @@ use meshwork_protocol::output::limits::{
 };
 use meshwork_protocol::output::polls::PollSchedule;
 use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::output::Appended::{NotOwner, Stored};
-use meshwork_protocol::store::output::{AppendOutput, ChunkSelection, ReadOutput, ReadOutputEnds};
-use meshwork_protocol::store::runs::ReadFlow;
+use meshwork_protocol::store::flows::runs::ReadFlow;
+use meshwork_protocol::store::jobs::output::Appended::{NotOwner, Stored};
+use meshwork_protocol::store::jobs::output::{
+    AppendOutput, ChunkSelection, ReadOutput, ReadOutputEnds,
+};
 use meshwork_protocol::store::{Cancel, NoteProgress, Reap};
 use meshwork_protocol::time::Instant;
 

@@ -3,8 +3,10 @@
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::mailbox::{ChildKind, PostSignal, Posted, ReadMailbox, Receiver};
-use meshwork_protocol::store::replay::RetryRefusal;
+use meshwork_protocol::store::bounds::{LISTED_MAIL_MAX, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailRecord, ReadMailbox};
+use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -82,7 +84,7 @@ pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Sub
         (by_key("other", 0).await, by_key("default", 0).await),
         (Posted::Unknown, Posted::Stored(id(1)))
     );
-    let rest = (1..limits::UNREAD_SIGNALS_MAX as u64).map(|n| t.store.call(signal(1, "b", n)));
+    let rest = (1..UNREAD_SIGNALS_MAX as u64).map(|n| t.store.call(signal(1, "b", n)));
     for sent in rest.collect::<Vec<_>>() {
         assert_eq!(sent.await, Ok(Posted::Stored(id(1))));
     }
@@ -94,7 +96,7 @@ pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Sub
     assert_eq!(send(&t, "a", 0).await, Posted::Stored(id(1)), "a repeat still succeeds");
     assert_eq!(by_key("default", 0).await, Posted::Stored(id(1)));
     assert_eq!(by_key("default", 1).await, Posted::Unknown);
-    assert_eq!(pending(&t).await.len(), limits::LISTED_MAIL_MAX);
+    assert_eq!(pending(&t).await.len(), LISTED_MAIL_MAX);
     ask(&t.store, Delete { jobs: vec![id(1)] }).await.unwrap();
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     assert!(pending(&t).await.is_empty());
@@ -253,7 +255,7 @@ pub(super) async fn undelivered_signal_can_be_sent_again(t: Subject) {
     }
     let statuses = async || -> Vec<_> {
         let mail = ask(&t.store, ReadMailbox { job: id(1) }).await.unwrap();
-        mail.iter().map(mailbox::MailRecord::status).collect()
+        mail.iter().map(MailRecord::status).collect()
     };
     die(&t, 1).await;
     assert_eq!(send(&t, "a", 1).await, Posted::Finished(id(1)));

@@ -6,9 +6,10 @@ use std::time::Duration;
 use meshwork_protocol::fair::{ClaimFilter, Reserve};
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, Permit, Recorded, Terms};
-use meshwork_protocol::store::affinity::{ClaimAndReport, Claimed, FinishAndClaim};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::jobs::affinity::Claimed;
+use meshwork_protocol::store::jobs::claims::{ClaimAndReport, FinishAndClaim};
+use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Recorded, Terms};
-use meshwork_protocol::store::limits::{CLAIM_MAX, SETTLE_MAX};
+use meshwork_protocol::store::bounds::{CLAIM_MAX, SETTLE_MAX};
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{FencingToken, Generation};
 use meshwork_protocol::job::{Due, JobSpec, JobState, Terms};
-use meshwork_protocol::store::limits::PROMOTE_MAX;
+use meshwork_protocol::store::bounds::PROMOTE_MAX;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

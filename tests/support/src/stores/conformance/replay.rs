@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded, Terms};
-use meshwork_protocol::store::limits::{CLAIM_MAX, SETTLE_MAX};
-use meshwork_protocol::store::replay::RetryRefusal;
+use meshwork_protocol::store::bounds::{CLAIM_MAX, SETTLE_MAX};
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

@@ -4,10 +4,12 @@
 use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::id::{FencingToken, Owner};
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::store::mailbox::{ChildKind, MailSource};
-use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::resume::{FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow};
-use meshwork_protocol::store::runs::Rewind;
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
+use meshwork_protocol::store::flows::resume::{
+    FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow,
+};
+use meshwork_protocol::store::flows::runs::Rewind;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;

@@ -1,10 +1,13 @@
 //! Continuing, rewinding, cancelling and resuming flows.
 
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
-use meshwork_protocol::store::limits::{HALT_DELAY, UNREAD_SIGNALS_MAX};
-use meshwork_protocol::store::mailbox::ChildKind;
-use meshwork_protocol::store::replay::RetryRefusal;
-use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
+use meshwork_protocol::store::bounds::{HALT_DELAY, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::flows::runs::{
+    Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
+};
+use meshwork_protocol::store::flows::signals::PostSignal;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -104,7 +107,7 @@ pub(super) async fn rewinding_restores_the_signals_of_discarded_and_forgotten_wa
     let a = running(&t).await;
     let odd = r#"{"b": "\u0000","values":[1.0]}"#;
     for (n, payload) in (0..).zip(["0", odd, "2", "3"]) {
-        let signal = mailbox::PostSignal { payload: payload.into(), ..signal(1, "a", n) };
+        let signal = PostSignal { payload: payload.into(), ..signal(1, "a", n) };
         ask(&t.store, signal).await.unwrap();
         poll(&t, claim(1, 1), &format!("w{n}"), &["signal a"], None).await;
     }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState};
-use meshwork_protocol::store::limits::{LISTED_PREREQUISITES_MAX, SCAN_BYTES_MAX, SCAN_ROWS_MAX};
-use meshwork_protocol::store::search::Walk;
+use meshwork_protocol::limits::HALT_DELAY;
+use meshwork_protocol::store::bounds::{LISTED_PREREQUISITES_MAX, SCAN_BYTES_MAX, SCAN_ROWS_MAX};
+use meshwork_protocol::store::flows::runs::Continue;
+use meshwork_protocol::store::inspect::search::Walk;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
@@ -354,12 +356,12 @@ pub(super) async fn options_have_the_stored_prerequisites_in_their_order(t: Subj
 }
 
 pub(super) fn halt() -> Disposition {
-    Disposition::GivenUp { delay: limits::HALT_DELAY, error: "panicked".into() }
+    Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() }
 }
 
 pub(super) async fn halted_flows_are_found_and_resumed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let snooze = Disposition::Snoozed { delay: limits::HALT_DELAY, reason: "never".into() };
+    let snooze = Disposition::Snoozed { delay: HALT_DELAY, reason: "never".into() };
     let ends = [halt(), backoff(60_000), snooze, Disposition::Dead("no".into()), halt(), halt()];
     add_run(&t, &a, (1..).map(spec).zip(ends)).await;
     let (admin, halted) = (t.admin(), query(|it| it.halted = true));
@@ -392,9 +394,7 @@ pub(super) async fn a_search_finds_flows_by_version(t: Subject) {
     // no version.
     finish(&t.store, vec![ended(3, halt())]).await;
     t.admin().rewind(id(3), "first").await.unwrap();
-    ask(&t.store, runs::Continue { claim: claim(4, 1), run: 1, arguments: "0".into() })
-        .await
-        .unwrap();
+    ask(&t.store, Continue { claim: claim(4, 1), run: 1, arguments: "0".into() }).await.unwrap();
     ask(&t.store, signal(5, "early", 1)).await.unwrap();
     for (version, jobs) in [(0, &[1, 3][..]), (u32::MAX, &[2]), (7, &[])] {
         for statuses in [vec![], vec![JobStatus::Due, JobStatus::Running]] {

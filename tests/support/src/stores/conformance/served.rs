@@ -6,7 +6,7 @@ use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::{Due, JobSpec};
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::job::{Claim, Disposition, JobState};
+use meshwork_protocol::store::bounds::NUMBER_MAX;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;
@@ -88,7 +89,7 @@ pub(super) async fn a_sleep_keeps_its_first_deadline_on_the_monotonic_clock(t: S
     t.clock.advance(Duration::from_millis(71));
     assert_eq!(steps(&t, 1).await, [nap(0)]);
     assert!(sleep("forever", u64::MAX).await);
-    let left = Duration::from_millis(limits::NUMBER_MAX - START_MS - 101);
+    let left = Duration::from_millis(NUMBER_MAX - START_MS - 101);
     assert_eq!(steps(&t, 1).await[1].wakes_in, Some(left));
 }
 

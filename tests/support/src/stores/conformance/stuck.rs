@@ -10,8 +10,9 @@ use meshwork_protocol::overview::actors::add_absent;
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
 use meshwork_protocol::overview::{AttentionKind, Urgency};
 use meshwork_protocol::store::FinishedAttempt;
-use meshwork_protocol::store::mailbox::ChildKind;
-use meshwork_protocol::store::turns::{CommitSerialChunk, State};
+use meshwork_protocol::store::actors::state::State;
+use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
 
 use super::actor_fixtures::put;
 use super::fixtures::*;

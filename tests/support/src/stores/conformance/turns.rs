@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
 use meshwork_protocol::job::{Due, JobSpec, JobState, Recorded};
-use meshwork_protocol::store::turns::{
-    CommitSerialChunk, Committed, ReadSerialChunk, State, StateKey,
+use meshwork_protocol::store::actors::state::{State, StateKey};
+use meshwork_protocol::store::jobs::serial_chunks::{
+    CommitSerialChunk, Committed, ReadSerialChunk,
 };
 use meshwork_protocol::store::*;
 

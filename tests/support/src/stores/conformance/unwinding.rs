@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::mailbox::{ChildKind, ReadMailbox};
-use meshwork_protocol::store::replay::RetryRefusal;
-use meshwork_protocol::store::turns::{ReadSerialChunk, StateKey};
+use meshwork_protocol::store::actors::state::StateKey;
+use meshwork_protocol::store::flows::mailbox::{ChildKind, ReadMailbox};
+use meshwork_protocol::store::inspect::waits::WaitReason;
+use meshwork_protocol::store::jobs::retry::RetryRefusal;
+use meshwork_protocol::store::jobs::serial_chunks::ReadSerialChunk;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -119,7 +121,7 @@ pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_ke
     let next = NewJob { claim: true, ..unclaimed(serial(2, "s"), "a") };
     assert_eq!(insert(&t.store, &a, vec![next]).await, [Inserted::Unclaimed]);
     let explained = ask(&t.store, ReadWaits { jobs: vec![id(2)] }).await.unwrap();
-    assert_eq!(explained, [(id(2), vec![waits::WaitReason::SerialKey { job: id(11) }])]);
+    assert_eq!(explained, [(id(2), vec![WaitReason::SerialKey { job: id(11) }])]);
     assert_eq!(run(&t, &a).await, []);
     die(&t, 11).await;
     run_in_order(&t, &a, &[13, 2]).await;

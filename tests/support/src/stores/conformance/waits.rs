@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
-use meshwork_protocol::store::waits::WaitReason;
+use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::*;
 
 use crate::stores::*;

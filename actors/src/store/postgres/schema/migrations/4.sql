@@ -33,7 +33,7 @@ CREATE TABLE meshwork.dead_undos (
     job uuid PRIMARY KEY
 );
 
--- The output of jobs. Each row is a `Chunk` of `protocol/src/store/output.rs`.
+-- The output of jobs. Each row is a `Chunk` of `protocol/src/store/jobs/output.rs`.
 CREATE TABLE meshwork.output (
     job uuid NOT NULL,
     next_offset bigint NOT NULL,
@@ -164,7 +164,7 @@ ALTER TABLE meshwork.job_states
     -- Nodes of version 3 would misread the job's steps.
     ADD COLUMN needs_4 boolean;
 
--- Whether an open wait is quiet, as `protocol/src/store/resume.rs` defines it.
+-- Whether an open wait is quiet, as `protocol/src/store/flows/resume.rs` defines it.
 ALTER TABLE meshwork.steps ADD COLUMN is_quiet boolean;
 -- For operators: how long a step's work ran, when a wait was answered, and whether a step registered a compensation.
 ALTER TABLE meshwork.steps ADD COLUMN ran_ms bigint, ADD COLUMN answered_ms bigint, ADD COLUMN has_undo boolean;

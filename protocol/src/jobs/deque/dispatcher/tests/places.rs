@@ -5,7 +5,7 @@ use crate::job::Permit;
 use crate::jobs::executor::{CompletionBatch, Serial};
 use crate::limits::{RIVAL_CHECK, RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::queue::HandlerQueue;
-use crate::store::affinity::Rival;
+use crate::store::jobs::affinity::Rival;
 
 fn holding(n: u64, permit: Permit) -> ClaimedJob {
     ClaimedJob { permit, ..job(n) }

@@ -1,0 +1,3 @@
+//! PostgreSQL's statements for the states, turns and timers of durable actors.
+
+pub(super) mod turns;

@@ -1,0 +1,8 @@
+//! PostgreSQL's statements for steps, mailboxes, families and compensation.
+
+pub(super) mod children;
+pub(super) mod family;
+pub(super) mod mailbox;
+pub(super) mod resume;
+pub(super) mod runs;
+pub(super) mod signals;

@@ -1,0 +1,65 @@
+//! Rewinds a flow to one of its steps.
+
+use actix_rt::time::Instant;
+use meshwork_protocol::store::StoreResult;
+use meshwork_protocol::store::bounds::SETTLE_MAX;
+use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
+use meshwork_protocol::store::jobs::retry::{RetryPlan, RetryRefusal};
+
+use crate::store::postgres::connection::{PgConnection, PgError};
+use crate::store::postgres::jobs::lookup::state;
+use crate::store::postgres::jobs::queues::NUDGE;
+use crate::store::postgres::jobs::retry::{lock_and_plan, revive};
+use crate::store::postgres::maintenance::{catch_up, followed, tidy};
+use crate::store::postgres::query::query;
+use crate::store::postgres::rows::{job_id, uuid};
+use crate::store::postgres::session::{AccessMode, PgSession};
+use crate::store::postgres::task::Task;
+
+const LOCK: &str = "
+    SELECT s.state, s.started IS NOT NULL, coalesce(s.run, 1), s.replaced_by FROM meshwork.job_states s WHERE s.id = $1 FOR NO KEY UPDATE";
+const STEP: &str = "SELECT 1 FROM meshwork.steps WHERE job = $1 AND name = $2";
+const LOCK_DISCARDED: &str =
+    "SELECT id FROM meshwork.lock_discarded($1, $2) id WHERE id IS NOT NULL";
+const REWIND: &str = "SELECT 1 FROM meshwork.settle(meshwork.rewind($1, $2, $3) || meshwork.debounce($4, 'replay'), $5)";
+
+impl Task for Rewind {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Rewound> {
+        tidy(session).await;
+        let deadline = catch_up(session, &[self.job], deadline).await?;
+        session
+            .transact(AccessMode::Once, deadline, async |conn: &PgConnection| {
+                rewind(conn, self).await
+            })
+            .await
+    }
+}
+
+async fn rewind(conn: &PgConnection, request: &Rewind) -> Result<Rewound, PgError> {
+    let (job, from) = (uuid(&request.job), &*request.from);
+    let [rows, steps] = conn.run([query!(LOCK, job), query!(STEP, job, from)]).await?;
+    let Some(row) = rows.first() else { return Ok(Rewound::Unknown) };
+    let state = state(row.try_get(0)?, row.try_get(1)?)?;
+    if let Some(refusal) = request.refusal(row.try_get::<_, i32>(2)?.unsigned_abs(), state) {
+        return Ok(refusal);
+    }
+    if steps.is_empty() {
+        return Ok(Rewound::NoSuchStep);
+    }
+    if let Some(newer) = row.try_get(3)? {
+        return Ok(Rewound::Refused(RetryRefusal::Replaced(job_id(newer))));
+    }
+    let has_finished = state.is_final();
+    let plan = if has_finished { lock_and_plan(conn, &[job]).await? } else { RetryPlan::default() };
+    if let Some((_, refusal)) = plan.refused.iter().find(|(it, _)| *it == request.job) {
+        return Ok(Rewound::Refused(*refusal));
+    }
+    let [busy] = conn.run([query!(LOCK_DISCARDED, job, from)]).await?;
+    if let Some(row) = busy.first() {
+        return Ok(Rewound::Refused(RetryRefusal::DescendantBusy(job_id(row.try_get(0)?))));
+    }
+    let [.., revived] = conn.run(revive(&plan)).await?;
+    let rewind = query!(REWIND, job, from, has_finished, followed(&revived)?, SETTLE_MAX as i32);
+    conn.commit(&[rewind, query!(NUDGE)]).await?;
+    Ok(Rewound::Done)
+}

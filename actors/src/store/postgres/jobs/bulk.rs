@@ -1,0 +1,120 @@
+//! Runs jobs early and deletes them.
+//!
+//! These statements skip locked rows. Waiting for one could deadlock with a node's exchange, which
+//! would hold up that node's jobs. A request for a single job does wait, because it holds no lock yet.
+
+use std::collections::HashSet;
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::bounds::{HALT_HORIZON, SUSPENSION_LAG_MAX_MS};
+use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::queues::NUDGE;
+use super::retention::DELETE;
+use crate::store::postgres::connection::{PgConnection, PgError};
+use crate::store::postgres::maintenance::{catch_up, settle_rest};
+use crate::store::postgres::query::query;
+use crate::store::postgres::rows::{millis, number, uuid};
+use crate::store::postgres::session::{AccessMode, PgSession};
+use crate::store::postgres::task::{Task, change};
+
+/// Waits for the job's row lock if `$1` contains exactly one job.
+const AWAIT_SINGLE: &str = "
+    SELECT 1 FROM meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
+/// Like [`AWAIT_SINGLE`], for a finished job and with the stronger lock that a deletion needs.
+const AWAIT_SINGLE_FINISHED: &str = "
+    SELECT 1 FROM meshwork.job_states
+    WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
+/// Makes the jobs `$1` due now. If `$2` is not zero, only failed jobs that are due more than `$2`
+/// ms from now are changed. A flow's sleeps are ended by the rule of `skipped_ms`.
+const RUN_NOW: &str = "
+    WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
+    early AS MATERIALIZED (
+        SELECT s.id, s.state = {SCHEDULED} AND s.has_steps AS may_sleep,
+            s.due_ms - (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c) AS snooze_ms
+        FROM meshwork.job_states s
+        WHERE s.id = ANY ($1) AND s.state + 0 IN ({SCHEDULED}, {FAILED}) AND s.due_by < {BEHIND}
+            AND ($2 = 0 OR s.state + 0 = {FAILED}) AND s.due_ms > $2 + (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
+        FOR NO KEY UPDATE OF s SKIP LOCKED
+    ),
+    woken AS (
+        UPDATE meshwork.steps w SET wake_ms = (SELECT steady_ms FROM c) FROM early e CROSS JOIN LATERAL (
+            SELECT coalesce(min(greatest(n.ms, e.snooze_ms)) FILTER (WHERE n.ms >= e.snooze_ms - $3), min(n.ms)) AS ms FROM (
+                SELECT n.wake_ms - (SELECT steady_ms FROM c) AS ms FROM meshwork.steps n WHERE n.job = e.id AND n.awaits IS NULL
+            ) n WHERE n.ms > 0
+        ) skipped
+        WHERE e.may_sleep AND w.job = ANY (ARRAY[e.id]) AND w.awaits IS NULL AND w.wake_ms - (SELECT steady_ms FROM c) BETWEEN 1 AND skipped.ms
+    )
+    UPDATE meshwork.job_states SET due_by = {STEADY_CLOCK}, due_ms = (SELECT steady_ms FROM c)
+    WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";
+const CANCEL_UNSTARTED: &str = "
+    UPDATE meshwork.job_states s SET
+        cancelled = true, error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END, state = {CANCELLED}, owner = NULL,
+        finished_ms = (SELECT unix_ms FROM meshwork.clock())
+    WHERE s.id = ANY (ARRAY(
+        SELECT u.id FROM meshwork.job_states u
+        WHERE u.id = ANY ($1) AND (u.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OR u.state + 0 = {CLAIMED} AND u.started IS NULL)
+        FOR NO KEY UPDATE SKIP LOCKED
+    ))
+    RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
+
+/// Returns the subset of `jobs` whose ids are in the first column of `rows`, without duplicates.
+fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, PgError> {
+    let ids = rows.iter().flatten().map(|row| row.try_get(0));
+    let mut ids = ids.collect::<Result<HashSet<Uuid>, _>>()?;
+    Ok(jobs.iter().copied().filter(|job| ids.remove(&uuid(job))).collect())
+}
+
+impl Task for RunNow {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        // A job enqueued through SQL may be invisible until it is settled.
+        settle_rest(session).await;
+        let deadline = catch_up(session, &self.jobs, deadline).await?;
+        let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
+        let horizon_ms = if self.only_halted { millis(HALT_HORIZON) } else { 0 };
+        let run_now = async |conn: &PgConnection| {
+            let queries = [
+                query!(AWAIT_SINGLE, &*ids),
+                query!(NUDGE),
+                query!(RUN_NOW, &*ids, horizon_ms, number(SUSPENSION_LAG_MAX_MS)),
+            ];
+            let rows = conn.commit(&queries).await?;
+            changed(&self.jobs, &rows[2..])
+        };
+        session.transact(AccessMode::Once, deadline, run_now).await
+    }
+}
+
+impl Task for CancelUnstarted {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<()> {
+        let deadline = catch_up(session, &self.jobs, deadline).await?;
+        let cancel = async |conn: &PgConnection| {
+            if let [job] = &self.jobs[..] {
+                conn.run([query!(AWAIT_SINGLE, vec![uuid(job)])]).await?;
+            }
+            change(conn, CANCEL_UNSTARTED, &self.jobs).await.map(drop)
+        };
+        session.transact(AccessMode::Idempotent, deadline, cancel).await
+    }
+}
+
+impl Task for Delete {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        // A dependant enqueued through SQL protects its prerequisites from deletion only once it is
+        // settled.
+        settle_rest(session).await;
+        let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
+        let delete = async |conn: &PgConnection| {
+            let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
+            let mut queries = vec![query!(AWAIT_SINGLE_FINISHED, &*ids)];
+            queries.extend(states.map(|state| query!(DELETE, i16::from(state.number()), &*ids)));
+            let rows = conn.commit(&queries).await?;
+            changed(&self.jobs, &rows[1..])
+        };
+        session.transact(AccessMode::Once, deadline, delete).await
+    }
+}

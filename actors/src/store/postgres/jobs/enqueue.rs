@@ -1,0 +1,94 @@
+//! Enqueues a job inside a transaction that belongs to the caller.
+
+use meshwork_protocol::id::{JobId, NodeId, QueueName};
+use meshwork_protocol::job::{JobSpec, Terms};
+use meshwork_protocol::metadata::Metadata;
+use meshwork_protocol::store::StoreError;
+use meshwork_protocol::trace::TraceContext;
+use tokio_postgres::GenericClient;
+use uuid::Uuid;
+
+use crate::store::postgres::connect::explain;
+use crate::store::postgres::query::query;
+use crate::store::postgres::rows::{after_ms, at_ms, job_id, millis, saturated, uuid};
+use crate::store::postgres::schema::in_schema;
+
+const INSERT: &str = "
+    SELECT meshwork.enqueue(
+        handler => $1, arguments => $2, key => $3, tenant => $4, priority => $5::smallint::integer,
+        run_at => to_timestamp($6::bigint / 1000.0::double precision),
+        delay => $7::bigint * interval '1 millisecond', max_attempts => $8, id => $9, node => $10,
+        pinned => $11, backoff_ms => $12, backoff_max_ms => $13, timeout_ms => $14, origin => $15,
+        at_most_once => $16, expires_at => to_timestamp($17::bigint / 1000.0::double precision),
+        expires_in => $18::bigint * interval '1 millisecond', unique_key => $19, serial_key => $20,
+        traceparent => $21, tracestate => $22, after => $23, after_end => $24, queue => $25,
+        limit_key => $26,
+        debounce_key => $27, debounce_for => $28::bigint * interval '1 millisecond',
+        debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb
+    )";
+
+/// The cap on times and delays, a few thousand years, which keeps them within the range of
+/// PostgreSQL's types.
+const LATEST_MS: i64 = 1 << 47;
+
+/// Inserts a job for the node `affinity`, as part of the caller's transaction on `client`. Returns
+/// the job's id, or the id of the existing job that holds its unique key.
+///
+/// # Errors
+/// Returns [`StoreError::Failed`] if the server rejects the statement. The transaction can then
+/// only be rolled back.
+pub async fn insert(
+    client: &impl GenericClient,
+    schema: &str,
+    affinity: &NodeId,
+    spec: &JobSpec,
+) -> Result<JobId, StoreError> {
+    let held = |ms: Option<i64>| ms.map(|ms| ms.min(LATEST_MS));
+    let (retry, terms) = (spec.overrides.retry, &spec.terms);
+    let expires_in = terms.expires.map(|expires| after_ms(expires).unwrap_or(0));
+    let expires_at = terms.expires.and_then(at_ms);
+    let queue = terms.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
+    let debounce = terms.debounce.as_ref();
+    let enqueue = query!(
+        INSERT,
+        spec.handler.as_str(),
+        &*spec.arguments,
+        spec.key.as_deref(),
+        spec.tenant.as_str(),
+        spec.priority,
+        held(at_ms(spec.due)),
+        held(after_ms(spec.due)).filter(|_| debounce.is_none()),
+        (!terms.inherits.attempts).then(|| i64::from(spec.max_attempts)),
+        uuid(&spec.id),
+        affinity.as_str(),
+        spec.pinned,
+        retry.map(|retry| millis(retry.backoff)),
+        retry.map(|retry| millis(retry.backoff_max)),
+        spec.overrides.timeout.map(millis),
+        spec.origin.as_str(),
+        terms.at_most_once,
+        held(expires_at),
+        held(expires_in.filter(|_| expires_at.is_none())),
+        terms.unique.as_deref(),
+        terms.serial.as_deref(),
+        terms.trace.as_ref().map(TraceContext::traceparent),
+        terms.trace.as_ref().map(TraceContext::tracestate),
+        after(terms, true),
+        after(terms, false),
+        (!terms.inherits.queue).then_some(queue),
+        terms.limit.as_deref(),
+        debounce.map(|it| &*it.key),
+        debounce.map(|it| saturated(it.quiet_ms)),
+        debounce.and_then(|it| it.max_ms).map(saturated),
+        terms.metadata.as_ref().map(Metadata::to_json)
+    );
+    let inserted = client.query_typed_one(&in_schema(INSERT, schema), &enqueue.parameters()).await;
+    let id = inserted.and_then(|row| row.try_get(0));
+    id.map(job_id).map_err(|e| StoreError::Failed(explain(&e)))
+}
+
+/// Returns the ids of the prerequisites whose `must_succeed` flag has the given value.
+fn after(terms: &Terms, must_succeed: bool) -> Vec<Uuid> {
+    let of = terms.prerequisites().iter().filter(|it| it.must_succeed == must_succeed);
+    of.map(|it| uuid(&it.job)).collect()
+}

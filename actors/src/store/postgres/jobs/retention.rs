@@ -1,0 +1,182 @@
+//! Executes the requests that delete old jobs and free their space.
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::bounds::PRUNE_MAX;
+use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
+use meshwork_protocol::store::jobs::retention::sweeps::PruneCandidate;
+use meshwork_protocol::store::{Prune, Shrink, StoreResult};
+use tokio_postgres::Row;
+
+use crate::store::postgres::connection::PgConnection;
+use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::read::Read;
+use crate::store::postgres::rows::{RowError, job_id, millis, number, unsigned, uuid};
+use crate::store::postgres::session::{AccessMode, PgSession};
+use crate::store::postgres::task::Task;
+
+/// Builds a statement that deletes selected jobs in the final state `$1`, except those with
+/// unfinished dependants.
+///
+/// If the next job of a deleted job's serial key has not been released yet, that next job is added
+/// to `unsettled`.
+///
+/// If a deleted prerequisite had to succeed and did not, its dependency edge is kept with a NULL
+/// target, so that a manual retry of the dependant is refused. If the prerequisite succeeded only
+/// after its dependant had been cancelled, the edge gets an unused id, which allows the retry.
+///
+/// If a node may still rely on a deleted job as [evidence of its commits](crate::store::postgres::stamps), the time
+/// of the deletion is recorded in `store`.
+macro_rules! delete {
+    ($which:expr, $limit:literal) => {
+        concat!("
+    WITH locked AS MATERIALIZED (
+        SELECT s.ctid FROM meshwork.job_states s
+        WHERE ", $which, "
+            AND NOT (s.awaited AND EXISTS (
+                SELECT FROM (SELECT job FROM meshwork.prerequisites WHERE other = s.id OFFSET 0) p
+                JOIN meshwork.job_states w ON w.id = p.job WHERE w.state + 0 NOT IN ({FINISHED}) OFFSET 0
+            ))
+            AND NOT (s.awaited AND EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id AND d.role <> {DEAD_LEADER} OFFSET 0))
+        ", $limit, " FOR UPDATE OF s SKIP LOCKED
+    ),
+    old AS (
+        DELETE FROM meshwork.job_states WHERE ctid = ANY (ARRAY(SELECT ctid FROM locked))
+        RETURNING id, has_steps, finished_ms, tenant, serial_key
+    ),
+    next AS (
+        INSERT INTO meshwork.unsettled (job)
+        SELECT l.id FROM old o
+        CROSS JOIN LATERAL (
+            SELECT s.id, s.due_by FROM meshwork.job_states s
+            WHERE s.tenant = o.tenant AND s.serial_key = o.serial_key AND s.state IN ({UNFINISHED})
+            ORDER BY s.due_by & {BEHIND}, s.seq LIMIT 1
+        ) l
+        WHERE o.serial_key IS NOT NULL AND l.due_by & {BEHIND} = {BEHIND}
+    ),
+    waits AS (DELETE FROM meshwork.prerequisites WHERE job = ANY (ARRAY(SELECT id FROM old))),
+    awaited AS (
+        DELETE FROM meshwork.prerequisites p
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND (NOT must_succeed OR $1 = {SUCCEEDED}
+            AND NOT EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
+    ),
+    missing AS (
+        UPDATE meshwork.prerequisites p SET other = CASE WHEN $1 = {SUCCEEDED} THEN gen_random_uuid() END
+        WHERE other = ANY (ARRAY(SELECT id FROM old)) AND has_ended AND must_succeed AND ($1 <> {SUCCEEDED}
+            OR EXISTS (SELECT FROM meshwork.job_states w WHERE w.id = p.job AND w.cause = {PREREQUISITE_FAILED} OFFSET 0))
+            AND job <> ALL (ARRAY(SELECT id FROM old))
+    ),
+    errors AS (DELETE FROM meshwork.attempt_errors WHERE job = ANY (ARRAY(SELECT id FROM old))),
+    steps AS (DELETE FROM meshwork.steps WHERE job = ANY (ARRAY(SELECT id FROM old WHERE has_steps))),
+    leaders AS (DELETE FROM meshwork.debounced WHERE $1 = {DEAD} AND job = ANY (ARRAY(SELECT id FROM old))),
+    noted AS (
+        UPDATE meshwork.store SET deleted_ms = meshwork.server_ms()
+        WHERE (SELECT max(finished_ms) FROM old) > (SELECT meshwork.unix_ms() - 45000)
+            AND abs(meshwork.server_ms() - deleted_ms) > 1000
+    ),
+    bodies AS (DELETE FROM meshwork.jobs WHERE id = ANY (ARRAY(SELECT id FROM old)))
+    SELECT id, finished_ms FROM old")
+    };
+}
+/// Extends a condition to spare recent actor messages, by the rule of `keeps_message`.
+macro_rules! sparing_messages {
+    ($which:literal) => {
+        concat!($which, " AND (s.is_message IS NOT TRUE OR $1 <> {SUCCEEDED}
+            OR s.finished_ms + 0 <= (SELECT unix_ms - {MESSAGE_KEPT_MS} FROM meshwork.clock())
+                AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - {MESSAGE_KEPT_MS}, steady_ms, '(]') FROM meshwork.clock()))")
+    };
+}
+
+/// Deletes up to `$3` jobs that finished at or after `$4`, and at least `$2` ms ago as defined by
+/// `StoreTime::ended_ago`.
+const PRUNE: &str = delete!(
+    sparing_messages!("s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
+        AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())"),
+    "ORDER BY s.finished_ms LIMIT $3"
+);
+/// Deletes the jobs listed in `$2` that finished at or before `$3`.
+const PRUNE_LISTED: &str = delete!(
+    sparing_messages!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3"),
+    ""
+);
+/// Deletes the jobs `$2`, however recently they finished.
+pub(crate) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
+
+/// Reusing the space of deleted rows is left to autovacuum.
+impl Task for Shrink {
+    async fn run(&self, _: &mut PgSession, _: Instant) -> StoreResult<bool> {
+        Ok(false)
+    }
+}
+
+impl Task for Prune {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<usize> {
+        if !self.state.is_final() {
+            return Ok(0);
+        }
+        let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX));
+        let mut deleted = 0;
+        // Resume at the saved cursor, then rescan from the start for jobs that were locked or still
+        // needed when the cursor passed them.
+        for from_ms in session.pruned_ms.remove(&state).into_iter().chain([i64::MIN]) {
+            let left = (max - deleted) as i64;
+            let prune = async |conn: &PgConnection| {
+                let rows =
+                    conn.commit(&[query!(PRUNE, state, millis(self.age), left, from_ms)]).await?;
+                rows.iter().flatten().map(|row| Ok(row.try_get(1)?)).collect()
+            };
+            let times: Vec<i64> = session.transact(AccessMode::Idempotent, deadline, prune).await?;
+            deleted += times.len();
+            if deleted == max {
+                let last = times.into_iter().max().filter(|_| max == PRUNE_MAX);
+                session.pruned_ms.extend(last.map(|ms| (state, ms)));
+                break;
+            }
+        }
+        Ok(deleted)
+    }
+}
+
+impl Task for PruneListed {
+    async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Vec<JobId>> {
+        let (state, ids) =
+            (i16::from(self.state.number()), self.jobs.iter().map(uuid).collect::<Vec<_>>());
+        let prune = async |conn: &PgConnection| {
+            let rows =
+                conn.commit(&[query!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
+            rows.iter().flatten().map(|row| Ok(job_id(row.try_get(0)?))).collect()
+        };
+        session.transact(AccessMode::Idempotent, deadline, prune).await
+    }
+}
+
+/// Lists finished jobs by completion time, by the rule of `StoreTime::ended_from`.
+const ENDED: &str = "
+    SELECT s.finished_ms, s.id, j.handler, coalesce(j.queue, 'default') FROM (
+        SELECT s.id, s.finished_ms FROM meshwork.job_states s
+        WHERE s.state = $1 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
+            AND s.finished_ms >= (SELECT CASE WHEN $3 > unix_ms THEN 0 ELSE $3 END FROM meshwork.clock())
+            AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())
+        ORDER BY s.finished_ms FETCH FIRST $4 ROWS WITH TIES
+    ) s JOIN meshwork.jobs j ON j.id = ANY (ARRAY[s.id]) ORDER BY s.finished_ms";
+
+impl Read for ListEnded {
+    fn query(&self) -> Query<'_> {
+        query!(
+            ENDED,
+            i16::from(self.state.number()),
+            millis(self.age),
+            number(self.from_ms),
+            self.max as i64
+        )
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<PruneCandidate>, RowError> {
+        let job = |row: &Row| {
+            let (handler, queue): (&str, &str) = (row.try_get(2)?, row.try_get(3)?);
+            let (finished_ms, id) = (unsigned(row.try_get(0)?)?, job_id(row.try_get(1)?));
+            Ok(PruneCandidate { finished_ms, id, handler: handler.parse()?, queue: queue.parse()? })
+        };
+        rows.iter().map(job).collect()
+    }
+}

@@ -1,0 +1,264 @@
+//! Transactions that commit a handler's writes atomically with the success of its job.
+//!
+//! Invariant: at most one attempt of a job commits, whatever happens to the nodes. The transaction
+//! checks the fencing token of the attempt's claim before it commits.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::ops::Deref;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use actix_rt::Arbiter;
+use actix_rt::time::{Instant, timeout};
+use deadpool_postgres::{ClientWrapper, Object, Pool};
+use futures_util::future::join;
+use meshwork_protocol::backoff::backoff;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::Claim;
+use tokio_postgres::{Client, Error, Row};
+
+use crate::runtime::clock::Clock;
+use crate::runtime::throttle::Throttle;
+use crate::store::limits::{OUTAGE_BACKOFF_MAX, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
+use crate::store::postgres::connect::{cancel, explain, pool, take};
+use crate::store::postgres::migrate::ConnectError;
+use crate::store::postgres::options::PostgresOptions;
+use crate::store::postgres::query::{Query, query};
+use crate::store::postgres::rows::{number, uuid};
+use crate::store::postgres::schema::in_schema;
+
+/// The connection pool for the transactions of a node's handlers.
+pub struct Transactions {
+    pool: Pool,
+    options: Arc<PostgresOptions>,
+    outage: Mutex<Outage>,
+}
+
+/// Tracks failures to begin a transaction.
+struct Outage {
+    /// When the current run of failures started.
+    since: Option<Instant>,
+    warnings: Throttle,
+}
+
+impl Transactions {
+    /// Creates a pool for the database of the node's store. It connects when a handler first needs
+    /// a connection.
+    ///
+    /// # Errors
+    /// Returns a [`ConnectError`] if the pool cannot be created.
+    pub fn new(options: &PostgresOptions) -> Result<Self, ConnectError> {
+        let failed = |reason| ConnectError::Failed { database: options.to_string(), reason };
+        let pool = pool(options, options.connections).map_err(failed)?;
+        let outage = Outage { since: None, warnings: Throttle::new(OUTAGE_BACKOFF_MAX) };
+        Ok(Self { pool, options: Arc::new(options.clone()), outage: Mutex::new(outage) })
+    }
+
+    /// Begins a transaction for the attempt that `claim` started.
+    ///
+    /// An earlier attempt in a hung or partitioned process may still have an open transaction. That
+    /// transaction is aborted, so that its locks block nothing.
+    ///
+    /// # Errors
+    /// Returns a message if the transaction cannot be started.
+    pub async fn begin(&self, claim: Claim) -> Result<JobTransaction, String> {
+        self.begin_with(claim, transaction_lock(&claim.job, None)).await
+    }
+
+    /// Begins a transaction for one step of a job, like [`begin`](Self::begin). It ends only an earlier
+    /// transaction of the same step, so different steps can run concurrently.
+    ///
+    /// # Errors
+    /// Returns a message if the transaction cannot be started.
+    pub async fn begin_step(&self, claim: Claim, name: &str) -> Result<JobTransaction, String> {
+        self.begin_with(claim, transaction_lock(&claim.job, Some(name))).await
+    }
+
+    /// Returns the statement that stores a step in any transaction. It takes a [`step_parameter`].
+    pub fn step_sql(&self) -> Cow<'static, str> {
+        in_schema(RECORD_STEP, self.options.schema()).into()
+    }
+
+    async fn begin_with(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
+        let begun = self.try_begin(claim, lock).await;
+        let begun = begun.map_err(|reason| format!("{}: {reason}", self.options));
+        self.note(begun.as_ref().err());
+        begun
+    }
+
+    async fn try_begin(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
+        let object = take(&self.pool).await?;
+        let it = JobTransaction { object: Some(object), claim, options: self.options.clone() };
+        it.take_over(lock).await.map_err(|e| explain(&e))?;
+        Ok(it)
+    }
+
+    /// Returns how long attempts to begin a transaction have been failing, capped at one minute.
+    /// Returns zero if the last attempt succeeded.
+    pub fn outage(&self) -> Duration {
+        let since = self.lock().since;
+        since.map_or(Duration::ZERO, |since| since.elapsed().min(OUTAGE_BACKOFF_MAX))
+    }
+
+    /// Locks the outage state. The lock is held only briefly.
+    fn lock(&self) -> MutexGuard<'_, Outage> {
+        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the result of beginning a transaction. Logs at most one failure per minute.
+    fn note(&self, error: Option<&String>) {
+        let mut outage = self.lock();
+        let Some(error) = error else {
+            outage.since = None;
+            return;
+        };
+        outage.since.get_or_insert_with(Instant::now);
+        if outage.warnings.admit(Clock.now()).is_some() {
+            tracing::warn!(
+                error,
+                runbook = "docs/RUNBOOK.md#no-transaction",
+                "failed to begin a transaction for a handler; its job is postponed",
+            );
+        }
+    }
+}
+
+impl fmt::Debug for Transactions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transactions").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+/// The transaction of one attempt of a job. Dropping it without a commit rolls it back.
+pub struct JobTransaction {
+    /// The pooled connection, or `None` once the transaction has ended.
+    object: Option<Object>,
+    claim: Claim,
+    options: Arc<PostgresOptions>,
+}
+
+/// Overrides the database's default isolation level, because finishing a job must see concurrent
+/// changes to it.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+const BEGIN_ATTEMPT: &str = "SELECT meshwork.begin_attempt($1, $2, $3)";
+const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
+const RECORD_STEP: &str = "SELECT meshwork.record_step($1::text)";
+
+/// Why a step was not committed, or may not have been.
+#[derive(Debug)]
+pub struct CommitError {
+    /// The description of the error.
+    pub message: String,
+    /// Whether the server has refused the handler's writes, so that the step has had no effect.
+    pub is_refusal: bool,
+}
+
+impl JobTransaction {
+    async fn take_over(&self, lock: i64) -> Result<(), Error> {
+        let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
+        let locked = self.run(query!(BEGIN_ATTEMPT, lock, id, token));
+        let (begun, locked) = join(self.batch_execute(BEGIN), locked).await;
+        begun.and(locked).map(drop)
+    }
+
+    async fn run(&self, step: Query<'_>) -> Result<Vec<Row>, Error> {
+        self.query_typed(&in_schema(step.sql, self.options.schema()), &step.parameters()).await
+    }
+
+    /// Records the job's success with the JSON `result`, and commits.
+    ///
+    /// # Errors
+    /// Returns a message if the job has a new owner, the server rejects the handler's writes, or
+    /// the connection broke. In the first two cases nothing was committed. If the connection broke,
+    /// the commit may have succeeded, and the job is then persisted as succeeded.
+    pub async fn commit(self, result: &str) -> Result<(), String> {
+        let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
+        self.commit_with(query!(FINISH, id, token, result)).await.map_err(|error| explain(&error))
+    }
+
+    /// Stores a step of the job, with this JSON text as its result, and commits.
+    ///
+    /// # Errors
+    /// Fails like [`commit`](Self::commit), and also if the step is already stored.
+    pub async fn commit_step(self, name: &str, result: &str) -> Result<(), CommitError> {
+        let parameter = step_parameter(self.claim, name, result);
+        self.commit_with(query!(RECORD_STEP, parameter)).await.map_err(|error| {
+            // Constraints, an aborted transaction, a serialization failure, a deadlock or a trigger.
+            let refusals = ["23", "25P02", "40001", "40P01", "P0"];
+            let code = error.code().map_or("", tokio_postgres::error::SqlState::code);
+            CommitError {
+                message: explain(&error),
+                is_refusal: refusals.iter().any(|it| code.starts_with(it)),
+            }
+        })
+    }
+
+    async fn commit_with(mut self, last: Query<'_>) -> Result<(), Error> {
+        // Sent together, so that this process cannot freeze between them.
+        let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
+        // After an error, `COMMIT` rolls back without reporting one.
+        finished.and(committed)?;
+        // Return the connection to the pool.
+        self.object = None;
+        Ok(())
+    }
+
+    /// Rolls back the transaction.
+    pub async fn rollback(mut self) {
+        if self.batch_execute("ROLLBACK").await.is_ok() {
+            self.object = None;
+        }
+    }
+}
+
+impl Deref for JobTransaction {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        // Commit and rollback both consume `self`, so the connection is still present.
+        self.object.as_ref().expect("a transaction that has not ended")
+    }
+}
+
+impl Drop for JobTransaction {
+    fn drop(&mut self) {
+        let Some(object) = self.object.take() else { return };
+        // The transaction may still be open, so remove the connection from the pool. Closing it
+        // rolls back.
+        let client = Object::take(object);
+        if let Some(arbiter) = Arbiter::try_current() {
+            arbiter.spawn(end(client, self.options.clone()));
+        }
+    }
+}
+
+/// Cancels a connection's running statement, rolls back, and closes the connection. The server
+/// would notice a closed connection only after the statement, which may wait for a lock for hours.
+async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
+    let token = client.cancel_token();
+    let mut undone = pin!(client.batch_execute("ROLLBACK"));
+    // Cancel repeatedly, because a cancel request misses a statement that has not arrived yet.
+    for tries in 0.. {
+        let pause = backoff(RECONNECT_BACKOFF, tries, RECONNECT_BACKOFF_MAX);
+        if timeout(pause, undone.as_mut()).await.is_ok() {
+            return;
+        }
+        // If the server is unreachable, the connection eventually fails, which ends this loop.
+        cancel(&options, token.clone()).await;
+    }
+}
+
+/// Returns the advisory lock that all attempts of a job, or of one of its steps, share. It is a hash,
+/// because an application may derive both its job ids and its own lock keys from the same numbers.
+pub(crate) fn transaction_lock(job: &JobId, step: Option<&str>) -> i64 {
+    let name = step.map_or_else(|| "lock".to_owned(), |step| format!("lock of {step}"));
+    uuid(&job.child(&name)).as_u64_pair().1.cast_signed()
+}
+
+/// Returns the parameter of [`Transactions::step_sql`] for a step whose result is the JSON text `result`.
+pub fn step_parameter(claim: Claim, name: &str, result: &str) -> String {
+    let (job, token) = (claim.job.to_string(), claim.token.0);
+    serde_json::json!({ "job": job, "token": token, "name": name, "result": result }).to_string()
+}

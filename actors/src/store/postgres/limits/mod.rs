@@ -1,0 +1,3 @@
+//! PostgreSQL's statements for mesh-wide limits.
+
+pub(super) mod rules;

@@ -1,0 +1,143 @@
+//! Releases the jobs of a generation that has ended, as [`CrashRule`] decides.
+
+use meshwork_protocol::limits::LEASE_EXPIRY_DELAY;
+use meshwork_protocol::store::Reaped;
+use meshwork_protocol::store::bounds::ATTEMPT_ERRORS_MAX;
+use meshwork_protocol::store::nodes::recovery::{Charges, CrashRule, HeldJob, LeaseEnd, Orphaned};
+use uuid::Uuid;
+
+use crate::store::postgres::connection::{PgConnection, PgError};
+use crate::store::postgres::jobs::transactions::transaction_lock;
+use crate::store::postgres::maintenance::leave_unsettled;
+use crate::store::postgres::query::query;
+use crate::store::postgres::rows::{job_id, millis, uuid};
+
+/// Locks the jobs that a node holds, and returns them oldest first.
+const HELD: &str = "
+    SELECT held.id, held.started, held.crashes, held.lapses, held.attempts >= j.max_attempts,
+        j.at_most_once, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
+        (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect
+    FROM (
+        SELECT * FROM meshwork.job_states s
+        WHERE s.state = {CLAIMED} AND s.owner = $1 AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
+        ORDER BY s.id FOR UPDATE
+    ) held JOIN meshwork.jobs j ON j.id = held.id ORDER BY held.seq";
+const REQUEUE: &str = "
+    UPDATE meshwork.job_states s SET
+        state = u.state, owner = NULL, started = NULL, token = s.token + 1,
+        expires_ms = CASE WHEN u.begun THEN NULL ELSE s.expires_ms END,
+        cause = u.cause, crashes = u.crashes, lapses = u.lapses, attempts = s.attempts - u.uncounted,
+        error = coalesce(u.error, s.error),
+        finished_ms = CASE WHEN u.state IN ({DEAD}, {CANCELLED}) THEN c.unix_ms END,
+        due_ms = CASE WHEN u.state = {FAILED} THEN c.steady_ms + $9 ELSE s.due_ms END,
+        due_by = CASE WHEN u.state = {FAILED} THEN {STEADY_CLOCK} ELSE s.due_by END,
+        suspect = s.suspect OR u.suspect
+    FROM unnest($1::uuid[], $2::smallint[], $3::int[], $4::int[], $5::int[], $6::text[], $7::boolean[],
+        $8::smallint[], $10::boolean[])
+        u(id, state, crashes, lapses, uncounted, error, begun, cause, suspect)
+    CROSS JOIN meshwork.clock() c
+    WHERE s.id = u.id";
+/// Terminates the handler transactions that hold the attempt locks `$1`. The handlers' process may
+/// be frozen while other sessions wait for the rows that it has written.
+const END_TRANSACTIONS: &str =
+    "SELECT pg_terminate_backend(pid) FROM meshwork.attempt_holders($1) pid";
+const NOTE_ORPHANS: &str = "
+    INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, started_ms)
+    SELECT s.id, s.token, s.attempts, s.owner, c.unix_ms, u.error, s.started_ms
+    FROM unnest($1::uuid[], $2::text[]) u(id, error) CROSS JOIN meshwork.clock() c
+    JOIN meshwork.job_states s ON s.id = u.id
+    ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms";
+/// Keeps the last `$2` errors of each job.
+const FORGET_ERRORS: &str = "
+    DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY ($1) AND e.token <= (
+        SELECT o.token FROM meshwork.attempt_errors o WHERE o.job = e.job ORDER BY o.token DESC LIMIT 1 OFFSET $2
+    )";
+
+/// Requeues or ends all jobs of a node whose lease is locked.
+pub(crate) async fn orphan(
+    conn: &PgConnection,
+    node: i32,
+    end: LeaseEnd,
+) -> Result<Reaped, PgError> {
+    let ended = "SELECT slots, foretold FROM meshwork.nodes WHERE seq = $1";
+    let [of_node, rows] = conn.run([query!(ended, node), query!(HELD, node)]).await?;
+    let (slots, declared_end): (i64, i16) = of_node
+        .first()
+        .map_or(Ok((0, 0)), |row| Ok::<_, PgError>((row.try_get(0)?, row.try_get(1)?)))?;
+    let declared_end = u8::try_from(declared_end).ok().and_then(LeaseEnd::from_number);
+    let (mut ids, mut held, mut followed, mut locks) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for row in &rows {
+        ids.push(job_id(row.try_get(0)?));
+        let started: Option<i64> = row.try_get(1)?;
+        let (crashes, lapses): (i32, i32) = (row.try_get(2)?, row.try_get(3)?);
+        let charges = Charges { crashes: crashes.unsigned_abs(), lapses: lapses.unsigned_abs() };
+        let (is_last, at_most_once, is_cancelled) =
+            (row.try_get(4)?, row.try_get(5)?, row.try_get(6)?);
+        let started = started.map(i64::unsigned_abs);
+        let (is_message, is_suspect) = (row.try_get(8)?, row.try_get(9)?);
+        held.push(HeldJob {
+            started,
+            charges,
+            is_last,
+            at_most_once,
+            is_cancelled,
+            is_message,
+            is_suspect,
+        });
+        let id: Uuid = row.try_get(0)?;
+        if row.try_get(7)? {
+            followed.push(id);
+        }
+        if started.is_some() {
+            locks.push(transaction_lock(&job_id(id), None));
+        }
+    }
+    let mut reaped = Reaped::default();
+    if ids.is_empty() {
+        return Ok(reaped);
+    }
+    let rule: CrashRule = conn.database.options().crash_rule;
+    let slots = u32::try_from(slots).unwrap_or(u32::MAX);
+    let orphans = rule.orphan(declared_end.unwrap_or(end), slots, &held);
+    for (id, orphaned) in ids.iter().zip(&orphans) {
+        reaped.add(*id, orphaned);
+    }
+    let failed = ids
+        .iter()
+        .zip(&orphans)
+        .filter_map(|(id, orphan)| Some((uuid(id), orphan.error.as_deref()?)));
+    let (failed, errors): (Vec<_>, Vec<&str>) = failed.unzip();
+    if !failed.is_empty() {
+        conn.run([
+            query!(NOTE_ORPHANS, failed.clone(), errors),
+            query!(FORGET_ERRORS, failed, ATTEMPT_ERRORS_MAX as i64),
+        ])
+        .await?;
+    }
+    let of = |read: fn(&Orphaned) -> i32| orphans.iter().map(read).collect::<Vec<i32>>();
+    conn.run([query!(
+        REQUEUE,
+        ids.iter().map(uuid).collect::<Vec<_>>(),
+        orphans.iter().map(|orphan| i16::from(orphan.state.number())).collect::<Vec<_>>(),
+        of(|orphan| i32::try_from(orphan.charges.crashes).unwrap_or(i32::MAX)),
+        of(|orphan| i32::try_from(orphan.charges.lapses).unwrap_or(i32::MAX)),
+        of(|orphan| i32::from(orphan.is_uncounted)),
+        orphans.iter().map(|orphan| orphan.error.as_deref()).collect::<Vec<_>>(),
+        orphans.iter().map(|orphan| orphan.had_begun).collect::<Vec<_>>(),
+        orphans
+            .iter()
+            .map(|orphan| orphan.cause().map_or(0, |cause| cause as i16))
+            .collect::<Vec<_>>(),
+        millis(LEASE_EXPIRY_DELAY),
+        orphans.iter().map(|orphan| orphan.is_suspect).collect::<Vec<_>>(),
+    )])
+    .await?;
+    if !followed.is_empty() {
+        conn.run([leave_unsettled(followed)]).await?;
+    }
+    if !locks.is_empty() {
+        conn.run([query!(END_TRANSACTIONS, locks)]).await?;
+    }
+    Ok(reaped)
+}

@@ -1,0 +1,134 @@
+-- Starts and finishes claimed jobs.
+--
+-- Each function takes a list of claims and returns the positions of those that it changed. The
+-- fencing token makes each change idempotent.
+--
+-- Two idioms keep the plans safe, whatever the tables held when they were cached. A join on
+-- `s.id = ANY (ARRAY[u.id])` can only be executed as one primary key lookup per claim. A condition
+-- on `s.state + 0` matches no partial index, which the planner might otherwise scan.
+
+-- Encodes everything that a node needs to run a job, as a binary record.
+CREATE OR REPLACE FUNCTION meshwork.whole(s meshwork.job_states, j meshwork.jobs, steady_ms bigint) RETURNS bytea
+LANGUAGE sql STABLE AS $$
+    SELECT record_send(ROW(
+        s.id, s.token, s.attempts, s.state = {CLAIMED} AND s.started IS NOT NULL, greatest(steady_ms - s.due_ms, 0),
+        s.has_steps IS TRUE,
+        s.suspect, j.handler, j.arguments, j.key, j.tenant, j.priority, j.run_at_ms, j.delay_ms, j.max_attempts,
+        j.pinned, j.origin, j.enqueued_ms, j.backoff_ms, j.backoff_max_ms, j.timeout_ms, j.at_most_once,
+        s.unique_key, j.expires_at_ms, j.expires_after_ms, s.serial_key, j.trace, j.debounce_key, j.debounce_max_ms,
+        j.queue, s.limit_key, j.metadata
+    ))
+$$;
+
+-- Starts jobs, the nth one with the stamp `first_stamp + nth`. Expired jobs and jobs of paused queues do not start.
+CREATE OR REPLACE FUNCTION meshwork.start_jobs(me meshwork.caller, first_stamp bigint, ids uuid[], tokens bigint[])
+RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    done bigint[];
+BEGIN
+    WITH changed AS (
+        UPDATE meshwork.job_states s
+        SET started = first_stamp + u.nth, started_ms = me.unix_ms, attempts = s.attempts + (s.started IS NULL)::integer
+        FROM unnest(ids) WITH ORDINALITY u(id, nth)
+        WHERE s.id = ANY (ARRAY[u.id]) AND s.token = tokens[u.nth] AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node AND (
+            s.started = first_stamp + u.nth OR s.started IS NULL AND coalesce(s.queue, 'default') <> ALL (me.paused)
+                AND (s.expires_ms <= CASE s.expires_by WHEN {WALL_CLOCK} THEN me.unix_ms ELSE me.steady_ms END) IS NOT TRUE
+        )
+        RETURNING u.nth
+    )
+    SELECT array_agg(nth) INTO done FROM changed;
+    IF cardinality(me.paused) > 0 THEN
+        UPDATE meshwork.job_states s SET state = {QUEUED}, owner = NULL, token = s.token + 1
+        FROM unnest(ids, tokens) u(id, token)
+        WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node
+            AND s.started IS NULL AND coalesce(s.queue, 'default') = ANY (me.paused) AND NOT meshwork.is_being_expired(s);
+    END IF;
+    RETURN done;
+END $$;
+
+-- Records the results of attempts. The new state is succeeded, failed, dead or cancelled, or
+-- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
+-- job is retried. `followed` has the jobs that others may wait for, and `is_awaited` is whether any is so marked.
+--
+-- `exchange` cannot gain parameters while older nodes call it. So the delays may be followed by the `ahead_ms` and then
+-- the `ran_ms` of each attempt. `logs` is an object with positions as its keys.
+CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
+    me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
+    are_interrupted boolean[], texts text[], logs jsonb, OUT done bigint[], OUT followed uuid[], OUT is_awaited boolean
+) LANGUAGE plpgsql AS $$
+BEGIN
+    IF states && '{{FAILED}, {DEAD}}' THEN
+        -- First, because a failed job has no owner.
+        INSERT INTO meshwork.attempt_errors (job, token, attempt, node, at_ms, error, log, started_ms, ran_ms)
+        SELECT s.id, s.token, s.attempts, s.owner, me.unix_ms, u.text, logs ->> u.ordinality::text,
+            s.started_ms + coalesce(delays_ms[cardinality(ids) + u.ordinality], 0), delays_ms[2 * cardinality(ids) + u.ordinality]
+        FROM (
+            SELECT DISTINCT ON (id, token) * FROM unnest(ids, tokens, states, texts) WITH ORDINALITY u(id, token, state, text)
+            ORDER BY id, token, ordinality
+        ) u
+        JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
+        WHERE u.state IN ({FAILED}, {DEAD}) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+        ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms;
+        DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (ids) AND e.token <= (
+            SELECT o.token FROM meshwork.attempt_errors o WHERE o.job = e.job ORDER BY o.token DESC LIMIT 1 OFFSET {ATTEMPT_ERRORS_MAX}
+        );
+    END IF;
+    WITH changed AS (
+        UPDATE meshwork.job_states s SET
+            state = CASE WHEN e.is_retried AND s.cancelled THEN {CANCELLED} ELSE e.state END,
+            cause = (e.state = {DEAD} AND are_interrupted[u.nth])::integer,
+            owner = CASE WHEN NOT e.is_retried THEN s.owner END,
+            started = CASE WHEN NOT e.is_retried THEN s.started END,
+            attempts = s.attempts - (e.is_retried AND are_interrupted[u.nth])::integer,
+            due_ms = CASE WHEN e.is_retried THEN meshwork.after(me.steady_ms, delays_ms[u.nth]) ELSE s.due_ms END,
+            due_by = CASE WHEN e.is_retried THEN {STEADY_CLOCK} ELSE s.due_by END,
+            expires_ms = CASE WHEN NOT e.is_retried THEN s.expires_ms END,
+            suspect = false,
+            started_ms = s.started_ms + coalesce(CASE e.state WHEN {SUCCEEDED} THEN delays_ms[cardinality(ids) + u.nth] END, 0),
+            ran_ms = CASE e.state WHEN {SUCCEEDED} THEN delays_ms[2 * cardinality(ids) + u.nth] END,
+            finished_ms = CASE WHEN NOT e.is_retried OR s.cancelled THEN me.unix_ms END,
+            result = CASE WHEN e.state = {SUCCEEDED} THEN u.text END,
+            error = CASE WHEN e.state = {CANCELLED} OR e.state = {SCHEDULED} AND s.cancelled THEN s.error WHEN e.state <> {SUCCEEDED} THEN u.text END
+        FROM unnest(texts) WITH ORDINALITY u(text, nth),
+            LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e
+        WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND s.token = tokens[u.nth] AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+        RETURNING u.nth, s.id, s.awaited, s.serial_key IS NOT NULL OR s.awaited AS is_followed
+    )
+    SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed), bool_or(awaited) INTO done, followed, is_awaited FROM changed;
+    IF is_repeat THEN
+        -- Only a result ends a run without changing the token. A failed job may have been claimed again since.
+        done := ARRAY(
+            SELECT u.nth FROM unnest(ids, tokens, texts) WITH ORDINALITY u(id, token, text, nth) WHERE EXISTS (
+                SELECT FROM meshwork.job_states s WHERE s.id = u.id AND s.token = u.token AND s.state + 0 <> {CLAIMED} OFFSET 0
+            ) OR EXISTS (
+                SELECT FROM meshwork.attempt_errors e
+                WHERE e.job = u.id AND e.token = u.token AND e.error = u.text OFFSET 0
+            )
+        );
+    END IF;
+END $$;
+
+-- Ends a job in its handler's transaction, or undoes that: a run that has lost its job commits nothing. Where others
+-- wait for it, the node that has run it is told with the commit, and settles that.
+CREATE OR REPLACE FUNCTION meshwork.finish(job uuid, job_token bigint, job_result text) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    ended record;
+BEGIN
+    UPDATE meshwork.job_states s
+        SET state = {SUCCEEDED}, result = job_result, error = NULL, finished_ms = c.unix_ms
+        FROM meshwork.clock() c
+        WHERE s.id = job AND s.token = job_token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+        RETURNING s.priority, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner) AS node,
+            s.serial_key IS NOT NULL OR s.awaited AS is_followed
+        INTO ended;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'the job has a new owner' USING ERRCODE = 'MW001';
+    END IF;
+    IF ended.is_followed THEN
+        INSERT INTO meshwork.unsettled (job) VALUES (job);
+        PERFORM pg_notify('meshwork', format('%s %s 0', ended.node, ended.priority));
+    END IF;
+    -- Should the process freeze before its commit: nobody waits for the row for long.
+    PERFORM set_config('idle_in_transaction_session_timeout', '3s', true);
+END $$;

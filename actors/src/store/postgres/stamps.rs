@@ -1,0 +1,81 @@
+//! Remembers the last acknowledged writes, to detect that the database has gone back in time.
+//!
+//! An asynchronous failover or a restore loses the newest commits. So after every reconnection, and
+//! whenever the server reports a new epoch, the store checks that these writes are still there. If
+//! one is missing, `meshwork.resume` voids all leases, and every node registers a new generation.
+//!
+//! The check can miss a loss if other nodes have already moved the same jobs on. Safety does not
+//! depend on it: fencing tokens jump at every change of server, and each node audits its claims.
+
+use std::collections::VecDeque;
+
+use actix_rt::time::Instant;
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::job::Claim;
+
+use super::query::{Query, query};
+use super::rows::{millis, number, uuid};
+use crate::store::limits::{MARKS_KEPT, MARKS_MAX};
+
+/// The phase that a job has reached under one fencing token. The numbers match `meshwork.resume`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reached {
+    Stored = 0,
+    Started = 1,
+    Finished = 2,
+}
+
+/// The epoch that the store knows, and evidence of its last commits.
+#[derive(Default)]
+pub(super) struct CommitHistory {
+    epoch: Option<i64>,
+    /// The last lease that was registered or renewed, with its number of renewals.
+    lease: Option<(Owner, i64)>,
+    marks: VecDeque<(Instant, Claim, Reached)>,
+}
+
+impl CommitHistory {
+    pub(super) fn epoch(&self) -> Option<i64> {
+        self.epoch
+    }
+
+    pub(super) fn note_lease(&mut self, owner: &Owner, renewals: i64) {
+        self.lease = Some((owner.clone(), renewals));
+    }
+
+    pub(super) fn note_job(&mut self, claim: Claim, reached: Reached) {
+        if self.marks.len() == MARKS_MAX {
+            self.marks.pop_front();
+        }
+        self.marks.push_back((Instant::now(), claim, reached));
+    }
+
+    /// Returns the statement that checks the evidence against the store with this id.
+    pub(super) fn resume(&self, store: i64) -> Query<'static> {
+        let now = Instant::now();
+        let marks = || self.marks.iter().filter(|(at, ..)| now - *at < MARKS_KEPT);
+        let lease = self.lease.as_ref();
+        query!(
+            "SELECT id, oldest, epoch, rewound FROM meshwork.resume($1, $2, $3, $4, $5, $6, $7, $8, $9)",
+            store,
+            self.epoch,
+            lease.map(|(owner, _)| owner.node.to_string()),
+            lease.map(|(owner, _)| number(owner.generation.0)),
+            lease.map(|(_, renewals)| *renewals),
+            marks().map(|(_, claim, _)| uuid(&claim.job)).collect::<Vec<_>>(),
+            marks().map(|(_, claim, _)| number(claim.token.0)).collect::<Vec<_>>(),
+            marks().map(|(.., reached)| *reached as i16).collect::<Vec<_>>(),
+            marks().map(|(at, ..)| millis(now - *at)).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Adopts the server's epoch. Returns `true` if commits were lost since the previous one.
+    pub(super) fn resumed(&mut self, epoch: i64, rewound: i64) -> bool {
+        let has_lost = self.epoch.is_some_and(|known| known < rewound);
+        if has_lost {
+            *self = Self::default();
+        }
+        self.epoch = self.epoch.max(Some(epoch));
+        has_lost
+    }
+}

@@ -1,0 +1,270 @@
+//! Starts children, reports their outcomes, and handles the children and compensations of a
+//! finished parent.
+
+use std::collections::BTreeMap;
+
+use meshwork_protocol::id::{JobId, NodeId};
+use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::store::flows::family::{Ancestry, CloseAction, ReadAncestry, chain};
+use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, outcome_json};
+use meshwork_protocol::store::{Insert, Inserted, NewJob, SaveStep};
+use rusqlite::{OptionalExtension, Row};
+
+use super::compensation::{
+    CancelledFamily, admit_undoer, advance, attached_children, await_unwindings, is_undoer,
+    queue_compensation,
+};
+use super::holds;
+use super::mailbox::{arrived, remove_entry};
+use crate::request::json::{JobJson, write_spec};
+use crate::store::sqlite::columns::{name, number};
+use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::jobs::lookup;
+use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, infallible};
+
+const ADD_CHILD_ENTRY: &str = "
+    INSERT INTO meshwork_mail (job, source, id, child, is_attached, at_ms, payload)
+    VALUES (?1, ?2, ?3, (SELECT seq FROM jobs WHERE id = ?4), ?5, ?6, ?7)";
+const ANY: &str = "
+    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL
+    UNION ALL SELECT 1 FROM meshwork_holds UNION ALL SELECT 1 FROM meshwork_undo_waits
+    UNION ALL SELECT 1 FROM meshwork_undoers";
+/// For each job of a JSON array: whether it has a serial key, and whether it may have a parent, a mailbox
+/// or a part in an unwinding.
+const FAMILY_FLAGS: &str = "
+    SELECT s.seq, s.serial_key IS NOT NULL, s.has_steps
+        OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = s.seq AND ready_ms IS NULL)
+        OR EXISTS (SELECT 1 FROM meshwork_undoers u WHERE u.seq = s.seq)
+        OR EXISTS (SELECT 1 FROM meshwork_undo_waits)
+            AND EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs j WHERE j.seq = s.seq))
+    FROM json_each(?1) e CROSS JOIN job_states s ON s.seq = e.value";
+/// A finished job, and whether it was cancelled or has compensations.
+pub(crate) const FINISHED: &str = "
+    SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress,
+        s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL";
+pub(crate) const REPORT: &str = "
+    UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job, source";
+const NOTE_DEAD_COMPENSATION: &str = "
+    INSERT OR IGNORE INTO meshwork_dead_undos (seq) SELECT ?1 FROM meshwork_undo_waits WHERE job = ?2 AND nth > 0";
+const REOPEN: &str =
+    "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
+const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
+/// Hands over the children of job `?1` before it is deleted. A deleted job's entry is kept while a
+/// wait can refer to it, or while its compensations are unfinished.
+const HAND_OVER: [&str; 3] = [
+    "UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
+        source = iif(own.source GLOB 'children *', 'adopted' || substr(own.source, instr(own.source, ' ')), own.source)
+    FROM (SELECT job, source FROM meshwork_mail WHERE child = ?1 AND is_attached) own WHERE m.job = ?1 AND m.is_attached
+        AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(m.id, '-', ''))))",
+    "DELETE FROM meshwork_mail WHERE child = ?1 AND source GLOB 'adopted*'
+        AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(id, '-', '')))",
+    "UPDATE meshwork_mail SET child = NULL WHERE child = ?1",
+];
+const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";
+const DROP_COMPENSATIONS: &str =
+    "DELETE FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *'";
+/// The payload of a compensation is a JSON array: its origin, its affinity and the text of its JSON form.
+const TAKE_COMPENSATIONS: &str = "
+    UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET ready_ms = ?2
+    WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
+
+/// Adds the jobs of a new step to the mailbox of `parent`, and inserts them if they are children.
+pub(crate) fn add_child_entries(
+    tx: &Tx<'_>,
+    parent: i64,
+    step: &SaveStep,
+) -> rusqlite::Result<Vec<Inserted>> {
+    let mut children = Vec::new();
+    if step.child_kind != ChildKind::Undo {
+        children = insert_children(tx, step)?;
+        if is_undoer(tx, parent)? {
+            step.jobs.iter().try_for_each(|job| admit_undoer(tx, job.spec.id))?;
+        }
+    }
+    let (MailSource(source), at_ms) =
+        (MailSource::of_step(&step.name, step.child_kind), number(tx.now.unix_ms));
+    for NewJob { spec, affinity, .. } in &step.jobs {
+        if step.child_kind == ChildKind::Undo {
+            drop_same_compensation(tx, parent, &source, spec)?;
+        }
+        let json = (step.child_kind == ChildKind::Undo).then(|| write_spec(spec)).transpose();
+        let payload = infallible(json)?
+            .map(|json| serde_json::json!([spec.origin, affinity, json]).to_string());
+        let (id, is_attached) = (spec.id, step.child_kind == ChildKind::Attached);
+        let entry = (parent, &source, id.to_string(), id.as_bytes(), is_attached, at_ms, payload);
+        tx.connection.prepare_cached(ADD_CHILD_ENTRY)?.execute(entry)?;
+    }
+    Ok(children)
+}
+
+fn insert_children(tx: &Tx<'_>, step: &SaveStep) -> rusqlite::Result<Vec<Inserted>> {
+    let claimant = match step.claimant() {
+        Some(owner) => tx.live(owner)?.map(|_| owner),
+        None => None,
+    };
+    let children = infallible(step.insert(claimant).execute(tx)?)?;
+    let unclaimed = step.jobs.iter().zip(&children).filter(|(_, it)| it.claim().is_none());
+    if let Some(priority) = unclaimed.map(|(job, _)| job.spec.priority).max() {
+        tx.wake_nodes(priority)?;
+    }
+    Ok(children)
+}
+
+/// Inserts jobs for the store itself, and notifies the nodes.
+pub(crate) fn insert(tx: &Tx<'_>, jobs: Vec<NewJob>) -> rusqlite::Result<()> {
+    let Some(priority) = jobs.iter().map(|job| job.spec.priority).max() else { return Ok(()) };
+    tx.released(priority);
+    infallible(Insert::by_store(jobs).execute(tx)?).map(drop)
+}
+
+/// Returns `true` if any child or compensation is unfinished, or any serial key is held.
+pub(crate) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
+    tx.connection.prepare_cached(ANY)?.exists([])
+}
+
+/// Settles the families of the finished `jobs`, and appends any descendants that get cancelled.
+/// Advances the serial keys of all these jobs.
+pub(crate) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    // One statement for the batch keeps this cheap for plain jobs.
+    let mut read = tx.connection.prepare_cached(FAMILY_FLAGS)?;
+    let flags = read.query_map([serde_json::json!(jobs).to_string()], |row| row.try_into())?;
+    let flags: Vec<(i64, bool, bool)> = flags.collect::<Result<_, _>>()?;
+    let mut generation = Vec::new();
+    for (seq, is_serial, has_family) in flags {
+        if is_serial {
+            holds::follow(tx, seq)?;
+        }
+        generation.extend(has_family.then_some(seq));
+    }
+    while !generation.is_empty() {
+        generation.sort_unstable();
+        for seq in std::mem::take(&mut generation) {
+            generation.extend(settle_one(tx, seq)?);
+        }
+        jobs.extend(&generation);
+    }
+    Ok(())
+}
+
+fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
+    let mut read = tx.connection.prepare_cached(FINISHED)?;
+    let found = read.query_row([seq], |row| Ok((lookup::job(row)?, row.get(7)?))).optional()?;
+    let Some((job, is_abandoned)) = found else { return Ok(Vec::new()) };
+    let report = (seq, number(tx.now.monotonic_ms), job.recorded.as_ref().map(outcome_json));
+    let entry = tx.connection.prepare_cached(REPORT)?.query_row(report, |row| row.try_into());
+    if let Some((parent, source)) = entry.optional()? {
+        arrived(tx, parent, &MailSource(source))?;
+    }
+    let cancelled = match CloseAction::of(job.state, is_abandoned) {
+        CloseAction::Unwind => unwind(tx, seq, job.id)?,
+        CloseAction::Leave => {
+            tx.connection.prepare_cached(DROP_COMPENSATIONS)?.execute([seq])?;
+            await_unwindings(tx, seq, job.id)?;
+            Vec::new()
+        }
+    };
+    if job.state == JobState::Dead {
+        tx.connection.prepare_cached(NOTE_DEAD_COMPENSATION)?.execute((seq, job.id.as_bytes()))?;
+    }
+    advance(tx, seq, job.id)?;
+    Ok(cancelled)
+}
+
+/// Enqueues the compensations of a flow and cancels its descendants. Returns the descendants that
+/// finish immediately.
+fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
+    let mut take = tx.connection.prepare_cached(TAKE_COMPENSATIONS)?;
+    let taken = take.query_map((seq, number(tx.now.monotonic_ms)), compensation)?;
+    let compensations: BTreeMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
+    let has_compensations = !compensations.is_empty();
+    let family = CancelledFamily::cancel(tx, attached_children(tx, seq)?, has_compensations)?;
+    family.add_waits(tx, flow, has_compensations)?;
+    let jobs = chain(compensations.into_values().collect(), &family.running, tx.now.unix_ms);
+    insert(tx, jobs.clone())?;
+    jobs.iter().try_for_each(|job| queue_compensation(tx, flow, job.spec.id))?;
+    Ok(family.ended)
+}
+
+/// Reads the columns `seq` and `payload` of a compensation's entry.
+fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
+    let (origin, affinity, json): (NodeId, NodeId, String) = name(row, 1, serde_json::from_str)?;
+    let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
+    let spec = request.into_detached_job(&origin, 0).into();
+    Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
+}
+
+/// Drops the copy of a compensation that its step had registered before a rewind.
+fn drop_same_compensation(
+    tx: &Tx<'_>,
+    parent: i64,
+    source: &str,
+    new: &JobSpec,
+) -> rusqlite::Result<()> {
+    let mut read = tx.connection.prepare_cached(OF_SOURCE)?;
+    let earlier: Vec<_> =
+        read.query_map((parent, source), compensation)?.collect::<Result<_, _>>()?;
+    for (entry, NewJob { spec, .. }) in earlier {
+        if (&spec.handler, &spec.arguments) == (&new.handler, &new.arguments) {
+            remove_entry(tx, entry)?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes the entry of a requeued child pending again. If its parent is an undoer, the child becomes
+/// an undoer again.
+pub(crate) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Result<()> {
+    let parent = tx.connection.prepare_cached(REOPEN)?.query_row([child], |row| row.get(0));
+    match parent.optional()? {
+        Some(parent) if is_undoer(tx, parent)? => admit_undoer(tx, id),
+        _ => Ok(()),
+    }
+}
+
+/// Reattaches the attached children of jobs that are about to be deleted to their grandparents.
+/// `seqs` is a JSON array.
+pub(crate) fn hand_over(tx: &Tx<'_>, seqs: &str) -> rusqlite::Result<()> {
+    let mut read = tx.connection.prepare_cached(WITH_PARENTS)?;
+    let children: Vec<i64> = read.query_map([seqs], |row| row.get(0))?.collect::<Result<_, _>>()?;
+    for child in children {
+        for sql in HAND_OVER {
+            tx.connection.prepare_cached(sql)?.execute([child])?;
+        }
+    }
+    Ok(())
+}
+
+const JOB: &str = sql!("
+    SELECT (SELECT p.id FROM meshwork_mail m CROSS JOIN jobs p ON p.seq = m.job WHERE m.child = s.seq),
+        s.tenant, iif(s.finished_ms IS NULL, s.serial_key, NULL), s.seq,
+        EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.child = s.seq AND m.is_attached),
+        s.state = " CANCELLED " OR s.cancelled AND s.state IN (" RUNNING ", " DEAD "), s.undone IS 1 AND s.state = " RUNNING "
+    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1");
+const UNDO_KEYS: &str = "
+    SELECT payload ->> 2 ->> 'serial' FROM meshwork_mail INDEXED BY meshwork_mailboxes
+    WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL ORDER BY seq";
+
+impl Operation for ReadAncestry {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut read = tx.connection.prepare_cached(JOB)?;
+        let mut rows = read.query([self.job.as_bytes()])?;
+        let Some(row) = rows.next()? else { return Ok(Ok(Ancestry::default())) };
+        let seq: i64 = row.get(3)?;
+        let mut read = tx.connection.prepare_cached(UNDO_KEYS)?;
+        let undo_keys = read.query_map([seq], |row| row.get::<_, Option<String>>(0))?;
+        Ok(Ok(Ancestry {
+            parent: row.get::<_, Option<_>>(0)?.map(JobId::from_bytes),
+            is_attached: row.get(4)?,
+            is_cancelled: row.get(5)?,
+            is_undone: row.get(6)?,
+            key: row.get::<_, Option<String>>(1)?.zip(row.get::<_, Option<String>>(2)?),
+            undo_keys: undo_keys.filter_map(Result::transpose).collect::<Result<_, _>>()?,
+        }))
+    }
+}

@@ -1,0 +1,10 @@
+//! SQLite's statements for steps, mailboxes, families and compensation.
+
+pub(super) mod compensation;
+pub(super) mod family;
+pub(super) mod holds;
+pub(super) mod mailbox;
+pub(super) mod resume;
+pub(super) mod runs;
+pub(super) mod signals;
+pub(super) mod steps;

@@ -1,0 +1,303 @@
+//! Executes the requests that start and finish attempts, and record their progress and errors.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::job::Disposition;
+use meshwork_protocol::store::bounds::ATTEMPT_ERRORS_MAX;
+use meshwork_protocol::store::flows::signals::Receiver;
+use meshwork_protocol::store::jobs::attempts::{AttemptDetails, AttemptRecord, ReadAttempts};
+use meshwork_protocol::store::{Finish, FinishedAttempt, NoteProgress, Start, Unstart};
+use meshwork_protocol::time::micros;
+use rusqlite::{OptionalExtension, Row, ToSql};
+
+use super::lookup::state;
+use super::settle::may_have_ended;
+use crate::store::sqlite::columns::{name, number, unsigned};
+use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::flows::mailbox;
+use crate::store::sqlite::limits::gates::debit;
+use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, lost};
+
+pub(crate) const START: &str = concat!(
+    sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?4, started_ms = ?5"),
+    unstarted!(),
+    " AND (expires_ms IS NULL OR expires_ms > iif(expires_by = 0, ?5, ?6))"
+);
+
+/// Returns a running job to the waiting state `$state`. If the job was cancelled while it ran, it
+/// finishes at time `?4` instead.
+macro_rules! waits {
+    ($state:ident) => {
+        sql!("UPDATE job_states SET state = iif(cancelled, " CANCELLED ", " $state
+            "), finished_ms = iif(cancelled, ?4, NULL), owner = NULL, ")
+    };
+}
+
+pub(crate) const UNSTART: &str = concat!(
+    waits!(QUEUED),
+    "token = token + 1, attempts = attempts - 1, started = 0",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2 AND owner = ?3")
+);
+/// Releases a claim if the job's queue is paused.
+pub(crate) const RELEASE_IF_PAUSED: &str = concat!(
+    sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
+    unstarted!(),
+    " AND EXISTS (
+        SELECT 1 FROM handlers h CROSS JOIN paused p ON p.queue = h.queue
+        WHERE h.seq = job_states.handler
+    )"
+);
+pub(crate) const SUCCEED: &str = concat!(
+    sql!("UPDATE job_states SET state = " SUCCEEDED ", error = NULL, result = ?3, finished_ms = ?4,
+    started_ms = started_ms + ?5, ran_ms = ?6"),
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+pub(crate) const RETRY: &str = concat!(
+    waits!(FAILED),
+    "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+pub(crate) const REASSIGN: &str = concat!(
+    "UPDATE job_states SET affinity = ?3",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+pub(crate) const GIVE_UP: &str = concat!(
+    waits!(FAILED),
+    "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+/// A scheduled job keeps the reason for its snooze in `error`.
+pub(crate) const SNOOZE: &str = concat!(
+    waits!(SCHEDULED),
+    "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
+    attempts = attempts - 1",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+pub(crate) const DEAD_LETTER: &str = concat!(
+    sql!("UPDATE job_states SET state = " DEAD ", error = ?3, finished_ms = ?4"),
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+pub(crate) const RUNNING: &str = concat!(
+    "SELECT seq FROM job_states",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+const NOTE_PROGRESS: &str = concat!(
+    "UPDATE job_states SET progress = ?3",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+const NOTE_ERROR: &str = "
+    INSERT OR REPLACE INTO attempt_errors (seq, token, attempt, node, at_ms, error, started_ms, ran_ms, log)
+    SELECT seq, token, attempts, owner, ?2, ?3, started_ms + ?4, ?5, ?6 FROM job_states
+    WHERE seq = ?1 AND owner IS NOT NULL";
+const FORGET_ERRORS: &str = "
+    DELETE FROM attempt_errors WHERE seq = ?1 AND token <= (
+        SELECT token FROM attempt_errors WHERE seq = ?1 ORDER BY token DESC LIMIT 1 OFFSET ?2
+    )";
+const INTERRUPT: &str = concat!(
+    sql!("UPDATE job_states SET state = " DEAD ", cause = " INTERRUPTED ", error = ?3, finished_ms = ?4"),
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+const END_CANCELLED: &str = concat!(
+    sql!("UPDATE job_states SET state = " CANCELLED ", finished_ms = ?3"),
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+
+impl Operation for Start {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        self.claims.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let Some(owner) = tx.live(&self.owner)? else { return Ok(lost(&self.owner)) };
+        let mut start = tx.connection.prepare_cached(START)?;
+        let (unix_ms, monotonic_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
+        let is_any_paused = tx.is_any_paused();
+        let started = self.claims.iter().map(|claim| {
+            let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
+            if is_any_paused {
+                tx.connection.prepare_cached(RELEASE_IF_PAUSED)?.execute((job, token, owner))?;
+            }
+            let nth = tx.next_start();
+            Ok(start.execute((job, token, owner, nth, unix_ms, monotonic_ms))? == 1)
+        });
+        let started: Vec<bool> = started.collect::<rusqlite::Result<_>>()?;
+        let claims = self.claims.iter().zip(&started).filter(|(_, is_started)| **is_started);
+        debit(tx, claims.map(|(claim, _)| claim.job), None)?;
+        Ok(Ok(started))
+    }
+}
+
+impl Operation for Unstart {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        self.claims.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let Some(owner) = tx.registered(&self.owner)? else { return Ok(Ok(0)) };
+        let mut unstart = tx.connection.prepare_cached(UNSTART)?;
+        let mut jobs = Vec::new();
+        for claim in &self.claims {
+            let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
+            if unstart.execute((job, token, owner, number(tx.now.unix_ms)))? == 1 {
+                jobs.push(claim.job);
+            }
+        }
+        if self.due_for.is_some() {
+            // Checking the lease also brings the cached rules up to date.
+            tx.live(&self.owner)?;
+            debit(tx, jobs.iter().copied(), self.due_for)?;
+        }
+        may_have_ended(tx, &jobs)?;
+        Ok(Ok(jobs.len()))
+    }
+}
+
+impl Operation for Finish {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        let units = self.ended.iter().map(|ended| 1 + ended.disposition.text().len() / 1_024);
+        units.sum()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let now_ms = number(tx.now.unix_ms);
+        let due = |delay: &Duration| number(tx.now.after(micros(*delay).div_ceil(1_000)).ms);
+        for (claim, node) in &self.reassigned {
+            let of = (claim.job.as_bytes(), number(claim.token.0), tx.node(node)?);
+            tx.connection.prepare_cached(REASSIGN)?.execute(of)?;
+        }
+        let finished =
+            self.ended.iter().enumerate().map(|(nth, FinishedAttempt { claim, disposition })| {
+                let run = self.runs.get(nth);
+                let (ahead_ms, ran_ms) = (run.map_or(0, |it| it.ahead_ms), run.map(|it| it.ran_ms));
+                let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
+                let change = |sql, of: &[&dyn ToSql]| {
+                    let of = [&[&job as &dyn ToSql, &token], of].concat();
+                    tx.connection.prepare_cached(sql)?.execute(&of[..])
+                };
+                if !matches!(
+                    disposition,
+                    Disposition::Succeeded(_)
+                        | Disposition::Snoozed { .. }
+                        | Disposition::Cancelled
+                ) {
+                    let mut running = tx.connection.prepare_cached(RUNNING)?;
+                    let running = running.query_row((job, token), |row| row.get(0)).optional()?;
+                    let Some(seq) = running else { return Ok(false) };
+                    note_error(tx, seq, disposition.text(), run)?;
+                }
+                let changed = match disposition {
+                    Disposition::Succeeded(result) => {
+                        change(SUCCEED, &[result, &now_ms, &ahead_ms, &ran_ms])
+                    }
+                    Disposition::Dead(error) => change(DEAD_LETTER, &[error, &now_ms]),
+                    Disposition::Interrupted(error) => change(INTERRUPT, &[error, &now_ms]),
+                    Disposition::Cancelled => change(END_CANCELLED, &[&now_ms]),
+                    Disposition::RetryAfter { delay, error } => {
+                        change(RETRY, &[error, &now_ms, &due(delay)])
+                    }
+                    Disposition::Snoozed { delay, reason } => {
+                        let changed = change(SNOOZE, &[reason, &now_ms, &due(delay)])?;
+                        if let Some((seq, ..)) =
+                            mailbox::find(tx, &Receiver::Job { job: claim.job })?
+                        {
+                            mailbox::wake(tx, seq, None)?;
+                        }
+                        Ok(changed)
+                    }
+                    Disposition::GivenUp { delay, error } => {
+                        change(GIVE_UP, &[error, &now_ms, &due(delay)])
+                    }
+                };
+                Ok(changed? == 1)
+            });
+        let finished: Vec<bool> = finished.collect::<rusqlite::Result<_>>()?;
+        // A repeated request must not cancel the children that were retried since the first one.
+        let changed = self.ended.iter().zip(&finished).filter(|(_, is_changed)| **is_changed);
+        may_have_ended(tx, changed.map(|(ended, _)| &ended.claim.job))?;
+        Ok(Ok(finished))
+    }
+}
+
+impl Operation for NoteProgress {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        self.progress.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut note = tx.connection.prepare_cached(NOTE_PROGRESS)?;
+        let mut noted = 0;
+        for (claim, progress) in &self.progress {
+            let (job, token) = (claim.job.as_bytes(), number(claim.token.0));
+            noted += note.execute((job, token, progress.to_string()))?;
+        }
+        Ok(Ok(noted))
+    }
+}
+
+/// Records the error of the attempt that is finishing. Call this before the job's owner is cleared.
+pub(crate) fn note_error(
+    tx: &Tx<'_>,
+    seq: i64,
+    error: &str,
+    run: Option<&AttemptDetails>,
+) -> rusqlite::Result<()> {
+    let at_ms = number(tx.now.unix_ms);
+    let AttemptDetails { ahead_ms, ran_ms, log } = run.cloned().unwrap_or_default();
+    tx.connection.prepare_cached(NOTE_ERROR)?.execute((
+        seq,
+        at_ms,
+        error,
+        ahead_ms,
+        run.and(Some(ran_ms)),
+        log,
+    ))?;
+    tx.connection.prepare_cached(FORGET_ERRORS)?.execute((seq, ATTEMPT_ERRORS_MAX as i64))?;
+    Ok(())
+}
+
+const ATTEMPTS: &str = sql!("
+    SELECT a.attempt, n.id, a.state, a.started_ms, a.ran_ms, a.at_ms, a.log FROM (
+        SELECT token, attempt, node, " FAILED " AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
+        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)
+        UNION ALL SELECT NULL, attempts, owner, state, started_ms, ran_ms, finished_ms, NULL FROM job_states
+        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" RUNNING ", " SUCCEEDED ", " CANCELLED ") AND replaced_by IS NULL
+    ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST");
+
+impl Operation for ReadAttempts {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let record = |row: &Row<'_>| {
+            let times = [3, 4, 5].map(|column| unsigned(row, column).ok());
+            Ok(AttemptRecord::new(
+                row.get(0)?,
+                name(row, 1, NodeId::new)?,
+                state(row, 2)?,
+                times,
+                row.get(6)?,
+            ))
+        };
+        let mut read = tx.connection.prepare_cached(ATTEMPTS)?;
+        read.query_map([self.job.as_bytes()], record)?.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}

@@ -1,0 +1,116 @@
+//! Empties the inbox incrementally, and defers the requests that have to see its jobs.
+//!
+//! A request that [follows the inbox](crate::store::sqlite::operation::Operation::follows_inbox) runs only after
+//! the rows that were committed before it have become jobs. Other requests, such as lease renewals,
+//! run between the increments, so a large backlog cannot cost a node its lease.
+
+use std::collections::VecDeque;
+
+use meshwork_protocol::store::batch::CommitBatch;
+use meshwork_protocol::store::{StoreError, StoreResult};
+use tokio::sync::oneshot;
+
+use super::inbox::Admit;
+use crate::store::limits::MAILBOX_MAX;
+use crate::store::sqlite::database::{Database, PendingRequest};
+use crate::store::sqlite::operation::QueuedOperation;
+
+type Requests = CommitBatch<Box<dyn PendingRequest>>;
+
+/// The requests that wait for the inbox, oldest first.
+#[derive(Default)]
+pub(crate) struct InboxAdmission {
+    held: VecDeque<DeferredRequest>,
+    /// Whether the inbox had rows when it was last seen.
+    has_rows: bool,
+}
+
+struct DeferredRequest {
+    request: Box<dyn PendingRequest>,
+    is_write: bool,
+    /// The newest row that the request has to see.
+    row: i64,
+}
+
+impl InboxAdmission {
+    /// Returns whether [`step`](Self::step) has work to do.
+    pub(crate) fn is_due(&self) -> bool {
+        self.has_rows || self.has_requests()
+    }
+
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Checks for new rows. Errors are ignored, because the next check finds the rows.
+    pub(crate) fn check_inbox(&mut self, database: &Database) {
+        self.has_rows = matches!(database.newest_in_inbox(), Ok(Some(_)));
+    }
+
+    /// Takes the requests that have to wait for the inbox out of `batch`.
+    pub(crate) fn defer(&mut self, database: &Database, batch: &mut Requests) {
+        if !batch.writes.iter().chain(&batch.reads).any(|request| request.follows_inbox()) {
+            return;
+        }
+        let newest = database.newest_in_inbox();
+        if newest == Ok(None) && self.held.is_empty() {
+            return;
+        }
+        for (requests, is_write) in [(&mut batch.writes, true), (&mut batch.reads, false)] {
+            for request in requests.extract_if(.., |request| request.follows_inbox()) {
+                match &newest {
+                    Err(error) => refuse(request, error.clone()),
+                    Ok(_) if self.held.len() >= MAILBOX_MAX => {
+                        let reason =
+                            format!("{MAILBOX_MAX} requests wait for a backlog in the inbox");
+                        refuse(request, StoreError::Busy(reason));
+                    }
+                    Ok(row) => {
+                        self.held.push_back(DeferredRequest {
+                            request,
+                            is_write,
+                            row: row.unwrap_or(i64::MIN),
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Admits some rows in one transaction, and returns the requests that can run now.
+    pub(crate) fn step(&mut self, database: &Database) -> Requests {
+        let mut ready = CommitBatch { writes: Vec::new(), reads: Vec::new() };
+        let left = admit(database);
+        self.has_rows = matches!(left, Ok(Some(_)));
+        let is_ready =
+            |held: &mut DeferredRequest| !matches!(left, Ok(Some(oldest)) if oldest <= held.row);
+        while let Some(DeferredRequest { request, is_write, .. }) = self.held.pop_front_if(is_ready)
+        {
+            match &left {
+                Err(error) => refuse(request, error.clone()),
+                Ok(_) if is_write => ready.writes.push(request),
+                Ok(_) => ready.reads.push(request),
+            }
+        }
+        ready
+    }
+}
+
+/// Admits one batch of rows, and returns the oldest remaining row.
+fn admit(database: &Database) -> StoreResult<Option<i64>> {
+    // Another process may have emptied the inbox. Checking for that takes no write lock.
+    if database.newest_in_inbox()?.is_none() {
+        return Ok(None);
+    }
+    let (caller, mut reply) = oneshot::channel();
+    let mut batch: Vec<Box<dyn PendingRequest>> =
+        vec![Box::new(QueuedOperation::new(Admit, Some(caller)))];
+    database.write(&mut batch);
+    batch.into_iter().for_each(PendingRequest::reply);
+    reply.try_recv().unwrap_or(Err(StoreError::Stopped))
+}
+
+fn refuse(mut request: Box<dyn PendingRequest>, error: StoreError) {
+    request.fail(error);
+    request.reply();
+}

@@ -1,0 +1,62 @@
+//! Executes the requests that look up the states and outcomes of jobs.
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::{FinalCause, JobState};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::jobs::lookup::{failure, outcome};
+use meshwork_protocol::store::{JobRow, Lookup};
+use rusqlite::{OptionalExtension, Row};
+
+use super::duplicates::or_holder;
+use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
+
+pub(crate) const LOOKUP: &str = "
+    SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress
+    FROM jobs j JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
+
+impl Operation for Lookup {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
+        let mut lookup = tx.connection.prepare_cached(LOOKUP)?;
+        let mut found = Vec::with_capacity(self.jobs.len());
+        for id in &self.jobs {
+            let row = or_holder(tx, id, |id| lookup.query_row([id.as_bytes()], job).optional())?;
+            found.extend(row.map(|mut row| {
+                row.id = *id;
+                row
+            }));
+        }
+        Ok(Ok(found))
+    }
+}
+
+pub(crate) fn job(row: &Row<'_>) -> rusqlite::Result<JobRow> {
+    let state = state(row, 1)?;
+    let attempts = row.get(2)?;
+    let error: Option<String> = row.get(3)?;
+    let last_error = failure(state, error.clone()).filter(|_| !state.is_final());
+    let recorded =
+        outcome(state, FinalCause::from_number(row.get(5)?), attempts, error, row.get(4)?);
+    let (id, progress) = (JobId::from_bytes(row.get(0)?), progress(row, 6)?);
+    Ok(JobRow { id, state, attempts, recorded, last_error, progress })
+}
+
+/// Reads a job's progress from column `at`. Returns `None` if it is missing or malformed.
+pub(crate) fn progress(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Progress>> {
+    Ok(row.get_ref(at)?.as_str_or_null()?.and_then(Progress::parse))
+}
+
+pub(crate) fn state(row: &Row<'_>, at: usize) -> rusqlite::Result<JobState> {
+    let n: u8 = row.get(at)?;
+    JobState::from_number(n).ok_or(rusqlite::Error::IntegralValueOutOfRange(at, n.into()))
+}

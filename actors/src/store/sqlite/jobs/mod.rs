@@ -1,0 +1,32 @@
+//! SQLite's statements for the life of a job, from its insert to its deletion.
+//!
+//! A node's change to a claimed job is a single `UPDATE`. Its `WHERE` clause checks the state, the
+//! fencing token and, if there is one, the owner that the caller expects. A stale caller therefore
+//! matches no row.
+
+pub(super) mod affinity;
+pub(super) mod announcements;
+pub(super) mod attempts;
+pub(super) mod bulk;
+pub(super) mod cancel;
+pub(super) mod claims;
+pub(super) mod debounce;
+pub(super) mod defaults;
+pub(super) mod due;
+pub(super) mod duplicates;
+pub(super) mod inbox;
+pub(super) mod inbox_drain;
+pub(super) mod insert;
+pub(super) mod lookup;
+pub(super) mod output;
+pub(super) mod polls;
+pub(super) mod prerequisites;
+pub(super) mod queues;
+pub(super) mod retention;
+pub(super) mod retry;
+pub(super) mod rows;
+pub(super) mod schedules;
+pub(super) mod serial_chunks;
+pub(super) mod served;
+pub(super) mod settle;
+pub(super) mod transfer;

@@ -1,0 +1,355 @@
+//! Provides the rows that the rules in `protocol` need to enforce mesh-wide limits.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
+use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
+use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::store::bounds::BUCKETS_FORGOTTEN_MAX;
+use meshwork_protocol::store::jobs::affinity::Claimed;
+use meshwork_protocol::store::limits::gates::{
+    self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT, Rules,
+    Starts, WaitingJobs, Wake, first_queued,
+};
+use meshwork_protocol::store::limits::rules::LimitScope;
+use meshwork_protocol::store::{ClaimDue, HandlerQueue};
+use meshwork_protocol::time::micros;
+use rusqlite::{OptionalExtension, Params, Row};
+
+use crate::store::sqlite::columns::{name, number, unsigned};
+use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::jobs::due::{DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside};
+use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
+use crate::store::sqlite::queue_cache::LaneSeqs;
+
+/// The `due_by` of a parked job. The statements use its literal value.
+pub(crate) const PARKED: i8 = -7;
+
+pub(crate) const HELD_NAMES: &str = sql!("
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq
+    FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE s.state IN (" CLAIMED ", " RUNNING ")");
+pub(crate) const NAMES: &str = sql!("
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms
+    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
+    WHERE j.id = ?1");
+const BUCKET: &str =
+    "SELECT full_at_us, interval_us FROM limit_buckets WHERE scope = ?1 AND name = ?2";
+const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?3, ?4)";
+const ANY_FULL_BUCKET: &str = "SELECT 1 FROM limit_buckets WHERE full_at_us <= ?1";
+pub(crate) const FORGET_BUCKETS: &str = "
+    DELETE FROM limit_buckets WHERE (scope, name) IN (
+        SELECT scope, name FROM limit_buckets INDEXED BY filling WHERE full_at_us <= ?1 LIMIT ?2
+    )";
+const HAS_WAKE: &str = "SELECT 1 FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
+const NEXT_WAKING: &str =
+    "SELECT handler FROM limit_wakes WHERE handler > ?1 ORDER BY handler LIMIT 1";
+pub(crate) const WAKES: &str = "
+    SELECT limit_key, at_ms FROM limit_wakes INDEXED BY waking
+    WHERE handler = ?1 AND at_ms BETWEEN ?2 AND ?3 ORDER BY at_ms, limit_key LIMIT ?4";
+const SET_WAKE: &str = "
+    INSERT INTO limit_wakes VALUES (?1, ?2, ?3)
+    ON CONFLICT DO UPDATE SET at_ms = ?3 WHERE at_ms <> ?3";
+const REMOVE_WAKE: &str = "DELETE FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
+const LANES_OF_KEY: &str = "SELECT handler FROM limit_wakes WHERE limit_key = ?1";
+const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1 AND at_ms <> ?2";
+/// Parks a job. A job with an error is parked as failed, because the `error` of a scheduled job is
+/// read as a snooze reason.
+const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7 WHERE seq = ?1");
+pub(crate) const PARKED_JOBS: &str = sql!("
+    SELECT priority, due_ms, seq FROM job_states INDEXED BY parked
+    WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND limit_key = ?2
+    ORDER BY priority DESC, due_ms, seq LIMIT ?3");
+const UNPARK: &str =
+    sql!("UPDATE job_states SET state = " QUEUED ", due_by = 1, affinity = ?2 WHERE seq = ?1");
+const TAKE: &str =
+    sql!("UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1 WHERE seq = ?1");
+const START: &str = sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1");
+const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
+
+/// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].
+pub(crate) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
+    Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
+}
+
+/// Returns whether a new job in the lane `handler` is parked. It is if its limit key already has
+/// parked jobs, or if `admission` parks it, which creates a wake.
+pub(crate) fn parks(
+    tx: &Tx<'_>,
+    job: &JobSpec,
+    handler: i64,
+    admission: InsertAdmission,
+) -> rusqlite::Result<bool> {
+    let Some(key) = &job.terms.limit else { return Ok(false) };
+    let has_wake = tx.connection.prepare_cached(HAS_WAKE)?.exists((key, handler))?;
+    if !has_wake && admission == InsertAdmission::Parked {
+        tx.connection.prepare_cached(SET_WAKE)?.execute((
+            key,
+            handler,
+            number(tx.now.monotonic_ms),
+        ))?;
+    }
+    Ok(has_wake || admission == InsertAdmission::Parked)
+}
+
+/// Takes a token from each rate limit of `jobs`, which have just started.
+///
+/// If `undone` is set, the tokens are refunded instead. Its value is how long the jobs had been due
+/// when they started.
+pub(crate) fn debit(
+    tx: &Tx<'_>,
+    jobs: impl Iterator<Item = JobId>,
+    undone: Option<Duration>,
+) -> rusqlite::Result<()> {
+    let Some(rules) = tx.limits().filter(|rules| rules.has_rates()) else { return Ok(()) };
+    let (mut starts, mut read) = (Starts::default(), tx.connection.prepare_cached(NAMES)?);
+    let mut due_ms = tx.now.monotonic_ms;
+    for job in jobs {
+        read.query_row([job.as_bytes()], |row| {
+            starts.add(&rules, names(row));
+            due_ms = due_ms.min(unsigned(row, 6)?);
+            Ok(())
+        })?;
+    }
+    let since_ms = undone.map(|due_for| due_ms + micros(due_for) / 1_000);
+    for (gate, bucket) in starts.buckets(tx, tx.now.monotonic_ms, since_ms)? {
+        if let ((LimitScope::Key, key), Some(_)) = (&gate, undone) {
+            tx.connection
+                .prepare_cached(MOVE_WAKES)?
+                .execute((key, number(tx.now.monotonic_ms)))?;
+        }
+        set_bucket(tx, &gate, bucket)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn set_bucket(tx: &Tx<'_>, (scope, name): &Gate, it: Bucket) -> rusqlite::Result<()> {
+    let bucket = (*scope as u8, name, number(it.full_at_us), number(it.interval_us));
+    tx.connection.prepare_cached(SET_BUCKET)?.execute(bucket).map(drop)
+}
+
+/// Claims the jobs that `rules` admit for the node `owner`, which runs the handlers of `set`.
+pub(crate) fn claim_gated(
+    tx: &Tx<'_>,
+    rules: &Rules,
+    request: &ClaimDue,
+    (owner, set): (i64, i64),
+) -> rusqlite::Result<Claimed> {
+    let now_us = number(tx.now.monotonic_ms.saturating_mul(1_000));
+    if tx.connection.prepare_cached(ANY_FULL_BUCKET)?.exists([now_us])? {
+        let mut forget = tx.connection.prepare_cached(FORGET_BUCKETS)?;
+        forget.execute((now_us, BUCKETS_FORGOTTEN_MAX as i64))?;
+    }
+    let mut claiming = ClaimTx { tx, request, owner, set };
+    let claimed = gates::claim(&mut claiming, rules, request, tx.now.monotonic_ms)?;
+    let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
+    debit(tx, started.map(|job| job.spec.id), None)?;
+    if rules.is_empty() {
+        // This claim may have finished the cleanup after removed rules.
+        let limits = tx.read_limits()?;
+        tx.queues.borrow_mut().limits = limits;
+    }
+    Ok(claimed)
+}
+
+impl GateRows for Tx<'_> {
+    type Error = rusqlite::Error;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> rusqlite::Result<()> {
+        let mut held = self.connection.prepare_cached(HELD_NAMES)?;
+        let mut rows = held.query([])?;
+        while let Some(row) = rows.next()? {
+            each(names(row), row.get(4)?);
+        }
+        Ok(())
+    }
+
+    fn bucket(&self, (scope, name): &Gate) -> rusqlite::Result<Option<Bucket>> {
+        let bucket = |row: &Row<'_>| {
+            Ok(Bucket { full_at_us: unsigned(row, 0)?, interval_us: unsigned(row, 1)? })
+        };
+        self.connection.prepare_cached(BUCKET)?.query_row((*scope as u8, name), bucket).optional()
+    }
+}
+
+/// A transaction during one claim.
+struct ClaimTx<'a> {
+    tx: &'a Tx<'a>,
+    request: &'a ClaimDue,
+    owner: i64,
+    set: i64,
+}
+
+impl ClaimTx<'_> {
+    fn write(&self, sql: &str, of: impl Params) -> rusqlite::Result<()> {
+        self.tx.connection.prepare_cached(sql)?.execute(of).map(drop)
+    }
+
+    fn lane(&self, seq: i64) -> rusqlite::Result<HandlerQueue> {
+        self.tx.connection.prepare_cached(LANE)?.query_row([seq], |row| {
+            let queue = Some(name(row, 1, QueueName::new)?);
+            let queue = queue.filter(|queue| queue.as_str() != QueueName::DEFAULT);
+            Ok(HandlerQueue { handler: name(row, 0, HandlerName::new)?, queue })
+        })
+    }
+
+    fn seq(&self, HandlerQueue { handler, queue }: &HandlerQueue) -> rusqlite::Result<i64> {
+        match queue {
+            Some(queue) => self.tx.row_in(handler, queue),
+            None => self.tx.handler(handler),
+        }
+    }
+}
+
+impl GateRows for ClaimTx<'_> {
+    type Error = rusqlite::Error;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> rusqlite::Result<()> {
+        self.tx.held(each)
+    }
+
+    fn bucket(&self, gate: &Gate) -> rusqlite::Result<Option<Bucket>> {
+        self.tx.bucket(gate)
+    }
+}
+
+impl WaitingJobs for ClaimTx<'_> {
+    fn waiting_lanes(&self, key: Option<&str>) -> rusqlite::Result<Vec<(HandlerQueue, bool)>> {
+        let mut seqs: Vec<i64> = Vec::new();
+        if let Some(key) = key {
+            let mut lanes = self.tx.connection.prepare_cached(LANES_OF_KEY)?;
+            seqs = lanes.query_map([key], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        } else {
+            let mut next = self.tx.connection.prepare_cached(NEXT_HANDLER)?;
+            let from = |seqs: &[i64]| [seqs.last().map_or(0, |last| last + 1)];
+            while let Some(seq) = next.query_row(from(&seqs), |row| row.get(0)).optional()? {
+                seqs.push(seq);
+            }
+        }
+        let (set, mut lanes) = (self.tx.set(self.set)?, Vec::new());
+        for seq in seqs {
+            let lane = self.lane(seq)?;
+            if !self.tx.is_paused(lane.queue.as_ref()) {
+                lanes.push((lane, set.binary_search_by_key(&seq, |of| of.seq).is_ok()));
+            }
+        }
+        Ok(lanes)
+    }
+
+    fn parked(
+        &self,
+        lane: &HandlerQueue,
+        key: &str,
+        max: usize,
+    ) -> rusqlite::Result<Vec<JobSortKey>> {
+        let mut parked = self.tx.connection.prepare_cached(PARKED_JOBS)?;
+        let sort_key =
+            |row: &Row<'_>| Ok((Reverse(row.get(0)?), unsigned(row, 1)?, unsigned(row, 2)?));
+        parked.query_map((self.seq(lane)?, key, max as i64), sort_key)?.collect()
+    }
+
+    fn queued(
+        &self,
+        lane: &HandlerQueue,
+        tenant: Option<&Tenant>,
+        max: usize,
+    ) -> rusqlite::Result<Vec<JobSortKey>> {
+        let of = LaneSeqs { seq: self.seq(lane)?, handler: self.tx.handler(&lane.handler)? };
+        first_queued(&mut DueRows::new(self.tx, self.owner, &BlockedKinds::new())?, of, tenant, max)
+    }
+}
+
+impl GatedJobs for ClaimTx<'_> {
+    fn wakes(&self, max: usize) -> rusqlite::Result<Vec<Wake>> {
+        let mut next = self.tx.connection.prepare_cached(NEXT_WAKING)?;
+        let mut read = self.tx.connection.prepare_cached(WAKES)?;
+        let (set, mut wakes, mut after) = (self.tx.set(self.set)?, Vec::new(), 0);
+        let on_permit = (number(ON_PERMIT), number(ON_PERMIT), i64::MAX);
+        while let Some(seq) = next.query_row([after], |row| row.get(0)).optional()? {
+            after = seq;
+            if set.binary_search_by_key(&seq, |of| of.seq).is_err() {
+                continue;
+            }
+            let lane = self.lane(seq)?;
+            for (from, to, max) in [on_permit, (0, number(self.tx.now.monotonic_ms), max as i64)] {
+                let mut rows = read.query((seq, from, to, max))?;
+                while let Some(row) = rows.next()? {
+                    let (key, at_ms) = (row.get(0)?, unsigned(row, 1)?);
+                    wakes.push(Wake { lane: lane.clone(), key, at_ms });
+                }
+            }
+        }
+        Ok(wakes)
+    }
+
+    fn set_wake(&mut self, Wake { lane, key, at_ms }: &Wake) -> rusqlite::Result<()> {
+        self.write(SET_WAKE, (key, self.seq(lane)?, number(*at_ms)))
+    }
+
+    fn remove_wake(&mut self, Wake { lane, key, .. }: &Wake) -> rusqlite::Result<()> {
+        self.write(REMOVE_WAKE, (key, self.seq(lane)?))
+    }
+
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> rusqlite::Result<bool> {
+        let is_awaited = self.tx.connection.prepare_cached(LANES_OF_KEY)?.exists([key])?;
+        if is_awaited {
+            self.write(MOVE_WAKES, (key, number(at_ms)))?;
+        }
+        Ok(is_awaited)
+    }
+
+    fn park(&mut self, seq: u64) -> rusqlite::Result<()> {
+        self.write(PARK, [number(seq)])
+    }
+
+    fn unpark(&mut self, wake: &Wake, max: usize) -> rusqlite::Result<(usize, bool)> {
+        let parked = self.parked(&wake.lane, &wake.key, max + 1)?;
+        let unpark = |(.., seq): &JobSortKey| self.write(UNPARK, (number(*seq), self.owner));
+        parked.iter().take(max).try_for_each(unpark)?;
+        Ok((parked.len().min(max), parked.len() > max))
+    }
+
+    fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
+        let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
+        let lanes = due.handlers(self.set, &BTreeSet::new())?;
+        lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
+    }
+
+    fn select(
+        &mut self,
+        except: &ClaimFilter,
+        closed: &BTreeSet<HandlerQueue>,
+        max: usize,
+    ) -> rusqlite::Result<Vec<u64>> {
+        let closed = closed.iter().map(|lane| self.seq(lane)).collect::<Result<_, _>>()?;
+        let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
+        select(self.tx, &request, (self.owner, self.set), &closed)
+    }
+
+    fn resume_after(&mut self, job: &JobSpec) {
+        self.tx.rotation.borrow_mut().resume_after(
+            job.priority,
+            &job.tenant,
+            self.tx.now.monotonic_ms,
+        );
+    }
+
+    fn read(&mut self, seq: u64) -> rusqlite::Result<Option<ClaimedJob>> {
+        let mut whole = self.tx.connection.prepare_cached(BY_SEQ)?;
+        match whole.query_row([number(seq)], |row| claimed_job(self.tx, row)) {
+            Err(e) if is_invalid_row(&e) => set_aside(self.tx, number(seq), &e).map(|()| None),
+            job => job.map(Some),
+        }
+    }
+
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> rusqlite::Result<()> {
+        job.token = job.token.next();
+        self.write(TAKE, (number(seq), self.owner))
+    }
+
+    fn start(&mut self, seq: u64) -> rusqlite::Result<()> {
+        self.write(START, (number(seq), self.tx.next_start(), number(self.tx.now.unix_ms)))
+    }
+}

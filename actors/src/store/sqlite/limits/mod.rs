@@ -1,0 +1,4 @@
+//! SQLite's statements for mesh-wide limits.
+
+pub(super) mod gates;
+pub(super) mod rules;

@@ -1,0 +1,5 @@
+//! SQLite's statements for leases, node reports and the relay.
+
+pub(super) mod leases;
+pub(super) mod relay;
+pub(super) mod reports;

@@ -1,0 +1,4 @@
+//! The requests and rules for the states, turns and timers of durable actors.
+
+pub mod state;
+pub mod turns;

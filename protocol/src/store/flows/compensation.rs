@@ -1,0 +1,51 @@
+//! The order in which a family of jobs is undone.
+//!
+//! A flow that [unwinds](super::family::CloseAction::Unwind) cancels all its attached descendants, also
+//! those below a finished child. A deleted child has handed its own children
+//! [to its parent](super::mailbox::Source::ADOPTED). If the flow has compensations, each descendant that
+//! has not succeeded is marked as *undone* in its own row, and can never be retried.
+//!
+//! Three kinds of records order the remaining work. They outlive the rows of their jobs, so
+//! deleting a finished job changes nothing.
+//!
+//! - The *undo waits* of a flow list the descendants that it waits for, and then its compensations.
+//!   A job leaves these lists once it has finished and its own list is empty. A compensation is
+//!   blocked until it is first in the list.
+//! - A *hold* blocks the other jobs of a flow's serial key. It is taken
+//!   [while the flow runs](crate::store::SaveStep::takes_hold), so there is no gap when the flow finishes.
+//!   It is released once the flow has finished and has no undo waits.
+//! - The *undoers* are the unfinished compensations that have been unblocked, and the children of
+//!   undoers. They [overtake](next_front) holds and blocked jobs, either of which may be waiting
+//!   for them.
+//!
+//! A descendant is *busy* if it runs, has undo waits, or has compensations that are not enqueued yet. A
+//! flow that unwinds waits for its busy descendants, if it has compensations or a hold. A flow that has a
+//! hold and finishes without unwinding waits only for the descendants that have undo waits.
+
+/// An unfinished job of a serial key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SerialPosition {
+    /// The job's position in the order of insertion.
+    pub seq: u64,
+    /// Whether the job waits for a prerequisite, or is a compensation that is not next yet.
+    pub is_blocked: bool,
+}
+
+/// Returns the job that replaces the `front` of a serial key, if any, given the oldest job `behind` it
+/// and the key's oldest `undoer`.
+///
+/// If the key is neither held nor blocked, an undoer waits like any other job, because it may have
+/// to undo a job ahead of it.
+pub fn next_front(
+    front: Option<SerialPosition>,
+    behind: SerialPosition,
+    undoer: Option<u64>,
+    is_held: bool,
+) -> Option<u64> {
+    if front.is_some_and(|it| !it.is_blocked) {
+        return None;
+    }
+    let oldest = front.filter(|it| it.seq < behind.seq).unwrap_or(behind);
+    let passing = undoer.filter(|_| is_held || oldest.is_blocked);
+    passing.or((!is_held && oldest == behind).then_some(behind.seq))
+}

@@ -1,0 +1,9 @@
+//! The requests and rules for steps, mailboxes, families and compensation.
+
+pub mod compensation;
+pub mod family;
+pub mod mailbox;
+pub mod resume;
+pub mod runs;
+pub mod signals;
+pub mod steps;

@@ -1,0 +1,162 @@
+//! The runs of a flow, and the requests that begin a new one.
+//!
+//! A flow begins in run 1. [`Continue`] and [`Rewind`] each discard steps and raise the number by one,
+//! so that work which runs again gets new ids.
+
+use std::sync::Arc;
+
+use super::steps::StepRecord;
+use crate::id::JobId;
+use crate::job::{Claim, JobState};
+use crate::store::jobs::retry::RetryRefusal;
+use crate::store::request::Request;
+
+/// Reads the current run of a flow, with all its steps.
+#[derive(Clone, Debug)]
+pub struct ReadFlow {
+    /// The job.
+    pub job: JobId,
+}
+
+impl Request for ReadFlow {
+    /// The flow, or the default value if the job is unknown.
+    type Response = StoredFlow;
+}
+
+/// The current run of a flow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredFlow {
+    /// The number of the run, starting at 1.
+    pub run: u32,
+    /// The run that last began without steps. It is lower than `run` after a rewind.
+    pub fresh_run: u32,
+    /// The [version](crate::store::SaveStep::version) of the handler that began `fresh_run`, or 0.
+    pub version: u32,
+    /// Whether a compensation is registered and not yet enqueued.
+    pub has_compensations: bool,
+    /// Whether the job is running, and has been cancelled.
+    pub is_cancelled: bool,
+    /// Whether any run has stored output.
+    pub has_output: bool,
+    /// The steps, in the order in which they were stored.
+    pub steps: Vec<StepRecord>,
+}
+
+impl Default for StoredFlow {
+    fn default() -> Self {
+        let (has_compensations, is_cancelled) = (false, false);
+        Self {
+            run: 1,
+            fresh_run: 1,
+            version: 0,
+            has_compensations,
+            is_cancelled,
+            has_output: false,
+            steps: vec![],
+        }
+    }
+}
+
+/// Ends the attempt of a running flow, and makes its next run due at once.
+///
+/// The flow gets the new arguments, and loses its steps, version, progress, attempts and charges.
+/// It keeps its id, its keys and its position in them, its parent and its unread signals. It also
+/// keeps the ids of the newest [`UNREAD_SIGNALS_MAX`](crate::store::bounds::UNREAD_SIGNALS_MAX) received
+/// signals, so that duplicates are recognised. Its compensations are dropped, and its children
+/// become independent jobs.
+#[derive(Clone, Debug)]
+pub struct Continue {
+    /// The claim under which the flow runs.
+    pub claim: Claim,
+    /// The run that ends. If the flow is in a later one, the request is a repeat and changes nothing.
+    pub run: u32,
+    /// The arguments of the next run, as JSON text.
+    pub arguments: Arc<str>,
+}
+
+impl Continue {
+    /// Returns the response if the request must change nothing, or `None` if it applies. `run` is
+    /// the flow's current run.
+    pub fn refusal(&self, run: u32, is_owner: bool, is_cancelled: bool) -> Option<Continued> {
+        if run > self.run {
+            Some(Continued::Done)
+        } else if run < self.run || !is_owner {
+            Some(Continued::NotOwner)
+        } else {
+            is_cancelled.then_some(Continued::Cancelled)
+        }
+    }
+}
+
+impl Request for Continue {
+    type Response = Continued;
+}
+
+/// The result of a [`Continue`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Continued {
+    /// The flow is in a later run.
+    Done,
+    /// Nothing has changed, because the flow has been cancelled.
+    Cancelled,
+    /// Nothing has changed, because the flow no longer runs under the claim.
+    NotOwner,
+}
+
+/// Discards a step and all that were stored after it, and makes the flow due at once in a new run.
+///
+/// A dead or cancelled flow is requeued as by a [`Replay`](crate::store::Replay). An unfinished one loses its
+/// unstarted claim, attempts, charges and error. The flow keeps its arguments and version.
+///
+/// - Signals that the discarded waits had received are unread again, in their old order. So are those
+///   of the waits that a discarded step has [deleted](crate::store::SaveStep::forgets).
+/// - Attached children of the discarded steps are cancelled with their descendants, and can never be
+///   retried. Detached ones go on. Neither kind is the flow's child any longer.
+/// - Compensations of the discarded steps stay registered, because their effects have happened. A step
+///   that runs again and registers a compensation with the same handler and arguments replaces its
+///   earlier one.
+#[derive(Clone, Debug)]
+pub struct Rewind {
+    /// The flow.
+    pub job: JobId,
+    /// The run that the caller has seen.
+    pub run: u32,
+    /// The name of the first step to discard.
+    pub from: Arc<str>,
+}
+
+impl Rewind {
+    /// Returns the response if the flow's `run` or `state` rules the request out.
+    pub fn refusal(&self, run: u32, state: JobState) -> Option<Rewound> {
+        match state {
+            _ if run != self.run => Some(Rewound::OtherRun),
+            JobState::Succeeded => Some(Rewound::Succeeded),
+            JobState::Running => Some(Rewound::Running),
+            _ => None,
+        }
+    }
+}
+
+impl Request for Rewind {
+    type Response = Rewound;
+}
+
+/// The result of a [`Rewind`]. Only `Done` has changed anything. If several apply, the first one wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rewound {
+    /// The flow is due.
+    Done,
+    /// The store has no such job.
+    Unknown,
+    /// The flow is no longer in the run that the caller has seen.
+    OtherRun,
+    /// The flow has succeeded.
+    Succeeded,
+    /// An attempt of the flow has started.
+    Running,
+    /// The flow has no such step.
+    NoSuchStep,
+    /// The flow is dead or cancelled and cannot be retried, or a discarded step has a busy descendant.
+    Refused(RetryRefusal),
+}

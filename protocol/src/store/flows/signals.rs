@@ -1,0 +1,98 @@
+//! The requests that send signals, and read the unread ones.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::mailbox::MailSource;
+use crate::id::{HandlerName, JobId, SignalName, Tenant};
+use crate::store::jobs::insert::NewJob;
+use crate::store::request::Request;
+
+/// The job that a signal is sent to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+#[allow(missing_docs, reason = "the fields are named like the job's options")]
+pub enum Receiver {
+    /// The job with this id.
+    Job { job: JobId },
+    /// The unfinished job that holds this unique key. A job that is past its expiry holds none.
+    Holder { handler: HandlerName, tenant: Tenant, unique: Arc<str> },
+}
+
+impl fmt::Display for Receiver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Job { job } => write!(f, "job {job}"),
+            Self::Holder { handler, tenant, unique } => write!(
+                f,
+                "unfinished `{handler}` job of tenant `{tenant}` with the unique key {unique:?}"
+            ),
+        }
+    }
+}
+
+/// Adds a signal to the mailbox of an unfinished job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PostSignal {
+    /// The job.
+    #[serde(flatten)]
+    pub to: Receiver,
+    /// The name of the signal.
+    pub signal: SignalName,
+    /// Identifies the signal among those of its name and job, which makes the request idempotent.
+    pub id: Arc<str>,
+    /// The payload, as JSON text.
+    pub payload: Arc<str>,
+    /// A job to insert, unclaimed, as the receiver if the signal is new and no job holds the
+    /// [unique key](Receiver::Holder). The job has that key, and no debounce key or prerequisites.
+    #[serde(skip)]
+    pub start: Option<NewJob>,
+}
+
+impl PostSignal {
+    /// Returns the response for a signal without a receiver. If `start` is set, that job must have
+    /// been stored earlier, and is reported as finished.
+    pub fn without_receiver(&self) -> Posted {
+        self.start.as_ref().map_or(Posted::Unknown, |job| Posted::Finished(job.spec.id))
+    }
+
+    /// Identifies a signal to a unique key, so that a repeat does not reach the key's next holder.
+    pub fn address(&self) -> Option<String> {
+        let Receiver::Holder { handler, tenant, unique } = &self.to else { return None };
+        Some(format!("{handler} {tenant} {} {}\n{unique}", self.signal, self.id))
+    }
+}
+
+impl Request for PostSignal {
+    type Response = Posted;
+}
+
+/// The outcome of posting a signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Posted {
+    /// The signal is in this job's mailbox. The job may already have received it and finished.
+    Stored(JobId),
+    /// The store has no such job.
+    Unknown,
+    /// This job has finished.
+    Finished(JobId),
+    /// This job has [too many](crate::store::bounds::UNREAD_SIGNALS_MAX) unread signals.
+    Full(JobId),
+}
+
+/// Reads up to [`CHECKED_SIGNALS_MAX`](crate::store::bounds::CHECKED_SIGNALS_MAX) unread signals, which stay unread.
+#[derive(Clone, Debug)]
+pub struct PeekSignals {
+    /// The job.
+    pub job: JobId,
+    /// The source of the signals.
+    pub source: MailSource,
+}
+
+impl Request for PeekSignals {
+    /// The payloads, newest first.
+    type Response = Vec<String>;
+}

@@ -1,0 +1,114 @@
+//! The requests with which operators find and inspect [actors](crate::store::actors::turns::requests). They only read, and each
+//! touches a bounded number of rows.
+
+use std::collections::BTreeMap;
+
+use crate::id::{HandlerName, JobId};
+use crate::store::actors::state::{State, StateKey};
+use crate::store::request::Request;
+
+/// A tenant and a key, ordered bytewise. Neither has to exist or be valid.
+pub type KeyPosition = (String, String);
+
+/// Returns the first position after `position`. No key contains a null character.
+pub fn after((tenant, key): &KeyPosition) -> KeyPosition {
+    (tenant.clone(), format!("{key}\u{1}"))
+}
+
+/// Lists the keys that have a state or are the serial key of an unfinished job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListKeys {
+    /// The lowest position to list.
+    pub from: KeyPosition,
+    /// The number of keys. A shorter response is the end of the list.
+    pub max: usize,
+}
+
+impl Request for ListKeys {
+    /// The keys in order. Each flag is `true` if the key has a keyed state, or its first job is a
+    /// message.
+    type Response = Vec<(KeyPosition, bool)>;
+}
+
+impl ListKeys {
+    /// Builds the response from the first `max` keys with a state and the first `max` serial keys.
+    pub fn merge(
+        &self,
+        keys: impl IntoIterator<Item = (KeyPosition, bool)>,
+    ) -> Vec<(KeyPosition, bool)> {
+        let mut merged = BTreeMap::<_, bool>::new();
+        for (key, may_be_actor) in keys {
+            *merged.entry(key).or_default() |= may_be_actor;
+        }
+        merged.into_iter().take(self.max).collect()
+    }
+}
+
+/// Reads the states, timers and stored messages of actors from one snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadActors {
+    /// The actors.
+    pub keys: Vec<StateKey>,
+    /// The most messages to count for each actor, at least 1.
+    pub messages_max: usize,
+    /// The response ends with the first actor whose record takes the total above this size.
+    pub bytes_max: usize,
+}
+
+impl Request for ReadActors {
+    /// One row per key, in request order, until `bytes_max` is exceeded.
+    type Response = Vec<ActorRow>;
+}
+
+impl ReadActors {
+    /// Builds the response in a store that reads one actor at a time.
+    ///
+    /// # Errors
+    /// Returns the first error of `read`.
+    pub fn respond<E>(
+        &self,
+        mut read: impl FnMut(&StateKey) -> Result<ActorRow, E>,
+    ) -> Result<Vec<ActorRow>, E> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while let Some(key) = self.keys.get(rows.len()).filter(|_| bytes <= self.bytes_max) {
+            let row = read(key)?;
+            bytes += row.bytes();
+            rows.push(row);
+        }
+        Ok(rows)
+    }
+}
+
+/// The stored data of one actor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ActorRow {
+    /// The committed state.
+    pub state: State,
+    /// The same timers as [`Opened::timers`](crate::store::actors::turns::Opened::timers).
+    pub timers: Vec<TimerRow>,
+    /// The number of unfinished jobs of the key.
+    pub messages: usize,
+    /// The first unfinished job of the key.
+    pub first: Option<JobId>,
+    /// The counted jobs after `first`, in order. Together with `first`, at most
+    /// [`LISTED_MESSAGES_MAX`](crate::store::bounds::LISTED_MESSAGES_MAX) jobs are listed.
+    pub following: Vec<JobId>,
+}
+
+impl ActorRow {
+    /// Returns the size of the record.
+    pub fn bytes(&self) -> usize {
+        self.state.record.as_deref().map_or(0, str::len)
+    }
+}
+
+/// The unfinished job of a timer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimerRow {
+    /// The job's id.
+    pub job: JobId,
+    /// The job's handler.
+    pub handler: HandlerName,
+    /// The timer's [due time](crate::store::actors::turns::Timer::due), converted to the wall clock.
+    pub due_ms: u64,
+}

@@ -1,0 +1,167 @@
+//! Groups failed jobs by handler and error.
+
+use std::collections::HashMap;
+
+use serde::Serialize;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::id::{HandlerName, JobId};
+use crate::store::bounds::ERROR_GROUPS_MAX;
+use crate::store::inspect::jobs::JobSummary;
+
+/// Stands for a number or an id.
+const MASK: char = '#';
+/// Keeps a group's search text within 256 bytes.
+const SEARCH_CHARS_MAX: usize = 56;
+/// Precedes the [`GroupId`] at the end of an error filter.
+const GROUP_TAG: &str = " error-group:";
+
+/// A hash of a group's handler and masked error.
+///
+/// No substring can identify a group, because one group's error may be a part of another's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupId(u64);
+
+impl GroupId {
+    pub(super) fn of(handler: &HandlerName, error: &str) -> Self {
+        Self(xxh3_64_with_seed(outline(error).as_bytes(), xxh3_64(handler.as_str().as_bytes())))
+    }
+
+    /// Splits an error filter into its literal text and the group that it names, if any.
+    pub fn split(filter: &str) -> (&str, Option<Self>) {
+        let tagged = filter.rsplit_once(GROUP_TAG).filter(|(_, id)| id.len() == 16);
+        tagged
+            .and_then(|(text, id)| Some((text, Some(Self(u64::from_str_radix(id, 16).ok()?)))))
+            .unwrap_or((filter, None))
+    }
+
+    fn filter(self, text: &str) -> String {
+        format!("{text}{GROUP_TAG}{:016x}", self.0)
+    }
+}
+
+/// The jobs of one handler whose errors differ only in numbers and ids.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ErrorGroup {
+    /// The handler of the jobs.
+    pub handler: HandlerName,
+    /// The error, with `#` for each word that has a digit.
+    pub error: String,
+    /// The error filter that narrows the search to exactly this group: a text that all of its errors
+    /// contain, followed by the id of the group.
+    pub search: String,
+    /// The number of jobs.
+    pub count: u64,
+    /// The job that was added first.
+    pub example: JobId,
+    /// The unmasked error of `example`.
+    #[serde(skip)]
+    pub example_error: String,
+    /// When the last of the jobs finished, in milliseconds since the Unix epoch.
+    pub last_ms: u64,
+}
+
+/// The dead jobs of a search, by handler and error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ErrorGroups {
+    /// The largest groups, largest first.
+    pub groups: Vec<ErrorGroup>,
+    /// The number of jobs that were grouped.
+    pub scanned: u64,
+    /// Whether older jobs or smaller groups were omitted.
+    pub cut_short: bool,
+}
+
+/// Collects [`ErrorGroup`]s.
+#[derive(Debug, Default)]
+pub struct Grouper {
+    groups: HashMap<(HandlerName, String), ErrorGroup>,
+    /// The text that was searched for. A group's filter keeps it, or it would match more jobs.
+    text: Option<String>,
+}
+
+impl Grouper {
+    /// Groups the results of a search that has this error filter.
+    pub fn within(filter: Option<&str>) -> Self {
+        let text = filter.map(|filter| GroupId::split(filter).0.to_owned());
+        Self { text, ..Self::default() }
+    }
+
+    /// Adds a job to its group.
+    pub fn add(&mut self, job: JobSummary) {
+        let error = job.error.unwrap_or_default();
+        let group = self.groups.entry((job.handler, outline(&error)));
+        let group = group.or_insert_with_key(|(handler, outline)| ErrorGroup {
+            handler: handler.clone(),
+            error: outline.clone(),
+            search: GroupId::of(handler, &error)
+                .filter(&self.text.clone().unwrap_or_else(|| longest_literal(outline))),
+            count: 0,
+            example: job.id,
+            example_error: error,
+            last_ms: 0,
+        });
+        group.count += 1;
+        group.last_ms = group.last_ms.max(job.finished_ms.unwrap_or_default());
+    }
+
+    /// Returns all groups, largest first.
+    pub fn all(self) -> Vec<ErrorGroup> {
+        let mut groups: Vec<ErrorGroup> = self.groups.into_values().collect();
+        groups.sort_by(|a, b| {
+            (b.count, &a.handler, &a.example_error).cmp(&(a.count, &b.handler, &b.example_error))
+        });
+        groups
+    }
+
+    /// Returns the largest groups. `has_all` is whether every job of the search was added.
+    pub fn largest(self, has_all: bool) -> ErrorGroups {
+        let mut groups = self.all();
+        let scanned = groups.iter().map(|group| group.count).sum();
+        let cut_short = !has_all || groups.len() > ERROR_GROUPS_MAX;
+        groups.truncate(ERROR_GROUPS_MAX);
+        ErrorGroups { groups, scanned, cut_short }
+    }
+}
+
+/// Masks each word of an error that has a digit.
+fn outline(error: &str) -> String {
+    let mut outline = String::new();
+    for piece in error.split_inclusive(|c: char| !c.is_alphanumeric()) {
+        let word = piece.trim_end_matches(|c: char| !c.is_alphanumeric());
+        if word.contains(|c: char| c.is_ascii_digit()) {
+            outline.push(MASK);
+            outline.push_str(&piece[word.len()..]);
+        } else {
+            outline.push_str(piece);
+        }
+    }
+    outline
+}
+
+/// Returns a part of the last line, which fits into the single line of a search form.
+fn longest_literal(outline: &str) -> String {
+    let line = outline.trim_end().lines().next_back().unwrap_or_default();
+    let longest = line
+        .rsplit(|c: char| c == MASK || c.is_control())
+        .map(str::trim)
+        .max_by_key(|piece| piece.len());
+    longest.unwrap_or_default().chars().take(SEARCH_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_differing_only_in_numbers_have_the_same_outline() {
+        let one = outline("no answer from 10.0.0.1:80 after 1.5s (attempt 3 of 3)");
+        assert_eq!(one, "no answer from #.#.#.#:# after #.# (attempt # of #)");
+        assert_eq!(outline("no answer from 10.0.0.27:443 after 2.0s (attempt 9 of 9)"), one);
+        assert_ne!(outline("no answer"), outline("an answer"));
+        assert_eq!(outline("é7 ü"), "# ü");
+        assert_eq!([longest_literal(&one), longest_literal("#")], ["no answer from", ""]);
+    }
+}

@@ -1,0 +1,122 @@
+//! Turns a query into a series of scans.
+
+use std::sync::Arc;
+
+use super::cursor::{Horizon, IndexPosition, SearchCursor, SearchIndex};
+use super::groups::GroupId;
+use super::query::JobQuery;
+use super::scan::Scan;
+use crate::store::bounds::{SCAN_BYTES_MAX, SCAN_ROWS_MAX, SCAN_TIME_MAX};
+use crate::store::inspect::jobs::JobSummary;
+use crate::store::inspect::status::JobStatus;
+use crate::store::jobs::bulk::BulkAction;
+
+/// The progress of a search through the indexes that hold its jobs.
+///
+/// Invariant: the position only advances, so a search terminates even if jobs keep changing.
+#[derive(Clone, Debug)]
+pub struct Walk {
+    query: Arc<JobQuery>,
+    group: Option<GroupId>,
+    sources: Vec<SearchIndex>,
+    horizon: Horizon,
+    /// Whether the caller has asked for finished jobs only.
+    is_of_finished: bool,
+    action: Option<BulkAction>,
+    /// The current position, or `None` at the end of the search.
+    position: Option<IndexPosition>,
+}
+
+impl Walk {
+    /// Begins a search, or continues it at `cursor`.
+    pub fn new(mut query: JobQuery, cursor: Option<SearchCursor>) -> Self {
+        let SearchCursor { horizon, position } =
+            cursor.unwrap_or(SearchCursor::start(Horizon::NONE));
+        let sources = SearchIndex::of(&query);
+        let source = sources.iter().copied().find(|source| *source >= position.source);
+        let position = source
+            .map(|it| if it == position.source { position } else { IndexPosition::start(it) });
+        let group = query.error.as_mut().and_then(|filter| {
+            let (text, group) = GroupId::split(filter);
+            filter.truncate(text.len());
+            group
+        });
+        let is_of_finished = is_of_finished(&query);
+        Self {
+            query: query.into(),
+            group,
+            sources,
+            horizon,
+            is_of_finished,
+            action: None,
+            position,
+        }
+    }
+
+    /// Searches the jobs of `query` that `action` applies to.
+    ///
+    /// A retry takes the oldest job first, which requeues prerequisites before their dependants and
+    /// keeps the order of serial keys. `RunNow` skips jobs that have stored a step since the
+    /// horizon, because a job that it has woken may be asleep again further along the index.
+    pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
+        // A retry covers halted flows only if the query asks for them.
+        let resumes = query.halted && action == BulkAction::Retry;
+        let applies = |it: &JobStatus| query.has_status(*it) && (resumes || action.applies_to(*it));
+        let statuses: Vec<JobStatus> = JobStatus::ALL.into_iter().filter(applies).collect();
+        let has_jobs = !statuses.is_empty();
+        let walk = Self::new(JobQuery { statuses, ..query.clone() }, Some(cursor));
+        Self {
+            action: Some(action),
+            position: walk.position.filter(|_| has_jobs),
+            is_of_finished: is_of_finished(query),
+            ..walk
+        }
+    }
+
+    /// Returns `true` if `job` is in the query's error group, or the query names no group.
+    pub fn is_in_group(&self, job: &JobSummary) -> bool {
+        let error = || self.query.visible(job.error.as_deref().unwrap_or_default());
+        self.group.is_none_or(|group| group == GroupId::of(&job.handler, error()))
+    }
+
+    /// Returns `true` if a scanned `job` matches only because it finished between the horizon and
+    /// `now_ms`. A later time was written by a clock that has been set back since.
+    pub fn is_late(&self, job: &JobSummary, now_ms: i64) -> bool {
+        let finished_ms = job.finished_ms.map(u64::cast_signed);
+        self.is_of_finished && finished_ms.is_some_and(|ms| self.horizon.at_ms < ms && ms <= now_ms)
+    }
+
+    /// Returns the next request, for up to `max` jobs, or `None` at the end of the search.
+    pub fn scan(&self, max: usize) -> Option<Scan> {
+        Some(Scan {
+            query: self.query.clone(),
+            from: self.position.clone()?,
+            horizon: self.horizon,
+            is_oldest_first: self.action == Some(BulkAction::Retry),
+            steps_until_ms: (self.action == Some(BulkAction::RunNow)).then_some(self.horizon.at_ms),
+            has_previews: false,
+            max: max.max(1),
+            rows: SCAN_ROWS_MAX,
+            bytes: SCAN_BYTES_MAX,
+            time: SCAN_TIME_MAX,
+        })
+    }
+
+    /// Advances to a response's `next` position, or to the next index if that is `None`.
+    pub fn advance(&mut self, next: Option<IndexPosition>) {
+        let current = self.position.take();
+        self.position = next.or_else(|| {
+            let current = current?.source;
+            self.sources.iter().copied().find(|source| *source > current).map(IndexPosition::start)
+        });
+    }
+
+    /// Returns the cursor that continues the search, or `None` at its end.
+    pub fn cursor(&self) -> Option<SearchCursor> {
+        self.position.clone().map(|position| SearchCursor { horizon: self.horizon, position })
+    }
+}
+
+fn is_of_finished(query: &JobQuery) -> bool {
+    JobStatus::ALL.into_iter().all(|status| status.is_final() || !query.has_status(status))
+}

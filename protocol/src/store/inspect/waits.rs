@@ -1,0 +1,182 @@
+//! Explains why a job is not running.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::jobs::JobSummary;
+use crate::id::{HandlerName, JobId, NodeId, QueueName};
+use crate::job::JobState;
+use crate::obstacle::Obstacle;
+use crate::store::flows::steps::StepRecord;
+use crate::store::limits::rules::LimitScope;
+use crate::store::nodes::reports::NodeStatus;
+use crate::store::request::Request;
+
+/// Reads why scheduled, queued and failed jobs cannot start, apart from their due time and a free
+/// slot.
+#[derive(Clone, Debug)]
+pub struct ReadWaits {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for ReadWaits {
+    /// The jobs that wait for anything, in the order of the request.
+    type Response = Vec<(JobId, Vec<WaitReason>)>;
+}
+
+/// One reason why a job cannot start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum WaitReason {
+    /// A prerequisite is unfinished.
+    Prerequisite {
+        /// The first such prerequisite, in the order in which the job names them.
+        job: JobId,
+    },
+    /// Another job of the same serial key is ahead.
+    SerialKey {
+        /// The front job of the key, or the job that an earlier flow's unwinding waits for.
+        job: JobId,
+    },
+    /// Another job of the same debounce key has replaced the job, or has to finish first.
+    Debounce {
+        /// The job that has replaced this one, or else the job that is ahead of it.
+        job: JobId,
+    },
+    /// The job's queue is paused.
+    PausedQueue {
+        /// The name of the queue.
+        queue: QueueName,
+    },
+    /// No node that holds a lease has the job's handler.
+    Handler {
+        /// The name of the handler.
+        handler: HandlerName,
+    },
+    /// The nodes that have the job's handler are all restricted to other queues.
+    UnservedQueue {
+        /// The name of the job's queue.
+        queue: QueueName,
+    },
+    /// The handler has postponed the job.
+    Snooze {
+        /// The reason that the handler gave.
+        reason: String,
+    },
+    /// A mesh-wide limit is reached.
+    Limit {
+        /// The property of the job that the limit applies to.
+        scope: LimitScope,
+        /// The job's limit key, tenant, queue or handler.
+        name: String,
+    },
+    /// A node currently skips jobs like this one. The node reports this itself, so it is not in the
+    /// response to [`ReadWaits`].
+    Node {
+        /// The name of the node.
+        node: NodeId,
+        /// The node's reason.
+        obstacle: Obstacle,
+    },
+}
+
+impl WaitReason {
+    /// Returns the signals or children that a suspended flow waits for, as a phrase.
+    pub fn event(&self) -> Option<&str> {
+        let Self::Snooze { reason } = self else { return None };
+        reason
+            .strip_prefix("waiting for the ")
+            .filter(|event| event.starts_with("signal `") || event.starts_with("children of `"))
+    }
+
+    /// Returns the obstacles that `nodes` report for a job in `queue`. Each obstacle is listed
+    /// once, with the first node that reports it. For a claimed job, only its owner counts.
+    pub fn of_nodes(
+        job: &JobSummary,
+        queue: Option<&QueueName>,
+        nodes: &[NodeStatus],
+    ) -> Vec<Self> {
+        let queue = queue.filter(|queue| queue.as_str() != QueueName::DEFAULT);
+        let matters = |status: &&NodeStatus| match job.state {
+            JobState::Queued => true,
+            JobState::Claimed => job.owner.as_ref() == Some(&status.node),
+            _ => false,
+        };
+        let mut obstacles = BTreeMap::new();
+        for NodeStatus { node, exclusions, .. } in nodes.iter().filter(matters) {
+            for (jobs, obstacle) in exclusions {
+                if jobs.includes(&job.tenant, &job.handler, queue) {
+                    obstacles.entry(*obstacle).or_insert(node);
+                }
+            }
+        }
+        let wait = |(obstacle, node): (_, &NodeId)| Self::Node { node: node.clone(), obstacle };
+        obstacles.into_iter().map(wait).collect()
+    }
+}
+
+/// Returns `true` if a flow waits for a signal or for children and has no sleep to end, so that running
+/// it early would have no effect.
+pub fn awaits_event(waits: &[WaitReason], steps: &[StepRecord]) -> bool {
+    let is_wait = |step: &StepRecord| !step.awaits.is_empty();
+    waits.iter().any(|wait| wait.event().is_some())
+        && steps.iter().any(is_wait)
+        && !steps.iter().any(|step| !is_wait(step) && step.wakes_in > Some(Duration::ZERO))
+}
+
+/// Completes the phrase "waits for".
+impl fmt::Display for WaitReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Prerequisite { job } => write!(f, "prerequisite {job}"),
+            Self::SerialKey { job } => write!(f, "job {job} of its serial key"),
+            Self::Debounce { job } => write!(f, "job {job} of its debounce key"),
+            Self::PausedQueue { queue } => write!(f, "paused queue {queue}"),
+            Self::Handler { handler } => write!(f, "a node with handler {handler}"),
+            Self::UnservedQueue { queue } => write!(f, "a node that serves queue {queue}"),
+            Self::Snooze { reason } => match self.event() {
+                Some(event) => write!(f, "the {event}"),
+                None => write!(f, "the end of its snooze: {reason}"),
+            },
+            Self::Limit { scope, name } => write!(f, "the limit of {} {name}", scope.name()),
+            Self::Node { node, obstacle } => write!(f, "a node: {node} {obstacle}"),
+        }
+    }
+}
+
+/// The reasons why one job waits. Each field is set if the [`WaitReason`] variant of the same name
+/// applies.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "described by the variants of `Wait`")]
+pub struct WaitReasons {
+    pub prerequisite: Option<JobId>,
+    pub serial_key: Option<JobId>,
+    pub debounce: Option<JobId>,
+    pub paused_queue: Option<QueueName>,
+    pub handler: Option<HandlerName>,
+    pub unserved_queue: Option<QueueName>,
+    pub snooze: Option<String>,
+    pub limit: Option<(LimitScope, String)>,
+}
+
+impl WaitReasons {
+    /// Returns the entry for `job` in the response to [`ReadWaits`], if it has one.
+    pub fn entry(self, job: JobId) -> Option<(JobId, Vec<WaitReason>)> {
+        let waits = [
+            self.prerequisite.map(|job| WaitReason::Prerequisite { job }),
+            self.serial_key.map(|job| WaitReason::SerialKey { job }),
+            self.debounce.map(|job| WaitReason::Debounce { job }),
+            self.paused_queue.map(|queue| WaitReason::PausedQueue { queue }),
+            self.handler.map(|handler| WaitReason::Handler { handler }),
+            self.unserved_queue.map(|queue| WaitReason::UnservedQueue { queue }),
+            self.snooze.map(|reason| WaitReason::Snooze { reason }),
+            self.limit.map(|(scope, name)| WaitReason::Limit { scope, name }),
+        ];
+        let waits: Vec<WaitReason> = waits.into_iter().flatten().collect();
+        (!waits.is_empty()).then_some((job, waits))
+    }
+}

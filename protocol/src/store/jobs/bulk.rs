@@ -1,0 +1,125 @@
+//! The changes that an operator applies to many jobs at once, and the requests that run a job early
+//! or delete it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::JobId;
+use crate::store::bounds::{BULK_PAUSE_MIN, BULK_STEP_MAX, SUSPENSION_LAG_MAX_MS};
+use crate::store::inspect::status::JobStatus;
+use crate::store::request::Request;
+
+/// A change to jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BulkAction {
+    /// Requeues dead and cancelled jobs.
+    Retry,
+    /// Cancels unfinished jobs.
+    Cancel,
+    /// Cancels jobs that have not started, and deletes them and finished jobs.
+    Delete,
+    /// Makes delayed, snoozed and retrying jobs due.
+    RunNow,
+}
+
+impl BulkAction {
+    /// Describes the action on `jobs` for a mark in the history. It has no count, so that the batches of one
+    /// request share a mark.
+    pub fn mark(self, jobs: &[JobId]) -> String {
+        let done = match self {
+            Self::Retry => "retried",
+            Self::Cancel => "cancelled",
+            Self::RunNow => "made due",
+            Self::Delete => "deleted",
+        };
+        match jobs {
+            [job] => format!("job {job} was {done}"),
+            _ => format!("jobs were {done}"),
+        }
+    }
+
+    /// Returns `true` if the action can change jobs with `status`.
+    pub const fn applies_to(self, status: JobStatus) -> bool {
+        match self {
+            Self::Retry => matches!(status, JobStatus::Dead | JobStatus::Cancelled),
+            Self::Cancel => !status.is_final(),
+            Self::Delete => !matches!(status, JobStatus::Running),
+            Self::RunNow => matches!(status, JobStatus::Scheduled | JobStatus::Retrying),
+        }
+    }
+
+    /// Deduplicates `jobs` and splits them into batches. Generated ids increase with time, so a
+    /// retry handles the oldest jobs first and other actions the newest first, as when they select
+    /// jobs by a query.
+    pub fn steps(self, mut jobs: Vec<JobId>) -> Vec<Vec<JobId>> {
+        jobs.sort_unstable();
+        jobs.dedup();
+        let mut steps: Vec<_> = jobs.chunks(BULK_STEP_MAX).map(<[JobId]>::to_vec).collect();
+        if self != Self::Retry {
+            steps.reverse();
+        }
+        steps
+    }
+}
+
+/// Returns how long to pause after a batch of a bulk action that took `step`. The action then uses
+/// at most half of the store's time, and slows down when the store is busy.
+pub fn pause_after(step: Duration) -> Duration {
+    step.max(BULK_PAUSE_MIN)
+}
+
+/// Returns how many milliseconds [`RunNow`] skips: every sleep with at most that much time left is
+/// ended. The arguments are the remaining times of the job's unfinished sleeps and of its snooze.
+///
+/// A flow is snoozed until its next sleep ends. Sleeps that end earlier were abandoned, for example
+/// in a race, so they are considered only if there is no other sleep.
+pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
+    let earliest_ms = snooze_ms.saturating_sub(SUSPENSION_LAG_MAX_MS);
+    let next = sleeps_ms.iter().copied().filter(|ms| *ms >= earliest_ms).min();
+    next.map(|ms| ms.max(snooze_ms)).or_else(|| sleeps_ms.iter().copied().min())
+}
+
+/// Ends the delay, snooze, backoff or quiet period of jobs. Their attempts, expiry and dependants
+/// stay as they are, and limits and paused queues still apply.
+///
+/// A job that sleeps in a step also gets that sleep ended, because it would otherwise go back to
+/// sleep. Of several sleeps, only [the next ones](skipped_ms) end. A job that waits for other
+/// jobs is left alone, and so is one that is due already.
+#[derive(Clone, Debug)]
+pub struct RunNow {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+    /// Whether only [halted](crate::store::inspect::status::is_halted) jobs are changed.
+    pub only_halted: bool,
+}
+
+impl Request for RunNow {
+    /// The jobs that have become due, in the order of the request.
+    type Response = Vec<JobId>;
+}
+
+/// Cancels jobs like [`Cancel`](crate::store::Cancel), but leaves running jobs alone.
+#[derive(Clone, Debug)]
+pub struct CancelUnstarted {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for CancelUnstarted {
+    type Response = ();
+}
+
+/// Deletes finished jobs like [`Prune`](crate::store::Prune), whatever their age. A job is kept while an
+/// unfinished job may need its outcome.
+#[derive(Clone, Debug)]
+pub struct Delete {
+    /// The ids of the jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for Delete {
+    /// The jobs that were deleted, in the order of the request.
+    type Response = Vec<JobId>;
+}

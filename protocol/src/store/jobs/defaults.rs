@@ -1,0 +1,30 @@
+//! The default queue and attempt limit that a job inherits from its handler.
+//!
+//! A program without a node cannot know a handler's options, so each node records them in the store
+//! when it [registers](crate::store::Register), and the store applies them at the [insert](crate::store::Insert):
+//!
+//! - The defaults are those of the node that registered last among the nodes that hold a lease. A
+//!   rolling deployment therefore takes effect with its first node, and a rollback with the removal
+//!   of its last one. If no node with the handler holds a lease, the last registration counts.
+//! - If no node has ever registered the handler, the job waits with placeholders. The first
+//!   registration replaces them before any node can claim the job.
+//!
+//! Once applied, the values belong to the job, and later registrations do not change them.
+
+pub use crate::defaults::{HandlerDefaults, Inherits, MAX_ATTEMPTS_DEFAULT};
+use crate::job::JobSpec;
+
+impl Inherits {
+    /// Returns `job` as a store keeps it, with `defaults` in place of its placeholders if they are known.
+    pub fn apply(self, job: &JobSpec, defaults: Option<&HandlerDefaults>) -> JobSpec {
+        let mut job = job.clone();
+        job.terms.inherits = Self::default();
+        if let Some(defaults) = defaults.filter(|_| self.queue) {
+            job.terms.queue.clone_from(&defaults.queue);
+        }
+        if let Some(defaults) = defaults.filter(|_| self.attempts) {
+            job.max_attempts = defaults.max_attempts;
+        }
+        job
+    }
+}

@@ -1,0 +1,145 @@
+//! The requests that append to and read the output of jobs.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::sync::Arc;
+
+use crate::id::JobId;
+use crate::job::Claim;
+use crate::store::request::Request;
+
+/// Consecutive entries of a job's output, which are stored as one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputChunk {
+    /// The offset after the last entry. It identifies the chunk.
+    pub next: u64,
+    /// The size of the job's output up to the offset `next`.
+    pub bytes: u64,
+    /// Whether a later attempt needs the chunk: it has a reset, a step's first item or an item outside of steps.
+    pub is_outline: bool,
+    /// The JSON of a [`Body`](crate::output::entry::Body).
+    pub body: Arc<str>,
+}
+
+impl OutputChunk {
+    /// Returns the trim threshold: after storing this chunk, the store keeps only chunks whose
+    /// `bytes` is at least this value.
+    pub fn keeps_from(&self) -> u64 {
+        self.bytes.saturating_sub(OUTPUT_BYTES_MAX)
+    }
+}
+
+/// Appends chunks to the output of running jobs. A repeated chunk changes nothing.
+///
+/// Later claims of such a job have `has_steps`, and its flow has `has_output`.
+#[derive(Clone, Debug)]
+pub struct AppendOutput {
+    /// Each chunk with the claim of its attempt.
+    pub chunks: Vec<(Claim, OutputChunk)>,
+}
+
+/// The store's answer for one chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Appended {
+    /// The chunk is stored.
+    Stored,
+    /// The job is not running under this claim.
+    NotOwner,
+    /// Another transaction has locked the job. Send the chunk again.
+    Locked,
+}
+
+impl Request for AppendOutput {
+    type Response = Vec<Appended>;
+}
+
+/// Reads one page of a job's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReadOutput {
+    /// The job.
+    pub job: JobId,
+    /// The chunks to read.
+    pub wanted: ChunkSelection,
+}
+
+impl Request for ReadOutput {
+    type Response = Vec<OutputChunk>;
+}
+
+/// A selection of chunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChunkSelection {
+    /// The chunks with entries from this offset on.
+    All(u64),
+    /// Like `All`, but only the chunks that [later attempts need](OutputChunk::is_outline).
+    Outline(u64),
+    /// The last chunk.
+    Last,
+}
+
+impl ChunkSelection {
+    /// Returns the offset and whether only the outline is wanted, or `None` for the last chunk.
+    pub fn range(self) -> Option<(u64, bool)> {
+        let (Self::All(from) | Self::Outline(from)) = self else { return None };
+        Some((from.min(i64::MAX.unsigned_abs()), matches!(self, Self::Outline(_))))
+    }
+
+    /// Returns the page that this selection reads from `chunks`.
+    pub fn select(self, chunks: &[OutputChunk]) -> Vec<OutputChunk> {
+        let Some((from, only_outline)) = self.range() else {
+            return Vec::from_iter(chunks.last().cloned());
+        };
+        let rest = &chunks[chunks.partition_point(|it| it.next <= from)..];
+        let mut rest = rest.iter().filter(|it| it.is_outline || !only_outline).peekable();
+        let most = rest.peek().map_or(0, |first| first.bytes + PAGE_BYTES);
+        rest.take(PAGE_CHUNKS_MAX).take_while(|it| it.bytes <= most).cloned().collect()
+    }
+}
+
+/// Reads the end offset of each job's output. The offset is 0 for a job without output, and `None`
+/// for an unknown job.
+#[derive(Clone, Debug)]
+pub struct ReadOutputEnds {
+    /// The jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for ReadOutputEnds {
+    type Response = Vec<Option<u64>>;
+}
+
+/// Reads a *revision* of each job: a number that changes whenever its [row](crate::store::JobRow) or the end of its
+/// output does. It may also change at other times.
+#[derive(Clone, Debug)]
+pub struct ReadRevisions {
+    /// The jobs.
+    pub jobs: Vec<JobId>,
+    /// The [`Revisions::writes`] of an earlier response about these jobs.
+    pub since: Option<i64>,
+}
+
+/// The response to [`ReadRevisions`].
+#[derive(Clone, Debug)]
+pub struct Revisions {
+    /// A number that changes whenever any job does, if the store has one.
+    pub writes: Option<i64>,
+    /// The revisions in the order of the request, with 0 for an unknown job. Empty if `since` is still current.
+    pub jobs: Vec<i64>,
+}
+
+impl Request for ReadRevisions {
+    type Response = Revisions;
+}
+
+/// Derives a revision from a job's values, for a store whose rows have no version.
+pub fn revision_of(values: impl Hash) -> i64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(values).cast_signed()
+}
+
+/// The maximum size of a job's output, including replaced items. A flow that continues may write
+/// this much again, and the store deletes its oldest chunks to stay at this size.
+pub const OUTPUT_BYTES_MAX: u64 = 16 << 20;
+/// The maximum number of chunks in a page, which bounds the rows that a read returns.
+pub const PAGE_CHUNKS_MAX: usize = 512;
+/// The maximum size of a page, not counting its first chunk. It bounds the memory of a reader that
+/// is catching up.
+pub const PAGE_BYTES: u64 = 256 << 10;

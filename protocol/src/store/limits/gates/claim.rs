@@ -1,0 +1,384 @@
+//! A claim under mesh-wide limits.
+//!
+//! It selects jobs in the usual order, and admits each job whose gates all have room. A closed
+//! tenant, queue or handler is excluded from the next selection. A limit key is in no index of due
+//! jobs, so a job whose key is closed is *parked* instead, where selections do not see it. Each key
+//! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when to
+//! unpark some of them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::matching::{Names, Rules};
+use super::meter::{GateUsage, Meter};
+use super::rivals::{Rivals, WaitingJobs};
+use crate::fair::ClaimFilter;
+use crate::id::QueueName;
+use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::limits::RIVAL_CHECK;
+use crate::store::bounds::{
+    CLAIM_MAX, NUMBER_MAX, PARK_MAX, PASS_OVER_MAX, UNPARK_MAX, WAKE_FALLBACK_MS, WAKES_EXTRA,
+};
+use crate::store::jobs::affinity::Claimed;
+use crate::store::jobs::claims::ClaimDue;
+use crate::store::jobs::queues::HandlerQueue;
+use crate::store::limits::rules::LimitScope;
+use crate::time::micros;
+
+/// The time of a wake whose key is at its concurrency limit. Every claim checks such keys, so no
+/// other request has to report that it freed a permit. The number of such keys is at most the
+/// number of held jobs.
+pub const ON_PERMIT: u64 = NUMBER_MAX;
+
+/// The time at which a claim has to recheck the parked jobs of a limit key in one lane.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wake {
+    /// The handler and queue of the jobs.
+    pub lane: HandlerQueue,
+    /// The limit key. An empty key has no parked jobs, and only makes nodes claim again when the
+    /// rate limit of a tenant, queue or handler has refilled.
+    pub key: Arc<str>,
+    /// The time by the store's monotonic clock, or [`ON_PERMIT`].
+    pub at_ms: u64,
+}
+
+/// The operations of a store that [`claim`] needs. Lanes are those that the claiming node runs, in
+/// queues that are not paused.
+#[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
+pub trait GatedJobs: WaitingJobs {
+    /// Lists the wakes that are [`ON_PERMIT`], and up to `max` per lane whose time has come.
+    fn wakes(&self, max: usize) -> Result<Vec<Wake>, Self::Error>;
+
+    /// Creates or moves a wake.
+    fn set_wake(&mut self, wake: &Wake) -> Result<(), Self::Error>;
+
+    /// Deletes a wake.
+    fn remove_wake(&mut self, wake: &Wake) -> Result<(), Self::Error>;
+
+    /// Moves the wakes of a key in all lanes of the store. Returns whether there are any.
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Self::Error>;
+
+    /// Parks a queued job.
+    fn park(&mut self, seq: u64) -> Result<(), Self::Error>;
+
+    /// Queues up to `max` parked jobs of a wake, by priority and then by age. They get the claiming
+    /// node's affinity, or they would wait behind all of its own jobs. Returns their number, and
+    /// whether any are left.
+    fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Self::Error>;
+
+    /// Lists the lanes that have queued jobs.
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
+
+    /// Selects up to `max` queued jobs as a claim without limits would, but none of `closed` lanes.
+    fn select(
+        &mut self,
+        except: &ClaimFilter,
+        closed: &BTreeSet<HandlerQueue>,
+        max: usize,
+    ) -> Result<Vec<u64>, Self::Error>;
+
+    /// Makes the next selection continue with the tenant after that of `job`.
+    fn resume_after(&mut self, job: &JobSpec);
+
+    /// Reads a queued job. Returns `None` if it is unreadable and was set aside.
+    fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
+
+    /// Claims a job that was read, and updates its token.
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), Self::Error>;
+
+    /// Starts a job that was taken.
+    fn start(&mut self, seq: u64) -> Result<(), Self::Error>;
+}
+
+/// Claims the jobs that `request` asks for and `rules` admit. The caller debits those that are started.
+///
+/// # Errors
+/// Returns any error from the store.
+pub fn claim<S: GatedJobs>(
+    store: &mut S,
+    rules: &Rules,
+    request: &ClaimDue,
+    now_ms: u64,
+) -> Result<Claimed, S::Error> {
+    let mut claim = GatedClaim {
+        store,
+        meter: Meter::new(rules, now_ms),
+        now_ms,
+        max: request.max.min(CLAIM_MAX),
+        except: ClaimFilter::clone(&request.except),
+        closed: BTreeSet::new(),
+        wakes: BTreeMap::new(),
+        rivals: Rivals::default(),
+        taken: Vec::new(),
+    };
+    let mut backlogs = claim.unpark()?;
+    if rules.has_scope(LimitScope::Queue) || rules.has_scope(LimitScope::Handler) {
+        claim.close_lanes()?;
+    }
+    claim.fill()?;
+    while claim.unpark_more(&mut backlogs)? {
+        claim.fill()?;
+    }
+    claim.finish(request)
+}
+
+/// A claim in progress.
+struct GatedClaim<'a, S> {
+    store: &'a mut S,
+    meter: Meter<'a>,
+    now_ms: u64,
+    max: usize,
+    except: ClaimFilter,
+    closed: BTreeSet<HandlerQueue>,
+    /// The wakes to write, by lane and key.
+    wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
+    rivals: Rivals,
+    taken: Vec<TakenJob>,
+}
+
+struct TakenJob {
+    seq: u64,
+    job: ClaimedJob,
+    /// The positions of the job's gates in the meter.
+    gates: Vec<usize>,
+}
+
+/// A limit key that still has parked jobs after a claim has unparked some.
+struct ParkedBacklog {
+    wake: Wake,
+    /// The position of the key's gate in the meter.
+    gate: usize,
+    unparked: usize,
+}
+
+impl<S: GatedJobs> GatedClaim<'_, S> {
+    /// Queues as many parked jobs as their keys have room for.
+    fn unpark(&mut self) -> Result<Vec<ParkedBacklog>, S::Error> {
+        let (mut budget, mut backlogs) = (UNPARK_MAX, Vec::new());
+        for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
+            let key = Some(&*wake.key).filter(|key| !key.is_empty());
+            let gate = self.meter.read(self.store, Names([key, None, None, None]))?;
+            let reading = gate.first().map(|at| &self.meter.readings[*at]);
+            let room = reading.map_or(u64::MAX, GateUsage::room);
+            let mut unparked = 0;
+            if room > 0 {
+                let max = usize::try_from(room).unwrap_or(usize::MAX).min(budget);
+                let has_more;
+                (unparked, has_more) = self.store.unpark(&wake, max)?;
+                budget -= unparked;
+                if !has_more {
+                    self.store.remove_wake(&wake)?;
+                    continue;
+                }
+                let backlog = |&gate| ParkedBacklog { wake: wake.clone(), gate, unparked };
+                backlogs.extend(gate.first().filter(|_| unparked > 0).map(backlog));
+            }
+            let at_ms = match reading {
+                Some(reading) if room == unparked as u64 => {
+                    opens_at(reading, unparked as u64, self.now_ms)
+                }
+                _ => self.now_ms,
+            };
+            if at_ms != wake.at_ms {
+                self.store.set_wake(&Wake { at_ms, ..wake })?;
+            }
+        }
+        Ok(backlogs)
+    }
+
+    /// Unparks more jobs for keys that still have room because their first jobs belong to tenants
+    /// at a limit. Returns whether it unparked any.
+    fn unpark_more(&mut self, backlogs: &mut Vec<ParkedBacklog>) -> Result<bool, S::Error> {
+        let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
+        let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
+        for ParkedBacklog { wake, gate, unparked } in std::mem::take(backlogs) {
+            let is_unused = self.meter.readings[gate].room() > 0
+                && !self.rivals.contested.contains(&gate)
+                && !self.closed.contains(&wake.lane);
+            let max = unparked.min(PASS_OVER_MAX.saturating_sub(unparked)).min(budget);
+            if !(has_skipped_tenants && is_unused) || self.taken.len() == self.max || max == 0 {
+                continue;
+            }
+            let (more, has_more) = self.store.unpark(&wake, max)?;
+            (budget, has_unparked) = (budget - more, true);
+            match has_more {
+                true => backlogs.push(ParkedBacklog { wake, gate, unparked: unparked + max }),
+                false => self.store.remove_wake(&wake)?,
+            }
+        }
+        Ok(has_unparked)
+    }
+
+    /// Excludes the lanes of closed queues and handlers, before a selection advances the tenant
+    /// rotation.
+    fn close_lanes(&mut self) -> Result<(), S::Error> {
+        for lane in self.store.lanes()? {
+            let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
+            let names = Names([None, None, Some(queue), Some(lane.handler.as_str())]);
+            let gates = self.meter.read(self.store, names)?;
+            if let Some(gate) = self.last_closed(&gates) {
+                self.note_wake(lane.clone(), gate);
+                self.closed.insert(lane);
+            }
+        }
+        Ok(())
+    }
+
+    /// Selects and admits jobs until the claim is full or no job is left.
+    fn fill(&mut self) -> Result<(), S::Error> {
+        let (mut refused, mut last_lane) = (0, None);
+        while self.taken.len() < self.max {
+            if let Some(lane) = last_lane.take_if(|_| refused >= PARK_MAX) {
+                self.wakes.insert((lane, "".into()), self.now_ms);
+                break;
+            }
+            // Looking further ahead after many refusals keeps the number of selections small.
+            let wanted = (self.max - self.taken.len()).max(refused / 4);
+            let seqs = self.store.select(&self.except, &self.closed, wanted)?;
+            let refused_before = refused;
+            for seq in seqs {
+                let Some(mut job) = self.store.read(seq)? else { continue };
+                let gates = self.meter.read(self.store, Names::of(&job.spec))?;
+                if let Some(gate) = self.refusing_gate(seq, &job, &gates)? {
+                    self.refuse(seq, &job.spec, gate)?;
+                    (refused, last_lane) = (refused + 1, Some(HandlerQueue::of(&job.spec)));
+                } else if self.taken.len() < self.max {
+                    self.store.take(seq, &mut job)?;
+                    gates.iter().for_each(|at| self.meter.readings[*at].add(false));
+                    self.taken.push(TakenJob { seq, job, gates });
+                    if let Some(reserve) = &mut self.except.reserve {
+                        reserve.need = reserve.need.saturating_sub(1);
+                    }
+                }
+            }
+            // A short selection may have left reserved jobs, which can replace the refused ones.
+            if refused == refused_before {
+                break;
+            }
+        }
+        // The selections also advanced the rotation past refused tenants, so move it back.
+        let closes_lane = |taken: &&TakenJob| {
+            let gate = self.last_closed(&taken.gates).map(|at| &self.meter.readings[at].gate);
+            gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
+        };
+        let last = self.taken.iter().rfind(closes_lane).or(self.taken.last());
+        if let Some(last) = last.filter(|_| refused > 0) {
+            self.store.resume_after(&last.job.spec);
+        }
+        Ok(())
+    }
+
+    /// Returns one of the closed `gates`. A limit key is the last choice, because parking has to
+    /// write the job's row.
+    fn last_closed(&self, gates: &[usize]) -> Option<usize> {
+        gates.iter().copied().rfind(|at| self.meter.readings[*at].room() == 0)
+    }
+
+    /// Returns a gate that is closed, or else one whose room belongs to the job's rivals.
+    fn refusing_gate(
+        &mut self,
+        seq: u64,
+        job: &ClaimedJob,
+        gates: &[usize],
+    ) -> Result<Option<usize>, S::Error> {
+        if let Some(gate) = self.last_closed(gates) {
+            return Ok(Some(gate));
+        }
+        let due_ms = self.now_ms.saturating_sub(micros(job.due_for) / 1_000);
+        let sort_key = (Reverse(job.spec.priority), due_ms, seq);
+        for &at in gates.iter().rev().filter(|_| self.taken.len() < self.max) {
+            if self.rivals.fill(
+                self.store,
+                &self.except,
+                (at, &self.meter.readings[at]),
+                sort_key,
+            )? {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Keeps a job whose `gate` is closed out of the following selections.
+    fn refuse(&mut self, seq: u64, job: &JobSpec, gate: usize) -> Result<(), S::Error> {
+        let lane = HandlerQueue::of(job);
+        self.note_wake(lane.clone(), gate);
+        match self.meter.readings[gate].gate.0 {
+            LimitScope::Key => self.store.park(seq)?,
+            LimitScope::Tenant => _ = self.except.tenants.insert(job.tenant.clone()),
+            LimitScope::Queue | LimitScope::Handler => _ = self.closed.insert(lane),
+        }
+        Ok(())
+    }
+
+    /// Records when a closed gate will admit the lane's jobs again.
+    fn note_wake(&mut self, lane: HandlerQueue, gate: usize) {
+        let reading = &self.meter.readings[gate];
+        let at_ms = match reading.room() {
+            0 => opens_at(reading, 0, self.now_ms),
+            // The permits are left to rivals. Check again later, in case their nodes do not take
+            // them.
+            _ => self.now_ms + micros(RIVAL_CHECK) / 1_000,
+        };
+        let key = match &reading.gate {
+            (LimitScope::Key, key) => key.clone(),
+            _ if at_ms == ON_PERMIT => return,
+            _ => "".into(),
+        };
+        let known = self.wakes.entry((lane, key)).or_insert(at_ms);
+        *known = at_ms.min(*known);
+    }
+
+    /// Writes the wakes, sets the jobs' permits and starts the first jobs.
+    fn finish(self, request: &ClaimDue) -> Result<Claimed, S::Error> {
+        let Self { store, meter, now_ms, wakes, rivals, mut taken, .. } = self;
+        for ((lane, key), at_ms) in wakes {
+            store.set_wake(&Wake { lane, key, at_ms })?;
+        }
+        let used: BTreeSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
+        let mut scarce = rivals.contested;
+        for at in used {
+            let reading = &meter.readings[at];
+            let is_closed = reading.room() == 0;
+            let is_awaited = match &reading.gate {
+                (LimitScope::Key, key) if is_closed => {
+                    store.move_wakes(key, opens_at(reading, 0, now_ms))?
+                }
+                (LimitScope::Key, key) => store.move_wakes(key, now_ms)?,
+                _ => true,
+            };
+            scarce.extend((is_closed && is_awaited).then_some(at));
+        }
+        for TakenJob { job, gates, .. } in taken.iter_mut().filter(|it| !it.gates.is_empty()) {
+            let is_scarce = gates.iter().any(|at| scarce.contains(at));
+            job.permit = if is_scarce { Permit::Scarce } else { Permit::Spare };
+        }
+        if !scarce.is_empty() {
+            taken
+                .sort_by_key(|it| (Reverse(it.job.spec.priority), it.job.permit != Permit::Scarce));
+        }
+        for TakenJob { seq, job, .. } in taken.iter_mut().take(request.start) {
+            if request.except.may_start(job) {
+                store.start(*seq)?;
+                job.started_in = Some(request.owner.generation);
+            }
+        }
+        let jobs = taken.into_iter().map(|it| it.job).collect();
+        Ok(Claimed { jobs, left: Vec::new(), rivals: rivals.lanes })
+    }
+}
+
+/// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
+fn opens_at(reading: &GateUsage, unparked: u64, now_ms: u64) -> u64 {
+    let reserved = reading.unstarted + unparked;
+    // A reserved job may never start, so recheck after a bounded time.
+    let fallback = if reserved > 0 { now_ms + WAKE_FALLBACK_MS } else { ON_PERMIT - 1 };
+    match reading.tokens {
+        _ if reading.free_permits() == 0 => ON_PERMIT,
+        Some(tokens) if tokens.available() <= reserved => {
+            tokens.refilled_at_ms(reserved).clamp(now_ms + 1, fallback)
+        }
+        _ => fallback,
+    }
+}

@@ -1,0 +1,72 @@
+//! An insert that claims its jobs under mesh-wide limits.
+//!
+//! Normally a claim assigns the permits of a limit. If more than half of a limit stays unused, no
+//! job is waiting for it, so an insert may take permits itself and save the claim's write. If an
+//! insert has more jobs than their key admits, it parks them, so that claims take them by priority
+//! and age.
+
+use std::collections::HashMap;
+
+use super::matching::{Names, Rules};
+use super::meter::{GateRows, Meter, size_of_limit};
+use crate::store::jobs::insert::Insert;
+use crate::store::limits::rules::LimitScope;
+
+/// How an insert treats a new job under the limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum InsertAdmission {
+    /// If the job has gates, only a later claim may take it.
+    #[default]
+    ByClaim,
+    /// The insert may claim the job in spite of its gates.
+    Granted,
+    /// The job is parked if it is due.
+    Parked,
+}
+
+/// Returns the admission of each job of `insert`.
+///
+/// A job is granted if the request is [plain](Insert::is_plain), and each of the job's gates would
+/// keep half of its capacity even if all jobs of the request were claimed. The caller debits the
+/// jobs that it starts.
+///
+/// # Errors
+/// Returns any error from the store.
+pub fn admit_insert<R: GateRows>(
+    rules: &Rules,
+    rows: &R,
+    insert: &Insert,
+    now_ms: u64,
+) -> Result<Vec<InsertAdmission>, R::Error> {
+    let mut admissions = vec![InsertAdmission::ByClaim; insert.jobs.len()];
+    if rules.is_empty() {
+        return Ok(admissions);
+    }
+    let mut by_key = HashMap::<&str, Vec<usize>>::new();
+    for (nth, job) in insert.jobs.iter().enumerate() {
+        job.spec.terms.limit.iter().for_each(|key| by_key.entry(key).or_default().push(nth));
+    }
+    for (key, nths) in by_key {
+        if rules.limit(LimitScope::Key, key).is_some_and(|it| nths.len() as u64 > size_of_limit(it))
+        {
+            nths.into_iter().for_each(|nth| admissions[nth] = InsertAdmission::Parked);
+        }
+    }
+    if !insert.jobs.iter().any(|job| job.claim) || !insert.is_plain() {
+        return Ok(admissions);
+    }
+    let (mut meter, mut demands) = (Meter::new(rules, now_ms), HashMap::<usize, u64>::new());
+    let gates = insert.jobs.iter().map(|job| meter.read(rows, Names::of(&job.spec)));
+    let gates = gates.collect::<Result<Vec<_>, _>>()?;
+    gates.iter().flatten().for_each(|at| *demands.entry(*at).or_default() += 1);
+    let is_open = |at: &usize| {
+        let reading = &meter.readings[*at];
+        reading.room() >= demands[at] + reading.size().div_ceil(2)
+    };
+    for (admission, gates) in admissions.iter_mut().zip(&gates) {
+        if !gates.is_empty() && gates.iter().all(is_open) {
+            *admission = InsertAdmission::Granted;
+        }
+    }
+    Ok(admissions)
+}

@@ -1,0 +1,197 @@
+//! The stored limits, and the matching of names against their patterns.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+
+use crate::job::{JobSpec, Permit};
+use crate::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
+
+/// Identifies a gate: a limit key, tenant, queue or handler.
+pub type Gate = (LimitScope, Arc<str>);
+
+/// The limit key, tenant, queue and handler of a job, in the order of [`LimitScope::ALL`].
+#[derive(Clone, Copy, Debug)]
+pub struct Names<'a>(pub [Option<&'a str>; 4]);
+
+impl<'a> Names<'a> {
+    /// Returns the names of `job`.
+    pub fn of(job: &'a JobSpec) -> Self {
+        Self(LimitScope::ALL.map(|scope| scope.of(job)))
+    }
+
+    /// Returns a value with only the name for `scope` set.
+    pub fn only(scope: LimitScope, name: &'a str) -> Self {
+        Self(LimitScope::ALL.map(|of| (of == scope).then_some(name)))
+    }
+}
+
+/// All rules of a store.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    scopes: [Patterns; 4],
+}
+
+/// The rules of one scope.
+#[derive(Clone, Debug, Default)]
+struct Patterns {
+    exact: BTreeMap<Box<str>, LimitRule>,
+    prefixes: BTreeMap<Box<str>, LimitRule>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct LimitRule {
+    target: LimitTarget,
+    limit: Limit,
+    is_default: bool,
+}
+
+impl Patterns {
+    fn rules(&self) -> impl Iterator<Item = &LimitRule> {
+        self.exact.values().chain(self.prefixes.values())
+    }
+
+    fn matching(&self, mut name: &str) -> Option<&LimitRule> {
+        if let Some(rule) = self.exact.get(name) {
+            return Some(rule);
+        }
+        loop {
+            let (prefix, rule) =
+                self.prefixes.range::<str, _>((Unbounded, Included(name))).next_back()?;
+            if name.starts_with(&**prefix) {
+                return Some(rule);
+            }
+            // Any matching pattern sorts before `prefix`, so it is a prefix of both `name` and
+            // `prefix`.
+            let common = name.chars().zip(prefix.chars()).take_while(|(a, b)| a == b);
+            name = &name[..common.map(|(a, _)| a.len_utf8()).sum()];
+        }
+    }
+}
+
+impl Rules {
+    /// Returns `true` if there is no rule.
+    pub fn is_empty(&self) -> bool {
+        LimitScope::ALL.into_iter().all(|scope| !self.has_scope(scope))
+    }
+
+    /// Returns `true` if `scope` has any rule.
+    pub fn has_scope(&self, scope: LimitScope) -> bool {
+        self.scopes[scope as usize].rules().next().is_some()
+    }
+
+    /// Returns `true` if any rule has a rate.
+    pub fn has_rates(&self) -> bool {
+        self.scopes.iter().flat_map(Patterns::rules).any(|rule| rule.limit.rate.is_some())
+    }
+
+    /// Applies a request, and returns whether it changed a rule.
+    pub fn set(&mut self, SetLimit { target, limit, is_default }: &SetLimit) -> bool {
+        let patterns = &mut self.scopes[target.scope as usize];
+        let (rules, name) = match target.prefix() {
+            Some(prefix) => (&mut patterns.prefixes, prefix),
+            None => (&mut patterns.exact, &*target.pattern),
+        };
+        let old = rules.get(name);
+        let new =
+            limit.map(|limit| LimitRule { target: target.clone(), limit, is_default: *is_default });
+        if old == new.as_ref() || (*is_default && old.is_some_and(|old| !old.is_default)) {
+            return false;
+        }
+        match new {
+            Some(new) => rules.insert(name.into(), new),
+            None => rules.remove(name),
+        };
+        true
+    }
+
+    /// Returns the limit of a name, or `None` if nothing restricts the name.
+    pub fn limit(&self, scope: LimitScope, name: &str) -> Option<Limit> {
+        let limit = self.scopes[scope as usize].matching(name)?.limit;
+        (limit.concurrency.is_some() || limit.rate.is_some()).then_some(limit)
+    }
+
+    /// Returns the target of the rule that applies to a name.
+    pub fn target(&self, scope: LimitScope, name: &str) -> Option<&LimitTarget> {
+        self.scopes[scope as usize].matching(name).map(|rule| &rule.target)
+    }
+
+    /// Iterates over the gates that a job has to pass, in the order of their scopes.
+    pub fn gates<'a>(
+        &self,
+        names: Names<'a>,
+    ) -> impl Iterator<Item = (LimitScope, &'a str, Limit)> {
+        let names = LimitScope::ALL.into_iter().zip(names.0);
+        names.filter_map(|(scope, name)| Some((scope, name?, self.limit(scope, name?)?)))
+    }
+
+    /// Returns `true` if any limit applies to `job`.
+    pub fn restricts(&self, job: &JobSpec) -> bool {
+        self.gates(Names::of(job)).next().is_some()
+    }
+
+    /// Returns a job's limit in the scope of a changed rule, if the rule matches the job. The store
+    /// then revokes the job's claim unless it has started, and converts the gate's bucket.
+    pub fn changed_limit(&self, changed: &LimitTarget, names: Names<'_>) -> Option<Limit> {
+        let name = names.0[changed.scope as usize].filter(|name| changed.matches(name))?;
+        self.limit(changed.scope, name)
+    }
+
+    /// Returns the permit of a claimed job that changes owner, without measuring its gates.
+    pub fn kept_permit(&self, job: &JobSpec) -> Permit {
+        if self.restricts(job) { Permit::Spare } else { Permit::None }
+    }
+
+    /// Lists the rules by target, with zero job counts. [`Self::tally`] adds the counts.
+    pub fn statuses(&self) -> Vec<LimitStatus> {
+        let rules = self.scopes.iter().flat_map(Patterns::rules);
+        let status =
+            |rule: &LimitRule| LimitStatus::new(rule.target.clone(), rule.limit, rule.is_default);
+        let mut statuses: Vec<LimitStatus> = rules.map(status).collect();
+        statuses.sort_unstable_by(|a, b| a.target.cmp(&b.target));
+        statuses
+    }
+
+    /// Adds the jobs of one name to the status of the rule that matches it, if any does.
+    pub fn tally(
+        &self,
+        statuses: &mut [LimitStatus],
+        (scope, name): (LimitScope, &str),
+        in_use: u64,
+        waiting: u64,
+    ) {
+        if let Some(rule) = self.scopes[scope as usize].matching(name)
+            && let Ok(at) = statuses.binary_search_by(|status| status.target.cmp(&rule.target))
+        {
+            statuses[at].add(name, in_use, waiting);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_exact_name_or_the_longest_prefix_matches(
+            patterns in proptest::collection::btree_set("[aéè]{0,3}\\*|[aéè]{1,3}", 0..12),
+            name in "[aéè*]{1,4}",
+        ) {
+            let (mut rules, mut best) = (Rules::default(), None);
+            for (nth, pattern) in (1..).zip(&patterns) {
+                let (target, limit) = (LimitTarget::key(pattern), Limit::new().concurrency(nth));
+                let rank = match target.prefix() {
+                    Some(prefix) => name.starts_with(prefix).then_some(prefix.len()),
+                    None => (name == *pattern).then_some(usize::MAX),
+                };
+                best = best.max(rank.map(|rank| (rank, nth)));
+                rules.set(&SetLimit { target, limit: Some(limit), is_default: false });
+            }
+            let found = rules.limit(LimitScope::Key, &name).and_then(|limit| limit.concurrency);
+            prop_assert_eq!(found, best.map(|(_, nth)| nth));
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Measures the room at gates, and debits starts from their token buckets.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use super::bucket::{Bucket, Tokens};
+use super::matching::{Gate, Names, Rules};
+use crate::store::limits::rules::{Limit, LimitScope};
+
+/// The stored data from which a gate's room is computed.
+#[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
+pub trait GateRows {
+    /// The error of the store.
+    type Error;
+
+    /// Calls `each` with the names of every claimed or running job, and whether it has started.
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Self::Error>;
+
+    /// Reads the token bucket of a gate.
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Self::Error>;
+}
+
+/// The current usage of one gate.
+#[derive(Clone, Debug)]
+pub(super) struct GateUsage {
+    pub(super) gate: Gate,
+    limit: Limit,
+    /// The number of claimed and running jobs.
+    held: u64,
+    /// The number of claimed but unstarted jobs. Each has a token reserved.
+    pub(super) unstarted: u64,
+    /// `None` if the limit has no rate, or the bucket has not been read yet.
+    pub(super) tokens: Option<Tokens>,
+}
+
+impl GateUsage {
+    /// Returns how many more jobs the concurrency limit admits.
+    pub(super) fn free_permits(&self) -> u64 {
+        self.limit.concurrency.map_or(u64::MAX, |most| u64::from(most).saturating_sub(self.held))
+    }
+
+    /// Returns how many more jobs may be claimed.
+    pub(super) fn room(&self) -> u64 {
+        let tokens = self.tokens.map(|tokens| tokens.available().saturating_sub(self.unstarted));
+        self.free_permits().min(tokens.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the gate's capacity when it is unused.
+    pub(super) fn size(&self) -> u64 {
+        size_of_limit(self.limit)
+    }
+
+    pub(super) fn add(&mut self, is_started: bool) {
+        self.held += 1;
+        self.unstarted += u64::from(!is_started);
+    }
+}
+
+/// The usage of all gates during one request. The held jobs are counted once, when the first gate
+/// is read.
+#[derive(Debug)]
+pub(super) struct Meter<'a> {
+    rules: &'a Rules,
+    now_ms: u64,
+    is_counted: bool,
+    /// The position of each name's reading, by scope.
+    positions: [HashMap<Arc<str>, usize>; 4],
+    pub(super) readings: Vec<GateUsage>,
+}
+
+impl<'a> Meter<'a> {
+    pub(super) fn new(rules: &'a Rules, now_ms: u64) -> Self {
+        let (positions, readings) = Default::default();
+        Self { rules, now_ms, is_counted: false, positions, readings }
+    }
+
+    /// Reads the gates of a job. Returns their positions in `readings`, in the order of their scopes.
+    pub(super) fn read<R: GateRows>(
+        &mut self,
+        rows: &R,
+        names: Names<'_>,
+    ) -> Result<Vec<usize>, R::Error> {
+        let (rules, mut positions) = (self.rules, Vec::new());
+        for (scope, name, limit) in rules.gates(names) {
+            if !std::mem::replace(&mut self.is_counted, true) {
+                rows.held(&mut |names, is_started| {
+                    for (scope, name, limit) in rules.gates(names) {
+                        let at = self.position(scope, name, limit);
+                        self.readings[at].add(is_started);
+                    }
+                })?;
+            }
+            let at = self.position(scope, name, limit);
+            let reading = &mut self.readings[at];
+            if limit.rate.is_some() && reading.tokens.is_none() {
+                reading.tokens = Tokens::new(limit, rows.bucket(&reading.gate)?, self.now_ms);
+            }
+            positions.push(at);
+        }
+        Ok(positions)
+    }
+
+    fn position(&mut self, scope: LimitScope, name: &str, limit: Limit) -> usize {
+        let positions = &mut self.positions[scope as usize];
+        positions.get(name).copied().unwrap_or_else(|| {
+            let (name, at) = (Arc::<str>::from(name), self.readings.len());
+            positions.insert(name.clone(), at);
+            let gate = (scope, name);
+            self.readings.push(GateUsage { gate, limit, held: 0, unstarted: 0, tokens: None });
+            at
+        })
+    }
+}
+
+/// Returns a function that finds a job's first gate without room. The function counts the held jobs
+/// once, however often it is called.
+#[allow(clippy::type_complexity, reason = "an alias cannot name a closure")]
+pub fn closed_gate<'a, R: GateRows>(
+    rules: &'a Rules,
+    rows: &'a R,
+    now_ms: u64,
+) -> impl FnMut(Names<'_>) -> Result<Option<(LimitScope, String)>, R::Error> {
+    let mut meter = Meter::new(rules, now_ms);
+    move |names| {
+        let positions = meter.read(rows, names)?;
+        let closed = positions.iter().map(|at| &meter.readings[*at]).find(|it| it.room() == 0);
+        Ok(closed.map(|GateUsage { gate: (scope, name), .. }| (*scope, name.to_string())))
+    }
+}
+
+/// Counts the starts of one request per rate-limited gate.
+#[derive(Debug, Default)]
+pub struct Starts(BTreeMap<Gate, (Limit, u64)>);
+
+impl Starts {
+    /// Counts the start of a job.
+    pub fn add(&mut self, rules: &Rules, names: Names<'_>) {
+        for (scope, name, limit) in rules.gates(names).filter(|(.., limit)| limit.rate.is_some()) {
+            self.0.entry((scope, name.into())).or_insert((limit, 0)).1 += 1;
+        }
+    }
+
+    /// Returns the buckets that the store has to write for these starts. If `undone_since_ms` is
+    /// set, the starts happened at or after that time, and are refunded.
+    ///
+    /// # Errors
+    /// Returns any error from the store.
+    pub fn buckets<R: GateRows>(
+        self,
+        rows: &R,
+        now_ms: u64,
+        undone_since_ms: Option<u64>,
+    ) -> Result<Vec<(Gate, Bucket)>, R::Error> {
+        let mut buckets = Vec::with_capacity(self.0.len());
+        for (gate, (limit, starts)) in self.0 {
+            let Some(tokens) = Tokens::new(limit, rows.bucket(&gate)?, now_ms) else { continue };
+            let refund = undone_since_ms.map(|since_ms| tokens.refund(starts, since_ms));
+            buckets.push((gate, refund.unwrap_or_else(|| tokens.debit(starts))));
+        }
+        Ok(buckets)
+    }
+}
+
+/// Returns how many jobs a limit admits at once while it is unused.
+pub(super) fn size_of_limit(Limit { concurrency, rate, burst, .. }: Limit) -> u64 {
+    let burst = rate.map(|(starts, _)| burst.unwrap_or(starts));
+    concurrency.into_iter().chain(burst).min().map_or(u64::MAX, u64::from)
+}

@@ -1,0 +1,18 @@
+//! Enforces [mesh-wide limits](super::rules), for the stores that decide their claims in Rust.
+//!
+//! A claim is the permit. The use of a gate is counted from the claimed and running jobs, so whatever
+//! takes a job from its node also frees its permits. `docs/internals/limits.md` explains the design.
+
+mod bucket;
+mod claim;
+mod insert;
+mod matching;
+mod meter;
+mod rivals;
+
+pub use self::bucket::Bucket;
+pub use self::claim::{GatedJobs, ON_PERMIT, Wake, claim};
+pub use self::insert::{InsertAdmission, admit_insert};
+pub use self::matching::{Gate, Names, Rules};
+pub use self::meter::{GateRows, Starts, closed_gate};
+pub use self::rivals::{JobSortKey, WaitingJobs, first_queued};

@@ -1,0 +1,4 @@
+//! The requests and rules for mesh-wide limits.
+
+pub mod gates;
+pub mod rules;

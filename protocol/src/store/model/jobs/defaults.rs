@@ -1,0 +1,59 @@
+//! Records and applies the [defaults of handlers](crate::store::jobs::defaults) in the in-memory table.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use crate::handlers::HandlerSet;
+use crate::id::{HandlerName, Owner};
+use crate::store::jobs::defaults::{HandlerDefaults, Inherits};
+use crate::store::jobs::insert::NewJob;
+use crate::store::model::JobTable;
+
+impl JobTable {
+    fn holds_lease(&self, owner: &Owner) -> bool {
+        self.nodes.get(&owner.node).is_some_and(|lease| lease.owner == *owner && !lease.reaped)
+    }
+
+    fn defaults_of(&self, handler: &HandlerName) -> Option<&HandlerDefaults> {
+        let all = self.defaults.get(handler)?;
+        let live = all.iter().rfind(|(owner, _)| self.holds_lease(owner));
+        live.or(all.last()).map(|(_, defaults)| defaults)
+    }
+
+    /// Returns the job with its handler's defaults, and the placeholders that remain.
+    pub(crate) fn with_defaults<'a>(&self, job: &'a NewJob) -> (Cow<'a, NewJob>, Inherits) {
+        let inherits = job.spec.terms.inherits;
+        if !inherits.any() {
+            return (Cow::Borrowed(job), inherits);
+        }
+        let defaults = self.defaults_of(&job.spec.handler);
+        let spec = inherits.apply(&job.spec, defaults).into();
+        let job = NewJob { spec, claim: job.claim && defaults.is_some(), ..job.clone() };
+        (Cow::Owned(job), if defaults.is_some() { Inherits::default() } else { inherits })
+    }
+
+    /// Records the defaults of a new lease, and applies them to the jobs that waited for them.
+    pub(crate) fn record_defaults(&mut self, owner: &Owner, handlers: &HandlerSet) {
+        let mut first = BTreeMap::new();
+        for (name, defaults) in handlers.defaults() {
+            let mut all = self.defaults.remove(name).unwrap_or_default();
+            if all.is_empty() {
+                first.insert(name, defaults.clone());
+            }
+            all.retain(|(owner, _)| self.holds_lease(owner));
+            all.push((owner.clone(), defaults));
+            self.defaults.insert(name.clone(), all);
+        }
+        if first.is_empty() {
+            return;
+        }
+        let waiting = self.rows.iter().filter(|(_, row)| row.inherits.any());
+        let waiting = waiting.filter_map(|(seq, row)| Some((*seq, first.get(&row.spec.handler)?)));
+        for (seq, defaults) in waiting.collect::<Vec<_>>() {
+            self.change(seq, |row| {
+                row.spec =
+                    std::mem::take(&mut row.inherits).apply(&row.spec, Some(defaults)).into();
+            });
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Implements mesh-wide limits for the in-memory table.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::fair::{BlockedKinds, ClaimFilter};
+use crate::handlers::HandlerSet;
+use crate::id::{JobId, Tenant};
+use crate::job::{ClaimedJob, JobSpec, JobState};
+use crate::store::clock::StoreTime;
+use crate::store::jobs::affinity::Claimed;
+use crate::store::jobs::claims::{ClaimDue, InMemory};
+use crate::store::jobs::queues::{HandlerQueue, of_handler};
+use crate::store::limits::gates::{
+    self, Bucket, Gate, GateRows, GatedJobs, JobSortKey, Names, ON_PERMIT, Rules, Starts,
+    WaitingJobs, Wake, first_queued,
+};
+use crate::store::limits::rules::LimitScope;
+use crate::store::model::JobTable;
+use crate::time::micros;
+
+impl JobTable {
+    /// Returns the rules of the mesh-wide limits.
+    pub fn limit_rules(&self) -> &Rules {
+        &self.gates.rules
+    }
+
+    /// Claims the jobs that the limits admit.
+    pub(crate) fn claim_gated(
+        &mut self,
+        now: StoreTime,
+        request: &ClaimDue,
+        handlers: &HandlerSet,
+    ) -> Claimed {
+        self.gates.forget_full_buckets(now);
+        let rules = self.gates.rules.clone();
+        let mut claiming = TableClaim { table: self, now, request, handlers };
+        let Ok(claimed) = gates::claim(&mut claiming, &rules, request, now.monotonic_ms);
+        let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
+        self.debit(now, started.map(|job| job.spec.id), None);
+        claimed
+    }
+
+    /// Takes a token from each rate limit of `jobs`, which have just started.
+    ///
+    /// If `undone` is set, the tokens are refunded instead. Its value is how long the jobs had been
+    /// due when they started.
+    pub(crate) fn debit(
+        &mut self,
+        now: StoreTime,
+        jobs: impl Iterator<Item = JobId>,
+        undone: Option<Duration>,
+    ) {
+        if !self.gates.rules.has_rates() {
+            return;
+        }
+        let (mut starts, mut due_ms) = (Starts::default(), now.monotonic_ms);
+        for row in jobs.filter_map(|job| self.rows.get(self.seqs.get(&job)?)) {
+            starts.add(&self.gates.rules, Names::of(&row.spec));
+            due_ms = due_ms.min(row.due.ms);
+        }
+        let since_ms = undone.map(|due_for| due_ms + micros(due_for) / 1_000);
+        let Ok(buckets) = starts.buckets(self, now.monotonic_ms, since_ms);
+        for (gate, bucket) in buckets {
+            if let ((LimitScope::Key, key), Some(_)) = (&gate, undone) {
+                self.gates.wakes.move_all(key, now.monotonic_ms);
+            }
+            self.gates.set_bucket(gate, bucket);
+        }
+    }
+
+    /// Returns the milliseconds until a limit may admit more jobs of these handlers.
+    pub(crate) fn next_wake(&self, now: StoreTime, handlers: &HandlerSet) -> Option<u64> {
+        let firsts = self.waking_lanes(handlers).filter_map(|(_, wakes)| wakes.first());
+        let at_ms = firsts.map(|(at_ms, _)| *at_ms).min().filter(|at_ms| *at_ms != ON_PERMIT)?;
+        Some(at_ms.saturating_sub(now.monotonic_ms))
+    }
+
+    fn waking_lanes<'a>(
+        &'a self,
+        handlers: &'a HandlerSet,
+    ) -> impl Iterator<Item = (&'a HandlerQueue, &'a BTreeSet<(u64, Arc<str>)>)> {
+        let lanes = handlers.names().flat_map(|name| of_handler(&self.gates.wakes.by_lane, name));
+        lanes.filter(|(lane, _)| self.may_claim(handlers, lane))
+    }
+}
+
+impl GateRows for JobTable {
+    type Error = Infallible;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+        for row in self.held.values().flatten().filter_map(|seq| self.rows.get(seq)) {
+            each(Names::of(&row.spec), row.state == JobState::Running);
+        }
+        Ok(())
+    }
+
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+        Ok(self.gates.buckets.get(gate).copied())
+    }
+}
+
+/// The table during one claim.
+struct TableClaim<'a> {
+    table: &'a mut JobTable,
+    now: StoreTime,
+    request: &'a ClaimDue,
+    handlers: &'a HandlerSet,
+}
+
+impl GateRows for TableClaim<'_> {
+    type Error = Infallible;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+        self.table.held(each)
+    }
+
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+        self.table.bucket(gate)
+    }
+}
+
+impl WaitingJobs for TableClaim<'_> {
+    fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Infallible> {
+        let lanes: Vec<&HandlerQueue> = match key {
+            Some(key) => self.table.gates.wakes.lanes_of(key).collect(),
+            None => self.table.due.keys().collect(),
+        };
+        let open = lanes.into_iter().filter(|lane| !self.table.is_paused(lane.queue.as_ref()));
+        Ok(open.map(|lane| (lane.clone(), self.handlers.runs_in(lane))).collect())
+    }
+
+    fn parked(
+        &self,
+        lane: &HandlerQueue,
+        key: &str,
+        max: usize,
+    ) -> Result<Vec<JobSortKey>, Infallible> {
+        let parked = self.table.gates.parked.get(&(lane.clone(), key.into()));
+        Ok(parked.into_iter().flatten().take(max).copied().collect())
+    }
+
+    fn queued(
+        &self,
+        lane: &HandlerQueue,
+        tenant: Option<&Tenant>,
+        max: usize,
+    ) -> Result<Vec<JobSortKey>, Infallible> {
+        let JobTable { due_of: own, due: any, keyed, .. } = &*self.table;
+        let (node, except, skipped) =
+            (&self.request.owner.node, &BlockedKinds::new(), &BTreeSet::new());
+        let mut due = InMemory { own, any, keyed, node, except, skipped };
+        first_queued(&mut due, lane, tenant, max)
+    }
+}
+
+impl GatedJobs for TableClaim<'_> {
+    fn wakes(&self, max: usize) -> Result<Vec<Wake>, Infallible> {
+        let (lanes, wakes) = (self.table.waking_lanes(self.handlers), &self.table.gates.wakes);
+        Ok(lanes.flat_map(|(lane, _)| wakes.due(lane, self.now.monotonic_ms, max)).collect())
+    }
+
+    fn set_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
+        self.table.gates.wakes.set(wake);
+        Ok(())
+    }
+
+    fn remove_wake(&mut self, wake: &Wake) -> Result<(), Infallible> {
+        self.table.gates.wakes.remove(wake);
+        Ok(())
+    }
+
+    fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Infallible> {
+        Ok(self.table.gates.wakes.move_all(key, at_ms))
+    }
+
+    fn park(&mut self, seq: u64) -> Result<(), Infallible> {
+        self.table.change(seq, |row| {
+            // The `error` of a scheduled job would be read as a snooze reason.
+            row.state = if row.error.is_some() { JobState::Failed } else { JobState::Scheduled };
+            row.is_parked = true;
+        });
+        Ok(())
+    }
+
+    fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Infallible> {
+        let lane_key = (wake.lane.clone(), wake.key.clone());
+        let Ok(parked) = self.parked(&wake.lane, &wake.key, max);
+        let seqs: Vec<u64> = parked.iter().map(|(.., seq)| *seq).collect();
+        for &seq in &seqs {
+            self.table.change(seq, |row| {
+                row.state = JobState::Queued;
+                row.affinity = self.request.owner.node.clone();
+            });
+        }
+        Ok((seqs.len(), self.table.gates.parked.contains_key(&lane_key)))
+    }
+
+    fn lanes(&self) -> Result<Vec<HandlerQueue>, Infallible> {
+        Ok(self.table.levels(self.handlers).into_iter().map(|(lane, _)| lane.clone()).collect())
+    }
+
+    fn select(
+        &mut self,
+        except: &ClaimFilter,
+        closed: &BTreeSet<HandlerQueue>,
+        max: usize,
+    ) -> Result<Vec<u64>, Infallible> {
+        let request = ClaimDue { max, except: except.clone().into(), ..self.request.clone() };
+        Ok(self.table.select(self.now, &request, self.handlers, closed))
+    }
+
+    fn resume_after(&mut self, job: &JobSpec) {
+        self.table.rotation.resume_after(job.priority, &job.tenant, self.now.monotonic_ms);
+    }
+
+    fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Infallible> {
+        Ok(self.table.rows.get(&seq).map(|row| row.claimed(self.now)))
+    }
+
+    fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), Infallible> {
+        if let Some(claimed) = self.table.claim_rows(self.now, self.request, vec![seq], 0).pop() {
+            *job = claimed;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, seq: u64) -> Result<(), Infallible> {
+        self.table.starts += 1;
+        let (nth, now) = (self.table.starts, self.now);
+        self.table.change(seq, |row| {
+            (row.state, row.started_ms) = (JobState::Running, Some(now.unix_ms));
+            row.attempts += 1;
+            row.started = nth;
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::id::{Generation, Owner};
+    use crate::store::Apply;
+    use crate::store::bounds::BUCKETS_FORGOTTEN_MAX;
+    use crate::store::limits::gates::InsertAdmission;
+    use crate::store::limits::rules::Limit;
+    use crate::store::limits::rules::SetLimit;
+
+    #[test]
+    fn full_buckets_are_forgotten_in_bounded_steps() {
+        let mut table = JobTable::default();
+        let limit = Some(Limit::new().rate(1, Duration::from_secs(1)));
+        table
+            .apply(StoreTime::at(0), &SetLimit { target: "*".into(), limit, is_default: false })
+            .unwrap();
+        for n in 0..=BUCKETS_FORGOTTEN_MAX as u64 {
+            let mut job = crate::store::model::tests::job(n);
+            Arc::make_mut(&mut job.spec).terms.limit = Some(n.to_string().into());
+            let owner = Owner { node: job.affinity.clone(), generation: Generation(1) };
+            table.insert_one(StoreTime::at(0), &owner, &job, InsertAdmission::ByClaim);
+            table.debit(StoreTime::at(0), [job.spec.id].into_iter(), None);
+        }
+        let left = [999, 1_000, 1_000].map(|ms| {
+            table.gates.forget_full_buckets(StoreTime::at(ms));
+            table.gates.buckets.len()
+        });
+        assert_eq!(left, [BUCKETS_FORGOTTEN_MAX + 1, 1, 0]);
+        assert!(table.gates.filling.is_empty() && table.gates.wakes.is_empty());
+    }
+}

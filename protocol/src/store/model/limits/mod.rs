@@ -1,0 +1,4 @@
+//! The model's code for mesh-wide limits.
+
+pub(super) mod gates;
+pub(super) mod rules;

@@ -1,0 +1,475 @@
+//! The in-memory table of jobs and leases, which is the reference model for every store backend.
+//!
+//! Invariant: only [`JobTable::put`] changes a row's state or owner, so each row is in exactly the
+//! indexes that its state requires.
+
+mod actors;
+mod flows;
+mod inspect;
+mod jobs;
+mod limits;
+mod nodes;
+#[cfg(feature = "sim")]
+mod simulated;
+mod tables;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use self::tables::bursts::Bursts;
+use self::tables::compensation::Unwindings;
+use self::tables::edges::DependencyGraph;
+use self::tables::jobs::{SerialKey, TableRow, UniqueKey};
+use self::tables::limits::LimitState;
+use self::tables::sets::remove_from;
+use super::bounds::REMEMBERED_MAX;
+use super::clock::{DueTime, StoreTime};
+use super::error::{StoreError, StoreResult};
+use super::flows::compensation::{SerialPosition, next_front};
+use super::inspect::census::Counts;
+use super::jobs::claims::{ClaimRotation, DueJob, DueSet};
+use super::jobs::queues::HandlerQueue;
+use super::nodes::leases::LeaseRow;
+use super::nodes::recovery::{Charges, CrashRule, LeaseEnd};
+use super::request::Request;
+use crate::defaults::HandlerDefaults;
+use crate::handlers::{HandlerSet, HandlersDigest};
+use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
+use crate::job::{Claim, JobSpec, JobState};
+
+/// Executes a request synchronously.
+pub trait Apply<R: Request> {
+    /// Executes `request` at the time `now`.
+    ///
+    /// # Errors
+    /// Returns the errors documented on the request. A failed request changes nothing.
+    fn apply(&mut self, now: StoreTime, request: &R) -> StoreResult<R::Response>;
+}
+
+/// Jobs and leases in memory: the reference model of a store.
+#[derive(Clone, Debug, Default)]
+pub struct JobTable {
+    crash_rule: CrashRule,
+    id: StoreId,
+    /// The name of the mesh that the store belongs to.
+    mesh: Option<String>,
+    nodes: BTreeMap<NodeId, LeaseRow>,
+    /// Boxed, because rows are large and every change takes one out and puts it back.
+    rows: HashMap<u64, Box<TableRow>>,
+    seqs: HashMap<JobId, u64>,
+    next_seq: u64,
+    counts: Counts,
+    /// The sets of handlers that were registered.
+    sets: BTreeMap<HandlersDigest, HandlerSet>,
+    /// The registrations of each handler, oldest first.
+    defaults: BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
+    /// The handlers of each node's newest generation.
+    handlers: BTreeMap<NodeId, HandlerSet>,
+    /// The number of slots of each node's newest generation.
+    slots: BTreeMap<NodeId, u32>,
+    /// The lease ends that nodes have declared in advance.
+    declared_ends: BTreeMap<NodeId, LeaseEnd>,
+    /// One entry for each lease that has not ended.
+    notes: BTreeMap<NodeId, tables::nodes::NodeNotes>,
+    /// The last renewal of each lease that has ended, and how it ended.
+    departed: BTreeMap<NodeId, (u64, LeaseEnd)>,
+    schedules: tables::schedules::ScheduleTable,
+    states: BTreeMap<super::actors::state::StateKey, super::actors::state::State>,
+    /// Each parcel with the time at which it was stored, by sender and number.
+    parcels: BTreeMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
+    /// The number of starts so far.
+    starts: u64,
+    /// The wall-clock time at which each paused queue was paused.
+    paused: BTreeMap<QueueName, u64>,
+    /// The queued jobs, by affinity and lane.
+    due_of: BTreeMap<(NodeId, HandlerQueue), DueSet>,
+    /// The queued jobs, by lane.
+    due: BTreeMap<HandlerQueue, DueSet>,
+    /// The queued crash suspects.
+    suspects: BTreeSet<u64>,
+    /// The affinity of each queued job that has a key.
+    keyed: BTreeMap<u64, NodeId>,
+    /// The rotation that decides which tenant a claim serves next.
+    rotation: ClaimRotation,
+    /// The scheduled and failed jobs, by lane and due time.
+    later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
+    /// The claimed and running jobs, by owner.
+    held: BTreeMap<NodeId, BTreeSet<u64>>,
+    /// The finished jobs that no dependant needs, by completion time.
+    finished: BTreeSet<(u64, u64)>,
+    /// The dead jobs by completion time, including those that a dependant still needs.
+    dead: BTreeSet<(u64, u64)>,
+    /// The shared row of the overview.
+    census: super::inspect::census::CensusRow,
+    /// The unstarted jobs that can expire, by expiry time.
+    expiring: BTreeSet<(DueTime, u64)>,
+    /// The unfinished job that holds each unique key.
+    unique: HashMap<UniqueKey, u64>,
+    /// The unfinished jobs of each serial key: the front job, then the others in insertion order.
+    serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
+    /// The unfinished timers of each actor.
+    timers: BTreeMap<SerialKey, BTreeSet<u64>>,
+    /// The jobs that wait for other jobs or are parked, by lane.
+    behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
+    /// The dependency edges between jobs.
+    edges: DependencyGraph,
+    /// The mesh-wide limits, and the jobs that they have parked.
+    gates: LimitState,
+    bursts: Bursts,
+    /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
+    unsettled_mail: BTreeSet<u64>,
+    /// The receiver and entry number of each signal sent to a unique key. Entries of deleted
+    /// signals are removed before the map grows.
+    keyed_signals: HashMap<String, (u64, u64)>,
+    /// See [`take_mail`](Self::take_mail).
+    mail_notices: Vec<(JobId, u32)>,
+    unwindings: Unwindings,
+    /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
+    token_floor: u64,
+    /// The nodes that have registered since the last loss of commits, or `None` if no commit was
+    /// ever lost. After a loss, the leases of all other nodes are void.
+    registered_since_loss: Option<BTreeSet<NodeId>>,
+    /// The jobs whose rows have been written, if the simulator has asked for them.
+    written: Option<Vec<JobId>>,
+}
+
+/// A job's state and ownership, which fence every write to the job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimStatus {
+    /// The job's state.
+    pub state: JobState,
+    /// The job's owner, while the job is claimed or running.
+    pub owner: Option<NodeId>,
+    /// The token that a write to the job must carry.
+    pub token: FencingToken,
+    /// Whether the job has been cancelled.
+    pub is_cancelled: bool,
+    /// The number of crashes charged to the job.
+    pub crashes: u32,
+    /// The newer job of the same debounce key that has replaced this one.
+    pub replaced_by: Option<JobId>,
+}
+
+impl JobTable {
+    /// Creates an empty table with the store id `id`, which applies `crash_rule` to crashed jobs.
+    pub fn new(id: StoreId, crash_rule: CrashRule) -> Self {
+        Self { crash_rule, id, ..Self::default() }
+    }
+
+    /// Returns a job's state, owner and token.
+    pub fn status_of(&self, job: &JobId) -> Option<ClaimStatus> {
+        let row = self.rows.get(self.seqs.get(job)?)?;
+        let held = matches!(row.state, JobState::Claimed | JobState::Running);
+        let owner = row.owner.clone().filter(|_| held);
+        let TableRow { state, token, is_cancelled, charges: Charges { crashes, .. }, .. } = **row;
+        Some(ClaimStatus {
+            state,
+            owner,
+            token,
+            is_cancelled,
+            crashes,
+            replaced_by: row.replaced_by,
+        })
+    }
+
+    /// Models a change of the database server. Claims get tokens of at least `token_floor`. If commits
+    /// are known to be lost, all leases are void, and their jobs stay held until they are reaped or
+    /// their nodes register again.
+    pub fn fail_over(&mut self, token_floor: u64, has_lost_commits: bool) {
+        self.token_floor = token_floor;
+        if has_lost_commits {
+            self.registered_since_loss = Some(BTreeSet::new());
+        }
+    }
+
+    /// Returns the job that holds the unique key of `spec`.
+    fn holder(&self, spec: &JobSpec) -> Option<&TableRow> {
+        let key = (spec.handler.clone(), spec.tenant.clone(), spec.terms.unique.clone()?);
+        self.rows.get(self.unique.get(&key)?).map(Box::as_ref)
+    }
+
+    fn live_mut(&mut self, owner: &Owner) -> Option<&mut LeaseRow> {
+        self.nodes.get_mut(&owner.node).filter(|lease| lease.owner == *owner && !lease.reaped)
+    }
+
+    fn check_live(&mut self, owner: &Owner) -> StoreResult<()> {
+        let is_live = self.live_mut(owner).is_some() && !self.is_void(&owner.node);
+        if is_live { Ok(()) } else { Err(StoreError::LeaseLost(owner.clone())) }
+    }
+
+    fn is_void(&self, node: &NodeId) -> bool {
+        self.registered_since_loss.as_ref().is_some_and(|nodes| !nodes.contains(node))
+    }
+
+    /// Changes a job's row if `owner` holds the job under `claim` and has not started it.
+    fn change_unstarted<T>(
+        &mut self,
+        owner: &Owner,
+        claim: &Claim,
+        change: impl FnOnce(&mut TableRow) -> T,
+    ) -> Option<T> {
+        let generation: Generation = self.nodes.get(&owner.node)?.owner.generation;
+        let unstarted = |row: &TableRow| {
+            generation == owner.generation
+                && row.state == JobState::Claimed
+                && row.token == claim.token
+                && row.owner.as_ref() == Some(&owner.node)
+        };
+        self.change_if(&claim.job, unstarted, change)
+    }
+
+    /// Changes the row of `job` if it exists and satisfies `expected`.
+    fn change_if<T>(
+        &mut self,
+        job: &JobId,
+        expected: impl FnOnce(&TableRow) -> bool,
+        change: impl FnOnce(&mut TableRow) -> T,
+    ) -> Option<T> {
+        let seq = *self.seqs.get(job)?;
+        if !expected(self.rows.get(&seq)?) {
+            return None;
+        }
+        self.change(seq, change)
+    }
+
+    fn change<T>(&mut self, seq: u64, change: impl FnOnce(&mut TableRow) -> T) -> Option<T> {
+        let mut row = self.take(seq)?;
+        let (serial, had_ended) = (row.serial_key(), row.state.is_final());
+        let was_running = row.state == JobState::Running;
+        let answer = change(&mut row);
+        let has_ended = row.state.is_final();
+        if row.spec.terms.debounce.is_some() && (was_running || has_ended) {
+            self.bursts.changed.push(seq);
+        }
+        let has_stopped = has_ended || (was_running && row.state == JobState::Scheduled);
+        let has_family = row.parent.is_some() || row.mail.is_used();
+        if has_stopped && (has_family || self.unwindings.involves(seq, &row.spec.id)) {
+            self.unsettled_mail.insert(seq);
+        }
+        self.put(seq, row);
+        if has_ended != had_ended {
+            self.note_end(seq);
+        }
+        if let Some(key) = serial.filter(|_| has_ended) {
+            self.follow(&key);
+        }
+        Some(answer)
+    }
+
+    /// Moves the [next job](next_front) of a serial key to the front.
+    fn follow(&mut self, key: &SerialKey) {
+        let Some(jobs) = self.serial.get(key) else { return };
+        let position =
+            |&(_, seq): &(bool, u64)| SerialPosition { seq, is_blocked: self.rows[&seq].is_after };
+        let front = jobs.first().filter(|(is_behind, _)| !is_behind).map(position);
+        let Some(behind) = jobs.range((true, 0)..).next().map(position) else { return };
+        let undoer = self.unwindings.undoers_of(key).find(|seq| jobs.contains(&(true, *seq)));
+        let is_held = self.unwindings.holder(key).is_some();
+        let Some(next) = next_front(front, behind, undoer, is_held) else { return };
+        if let Some(front) = front {
+            self.change(front.seq, |row| row.is_behind = true);
+        }
+        self.change(next, |row| row.is_behind = false);
+    }
+
+    fn note_write(&mut self, row: &TableRow) {
+        if let Some(written) = &mut self.written {
+            written.push(row.spec.id);
+        }
+    }
+
+    /// Removes a row from the table and from all indexes.
+    fn take(&mut self, seq: u64) -> Option<Box<TableRow>> {
+        let row = self.rows.remove(&seq)?;
+        self.note_write(&row);
+        self.counts.set(row.state, self.counts.of(row.state) - 1);
+        self.bursts.remove(seq, &row);
+        if row.state == JobState::Dead {
+            self.dead.remove(&(row.finished_ms, seq));
+        }
+        if let Some(key) = row.unique_key() {
+            self.unique.remove(&key);
+        }
+        if let Some(expires) = row.expires() {
+            self.expiring.remove(&(expires, seq));
+        }
+        if let Some(key) = row.serial_key() {
+            remove_from(&mut self.serial, &key, &(row.is_behind, seq));
+        }
+        if let Some(key) = row.timer_key() {
+            remove_from(&mut self.timers, &key, &seq);
+        }
+        match row.state {
+            _ if row.is_parked => {
+                self.gates.remove_parked(seq, &row);
+                remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
+            }
+            JobState::Scheduled if row.waits_for_others() => {
+                remove_from(&mut self.behind, &HandlerQueue::of(&row.spec), &seq);
+            }
+            JobState::Queued => {
+                self.suspects.remove(&seq);
+                self.keyed.remove(&seq);
+                let (of, job) = (HandlerQueue::of(&row.spec), row.due_job(seq));
+                remove_due(&mut self.due, &of, row.spec.priority, &job);
+                let of = (row.affinity.clone(), of);
+                remove_due(&mut self.due_of, &of, row.spec.priority, &job);
+            }
+            JobState::Scheduled | JobState::Failed => {
+                remove_from(&mut self.later, &HandlerQueue::of(&row.spec), &(row.due, seq));
+            }
+            JobState::Claimed | JobState::Running => {
+                if let Some(owner) = &row.owner {
+                    remove_from(&mut self.held, owner, &seq);
+                }
+            }
+            _ => {
+                self.finished.remove(&(row.finished_ms, seq));
+            }
+        }
+        Some(row)
+    }
+
+    /// Adds a row to the table and to the indexes for its state.
+    fn put(&mut self, seq: u64, mut row: Box<TableRow>) {
+        row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
+        self.counts.set(row.state, self.counts.of(row.state) + 1);
+        self.bursts.add(seq, &row);
+        self.dead.extend((row.state == JobState::Dead).then_some((row.finished_ms, seq)));
+        if let Some(key) = row.unique_key() {
+            self.unique.insert(key, seq);
+        }
+        if let Some(expires) = row.expires() {
+            self.expiring.insert((expires, seq));
+        }
+        if let Some(key) = row.serial_key() {
+            self.serial.entry(key).or_default().insert((row.is_behind, seq));
+        }
+        if let Some(key) = row.timer_key() {
+            self.timers.entry(key).or_default().insert(seq);
+        }
+        match row.state {
+            _ if row.is_parked => {
+                self.gates.add_parked(seq, &row);
+                self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
+            }
+            JobState::Scheduled if row.waits_for_others() => {
+                self.behind.entry(HandlerQueue::of(&row.spec)).or_default().insert(seq);
+            }
+            JobState::Queued => {
+                self.suspects.extend(row.is_suspect.then_some(seq));
+                self.keyed.extend(row.spec.key.as_ref().map(|_| (seq, row.affinity.clone())));
+                let (of, priority) = (HandlerQueue::of(&row.spec), row.spec.priority);
+                let due = self.due.entry(of.clone()).or_default();
+                due.insert(priority, row.due_job(seq));
+                let of = (row.affinity.clone(), of);
+                self.due_of.entry(of).or_default().insert(priority, row.due_job(seq));
+            }
+            JobState::Scheduled | JobState::Failed => {
+                let later = self.later.entry(HandlerQueue::of(&row.spec)).or_default();
+                later.insert((row.due, seq));
+            }
+            JobState::Claimed | JobState::Running => {
+                if let Some(owner) = &row.owner {
+                    self.held.entry(owner.clone()).or_default().insert(seq);
+                }
+            }
+            _ if self.is_awaited(seq) => {}
+            _ => {
+                self.finished.insert((row.finished_ms, seq));
+            }
+        }
+        self.note_write(&row);
+        self.rows.insert(seq, row);
+    }
+
+    /// Evicts finished jobs until at most [`REMEMBERED_MAX`] remain. The completion time furthest
+    /// from now goes first, because the oldest jobs have future times after the clock is set back.
+    fn forget_excess(&mut self, now: StoreTime) {
+        while self.finished.len() > REMEMBERED_MAX
+            && let (Some(&first), Some(&last)) = (self.finished.first(), self.finished.last())
+            && let is_ahead =
+                last.0.saturating_sub(now.unix_ms) > now.unix_ms.saturating_sub(first.0)
+            && let Some((_, oldest)) = self.finished.take(if is_ahead { &last } else { &first })
+            && let Some(forgotten) = self.rows.remove(&oldest)
+        {
+            self.note_write(&forgotten);
+            self.seqs.remove(&forgotten.spec.id);
+            self.unwindings.died.remove(&oldest);
+            self.dead.remove(&(forgotten.finished_ms, oldest));
+            self.bursts.remove(oldest, &forgotten);
+            self.edges.forget(oldest, forgotten.state);
+            self.hand_over(&forgotten);
+        }
+    }
+}
+
+fn remove_due<K: Ord>(sets: &mut BTreeMap<K, DueSet>, key: &K, priority: i16, job: &DueJob) {
+    if let Some(set) = sets.get_mut(key) {
+        set.remove(priority, job);
+        if set.is_empty() {
+            sets.remove(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Tenant;
+    use crate::job::Due;
+    use crate::store::inspect::census::CountJobs;
+    use crate::store::jobs::cancel::Cancel;
+    use crate::store::jobs::insert::{Insert, NewJob};
+    use crate::store::jobs::lookup::Lookup;
+
+    pub(crate) fn job(n: u64) -> NewJob {
+        let node = NodeId::new("a").unwrap();
+        let spec = JobSpec {
+            id: JobId::from_parts(n, [0; 10]),
+            handler: HandlerName::new("h").unwrap(),
+            arguments: "null".into(),
+            key: None,
+            tenant: Tenant::default_tenant(),
+            priority: 0,
+            due: Due::AtOnce,
+            max_attempts: 1,
+            pinned: false,
+            origin: node.clone(),
+            enqueued_ms: 0,
+            overrides: Default::default(),
+            terms: Default::default(),
+        };
+        NewJob { spec: spec.into(), affinity: node, claim: false, start: false }
+    }
+
+    #[test]
+    fn the_oldest_finished_jobs_are_forgotten_but_counted() {
+        let mut table = JobTable::default();
+        let owner = Owner { node: NodeId::new("a").unwrap(), generation: Generation(1) };
+        let jobs = REMEMBERED_MAX as u64 + 2;
+        for n in 0..jobs {
+            table
+                .apply(StoreTime::at(0), &Insert { owner: owner.clone(), jobs: vec![job(n)] })
+                .unwrap();
+            table
+                .apply(StoreTime::at(9), &Cancel { jobs: vec![JobId::from_parts(n, [0; 10])] })
+                .unwrap();
+        }
+        let ids = [0, 1, 2, jobs - 1].map(|n| JobId::from_parts(n, [0; 10]));
+        let rows = table.apply(StoreTime::at(0), &Lookup { jobs: ids.to_vec() }).unwrap();
+        let found: Vec<_> = rows.iter().map(|row| row.id).collect();
+        assert_eq!(found, ids[2..]);
+        assert_eq!(
+            table.apply(StoreTime::at(0), &CountJobs).unwrap().of(JobState::Cancelled),
+            jobs
+        );
+        assert_eq!((table.rows.len(), table.seqs.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
+
+        // The clock is set back.
+        let (now, ids) = (StoreTime::at(0), vec![job(jobs).spec.id, job(jobs + 1).spec.id]);
+        table.apply(now, &Insert { owner, jobs: vec![job(jobs), job(jobs + 1)] }).unwrap();
+        table.apply(now, &Cancel { jobs: ids.clone() }).unwrap();
+        assert_eq!(table.apply(now, &Lookup { jobs: ids }).unwrap().len(), 2);
+        assert_eq!(table.rows.len(), REMEMBERED_MAX);
+    }
+}

@@ -1,0 +1,192 @@
+//! Implements leases for the in-memory table, including the recovery of jobs when a lease ends.
+
+use crate::handlers::HandlerSet;
+use crate::id::{Generation, NodeId, Owner, StoreId};
+use crate::job::{Claim, JobState};
+use crate::store::StoreError;
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::model::tables::nodes::NodeNotes;
+use crate::store::model::{Apply, JobTable};
+use crate::store::nodes::leases::{
+    ClaimsOf, DeclareLeaseEnd, HandlersOf, Holdings, Identify, LeaseOf, LeaseRow, Leases, Reap,
+    Reaped, Register, Registered, Renew, Renewal, Retire,
+};
+use crate::store::nodes::recovery::{HeldJob, LeaseEnd, next_generation};
+
+impl JobTable {
+    /// Revokes all claims of `node`.
+    fn orphan(&mut self, now: StoreTime, node: &NodeId, end: LeaseEnd) -> Reaped {
+        let seqs: Vec<u64> = self.held.get(node).into_iter().flatten().copied().collect();
+        let rows = seqs.iter().filter_map(|seq| self.rows.get(seq));
+        let held = rows.map(|row| HeldJob {
+            started: (row.state == JobState::Running).then_some(row.started),
+            charges: row.charges,
+            is_last: row.attempts >= row.spec.max_attempts,
+            at_most_once: row.spec.terms.at_most_once,
+            is_cancelled: row.is_cancelled,
+            is_message: row.spec.is_message(),
+            is_suspect: row.is_suspect,
+        });
+        let held: Vec<HeldJob> = held.collect();
+        let slots = self.slots.get(node).copied().unwrap_or_default();
+        let end = self.declared_ends.remove(node).unwrap_or(end);
+        if let Some(notes) = self.notes.remove(node) {
+            self.departed.insert(node.clone(), (notes.renewed_ms, end));
+        }
+        let mut reaped = Reaped::default();
+        for (seq, orphaned) in seqs.into_iter().zip(self.crash_rule.orphan(end, slots, &held)) {
+            self.change(seq, |row| {
+                reaped.add(row.spec.id, &orphaned);
+                if let Some(error) = &orphaned.error {
+                    row.fail(now, error, None);
+                }
+                if orphaned.state.is_final() {
+                    row.finished_ms = now.unix_ms;
+                }
+                row.state = orphaned.state;
+                row.cause = orphaned.cause();
+                row.token = row.token.next();
+                row.owner = None;
+                row.attempts -= u32::from(orphaned.is_uncounted);
+                row.charges = orphaned.charges;
+                row.is_suspect |= orphaned.is_suspect;
+                if orphaned.had_begun {
+                    row.expires = None;
+                }
+                if orphaned.state == JobState::Failed {
+                    row.due = now.after_lease_expiry();
+                }
+            });
+        }
+        self.settle(now);
+        reaped
+    }
+}
+
+impl Apply<Register> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Register) -> StoreResult<Registered> {
+        let previous = self.nodes.get(&m.node).map_or(0, |row| row.owner.generation.0);
+        // After a loss of commits, the caller's last generation may be missing.
+        let is_void = self.is_void(&m.node);
+        if m.over.is_some_and(|over| over.0 < previous || (over.0 > previous && !is_void)) {
+            return Err(StoreError::Taken(m.node.clone(), Generation(previous)));
+        }
+        let generation = next_generation(previous, m.at_least)?;
+        let end = LeaseEnd::undeclared(m.ended);
+        let Reaped { buffered, interrupted, dead } = self.orphan(now, &m.node, end);
+        let lease = LeaseRow {
+            owner: Owner { node: m.node.clone(), generation },
+            renewals: 0,
+            reaped: false,
+            gossip: m.gossip,
+            process: m.process.clone(),
+            handlers: m.handlers.digest(),
+            term: m.term,
+        };
+        self.nodes.insert(m.node.clone(), lease);
+        self.departed.remove(&m.node);
+        if let Some(nodes) = &mut self.registered_since_loss {
+            nodes.insert(m.node.clone());
+        }
+        self.handlers.insert(m.node.clone(), m.handlers.clone());
+        self.slots.insert(m.node.clone(), m.slots);
+        let notes = NodeNotes { renewed_ms: now.unix_ms, ..NodeNotes::default() };
+        self.notes.insert(m.node.clone(), notes);
+        self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults([].into()));
+        self.record_defaults(&Owner { node: m.node.clone(), generation }, &m.handlers);
+        Ok(Registered {
+            generation,
+            begun: interrupted.len(),
+            requeued: [buffered, interrupted].concat(),
+            dead,
+        })
+    }
+}
+
+impl Apply<LeaseOf> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &LeaseOf) -> StoreResult<Option<LeaseRow>> {
+        Ok(self.nodes.get(&m.node).cloned())
+    }
+}
+
+impl Apply<Renew> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Renew) -> StoreResult<Renewal> {
+        self.check_live(&m.owner)?;
+        if let Some(lease) = self.live_mut(&m.owner) {
+            lease.renewals += 1;
+        }
+        let notes = self.notes.entry(m.owner.node.clone()).or_default();
+        notes.renewed_ms = now.unix_ms;
+        let is_drain_requested = notes.is_drain_requested;
+        self.expire(now);
+        let held = self.held.get(&m.owner.node).into_iter().flatten();
+        let rows = held.filter_map(|seq| self.rows.get(seq)).filter(|row| row.is_cancelled);
+        let cancelled = rows.map(|row| Claim { job: row.spec.id, token: row.token }).collect();
+        Ok(Renewal { cancelled, is_drain_requested })
+    }
+}
+
+impl Apply<Leases> for JobTable {
+    fn apply(&mut self, _: StoreTime, Leases: &Leases) -> StoreResult<Vec<LeaseRow>> {
+        Ok(self.nodes.values().filter(|row| !row.reaped).cloned().collect())
+    }
+}
+
+impl Apply<Reap> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Reap) -> StoreResult<Option<Reaped>> {
+        let lease = self.live_mut(&m.owner).filter(|lease| lease.renewals == m.renewals);
+        let Some(lease) = lease else { return Ok(None) };
+        lease.reaped = true;
+        Ok(Some(self.orphan(now, &m.owner.node, LeaseEnd::undeclared(m.ended))))
+    }
+}
+
+impl Apply<DeclareLeaseEnd> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &DeclareLeaseEnd) -> StoreResult<()> {
+        if self.live_mut(&m.owner).is_some() {
+            self.declared_ends.insert(m.owner.node.clone(), m.end);
+        }
+        Ok(())
+    }
+}
+
+impl Apply<Retire> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &Retire) -> StoreResult<usize> {
+        let Some(lease) = self.live_mut(&m.owner) else { return Ok(0) };
+        lease.reaped = true;
+        let orphans = self.orphan(now, &m.owner.node, LeaseEnd::Stop);
+        Ok(orphans.buffered.len() + orphans.interrupted.len())
+    }
+}
+
+impl Apply<Identify> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &Identify) -> StoreResult<StoreId> {
+        match self.mesh.get_or_insert_with(|| m.mesh.clone()) {
+            mesh if *mesh == m.mesh => Ok(self.id),
+            other => Err(StoreError::OtherMesh(other.clone())),
+        }
+    }
+}
+
+impl Apply<ClaimsOf> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ClaimsOf) -> StoreResult<Holdings> {
+        let held = self.nodes.get(&m.owner.node).filter(|lease| lease.owner == m.owner);
+        let held = held.and_then(|_| self.held.get(&m.owner.node)).into_iter().flatten();
+        let mut holdings = Holdings::default();
+        for row in held.filter_map(|seq| self.rows.get(seq)) {
+            let is_last = row.spec.terms.at_most_once || row.attempts >= row.spec.max_attempts;
+            let claim = Claim { job: row.spec.id, token: row.token };
+            holdings.add(claim, row.state == JobState::Running, is_last);
+        }
+        Ok(holdings)
+    }
+}
+
+impl Apply<HandlersOf> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &HandlersOf) -> StoreResult<Option<HandlerSet>> {
+        let empty = HandlerSet::default();
+        let known = (m.digest == empty.digest()).then_some(&empty);
+        Ok(known.or_else(|| self.sets.get(&m.digest)).cloned())
+    }
+}

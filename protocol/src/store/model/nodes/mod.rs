@@ -1,0 +1,5 @@
+//! The model's code for leases, node reports and the relay.
+
+pub(super) mod leases;
+pub(super) mod relay;
+pub(super) mod reports;

@@ -1,0 +1,31 @@
+//! The parcels of the reference model, which has no notifications.
+
+use crate::store::bounds::{PARCEL_KEPT_MS, PARCEL_RETURN_MS};
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::model::{Apply, JobTable};
+use crate::store::nodes::relay::{SendHints, StoredParcel, SwapParcels, batch_len};
+
+impl Apply<SendHints> for JobTable {
+    fn apply(&mut self, _: StoreTime, _: &SendHints) -> StoreResult<bool> {
+        Ok(false)
+    }
+}
+
+impl Apply<SwapParcels> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &SwapParcels) -> StoreResult<Vec<StoredParcel>> {
+        self.parcels.retain(|_, (at, _)| now.monotonic_ms.abs_diff(*at) < PARCEL_KEPT_MS);
+        for (number, (to, payload)) in (m.first..).zip(m.outgoing.clone()) {
+            let parcel = StoredParcel { from: m.node.clone(), to, payload };
+            self.parcels.insert((m.node.clone(), number), (now.monotonic_ms, parcel));
+        }
+        let is_taken = |(at, it): &(u64, StoredParcel)| {
+            it.to == m.node
+                || it.from == m.node && now.monotonic_ms.abs_diff(*at) >= PARCEL_RETURN_MS
+        };
+        let count =
+            batch_len(self.parcels.values().filter(|it| is_taken(it)).map(|it| it.1.payload.len()));
+        let taken = self.parcels.extract_if(.., |_, it| is_taken(it)).take(count);
+        Ok(taken.map(|(_, (_, parcel))| parcel).collect())
+    }
+}

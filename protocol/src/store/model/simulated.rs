@@ -1,0 +1,93 @@
+//! Methods of the in-memory table that only the simulator uses.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use super::JobTable;
+use super::tables::jobs::TableRow;
+use crate::id::{JobId, NodeId};
+use crate::job::{Claim, JobSpec, JobState};
+use crate::store::clock::StoreTime;
+use crate::store::limits::gates::{Bucket, Gate, GateRows, Names, Rules, closed_gate};
+use crate::store::limits::rules::LimitScope;
+
+/// The table as it would be if the nodes that are up released their unstarted claims.
+struct Unclaimed<'a> {
+    table: &'a JobTable,
+    is_up: &'a dyn Fn(&NodeId) -> bool,
+}
+
+impl Unclaimed<'_> {
+    fn is_released(&self, row: &TableRow) -> bool {
+        row.state == JobState::Claimed && row.owner.as_ref().is_some_and(self.is_up)
+    }
+}
+
+impl GateRows for Unclaimed<'_> {
+    type Error = Infallible;
+
+    fn held(&self, each: &mut dyn FnMut(Names<'_>, bool)) -> Result<(), Infallible> {
+        let held = self.table.held.values().flatten().filter_map(|seq| self.table.rows.get(seq));
+        for row in held.filter(|row| !self.is_released(row)) {
+            each(Names::of(&row.spec), row.state == JobState::Running);
+        }
+        Ok(())
+    }
+
+    fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Infallible> {
+        self.table.bucket(gate)
+    }
+}
+
+impl JobTable {
+    /// Returns the jobs whose rows have been written since the last call. The first call starts the
+    /// recording.
+    pub(crate) fn take_written(&mut self) -> Vec<JobId> {
+        self.written.replace(Vec::new()).unwrap_or_default()
+    }
+
+    /// Replaces the rules and nothing else, as a broken store might.
+    pub(crate) fn swap_limit_rules(&mut self, rules: &mut Arc<Rules>) {
+        std::mem::swap(&mut self.gates.rules, rules);
+    }
+
+    /// Lists the due jobs that any node may start, each with the scopes whose limits have no room
+    /// for it. This includes jobs claimed by a node that is up, and started jobs for which
+    /// `has_begun` is false.
+    pub(crate) fn due_jobs<'a>(
+        &'a self,
+        now: StoreTime,
+        is_up: &dyn Fn(&NodeId) -> bool,
+        has_begun: impl Fn(Claim) -> bool,
+    ) -> Vec<(&'a JobSpec, Vec<LimitScope>)> {
+        let rows = Unclaimed { table: self, is_up };
+        let is_due = |row: &TableRow| match row.state {
+            JobState::Queued => true,
+            JobState::Claimed => rows.is_released(row) && !row.spec.pinned,
+            JobState::Running => {
+                !row.spec.pinned && !has_begun(Claim { job: row.spec.id, token: row.token })
+            }
+            JobState::Scheduled | JobState::Failed if row.is_parked => true,
+            JobState::Scheduled | JobState::Failed => {
+                !row.waits_for_others() && now.until(row.due) == 0
+            }
+            _ => false,
+        };
+        let is_free = |row: &TableRow| {
+            let is_expired = row.expires().is_some_and(|expires| now.until(expires) == 0);
+            !(is_expired || row.is_suspect || self.is_paused(row.spec.terms.queue.as_ref()))
+        };
+        let mut due: Vec<_> =
+            self.rows.iter().filter(|(_, row)| is_due(row) && is_free(row)).collect();
+        due.sort_unstable_by_key(|(seq, _)| **seq);
+        let mut closed = closed_gate(&self.gates.rules, &rows, now.monotonic_ms);
+        let mut with_scopes = |row: &'a TableRow| {
+            let is_closed = |scope: &LimitScope| {
+                let names = scope.of(&row.spec).map(|name| Names::only(*scope, name));
+                names.is_some_and(|names| closed(names).is_ok_and(|gate| gate.is_some()))
+            };
+            (&*row.spec, LimitScope::ALL.into_iter().filter(is_closed).collect())
+        };
+        due.into_iter().map(|(_, row)| with_scopes(row)).collect()
+    }
+}

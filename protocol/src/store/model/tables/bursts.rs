@@ -1,0 +1,57 @@
+//! The table's index of debounced jobs.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::jobs::{TableRow, UniqueKey};
+use super::sets::remove_from;
+use crate::id::JobId;
+use crate::job::JobState;
+
+/// The jobs that have a debounce key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Bursts {
+    /// The one or two bursts of each key, the front one first.
+    pub(crate) of: HashMap<UniqueKey, Vec<Burst>>,
+    /// The dead leaders of each key that no newer job has replaced.
+    pub(crate) dead: BTreeMap<UniqueKey, BTreeSet<u64>>,
+    /// The finished jobs that each job has replaced.
+    pub(crate) finished: BTreeMap<JobId, BTreeSet<u64>>,
+    /// The jobs that have finished or stopped running since the table was last settled.
+    pub(crate) changed: Vec<u64>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Burst {
+    pub(crate) leader: u64,
+    pub(crate) deadline_ms: Option<u64>,
+    pub(crate) replaced: BTreeSet<u64>,
+}
+
+pub(crate) fn key_of(row: &TableRow) -> Option<UniqueKey> {
+    let key = row.spec.terms.debounce.as_ref()?.key.clone();
+    Some((row.spec.handler.clone(), row.spec.tenant.clone(), key))
+}
+
+fn key_of_dead_leader(row: &TableRow) -> Option<UniqueKey> {
+    if row.state == JobState::Dead && row.replaced_by.is_none() { key_of(row) } else { None }
+}
+
+impl Bursts {
+    /// Notes a row that enters the table.
+    pub(crate) fn add(&mut self, seq: u64, row: &TableRow) {
+        if let Some(key) = key_of_dead_leader(row) {
+            self.dead.entry(key).or_default().insert(seq);
+        } else if let Some(by) = row.replaced_by.filter(|_| row.state.is_final()) {
+            self.finished.entry(by).or_default().insert(seq);
+        }
+    }
+
+    /// Notes a row that leaves the table.
+    pub(crate) fn remove(&mut self, seq: u64, row: &TableRow) {
+        if let Some(key) = key_of_dead_leader(row) {
+            remove_from(&mut self.dead, &key, &seq);
+        } else if let Some(by) = row.replaced_by {
+            remove_from(&mut self.finished, &by, &seq);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The holds, undo waits and undoers of the in-memory table. [`crate::store::flows::compensation`] has the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::jobs::SerialKey;
+use super::sets::remove_from;
+use crate::id::JobId;
+
+/// The position of descendants among the undo waits of a flow. Compensations count from 1.
+const DESCENDANT: u32 = 0;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unwindings {
+    holds: BTreeMap<JobId, SerialKey>,
+    holders: BTreeMap<SerialKey, BTreeSet<JobId>>,
+    /// The jobs that each flow waits for, with their positions.
+    waits: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    /// The reverse of `waits`: the flows that wait for each job, with the job's position.
+    awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    undoers: BTreeMap<u64, Option<SerialKey>>,
+    undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
+    /// The seqs of the stored compensations that have ever died.
+    pub(crate) died: BTreeSet<u64>,
+}
+
+impl Unwindings {
+    /// Returns `true` if finishing the job affects a hold, an undo wait or an undoer.
+    pub(crate) fn involves(&self, seq: u64, job: &JobId) -> bool {
+        self.has_hold(job) || self.awaited.contains_key(job) || self.is_undoer(seq)
+    }
+
+    pub(crate) fn hold(&mut self, flow: JobId, key: SerialKey) {
+        let key = self.holds.entry(flow).or_insert(key);
+        self.holders.entry(key.clone()).or_default().insert(flow);
+    }
+
+    pub(crate) fn has_hold(&self, flow: &JobId) -> bool {
+        self.holds.contains_key(flow)
+    }
+
+    /// Returns the lowest id of the flows that hold `key`.
+    pub(crate) fn holder(&self, key: &SerialKey) -> Option<JobId> {
+        self.holders.get(key)?.first().copied()
+    }
+
+    /// Returns the job that the holder of `key` waits for next.
+    pub(crate) fn ahead(&self, key: &SerialKey) -> Option<JobId> {
+        Some(self.waits.get(&self.holder(key)?)?.first()?.1)
+    }
+
+    pub(crate) fn release(&mut self, flow: &JobId) -> Option<SerialKey> {
+        let key = self.holds.remove(flow)?;
+        remove_from(&mut self.holders, &key, flow);
+        Some(key)
+    }
+
+    pub(crate) fn await_descendant(&mut self, flow: JobId, job: JobId) {
+        self.add_wait(flow, DESCENDANT, job);
+    }
+
+    pub(crate) fn await_compensation(&mut self, flow: JobId, job: JobId) {
+        let last = self.waits.get(&flow).and_then(BTreeSet::last);
+        self.add_wait(flow, last.map_or(DESCENDANT, |(nth, _)| *nth) + 1, job);
+    }
+
+    fn add_wait(&mut self, flow: JobId, nth: u32, job: JobId) {
+        self.waits.entry(flow).or_default().insert((nth, job));
+        self.awaited.entry(job).or_default().insert((nth, flow));
+    }
+
+    pub(crate) fn has_waits(&self, flow: &JobId) -> bool {
+        self.waits.contains_key(flow)
+    }
+
+    /// Returns the next compensation of `flow`, unless the flow still waits for a descendant.
+    pub(crate) fn next_compensation(&self, flow: &JobId) -> Option<JobId> {
+        let (nth, job) = *self.waits.get(flow)?.first()?;
+        (nth != DESCENDANT).then_some(job)
+    }
+
+    /// Returns `true` if `job` is a compensation that stays blocked until it is next.
+    pub(crate) fn is_queued_compensation(&self, job: &JobId) -> bool {
+        self.awaited.get(job).and_then(BTreeSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
+    }
+
+    /// Removes the waits for `job`, and returns their flows.
+    pub(crate) fn end_waits_for(&mut self, job: JobId) -> Vec<JobId> {
+        let flows = self.awaited.remove(&job).unwrap_or_default();
+        for (nth, flow) in &flows {
+            remove_from(&mut self.waits, flow, &(*nth, job));
+        }
+        flows.into_iter().map(|(_, flow)| flow).collect()
+    }
+
+    pub(crate) fn is_undoer(&self, seq: u64) -> bool {
+        self.undoers.contains_key(&seq)
+    }
+
+    /// Iterates over the undoers that have `key`, oldest first.
+    pub(crate) fn undoers_of(&self, key: &SerialKey) -> impl Iterator<Item = u64> {
+        self.undoers_by_key.get(key).into_iter().flatten().copied()
+    }
+
+    pub(crate) fn add_undoer(&mut self, seq: u64, key: Option<SerialKey>) {
+        if let Some(key) = key.clone() {
+            self.undoers_by_key.entry(key).or_default().insert(seq);
+        }
+        self.undoers.insert(seq, key);
+    }
+
+    pub(crate) fn remove_undoer(&mut self, seq: u64) {
+        if let Some(key) = self.undoers.remove(&seq).flatten() {
+            remove_from(&mut self.undoers_by_key, &key, &seq);
+        }
+    }
+}
