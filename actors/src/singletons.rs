@@ -17,9 +17,8 @@ use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use meshwork_protocol::durable::singleton::Holder;
 use meshwork_protocol::durable::singleton::calls::{
-    Effect, Input, SingletonCalls, SingletonError, locate,
+    CALLS_MAX, Effect, Input, SingletonCalls, SingletonError, locate,
 };
-use meshwork_protocol::durable::singleton::limits::CALLS_MAX;
 use meshwork_protocol::durable::singleton::wire::{Reply, Request, SingletonPayload};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::member::Member;

@@ -6,7 +6,7 @@ use std::time::Instant;
 use meshwork::{Addressee, Generation, Key, Keyring, NodeId};
 use meshwork_actors::transport::entropy::random;
 use meshwork_bench_support::median::median;
-use meshwork_protocol::limits::DATAGRAM_BODY_BYTES_MAX;
+use meshwork_protocol::bounds::DATAGRAM_BODY_BYTES_MAX;
 use meshwork_protocol::transport::seal::{open, seal};
 use meshwork_protocol::wire::datagram::{MeshId, to_clear};
 

@@ -10,8 +10,11 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::defaults::HandlerDefaults;
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
-use crate::limits::HANDLERS_MAX;
 use crate::queue::{HandlerQueue, QueueSet, queue_name};
+
+/// The maximum number of handlers on one node. A claim has to check the jobs of each handler.
+/// Gossip is unaffected, because it carries only a digest.
+pub const HANDLERS_MAX: usize = 4_096;
 
 /// A fixed-size digest that identifies a [`HandlerSet`] in a member's record.
 ///

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
+use crate::bounds::FINISHED_IDS_MAX;
 use crate::id::{JobId, NodeId};
-use crate::limits::FINISHED_IDS_MAX;
 
 /// A best-effort notification. Each list has at most [`FINISHED_IDS_MAX`] jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]

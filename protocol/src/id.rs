@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::limits::NAME_BYTES_MAX;
+use crate::bounds::NAME_BYTES_MAX;
 
 /// The error returned when a string is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

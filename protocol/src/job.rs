@@ -10,9 +10,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::backoff::{backoff, with_jitter};
 use crate::defaults::Inherits;
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
-use crate::limits::{ERROR_BYTES_MAX, HALT_DELAY};
 use crate::metadata::Metadata;
 use crate::trace::TraceContext;
+
+/// The maximum length of a stored error message, in bytes. Longer messages are truncated at a
+/// character boundary.
+pub const ERROR_BYTES_MAX: usize = 4 << 10;
+
+/// The maximum size of a job's result, in bytes of JSON.
+pub const RESULT_BYTES_MAX: usize = 1 << 20;
+
+/// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
+/// understand it, and no clock overflows with it.
+pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
 
 /// The snooze reason that represents [`AttemptEnd::Continued`].
 pub const CONTINUING: &str = "continuing in a new run";

@@ -23,6 +23,7 @@
 
 pub mod activity;
 pub mod backoff;
+pub mod bounds;
 pub mod defaults;
 pub mod durable;
 pub mod ewma;
@@ -34,7 +35,6 @@ pub mod history;
 pub mod id;
 pub mod job;
 pub mod jobs;
-pub mod limits;
 pub mod links;
 pub mod live;
 pub mod load;

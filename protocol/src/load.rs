@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::MEMBERS_MAX;
 use crate::id::{Generation, NodeId};
-use crate::limits::MEMBERS_MAX;
 use crate::time::Instant;
 
 /// A node's backlog and capacity, as reported to its peers for work stealing.

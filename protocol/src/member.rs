@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::bounds::ACCUSERS_MAX;
 use crate::handlers::HandlersDigest;
 use crate::id::{Generation, Incarnation, NodeId};
-use crate::limits::ACCUSERS_MAX;
 use crate::tags::Tags;
 
 /// The membership record of one node in the mesh, as spread by gossip.

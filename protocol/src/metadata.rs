@@ -6,7 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NameError, check_name};
-use crate::limits::METADATA_BYTES_MAX;
+
+/// The maximum size of the keys and values of a job's metadata. Every child gets a copy.
+pub const METADATA_BYTES_MAX: usize = 2_048;
 
 /// Named strings that travel with a job and its children, such as a request id or a locale.
 ///

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::limits::PROGRESS_NOTE_BYTES_MAX;
+/// The maximum length of a progress note, in bytes.
+pub const PROGRESS_NOTE_BYTES_MAX: usize = 256;
 
 /// The latest progress that a job's handler or a pass's closure has reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

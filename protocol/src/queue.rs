@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
 
+/// The maximum number of queues that a node can be restricted to, or set a cap for. A claim
+/// compares a job's queue with each of them.
+pub const NODE_QUEUES_MAX: usize = 256;
+
 /// A set of queues. As in [`Terms::queue`](crate::job::Terms::queue), `None` is the default queue.
 pub type QueueSet = BTreeSet<Option<QueueName>>;
 

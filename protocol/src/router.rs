@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use crate::id::NodeId;
-use crate::limits::KEY_NODES;
 use crate::membership::hash_ring::HashRing;
 use crate::peers::Peers;
 use crate::queue::HandlerQueue;
+
+/// The nodes that a key's jobs overflow to before any other node gets them, including the key's
+/// owner. Each of them may have to cache the key's data.
+pub const KEY_NODES: usize = 3;
 
 /// A snapshot of the hash ring and of the handlers that each member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

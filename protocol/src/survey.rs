@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
-use crate::limits::TRIAL_RATE_FACTOR;
+
+/// A node's failure rate is far above a peer's if it is more than this many times as high.
+const TRIAL_RATE_FACTOR: u32 = 3;
 
 /// The jobs of one handler, for one tenant or for all.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

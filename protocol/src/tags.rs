@@ -8,7 +8,7 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::limits::TAGS_BYTES_MAX;
+use crate::bounds::TAGS_BYTES_MAX;
 
 /// Key-value metadata that a node publishes to all members, such as its zone or role. Cheap to
 /// clone.

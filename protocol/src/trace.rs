@@ -7,7 +7,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::limits::TRACE_STATE_BYTES_MAX;
+/// The maximum length of a job's `tracestate`, in bytes. This is the amount that W3C Trace Context
+/// asks implementations to propagate.
+const TRACE_STATE_BYTES_MAX: usize = 512;
 
 /// The length of a version 00 `traceparent`, in bytes. Only this prefix is read from later
 /// versions.

@@ -14,7 +14,7 @@ use actix_rt::time::{sleep, timeout};
 use futures_util::FutureExt;
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, ShutdownReport, commands};
-use meshwork_protocol::limits::RESULT_BYTES_MAX;
+use meshwork_protocol::job::RESULT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};

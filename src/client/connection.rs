@@ -12,7 +12,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 use meshwork_protocol::hint::client_name;
 use meshwork_protocol::id::{JobId, NodeId};
-use meshwork_protocol::limits::LOOKUP_ROTATION_MAX;
+use meshwork_protocol::jobs::bounds::LOOKUP_ROTATION_MAX;
 use meshwork_protocol::store::StoreError;
 use tokio::sync::{mpsc, oneshot, watch};
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use meshwork_actors::live::handle::Live;
@@ -15,7 +16,6 @@ use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::LivePayload;
-use meshwork_protocol::live::limits::CLIENT_PEERS_FRESH_FOR;
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::relay::{Effect, Input, StoreRoute};
@@ -23,6 +23,9 @@ use meshwork_protocol::store::Leases;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::time::Instant;
 use tokio::sync::Mutex;
+
+/// How long a client reuses its list of nodes. Reading it costs two requests.
+const CLIENT_PEERS_FRESH_FOR: Duration = Duration::from_secs(2);
 
 /// A client's access to subscriptions.
 pub(crate) struct ClientLive {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use meshwork_protocol::limits::LEASE_TERM_DEFAULT;
+use meshwork_protocol::bounds::LEASE_TERM_DEFAULT;
 
 use crate::demo::regions::longest_round_trip;
 

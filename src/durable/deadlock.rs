@@ -8,9 +8,9 @@ use actix_rt::Arbiter;
 use futures_util::FutureExt;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::deadlock::{
-    WaitingCall, WaitingCalls, next_check_delay, shared_limits,
+    DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX, WaitingCall, WaitingCalls, next_check_delay,
+    shared_limits,
 };
-use meshwork_protocol::durable::limits::{DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete};

@@ -4,12 +4,14 @@ use actix::dev::Envelope;
 use actix::{Actor, Context, Handler, Message};
 use futures_util::FutureExt as _;
 use meshwork_actors::singletons::instance::DecodedCall;
-use meshwork_protocol::durable::singleton::limits::MESSAGE_BYTES_MAX;
 use meshwork_protocol::durable::singleton::wire::Reply;
 use meshwork_protocol::flow::json::check_options;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
+
+/// The maximum size of a message or reply, in bytes of JSON. It equals that of a job's arguments.
+const MESSAGE_BYTES_MAX: usize = meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 
 /// An actix message that any node can send to a [`Singleton`](crate::Singleton).
 ///

@@ -1,6 +1,7 @@
 //! Merges the announcements about a job with reads of the store, into one ordered stream.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -11,10 +12,13 @@ use meshwork_actors::output::poller::{OutputPoller, PollReceiver};
 use meshwork_actors::runtime::subscribers::Delivery;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::live::subject::Subject;
+use meshwork_protocol::output::bounds::RETRY_AFTER;
 use meshwork_protocol::output::entry::{ChunkBody, OutputEntry};
-use meshwork_protocol::output::limits::{REPORT_FRESH_FOR, RETRY_AFTER};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::JobRow;
+
+/// How long a reader prefers an announced report to the stored one, which lags by about a second.
+const REPORT_FRESH_FOR: Duration = Duration::from_secs(3);
 
 pub(crate) enum TailEvent {
     /// The row has changed. If it has an outcome, this is the last event.

@@ -15,9 +15,9 @@ use futures_util::future::{LocalBoxFuture, Shared, WeakShared};
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::runtime::guard::Guarded;
+use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::ChunkPosition;
-use meshwork_protocol::limits::LEASE_EXPIRY_DELAY;
 use tokio::sync::{mpsc, oneshot};
 
 use super::options::JobOptions;

@@ -36,7 +36,7 @@ use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::AttemptEnd;
-use meshwork_protocol::limits::RESULT_BYTES_MAX;
+use meshwork_protocol::job::RESULT_BYTES_MAX;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::trace::TraceContext;
 

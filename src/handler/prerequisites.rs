@@ -8,7 +8,7 @@ use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::store::messages::{AskStore, Call};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
-use meshwork_protocol::store::bounds::PREREQUISITES_PAGE_MAX;
+use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{ReadPrerequisites, StoreError};
 use serde::de::DeserializeOwned;
 

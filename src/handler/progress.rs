@@ -8,7 +8,7 @@ use actix_rt::time::timeout;
 use meshwork_actors::live::handle::Live;
 use meshwork_actors::output::news::JobAnnouncement;
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::output::limits::ANNOUNCED_REPORTS_MAX;
+use meshwork_protocol::output::bounds::ANNOUNCED_REPORTS_MAX;
 use meshwork_protocol::progress::Progress;
 use tokio::sync::Notify;
 

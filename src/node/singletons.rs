@@ -9,7 +9,6 @@ use meshwork_actors::jobs::runner::Extensions;
 use meshwork_actors::singletons::instance::{Forward, instance};
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_protocol::durable::singleton::calls::SingletonError;
-use meshwork_protocol::durable::singleton::limits::CALL_TIMEOUT;
 use meshwork_protocol::durable::singleton::wire::Request;
 use meshwork_protocol::id::HandlerName;
 use tokio::sync::oneshot;
@@ -21,6 +20,9 @@ use crate::durable::singleton::{SingletonMessage, decode, encode, forward};
 use crate::handler::Data;
 use crate::handler::effects::is_in_actor;
 use crate::wiring::singletons::SingletonDefinition;
+
+/// The default timeout of a call. It covers a takeover after a crash, with the default lease term.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An actix actor that runs on one node of the mesh at a time, with the messages that it accepts.
 ///

@@ -24,8 +24,8 @@ use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, Register
 use meshwork_actors::runtime::traces;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
-use meshwork_protocol::limits::PASS_EXTRA_STARTS;
 use meshwork_protocol::passes::ClosureId;
+use meshwork_protocol::passes::bounds::PASS_EXTRA_STARTS;
 use meshwork_protocol::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 

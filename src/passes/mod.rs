@@ -38,12 +38,6 @@ use std::time::Duration;
 use actix::prelude::*;
 use actix_rt::System;
 use futures_util::Stream;
-use meshwork_actors::runtime::overseer::StopReason;
-use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
-use meshwork_actors::runtime::traces;
-use meshwork_protocol::limits::PASS_EVENTS_WAITING;
-use tokio::sync::{Mutex, mpsc, watch};
-
 pub use meshwork_actors::passes::client::pass::{
     Completion, Pass, PassError, PassOutcome, SubmitError,
 };
@@ -73,17 +67,25 @@ pub use meshwork_actors::passes::worker::registry::{
     Closure as PassClosure, PassCall, PassPlace, PassRegistry, PassReply, RegisterError, Registered,
 };
 pub use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
+use meshwork_actors::runtime::overseer::StopReason;
+use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
+use meshwork_actors::runtime::traces;
 pub use meshwork_protocol::passes::layout::{Geometry, GeometryError, HeaderError};
 pub use meshwork_protocol::passes::polling::Spin;
 pub use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
+use tokio::sync::{Mutex, mpsc, watch};
 
-pub(crate) use jobs::WorkerRunner;
-pub use jobs::{JobCall, RegisterJob};
-pub use worker::worker_main;
-
+pub(crate) use self::jobs::WorkerRunner;
+pub use self::jobs::{JobCall, RegisterJob};
+pub use self::worker::worker_main;
 use crate::wiring::passes::{PassParts, WiredPasses, wire_passes};
 use crate::wiring::placement::{Arbiters, Placement};
 use crate::wiring::record::WiringRecord;
+
+/// The maximum number of pass events queued for one subscriber, which misses any further events. It
+/// is enough for all workers of a default directory to join and leave at once, and small enough to
+/// process in one time slice.
+const PASS_EVENTS_WAITING: usize = 256;
 
 /// The error returned when this process cannot start its client or workers for passes
 /// (shared-memory calls to worker processes). No actors or threads are left running.

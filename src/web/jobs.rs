@@ -10,7 +10,7 @@ use meshwork_protocol::classify;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
+use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::{BulkAction, Counts, JobFilter, JobPage, ListJobs, ListPlace};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use actix_rt::{Arbiter, ArbiterHandle};
-use meshwork_protocol::limits::TENANT_ARBITERS_MAX;
+
+/// The maximum number of handler arbiters on one node. Each is a thread.
+const TENANT_ARBITERS_MAX: usize = 1_024;
 
 /// Chooses the arbiters on which a node's actors run. An arbiter is an actix thread with its own event
 /// loop.

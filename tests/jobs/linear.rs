@@ -13,13 +13,12 @@ use meshwork::{FirstOf, JobState, SendSignal};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle};
+use meshwork_protocol::flow::cache::{CACHED_MS_PER_STEP, FLOW_CACHE_BYTES_MAX};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
+use meshwork_protocol::flow::polls::FIRST_POLL_DELAY;
 use meshwork_protocol::flow::polls::WaitPolls;
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
-use meshwork_protocol::store::bounds::{
-    CACHED_MS_PER_STEP, FIRST_POLL_DELAY, FLOW_CACHE_BYTES_MAX,
-};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::flows::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::{Cancel, Lookup, SaveStep, Saved, StepRecord, StoreResult};

@@ -9,7 +9,8 @@ use meshwork::testing::TestMesh;
 use meshwork::{
     Delivery, DurableActor, DurableContext, Handles, Job, JobError, Mesh, Store, Tenant,
 };
-use meshwork_protocol::live::limits::{MESSAGE_BYTES_MAX, SUBJECTS_MAX, SUBSCRIBERS_MAX};
+use meshwork_protocol::live::bounds::SUBJECTS_MAX;
+use meshwork_protocol::live::error::{MESSAGE_BYTES_MAX, SUBSCRIBERS_MAX};
 use meshwork_protocol::live::subject::Subject;
 use meshwork_test_support::sized;
 use meshwork_test_support::wait::{LIMIT, eventually};

@@ -15,9 +15,9 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRequest};
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::output::limits::{
-    ACTIVE_FOR, ANNOUNCED_REPORTS_MAX, ITEM_BYTES_MAX, OUTPUT_BYTES_MAX,
-};
+use meshwork_protocol::output::bounds::{ANNOUNCED_REPORTS_MAX, OUTPUT_BYTES_MAX};
+use meshwork_protocol::output::polls::ACTIVE_FOR;
+use meshwork_protocol::output::writer::ITEM_BYTES_MAX;
 use meshwork_protocol::store::{Delete, StoreError, StoreResult};
 use meshwork_test_support::wait::{LIMIT, eventually};
 use tokio::sync::Semaphore;

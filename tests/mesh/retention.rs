@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork::{Mesh, Retention, Store};
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::bounds::SWEEP_MAX;
+use meshwork_protocol::store::jobs::retention::SWEEP_MAX;
 use meshwork_protocol::store::jobs::retention::policy::Policy;
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_test_support::stores::*;

@@ -1,6 +1,6 @@
 //! Lists, reads, replaces and deletes durable actors.
 
-use meshwork_protocol::durable::roster::limits::MESSAGES_COUNTED_MAX;
+use meshwork_protocol::durable::roster::bounds::MESSAGES_COUNTED_MAX;
 use meshwork_protocol::durable::roster::{
     ActorCursor, ActorDetails, ActorError, ActorListing, ActorMailbox, ActorPage, ActorQuery,
     ActorTypes, ActorVersion, TypeSearch, checked_key, replacement,

@@ -4,15 +4,16 @@
 //! The only state of an action is its cursor, so each call can go to another node.
 
 use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::bounds::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX};
+use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{Scanned, Walk};
 use meshwork_protocol::store::inspect::waits::WaitReason;
-use meshwork_protocol::store::jobs::bulk::pause_after;
+use meshwork_protocol::store::jobs::bulk::{BULK_STEP_MAX, pause_after};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_protocol::store::{
@@ -24,6 +25,9 @@ use meshwork_protocol::store::{
 use super::Admin;
 use crate::jobs::detached::origin;
 use crate::jobs::messages::CancelJobs;
+
+/// The time after which one call of a bulk action returns, so that its caller can show progress.
+const BULK_TIME_MAX: Duration = Duration::from_secs(1);
 
 const CHANGING: &str = "it was being changed by another request; try again";
 

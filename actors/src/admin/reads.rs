@@ -9,13 +9,12 @@ use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::redaction::ChildHandlers;
-use meshwork_protocol::store::bounds::{
-    LIST_MAX, LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX,
-};
 use meshwork_protocol::store::flows::mailbox::{MailRecord, ReadMailbox};
+use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{Hit, Scan, flow_version};
 use meshwork_protocol::store::inspect::waits::WaitReason;
 use meshwork_protocol::store::jobs::attempts::{AttemptRecord, ReadAttempts};
+use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::limits::rules::LimitStatus;
 use meshwork_protocol::store::{
     CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::bounds::RETENTION_TRIES_MAX;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::jobs::retention::policy::{
     NodeRetention, Periods, Policy, RetentionError, RetentionStatus,
@@ -11,6 +10,10 @@ use meshwork_protocol::store::jobs::retention::policy::{
 use meshwork_protocol::store::{Leases, StoreError, StoreResult};
 
 use super::Admin;
+
+/// The maximum number of compare-and-swap attempts to change the retention rules. Each conflict
+/// means that another node has succeeded.
+const RETENTION_TRIES_MAX: usize = 256;
 
 impl Admin<'_> {
     /// Lists the retention rules by selector.

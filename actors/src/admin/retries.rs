@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Recorded};
-use meshwork_protocol::store::bounds::LIST_MAX;
+use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, CancelledDependants, JobQuery, StoreResult};
 
 use super::Admin;

@@ -2,8 +2,10 @@
 //!
 //! Each method sends one bounded [`Scan`] at a time, so other requests reach the store in between.
 
+use std::time::Duration;
+
 use actix_rt::time::Instant;
-use meshwork_protocol::store::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX, SEARCH_TIME_MAX};
+use meshwork_protocol::store::inspect::bounds::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::inspect::search::{
     During, Grouper, Hit, IndexPosition, Scan, Scanned, SearchIndex, Walk,
 };
@@ -13,6 +15,9 @@ use meshwork_protocol::store::{
 };
 
 use super::Admin;
+
+/// The time after which a search sends no further scan request, so that it answers within 200 ms.
+const SEARCH_TIME_MAX: Duration = Duration::from_millis(150);
 
 /// The maximum number of scans for one page of [`Pages`], so that the caller regularly gets a
 /// chance to stop.

@@ -2,11 +2,14 @@
 
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::durable::roster::SingletonStatus;
-use meshwork_protocol::durable::roster::limits::RESUME_TRIES_MAX;
 use meshwork_protocol::store::{Leases, StoreError, StoreResult};
 
 use super::Admin;
 use crate::store::census::read_singletons;
+
+/// The maximum number of tries to resume a singleton. Its nodes write the record at most a few
+/// times per second.
+const RESUME_TRIES_MAX: usize = 16;
 
 impl Admin<'_> {
     /// Lists the singletons that have started at least once, by name.

@@ -8,7 +8,7 @@ use actix::prelude::*;
 use actix_rt::time::sleep;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::limits::PARCEL_RECEIPT_EVERY;
+use meshwork_protocol::transport::bounds::PARCEL_RECEIPT_EVERY;
 use meshwork_protocol::transport::parcels::ParcelInbox;
 use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::parcel::{ParcelFrame, ParcelReceipt};

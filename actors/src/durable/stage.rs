@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use meshwork_protocol::durable::bounds::FOLLOWER_TIME_MAX;
 use meshwork_protocol::durable::{
     Action, Codec, Decoded, MessageFailure, Turn, TurnData, TurnOutcome, TurnTask, type_of,
 };
@@ -13,7 +14,6 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::ChunkPosition;
 use meshwork_protocol::store::actors::turns::MessageOutcome;
-use meshwork_protocol::store::bounds::FOLLOWER_TIME_MAX;
 use tokio::sync::watch;
 use tracing::Instrument;
 

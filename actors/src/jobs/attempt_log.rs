@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meshwork_protocol::store::bounds::ATTEMPT_LOG_BYTES_MAX;
+/// The maximum size of the log that is stored with a failed attempt, which is twice that of its error.
+const ATTEMPT_LOG_BYTES_MAX: usize = 8 << 10;
 
 /// Until a subscriber records events, attempts allocate no log.
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);

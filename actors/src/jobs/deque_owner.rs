@@ -33,6 +33,7 @@ mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
@@ -45,7 +46,6 @@ use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::placement::EnqueueRefusal;
 use meshwork_protocol::jobs::roles::PeerProfile;
 use meshwork_protocol::jobs::tidings::HostEvent;
-use meshwork_protocol::limits::FAILED_INSERT_REPORTS_EVERY;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
@@ -75,6 +75,9 @@ use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::store::messages::{AskStore, Call};
 use crate::store::notices::Notices;
+
+/// The minimum interval between two reports of failed inserts to the lease keeper.
+const FAILED_INSERT_REPORTS_EVERY: Duration = Duration::from_millis(100);
 
 /// Replies to one enqueue request.
 type EnqueueReplySender = oneshot::Sender<Result<Vec<Accepted>, EnqueueError>>;

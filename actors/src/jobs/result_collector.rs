@@ -24,15 +24,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::runtime::fair::FairContext;
-use crate::store::health::log_if_gone;
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::jobs::bounds::EARLY_LOOKUP_TICK;
 use meshwork_protocol::jobs::outcomes::{AwaitReply, Effect, Input, Outcomes, WaiterId};
-use meshwork_protocol::limits::EARLY_LOOKUP_TICK;
 use meshwork_protocol::store::{Cancel, Cancelled, JobRow, Lookup, StoreError, StoreResult};
 use meshwork_protocol::wire::datagram::DatagramBody;
 use tokio::sync::oneshot;
@@ -45,15 +43,16 @@ use crate::membership::hints::Hints;
 use crate::membership::messages::{EndedElsewhere, JobCancelled, RelayHint, Watched};
 use crate::output::news::JobAnnouncement;
 #[cfg(target_os = "linux")]
-use crate::passes::{
-    awaits::PassAwaits,
-    messages::{Completed, ExpectPass, ExpectPasses},
-};
+use crate::passes::awaits::PassAwaits;
+#[cfg(target_os = "linux")]
+use crate::passes::messages::{Completed, ExpectPass, ExpectPasses};
 use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::driver::{Carrier, Driver};
+use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::{Metrics, MetricsSnapshot};
 use crate::runtime::subscribers::{Publisher, Subscribers};
+use crate::store::health::log_if_gone;
 use crate::store::messages::{AskStore, Call};
 
 /// The store's reply to a `Lookup`.

@@ -23,15 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::runtime::fair::FairContext;
-use crate::runtime::throttle::Throttle;
-use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
-use meshwork_protocol::limits::{LONG_POLL_CHECK_EVERY, RECALLED_MAX};
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
 
@@ -44,10 +40,20 @@ use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::driver::{Carrier, Driver};
+use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::throttle::Throttle;
+use crate::store::health::log_if_gone;
 use crate::store::messages::{AskStore, Call};
+
+/// The maximum number of recalled attempts that a node remembers, so as not to count them twice.
+/// The bound is needed because an attempt that moves to another node never returns.
+const RECALLED_MAX: usize = 4_096;
+
+/// The interval between checks for blocked arbiters while any handler is running.
+const LONG_POLL_CHECK_EVERY: Duration = Duration::from_millis(25);
 
 /// The recipients of the executor's messages.
 pub struct Recipients {

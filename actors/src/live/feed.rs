@@ -7,9 +7,8 @@ use std::task::{Poll, Waker};
 
 use meshwork_protocol::live::backlog::{BacklogCursor, SubjectBacklog};
 use meshwork_protocol::live::effect::SubjectUpdate;
-use meshwork_protocol::live::error::LiveError;
+use meshwork_protocol::live::error::{LiveError, SUBSCRIBERS_MAX};
 use meshwork_protocol::live::frame::LivePayload;
-use meshwork_protocol::live::limits::SUBSCRIBERS_MAX;
 use meshwork_protocol::live::subject::Subject;
 
 #[derive(Debug)]

@@ -5,15 +5,13 @@ use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::Stream;
+use meshwork_protocol::live::bounds::{ANNOUNCEMENT_BYTES_MAX, FRAME_ITEMS_MAX, SUBJECTS_MAX};
 use meshwork_protocol::live::effect::SubjectUpdate;
-use meshwork_protocol::live::error::LiveError;
+use meshwork_protocol::live::error::{LiveError, MESSAGE_BYTES_MAX, PUBLISH_QUEUE_BYTES};
 use meshwork_protocol::live::frame::{ActorStateChange, LivePayload};
-use meshwork_protocol::live::limits::{
-    ANNOUNCE_QUEUE_BYTES, ANNOUNCEMENT_BYTES_MAX, CLOSE_WAIT, FRAME_ITEMS_MAX, MESSAGE_BYTES_MAX,
-    PUBLISH_QUEUE_BYTES, SUBJECTS_MAX,
-};
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn};
 use meshwork_protocol::wire::codec;
@@ -24,6 +22,13 @@ use super::feed::{FeedCursor, FeedItem, SubjectFeed};
 use super::quota::{Quota, QuotaGuard};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::Delivery;
+
+/// The maximum size of one tenant's announcements that wait for the hub. It fits the states of
+/// several full commits.
+const ANNOUNCE_QUEUE_BYTES: usize = 16 << 20;
+
+/// How long a stopping node waits for its last messages to arrive. A dead peer delays it by this much.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// A task has 128 units of tokio's budget, so a subscriber yields within 1,024 events.
 const EVENTS_PER_UNIT: usize = 8;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::live::limits::TENANT_SHARES;
+use meshwork_protocol::live::bounds::TENANT_SHARES;
 use meshwork_protocol::live::subject::Subject;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

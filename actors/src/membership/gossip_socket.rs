@@ -16,15 +16,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::platform::network::datagram_buffer_bytes;
-use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use actix_rt::time::{sleep, timeout};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, stream};
+use meshwork_protocol::bounds::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX};
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::jobs::nudge::Nudge;
-use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX, RECEIVE_BUFFER_BYTES};
 use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::transport::datagrams::Datagrams;
@@ -39,12 +37,18 @@ use crate::membership::messages::{
     Dial, EndedElsewhere, JobCancelled, LinkObserved, Nudged, PeerRequest, Received, Relayed,
     SetKeyring, SurplusHinted, Surveyed, Transmit,
 };
+use crate::platform::network::datagram_buffer_bytes;
 use crate::runtime::clock::Clock;
+use crate::runtime::fair::FairContext;
 use crate::transport::channel::Endpoint;
 use crate::transport::entropy::random;
 use crate::transport::links::{Connector, LinkError, Stream, connect};
 use crate::transport::listener::{Admitted, listen};
 use crate::transport::refusals::Refusals;
+
+/// The requested size of the UDP receive buffer, in bytes. It holds about 70 ms of traffic at
+/// 50,000 full datagrams per second. Linux caps it at `net.core.rmem_max`.
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// The timeout for a peer to send its whole request and read the whole response.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use actix::Recipient;
 use actix_rt::time::{Instant, sleep, timeout};
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::output::limits::{RETRY_AFTER, WRITE_BYTES, WRITE_EVERY};
+use meshwork_protocol::output::bounds::RETRY_AFTER;
 use meshwork_protocol::output::writer::OutputWriter;
 use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
@@ -16,6 +17,13 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::news::JobAnnouncement;
 use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
+
+/// The size at which a write takes no more chunks, so that it does not delay the starts and
+/// completions of jobs.
+const WRITE_BYTES: usize = 1 << 20;
+/// The interval between a node's writes, unless a handler waits for one. It trades some latency for
+/// fewer commits, and is shorter than one frame of a display.
+const WRITE_EVERY: Duration = Duration::from_millis(15);
 
 /// A handle to the node's writer task. The task ends when the last handle is dropped.
 #[derive(Clone)]

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use actix_rt::time::sleep_until;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::output::limits::POLLED_JOBS_MAX;
-use meshwork_protocol::output::polls::PollSchedule;
+use meshwork_protocol::output::polls::{POLLED_JOBS_MAX, PollSchedule};
 use meshwork_protocol::store::jobs::output::{
     ChunkSelection, OutputChunk, ReadOutput, ReadOutputEnds,
 };

@@ -6,11 +6,11 @@
 //! If it dies, the node stops. Until the process exits, watchdogs see the stalled heartbeats, check
 //! the locks, and find that the workers are still alive.
 
-use crate::runtime::fair::FairContext;
 use actix::prelude::*;
-use meshwork_protocol::limits::PASS_BEAT_EVERY;
+use meshwork_protocol::passes::bounds::PASS_BEAT_EVERY;
 
 use super::directory::heartbeat::Heartbeat;
+use crate::runtime::fair::FairContext;
 
 /// The actor that writes this process's heartbeats.
 pub struct HeartbeatWriter(Heartbeat);

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use actix::prelude::*;
+use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::{self, Debounce, Due, Overrides, Prerequisite, RetryPolicy};
-use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::released::{JobSpec, Terms};
 use meshwork_protocol::store::Inserted;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName};
 use meshwork_protocol::job::{Overrides, RetryPolicy};
-use meshwork_protocol::limits::{INSERTS_MAX, PREREQUISITES_MAX};
+use meshwork_protocol::jobs::bounds::INSERTS_MAX;
+use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
 use meshwork_protocol::options::{EnqueueOptions, Fields, OPTIONS};
 use meshwork_protocol::released::Terms;
 use meshwork_protocol::trace::TraceContext;

@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
 use meshwork_protocol::fair::{Ledger, Usage};
-use meshwork_protocol::history::limits::INTERRUPTED_MAX;
 use meshwork_protocol::history::{Figures, HandlerTable};
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::report::RecentAttempts;
 use serde::{Deserialize, Serialize};
 
 use super::tenant_metrics::TenantMetrics;
+
+/// The maximum number of interrupted jobs waiting to be added to the history. This covers every
+/// slot of many large nodes, and takes 1 MiB.
+const INTERRUPTED_MAX: usize = 65_536;
 
 macro_rules! counters {
     ($($(#[doc = $doc:literal])* $name:ident),* $(,)?) => {

@@ -3,8 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use meshwork_protocol::limits::WARN_EVERY;
 use meshwork_protocol::time::Instant;
+
+/// The minimum interval between two warnings of the same kind.
+const WARN_EVERY: Duration = Duration::from_secs(1);
 
 /// Limits how often a log line is written, and counts the lines that it suppresses.
 ///

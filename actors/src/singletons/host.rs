@@ -6,6 +6,7 @@
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use actix::Recipient;
 use actix_rt::time::{sleep, timeout};
@@ -13,10 +14,10 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use meshwork_protocol::durable::singleton::Holder;
+use meshwork_protocol::durable::singleton::calls::CALLS_MAX;
 use meshwork_protocol::durable::singleton::candidate::{
     Config, Effect, Input, Reading, SingletonCandidate,
 };
-use meshwork_protocol::durable::singleton::limits::{CALLS_MAX, LEASE_CHECK_EVERY};
 use meshwork_protocol::durable::singleton::wire::Reply;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::machine::Machine;
@@ -36,6 +37,10 @@ use crate::runtime::work::WORK;
 use crate::singletons::instance::Instance;
 use crate::singletons::messages::Incoming;
 use crate::store::messages::{AskStore, Call};
+
+/// How often an idle actor's lease is checked, so that its connections close soon after the lease
+/// is lost.
+const LEASE_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// One store recipient for each type of request that a singleton's host sends.
 #[derive(Clone)]

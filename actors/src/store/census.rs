@@ -7,9 +7,7 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::durable::roster::limits::{
-    ACTORS_PER_REQUEST, BYTES_PER_REQUEST, SINGLETONS_MAX,
-};
+use meshwork_protocol::durable::roster::bounds::{ACTORS_PER_REQUEST, BYTES_PER_REQUEST};
 use meshwork_protocol::id::{HandlerName, QueueName, Tenant};
 use meshwork_protocol::overview::actors::{add_singletons, add_unreadable};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings, Count};
@@ -24,6 +22,9 @@ use meshwork_protocol::store::inspect::stuck::StuckCandidate;
 use meshwork_protocol::store::{Describe, HandlersOf, Leases, ReadJob, ReadWaits, StoreResult};
 
 use super::messages::{StoreHandle, StoreRequest};
+
+/// The maximum number of singletons listed. Each is declared in code, so programs have far fewer.
+const SINGLETONS_MAX: usize = 1_000;
 
 /// The most jobs that one request samples. Each may have to be read from disk.
 const SAMPLE_STEP: usize = 200;

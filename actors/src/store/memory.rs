@@ -4,17 +4,17 @@
 //! sends no other messages. If it dies, all jobs are lost. Several nodes in one process can share
 //! it by cloning its handle.
 
-use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreError, StoreTime};
 use tokio::sync::mpsc;
 
+use super::bounds::MAILBOX_MAX;
 use super::clock::StoreClock;
-use super::limits::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
+use crate::runtime::fair::FairContext;
 
 /// A store that keeps its jobs only in memory.
 #[derive(Debug)]

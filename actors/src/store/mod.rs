@@ -3,10 +3,10 @@
 //! Every store handles the requests in [`meshwork_protocol::store`], each wrapped in a
 //! [`Call`](messages::Call) message, and passes the same conformance test suite.
 
+pub mod bounds;
 pub mod census;
 mod clock;
 pub(crate) mod health;
-pub mod limits;
 pub mod memory;
 pub mod messages;
 pub mod notices;
@@ -16,4 +16,4 @@ pub mod rollups;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 
-pub use clock::StoreClock;
+pub use self::clock::StoreClock;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use dashmap::DashMap;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::jobs::nudge::Notice;
-use meshwork_protocol::store::bounds::STEPS_MAX;
+use meshwork_protocol::store::flows::steps::STEPS_MAX;
 use tokio::sync::mpsc;
 
 /// The maximum number of unread notices. It leaves room for one per node of a large mesh.

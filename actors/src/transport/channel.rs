@@ -12,9 +12,10 @@ use std::sync::Arc;
 
 use actix_rt::time::timeout;
 use arc_swap::ArcSwap;
-use meshwork_protocol::limits::{HANDSHAKE_TIMEOUT, RESPONSE_TIMEOUT};
+use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::time::Instant;
+use meshwork_protocol::transport::bounds::HANDSHAKE_TIMEOUT;
 use meshwork_protocol::transport::handshake::{
     Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
 };

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 
 use actix_rt::time::timeout;
-use meshwork_protocol::limits::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use meshwork_protocol::bounds::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
 use meshwork_protocol::wire::stream::StreamError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use actix_rt::task::{JoinHandle, yield_now};
 use actix_rt::time::sleep;
-use meshwork_protocol::limits::{GOSSIP_STREAMS_MAX, STEAL_STREAMS_MAX};
 use meshwork_protocol::transport::connections::{ConnectionPhase, Connections, InboundConnection};
 use meshwork_protocol::transport::handshake::{Port, Responder};
 use meshwork_protocol::wire::datagram::Sender;
@@ -23,6 +22,12 @@ use crate::runtime::clock::Clock;
 use crate::transport::channel::{Channel, Endpoint};
 use crate::transport::links::LinkError;
 use crate::transport::refusals::Refusals;
+
+/// The maximum number of streams that the gossip port serves at once. Each ends after one response.
+const GOSSIP_STREAMS_MAX: usize = 256;
+
+/// The maximum number of thieves connected to a node at once.
+const STEAL_STREAMS_MAX: usize = 1_024;
 
 /// The backoff after a failed `accept`, because an immediate retry would hit the same resource
 /// shortage.

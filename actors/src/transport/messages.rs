@@ -16,7 +16,7 @@ pub struct Dispatch {
     pub to: NodeId,
     /// The receiving service.
     pub service: ParcelService,
-    /// The payloads, each of at most [`PARCEL_BYTES_MAX`](meshwork_protocol::limits::PARCEL_BYTES_MAX).
+    /// The payloads, each of at most [`PARCEL_BYTES_MAX`](meshwork_protocol::bounds::PARCEL_BYTES_MAX).
     pub payloads: Vec<Vec<u8>>,
 }
 

@@ -2,11 +2,14 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-
-use meshwork_protocol::limits::REFUSALS_WARN_EVERY;
+use std::time::Duration;
 
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
+
+/// The minimum interval between a port's warnings about rejected peers, so that outsiders cannot
+/// flood the log.
+const REFUSALS_WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// Logs at most one warning per [`REFUSALS_WARN_EVERY`], with the number of suppressed warnings.
 #[derive(Debug)]

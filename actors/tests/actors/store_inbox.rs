@@ -6,7 +6,7 @@ use meshwork_actors::jobs::enqueue::{Enqueue, Job};
 use meshwork_actors::request::json::{read_jobs, write_job};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Prerequisite, Recorded, Terms};
-use meshwork_protocol::store::bounds::SHARE_MAX;
+use meshwork_protocol::store::limits::bounds::SHARE_MAX;
 use meshwork_protocol::store::{
     Cancel, FinishedAttempt, Lookup, Prune, ReadJob, ReadPrerequisites,
 };

@@ -12,7 +12,7 @@ use meshwork_actors::store::messages::{Close, StoreHandle};
 use meshwork_actors::store::sqlite::{Durability, OpenError, SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{FencingToken, Generation, QueueName};
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Overrides, Terms};
-use meshwork_protocol::store::bounds::LIST_SCAN_MAX;
+use meshwork_protocol::store::inspect::bounds::LIST_SCAN_MAX;
 use meshwork_protocol::store::*;
 use rusqlite::Connection;
 

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::by_name::{ByName, OTHER};
 pub use self::histogram::Histogram;
+use crate::bounds::MEMBERS_MAX;
 use crate::id::NodeId;
-use crate::limits::MEMBERS_MAX;
 
 /// Job counters and timings of one node, for one tenant or summed over several.
 #[doc(alias = "throughput")]

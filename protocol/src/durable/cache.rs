@@ -2,9 +2,15 @@
 
 use std::collections::HashMap;
 
+use super::bounds::CACHED_IDLE;
 use crate::store::actors::state::StateKey;
-use crate::store::bounds::{CACHED_BYTES_MAX, CACHED_IDLE, CACHED_STATES_MAX};
 use crate::time::Instant;
+
+/// The maximum number of actors that a node keeps in memory. Small ones then take about 6 MB.
+const CACHED_STATES_MAX: usize = 24_000;
+
+/// The total size of cached actor states at which a node starts evicting actors early.
+const CACHED_BYTES_MAX: usize = 64 << 20;
 
 /// A cache with a young and an old generation of values. When the young generation is full or
 /// reaches its maximum age, it replaces the old one. A turn removes its actor's entry, so eviction

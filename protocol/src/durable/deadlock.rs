@@ -9,12 +9,21 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{DEADLOCK_CHECK_EVERY, DEADLOCK_CHECK_EVERY_MAX, WAITING_CALLS_MAX};
 use crate::id::{JobId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::store::JobRow;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget};
+
+/// How often, on average, a job that awaits a stored message checks for a deadlock. Most calls end earlier.
+pub const DEADLOCK_CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The maximum interval between deadlock checks. The interval doubles while the job has no
+/// concurrency limit, because only a newly set limit could cause a deadlock.
+const DEADLOCK_CHECK_EVERY_MAX: Duration = Duration::from_secs(30);
+
+/// The maximum number of calls that are recorded as waiting for one limit. Each check reads all their jobs.
+pub const WAITING_CALLS_MAX: usize = 256;
 
 /// Returns the concurrency limits that apply to both jobs and may be exhausted, each with its
 /// number of permits.

@@ -6,14 +6,18 @@ mod tests;
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::bounds::{PROBED_FIELDS_MAX, STATE_BYTES_MAX};
 use super::fields::{self, ShelvedFields, StateField};
-use super::limits::{PROBED_FIELDS_MAX, SHELVED_FIELDS_TTL};
 use super::record::{StoredActor, Timers};
-use crate::store::bounds::STATE_BYTES_MAX;
+
+/// How long shelved fields are kept while no node knows them. It is long enough for a rollback that
+/// is fixed after a weekend.
+const SHELVED_FIELDS_TTL: Duration = Duration::from_secs(7 * 86_400);
 
 /// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
 /// never panic.

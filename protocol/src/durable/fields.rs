@@ -16,7 +16,14 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::limits::{FIELD_DEPTH_MAX, PROBED_FIELDS_MAX, SHELVED_BYTES_MAX};
+use super::bounds::PROBED_FIELDS_MAX;
+
+/// The maximum size of the shelved fields with their paths, chosen so that a record still fits into
+/// a parcel.
+const SHELVED_BYTES_MAX: usize = 2 << 20;
+
+/// The depth to which a state is searched for unknown fields. Each level parses its part again.
+const FIELD_DEPTH_MAX: usize = 24;
 
 /// The probe value. A typed field rejects it, and an untyped field writes `MARK` back.
 const NONSENSE: &str = r#"[{"meshwork probe":[]},-0.5,true]"#;

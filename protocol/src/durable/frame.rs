@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::PARCEL_BYTES_MAX;
 use crate::id::{QueueName, Tenant};
 use crate::job::{Due, JobSpec, Overrides, RetryPolicy, Terms};
-use crate::limits::PARCEL_BYTES_MAX;
 use crate::metadata::Metadata;
 use crate::store::StoreError;
 use crate::trace::TraceContext;

@@ -23,12 +23,9 @@ use std::time::Duration;
 
 use self::actor::{Actor, ActorCall, ActorPhase, CachedActor, ReadNeed};
 pub use self::effect::{Effect, Event, HostRequest, Input, Response};
+use super::bounds::{REPEATS_SUSPECTED_FOR, TURNS_MAX};
 use super::cache::Cache;
 use super::intake::{Intake, IntakeEffect};
-use super::limits::{
-    BUSY_ACTORS_MAX, CLAIMED_MESSAGES_MAX, CLAIMED_UNDER_LIMITS_MAX, REPEATS_SUSPECTED_FOR,
-    SWEEP_EVERY,
-};
 use super::outbox::StoreOutbox;
 use super::readers::Readers;
 use super::record::type_of;
@@ -49,6 +46,19 @@ use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, NextDue, Start};
 use crate::time::Instant;
+
+/// The maximum number of messages in one claim. A larger one would delay the calls that share its commit.
+const CLAIMED_MESSAGES_MAX: usize = 128;
+
+/// The maximum number of messages in one claim on a node with its own limits, where a claimed
+/// message may have to wait.
+const CLAIMED_UNDER_LIMITS_MAX: usize = 16;
+
+/// The number of busy actors at which a node claims no more messages. Most of them wait for a limit.
+const BUSY_ACTORS_MAX: usize = 4 * TURNS_MAX;
+
+/// How often a node with busy actors checks the deadlines above.
+const SWEEP_EVERY: Duration = Duration::from_millis(100);
 
 /// The settings of a [`Host`].
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::limits::{BUSY_CLAIMS_FOR, IDLE_CLAIM_PAUSE, MESSAGE_WAIT};
+use super::bounds::MESSAGE_WAIT;
+use crate::bounds::RIVAL_CHECK;
 use crate::fair::{ClaimFilter, TenantOptionsMap};
 use crate::id::{HandlerName, NodeId, Owner};
 use crate::job::ClaimedJob;
@@ -17,10 +18,15 @@ use crate::jobs::deque::places::PermitTracker;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
 use crate::jobs::tidings::MeshView;
-use crate::limits::RIVAL_CHECK;
 use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
+
+/// The pause between claims while they find no messages. Most notifications are about ordinary jobs.
+const IDLE_CLAIM_PAUSE: Duration = Duration::from_millis(50);
+
+/// For this long after a claim has found messages, claims do not pause.
+const BUSY_CLAIMS_FOR: Duration = Duration::from_secs(1);
 
 /// An effect of the intake, other than a claim.
 #[derive(Debug)]

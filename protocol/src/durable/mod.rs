@@ -6,6 +6,7 @@
 //!
 //! `docs/internals/actors.md` explains the design.
 
+pub mod bounds;
 mod cache;
 pub mod deadlock;
 mod decoded;
@@ -13,7 +14,6 @@ mod fields;
 mod frame;
 pub mod host;
 mod intake;
-pub mod limits;
 mod outbox;
 mod readers;
 mod record;
@@ -24,15 +24,14 @@ pub mod singleton;
 mod stranded;
 mod turn;
 
-pub use cache::Cache;
-pub use decoded::{Codec, Decoded};
-pub use frame::{HostFrame, Reply};
-pub use host::{Host, HostConfig};
-pub use record::{
+pub use self::cache::Cache;
+pub use self::decoded::{Codec, Decoded};
+pub use self::frame::{HostFrame, Reply};
+pub use self::host::{Host, HostConfig};
+pub use self::record::{
     HANDED_OVER, StoredActor, TimerEntry, Timers, UNREADABLE, address, message_of_timer, type_of,
 };
-pub use shards::shard_of;
-pub use singleton::Holder;
-pub use turn::{Action, MessageFailure, Turn, TurnData, TurnEffects, TurnOutcome, TurnTask};
-
+pub use self::shards::shard_of;
+pub use self::singleton::Holder;
+pub use self::turn::{Action, MessageFailure, Turn, TurnData, TurnEffects, TurnOutcome, TurnTask};
 pub use crate::job::timer_origin;

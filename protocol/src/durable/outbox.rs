@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::limits::RECORD_AGAIN;
+use crate::jobs::bounds::RECORD_AGAIN;
 use crate::store::actors::state::StateKey;
 use crate::store::bounds::BATCH_UNITS_MAX;
 use crate::store::{StoreError, StoreResult};

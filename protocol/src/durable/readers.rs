@@ -5,11 +5,19 @@
 //! matching code.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::limits::{PEER_BACKOFF, READERS_TIMEOUT, READERS_TTL, VERDICTS_MAX};
+use super::bounds::{PEER_BACKOFF, VERDICTS_MAX};
 use crate::id::NodeId;
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;
+
+/// How long an actor waits for peers to answer whether they can read its state. It is long enough
+/// to survive a lost connection.
+const READERS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a node caches which peers can read a state, unless the membership changes.
+const READERS_TTL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 struct Inquiry {

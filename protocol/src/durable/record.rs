@@ -8,11 +8,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::fields::ShelvedFields;
-use super::limits::{CRASHED_TIMER_DELAY, CRASHED_TIMER_DELAY_MAX};
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec};
 use crate::store::NewJob;
-use crate::store::bounds::LISTED_TIMERS_MAX;
+use crate::store::actors::bounds::LISTED_TIMERS_MAX;
+
+/// The delay of a repeating timer after crashes made its last message a dead letter. It starts
+/// short, because a message with one attempt can be lost to a crash that it did not cause. It grows
+/// tenfold with each consecutive dead letter.
+const CRASHED_TIMER_DELAY: Duration = Duration::from_secs(30);
+
+/// The maximum delay of a timer after crashes. Once the cause is fixed, the timer resumes within
+/// this time without an operator.
+const CRASHED_TIMER_DELAY_MAX: Duration = Duration::from_secs(86_400);
 
 /// The prefix of the error text for a message that is handed over to a node with matching code. A
 /// handover is not a failure.

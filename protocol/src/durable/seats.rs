@@ -10,13 +10,21 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::limits::{TENANT_TURNS_MAX, TURNS_MAX, TYPE_TURNS_MAX};
+use super::bounds::TURNS_MAX;
 use crate::fair::{ClaimFilter, NodeGates, Sharing};
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
 use crate::queue::HandlerQueue;
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;
+
+/// The maximum number of concurrent turns of one tenant, so that its slow actors leave room for
+/// other tenants.
+const TENANT_TURNS_MAX: usize = 768;
+
+/// The maximum number of concurrent turns of one actor type within a tenant, which leaves room for
+/// the tenant's other types.
+const TYPE_TURNS_MAX: usize = 512;
 
 /// Identifies a group of turns that are subject to the same limits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,13 +5,12 @@
 //! replaces that record by compare-and-set. [`Calls`](calls::Calls) routes messages to the node in
 //! the record.
 
+pub mod bounds;
 pub mod calls;
 pub mod candidate;
 mod holder;
-pub mod limits;
-pub mod wire;
-
 #[cfg(test)]
 mod tests;
+pub mod wire;
 
-pub use holder::Holder;
+pub use self::holder::Holder;

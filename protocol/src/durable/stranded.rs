@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::job::Claim;
-use crate::limits::ORPHANS_MAX;
+use crate::jobs::bounds::ORPHANS_MAX;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]

@@ -17,10 +17,13 @@ use crate::job::{AttemptEnd, ClaimedJob, fired_origin, timer_origin};
 use crate::store::NewJob;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::MessageOutcome;
-use crate::store::bounds::{BATCH_UNITS_MAX, TURN_TIME_MAX};
+use crate::store::bounds::BATCH_UNITS_MAX;
 use crate::store::flows::signals::PostSignal;
 use crate::store::jobs::insert::insert_units;
 use crate::time::Instant;
+
+/// The time after which a turn begins no further message, which bounds the delay of the first reply.
+const TURN_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// The work of one turn.
 #[derive(Clone, Debug)]

@@ -13,11 +13,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::bounds::GATES_MAX;
 use super::options::{Limits, Rate, Sharing, TenantOptions, TenantOptionsMap};
 use super::reserve::Reserve;
 use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::limits::GATES_MAX;
 use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::queue::{HandlerQueue, QueueSet};
 use crate::time::{Instant, micros};

@@ -11,7 +11,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::limits::TENANTS_REPORTED_MAX;
+/// The maximum number of tenants whose usage is reported individually, so that the table stays
+/// readable.
+const TENANTS_REPORTED_MAX: usize = 64;
 
 /// The resources that one tenant has used since it was first seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! Fair sharing of a node between tenants: weights, limits, load shedding and usage accounting.
 
+pub mod bounds;
 mod gates;
 mod ledger;
 mod options;
@@ -8,10 +9,10 @@ mod reserve;
 mod round_robin;
 mod shares;
 
-pub use gates::{BlockedKinds, ClaimFilter, NodeGates};
-pub use ledger::{Ledger, Usage};
-pub use options::{Limits, OptionsError, Rate, Sharing, TenantOptions, TenantOptionsMap};
-pub use overload::Overload;
-pub use reserve::Reserve;
-pub use round_robin::RoundRobin;
-pub use shares::Shares;
+pub use self::gates::{BlockedKinds, ClaimFilter, NodeGates};
+pub use self::ledger::{Ledger, Usage};
+pub use self::options::{Limits, OptionsError, Rate, Sharing, TenantOptions, TenantOptionsMap};
+pub use self::overload::Overload;
+pub use self::reserve::Reserve;
+pub use self::round_robin::RoundRobin;
+pub use self::shares::Shares;

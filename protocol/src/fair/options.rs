@@ -4,8 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::bounds::TENANT_WEIGHT_MAX;
 use crate::id::{HandlerName, QueueName, Tenant};
-use crate::limits::{RATE_PERIOD_MAX, TENANT_WEIGHT_MAX};
+
+/// The maximum period of a per-node rate limit.
+const RATE_PERIOD_MAX: Duration = Duration::from_secs(3_600);
 
 /// A per-node limit on the rate at which jobs start, implemented as a token bucket.
 ///

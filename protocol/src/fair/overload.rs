@@ -9,10 +9,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::bounds::GATES_MAX;
 use super::options::TenantOptionsMap;
 use crate::id::Tenant;
-use crate::limits::{GATES_MAX, OVERLOAD_WINDOW};
 use crate::time::Instant;
+
+/// How long a tenant's queueing delay must stay above its limit before new jobs are rejected. A
+/// burst that clears within this time is not an overload. The value is CoDel's interval.
+const OVERLOAD_WINDOW: Duration = Duration::from_millis(100);
 
 /// Tracks the tenants whose queueing delay exceeds their `wait_max`.
 #[derive(Clone, Debug, Default)]

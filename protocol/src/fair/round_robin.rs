@@ -15,7 +15,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::limits::{TENANT_DEBT_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
+use super::bounds::{TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
+
+/// The maximum scheduling debt of a tenant. A tenant that blocks its thread for a minute is then
+/// not locked out for minutes.
+const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 
 /// A deficit round robin scheduler for tenants identified by `K`.
 #[derive(Clone, Debug)]

@@ -15,12 +15,19 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use super::bounds::{BATCH_SERVICE_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 use crate::ewma::ewma;
 use crate::id::{JobId, Tenant};
-use crate::limits::{
-    BATCH_SERVICE_MAX, TENANT_ACTIVE_FOR, TENANT_ADVANCE_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX,
-};
 use crate::time::Instant;
+
+/// The most slot time that a tenant is charged in advance for one job. The rest is charged while
+/// the job runs, so that one long job does not delay the tenant's next one for long.
+const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a tenant counts as active on a node after its last job there. Other tenants' long jobs
+/// leave a slot free for an active tenant, so a longer time would waste capacity after the tenant
+/// has left.
+const TENANT_ACTIVE_FOR: Duration = Duration::from_secs(30);
 
 /// The assumed duration of a job until one has been measured.
 const UNMEASURED: Duration = Duration::from_millis(1);

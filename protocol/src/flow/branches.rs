@@ -7,12 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
-use crate::store::bounds::{
-    HIDDEN_GRACE, RESIDENCY, RESIDENT_RUN_MAX, SUSPEND_GRACE, WAIT_POLL_EVERY,
-};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
+
+/// An attempt that has lasted this long is suspended at its next wait, so that a paused queue or a new
+/// limit reaches even a busy flow.
+const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
+
+/// How long suspension is delayed for a branch that awaits something outside a step. The delay must
+/// be bounded, because the branch may itself be waiting for the code after the sleep.
+const SUSPEND_GRACE: Duration = Duration::from_secs(30);
 
 /// The rank of a step that has nothing to replay.
 pub(super) const NEW: u64 = u64::MAX;

@@ -11,9 +11,20 @@ use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
 use crate::job::ClaimedJob;
 use crate::store::StepRecord;
-use crate::store::bounds::{CACHED_MS_PER_STEP, CACHED_STEPS_MIN, FLOW_CACHE_BYTES_MAX};
 use crate::store::flows::resume::{FlowChanges, ResumeFlow};
 use crate::store::flows::runs::StoredFlow;
+
+/// The size of a node's cache of suspended flows' steps. It holds two of the largest flows, or a
+/// few hundred long ones.
+pub const FLOW_CACHE_BYTES_MAX: usize = 20 << 20;
+
+/// The minimum number of steps of a cached flow. Shorter flows are cheap to read, and would evict
+/// long ones.
+const CACHED_STEPS_MIN: usize = 8;
+
+/// How long an unused flow stays cached, per step of the flow. Rereading evicted flows therefore
+/// costs at most two steps per flow per minute, however long they are.
+pub const CACHED_MS_PER_STEP: u64 = 30_000;
 
 /// The memory that a step uses, excluding its strings.
 const STEP_BYTES: usize = 256;

@@ -1,8 +1,8 @@
 //! The reasons for which a journal refuses a step.
 
-use crate::store::bounds::{
-    CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
-};
+use super::bounds::{NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
+use crate::store::flows::mailbox::CHILDREN_MAX;
+use crate::store::flows::steps::STEPS_MAX;
 
 /// The reason why a step cannot run or cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use super::bounds::RESIDENCY;
 use super::branches::{Branches, OutsideAwaits};
 use super::journal::{Fault, FlowStop};
 use crate::job::AttemptEnd;
-use crate::store::bounds::RESIDENCY;
 use crate::time::Instant;
 
 /// The circumstances of a flow whose steps all sleep or wait.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::bounds::{NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::branches::{BranchState, Branches, NEW};
 use super::culprit::{FailedStep, FailedStepTracker};
 use super::error::StepError;
@@ -17,12 +18,10 @@ use super::notes::{Note, NoteHistory, StepFailure, StoredFailure, UnsentNotes, i
 use super::setbacks::{FailureCause, ObservedFailure, ObservedFailures};
 use super::undecodable::is_deadline;
 use crate::job::Claim;
-use crate::store::bounds::{
-    CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
-};
-use crate::store::flows::mailbox::{Arrival, MailSource};
+use crate::store::flows::mailbox::{Arrival, CHILDREN_MAX, MailSource};
 use crate::store::flows::resume::FlowEventTimes;
 use crate::store::flows::runs::StoredFlow;
+use crate::store::flows::steps::STEPS_MAX;
 use crate::store::{SaveStep, StepRecord, StoreResult};
 use crate::time::{Instant, micros};
 

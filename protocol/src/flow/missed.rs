@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::bounds::HIDDEN_GRACE;
 use crate::id::JobId;
-use crate::store::bounds::HIDDEN_GRACE;
 use crate::store::flows::mailbox::MailSource;
 use crate::store::flows::resume::{FlowEventTimes, ReadEvents};
 use crate::time::Instant;

@@ -14,6 +14,7 @@
 //! The [mailbox](crate::store::flows::mailbox) has the rules for signals, children and compensations, and
 //! [runs](crate::store::flows::runs) those for continuing and rewinding.
 
+pub mod bounds;
 mod branches;
 pub mod cache;
 pub mod culprit;

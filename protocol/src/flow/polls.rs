@@ -11,9 +11,16 @@ use std::time::Duration;
 
 use super::cache::KnownFlow;
 use crate::store::StepRecord;
-use crate::store::bounds::{FIRST_POLL_DELAY, WAIT_SNOOZE};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
+
+/// How long a resident flow waits for a notice about its new children before it polls them. This is
+/// less than [`RESIDENCY`](super::bounds::RESIDENCY), so that the wait is stored before the flow is suspended.
+pub const FIRST_POLL_DELAY: Duration = Duration::from_millis(80);
+
+/// The snooze duration of a wait without a timeout. Every snoozed job needs a due time, and this
+/// one simply resumes waiting afterwards.
+pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 
 /// Tracks the sources that an attempt knows are not ready, by their [digests](MailSource::digest).
 #[derive(Debug, Default)]

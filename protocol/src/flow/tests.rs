@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use super::bounds::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::json::read_back;
 use super::notes::{FailureKind, StepFailure, listed, rewind_point};
 use super::*;
 use crate::id::{FencingToken, JobId};
 use crate::job::{AttemptEnd, Claim};
 use crate::store::StepRecord;
-use crate::store::bounds::{STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX};
 use crate::store::flows::runs::StoredFlow;
+use crate::store::flows::steps::STEPS_MAX;
 use crate::time::Instant;
 
 const NOW: Instant = Instant::ZERO;

@@ -5,9 +5,18 @@ use std::time::Duration;
 use super::notes::is_notes;
 use crate::job::JobSpec;
 use crate::store::StepRecord;
-use crate::store::bounds::{
-    UNDECODABLE_SERIAL_TIMEOUT, UNDECODABLE_SIGNAL_TIMEOUT, UNDECODABLE_TIMEOUT,
-};
+
+/// How long nodes keep passing an undecodable job to other nodes. It outlasts a typical rolling
+/// deployment.
+const UNDECODABLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// Replaces [`UNDECODABLE_TIMEOUT`] for a job that blocks a serial key. It is enough to try a
+/// dozen nodes.
+const UNDECODABLE_SERIAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Replaces [`UNDECODABLE_TIMEOUT`] for an undecodable signal, starting when a decodable signal is
+/// queued behind it. That signal is probably a correction.
+const UNDECODABLE_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 const PREFIX: &str = "(undecodable at step ";
 

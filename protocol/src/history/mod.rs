@@ -4,8 +4,8 @@
 //! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
 //! oldest, so the history has a fixed number of rows and needs no pruning.
 
+pub mod bounds;
 mod handlers;
-pub mod limits;
 mod period;
 mod rollup;
 mod selection;
@@ -14,7 +14,7 @@ mod slowdown;
 mod tests;
 mod view;
 
-pub use period::{Period, WRITE_EVERY_MS};
-pub use rollup::{Figures, HandlerTable, Mark, MarkKind, Rollup};
-pub use selection::HistoryFilter;
-pub use view::History;
+pub use self::period::{Period, WRITE_EVERY_MS};
+pub use self::rollup::{Figures, HandlerTable, Mark, MarkKind, Rollup};
+pub use self::selection::HistoryFilter;
+pub use self::view::History;

@@ -5,11 +5,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{MARKS_MAX, PAIRS_MAX, TIMED_PAIRS_MAX, WRITERS_MAX};
+use super::bounds::{PAIRS_MAX, TIMED_PAIRS_MAX};
 use super::period::Period;
 use crate::activity::{Histogram, OTHER};
 use crate::id::NodeId;
 use crate::time::micros;
+
+/// The maximum number of marks of each kind in a rollup. The limit is per kind so that a deployment
+/// cannot displace operators' actions.
+pub(super) const MARKS_MAX: usize = 16;
+
+/// The maximum number of writers whose last write a rollup remembers, to detect duplicates. A write
+/// is repeated only if its reply was lost.
+const WRITERS_MAX: usize = 128;
 
 /// Values by handler and by a second name, such as a queue.
 ///

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::limits::{PAIRS_MAX, TIMED_PAIRS_MAX};
+use super::bounds::{PAIRS_MAX, TIMED_PAIRS_MAX};
 use super::rollup::{Figures, OutcomeCounts, Rollup};
 use crate::activity::{Histogram, OTHER};
 use crate::time::micros;

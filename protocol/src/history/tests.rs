@@ -190,7 +190,7 @@ fn each_kind_of_mark_has_its_own_limit() {
     }
     let history = ring.read(0, &HistoryFilter::default());
     let kinds: Vec<_> = history["marks"].as_array().unwrap().iter().map(|it| &it["kind"]).collect();
-    let expected = ["action", "start", "action"].map(|it| [it; limits::MARKS_MAX]).concat();
+    let expected = ["action", "start", "action"].map(|it| [it; rollup::MARKS_MAX]).concat();
     assert_eq!(json!(kinds), json!(expected));
 }
 

@@ -23,13 +23,32 @@
 
 use std::time::Duration;
 
+use super::bounds::{STARTED_AHEAD_WAIT, WORK_AHEAD};
 use super::pace::ExecutorPace;
+use crate::bounds::JOBS_AHEAD_MAX;
 use crate::ewma::ewma;
-use crate::limits::{
-    AHEAD_GAIN, AHEAD_SERVICE_MAX, BATCH_SERVICE_MAX, CLAIM_AHEAD, COMPLETION_HOLD_MAX,
-    JOBS_AHEAD_MAX, STARTED_AHEAD_WAIT, STARTED_AHEAD_WAIT_MAX, WORK_AHEAD,
-};
+use crate::fair::bounds::BATCH_SERVICE_MAX;
 use crate::time::micros;
+
+/// The amount of work that one claim takes from a store with a backlog. It spreads the fixed cost
+/// of a round trip over many jobs, and other nodes can still steal them.
+const CLAIM_AHEAD: Duration = Duration::from_millis(500);
+
+/// The longest time that a completion waits for the next batch of starts. A crash during this time
+/// runs the job again.
+const COMPLETION_HOLD_MAX: Duration = BATCH_SERVICE_MAX;
+
+/// The maximum time that a job which was started early waits for a slot. A limit that is set during
+/// this wait does not apply to the job.
+pub const STARTED_AHEAD_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Jobs that run longer than this are never started before a slot is free, however slow a start
+/// commit is, because other nodes could run them instead.
+const AHEAD_SERVICE_MAX: Duration = Duration::from_secs(1);
+
+/// An executor starts jobs before a slot is free if slots would otherwise be idle for more than
+/// `1 / AHEAD_GAIN` of the time.
+pub const AHEAD_GAIN: u64 = 50;
 
 /// The number of jobs per slot above which the executor assumes a backlog, however briefly the jobs
 /// waited.

@@ -17,11 +17,15 @@
 //! stopped. No accepted job is lost, and none runs on two nodes at once.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::job::Claim;
-use crate::limits::STOP_PHASE_TIMEOUT;
 use crate::machine::Machine;
 use crate::time::Instant;
+
+/// The timeout for each phase of a node's shutdown. Handlers and passes have until the caller's
+/// deadline instead.
+pub const STOP_PHASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An input to a [`Drain`].
 #[derive(Clone, Debug, PartialEq, Eq)]

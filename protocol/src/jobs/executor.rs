@@ -54,16 +54,21 @@ use self::residents::Residents;
 use self::shards::Shards;
 use self::solitude::{ExclusiveRuns, FirstWaiting};
 use super::audit::Audit;
+use super::bounds::{RECORD_AGAIN, STARTED_AHEAD_WAIT};
 use super::credit::CreditLine;
 use super::nudge::Nudge;
+use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::fair::BlockedKinds;
 use crate::id::{Generation, HandlerName, JobId, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
-use crate::limits::{LEASE_EXPIRY_DELAY, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
 use crate::machine::{Machine, take_batch};
 use crate::peers::Peers;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
+
+/// The maximum number of characters of a store's error that are recorded in place of a result that
+/// the store has rejected.
+const REJECTION_CHARS_MAX: usize = 500;
 
 /// The settings of an executor.
 #[derive(Clone, Debug, Default)]

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::Owner;
-use crate::limits::LEASE_EXPIRY_DELAY;
 use crate::store::Upcoming;
 
 /// The pause between two readings.

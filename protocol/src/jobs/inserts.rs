@@ -15,10 +15,15 @@
 
 use std::collections::BTreeMap;
 
+use super::bounds::{INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
 use crate::id::Tenant;
-use crate::limits::{
-    INSERT_BYTES_MAX, INSERTS_KEPT, INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX,
-};
+
+/// The insert capacity that large batches cannot use, which is the minimum share of 16 tenants.
+pub(super) const INSERTS_KEPT: usize = 16 * INSERTS_SHARE_MIN;
+
+/// The maximum total size of the arguments of in-flight inserts, in bytes: 1 KiB for each of
+/// [`INSERTS_MAX`] jobs. A single batch that is larger is admitted if nothing else is in flight.
+const INSERT_BYTES_MAX: usize = INSERTS_MAX << 10;
 
 /// Counts the admitted jobs whose inserts are in flight.
 #[derive(Clone, Debug, Default)]

@@ -2,6 +2,7 @@
 //! outcomes and shutdown.
 
 pub mod audit;
+pub mod bounds;
 pub mod credit;
 pub mod deque;
 pub mod drain;

@@ -53,7 +53,7 @@ pub enum Notice {
     /// The store has jobs for another node, which has to be nudged by datagram.
     For(NodeId, Nudge),
     /// A job was enqueued by SQL, and more may follow unannounced for
-    /// [`ANNOUNCE_EVERY`](crate::limits::ANNOUNCE_EVERY).
+    /// [`ANNOUNCE_EVERY`](super::bounds::ANNOUNCE_EVERY).
     Announced {
         /// The job's affinity, if it has one.
         node: Option<NodeId>,

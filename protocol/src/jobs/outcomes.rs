@@ -19,25 +19,30 @@ mod early;
 mod lookups;
 mod pace;
 mod recent;
+#[cfg(test)]
+mod tests;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::time::Duration;
 
-use early::EarlyLookups;
-use lookups::LookupQueue;
-use pace::LookupPacer;
-use recent::OutcomeCache;
-use watches::{OwnWatches, Watchers};
-
+use self::early::EarlyLookups;
+use self::lookups::LookupQueue;
+use self::pace::LookupPacer;
+use self::recent::OutcomeCache;
+use self::watches::{OwnWatches, Watchers};
+use super::bounds::{AWAITS_MAX, EARLY_LOOKUP_TICK, OUTCOME_POLL, WATCH_TERM};
+use crate::bounds::FINISHED_IDS_MAX;
 use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
-use crate::limits::{
-    AWAITS_MAX, EARLY_LOOKUP_TICK, FINISHED_IDS_MAX, NOTIFY_ORIGINS_EVERY, OUTCOME_POLL, WATCH_TERM,
-};
 use crate::machine::Machine;
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
+
+/// The shortest interval between notifications of the nodes that accepted finished jobs. The first is sent
+/// at once, because a caller may be waiting for it.
+const NOTIFY_ORIGINS_EVERY: Duration = Duration::from_millis(2);
 
 /// Identifies a caller that waits for an outcome. The driver assigns the ids and never reuses them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,7 +113,7 @@ pub enum Effect {
     },
     /// Look these jobs up in the store; [`Input::LookedUp`] is the answer. One is in flight at a time.
     LookUp {
-        /// The jobs, at most [`LOOKUP_JOBS_MAX`](crate::limits::LOOKUP_JOBS_MAX).
+        /// The jobs, at most [`LOOKUP_JOBS_MAX`](super::bounds::LOOKUP_JOBS_MAX).
         jobs: Vec<JobId>,
     },
     /// Notify the node that accepted these jobs that they have finished.
@@ -489,6 +494,3 @@ impl Machine for Outcomes {
         poll.into_iter().chain(self.notify_at).chain(early).chain(self.pace.next_deadline()).min()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -12,13 +12,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::bounds::INSERTS_MAX;
+use crate::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::JobSpec;
 use crate::jobs::inserts::Inserts;
 use crate::jobs::runners::MemberHandlers;
-use crate::limits::{ARGUMENT_BYTES_MAX, INSERTS_MAX, KEY_BYTES_MAX, PREREQUISITES_MAX};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
+
+/// The maximum total number of prerequisites in one batch. It allows a batch of the maximum size to
+/// form a chain, with a last job that waits for all the others.
+pub const PREREQUISITES_MAX: usize = 2 * INSERTS_MAX;
 
 /// Where a handler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +50,7 @@ pub enum EnqueueRefusal {
     #[error("the batch has {0} prerequisites, but at most {PREREQUISITES_MAX} are allowed")]
     TooManyPrerequisites(usize),
     /// This many jobs are waiting to be stored, and the batch would exceed
-    /// [`INSERTS_TOTAL_MAX`](crate::limits::INSERTS_TOTAL_MAX).
+    /// [`INSERTS_TOTAL_MAX`](super::bounds::INSERTS_TOTAL_MAX).
     #[error(
         "the node is busy: {0} jobs are already waiting to be stored, and adding these would \
          exceed the limit; try again later"
@@ -287,8 +292,9 @@ fn bytes(job: &JobSpec) -> usize {
 mod tests {
     use super::*;
     use crate::job::Overrides;
+    use crate::jobs::bounds::{INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
     use crate::jobs::deque::fixtures::{at_ms, handler, handlers, node, spec};
-    use crate::limits::{INSERTS_KEPT, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
+    use crate::jobs::inserts::INSERTS_KEPT;
 
     /// Creates the placement of node "a", which runs "digest" and knows that "archive" runs
     /// elsewhere.

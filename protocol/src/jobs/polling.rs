@@ -29,17 +29,38 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::wakes::WakeLimiter;
+use super::bounds::ANNOUNCE_EVERY;
 use super::nudge::{Notice, Nudge};
 use super::roles::Roles;
 use crate::backoff::backoff;
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Permit};
-use crate::limits::{
-    CLAIM_BACKOFF, CLAIM_BACKOFF_MAX, FALLBACK_POLL_INTERVALS, FAST_POLL, FAST_POLL_WINDOW,
-    RETRY_HEAD_START, UNANNOUNCED_POLL,
-};
 use crate::store::Upcoming;
 use crate::time::Instant;
+
+/// How long a node polls quickly after an announcement. It covers [`ANNOUNCE_EVERY`], plus the time
+/// that the last unannounced transactions take to commit.
+pub const FAST_POLL_WINDOW: Duration = ANNOUNCE_EVERY.saturating_add(Duration::from_millis(60));
+
+/// The poll interval during [`FAST_POLL_WINDOW`]. An unannounced job waits half of it on average.
+const FAST_POLL: Duration = Duration::from_millis(8);
+
+/// The longest poll interval of a group's poller while announcements do not reach it.
+const UNANNOUNCED_POLL: Duration = Duration::from_millis(100);
+
+/// The number of poll intervals between the polls of a node that is not its group's poller. These
+/// polls matter only if the poller is stalled or a nudge is lost.
+const FALLBACK_POLL_INTERVALS: u32 = 10;
+
+/// The head start that a node gives the member to which it has moved a retry. It must cover a claim.
+const RETRY_HEAD_START: Duration = Duration::from_millis(100);
+
+/// The backoff after a failed claim. It doubles with each further failure.
+const CLAIM_BACKOFF: Duration = Duration::from_millis(250);
+
+/// The upper limit on [`CLAIM_BACKOFF`], and so the longest time that it takes to notice that the
+/// store is available again.
+const CLAIM_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The number of polls for which the result of a due check is cached. Jobs that are scheduled in
 /// the meantime cause a nudge.

@@ -26,15 +26,56 @@ use std::time::Duration;
 use crate::backoff::backoff;
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
-use crate::limits::{
-    ATTEMPTS_REMEMBERED, PROBE_BACKOFF, PROBE_BACKOFF_MAX, TRIAL_ASK_BACKOFF,
-    TRIAL_ASK_BACKOFF_MAX, TRIAL_COOLDOWN, TRIAL_EVIDENCE_AGE_MAX, TRIAL_FAILURES, TRIAL_PEERS,
-    TRIAL_PROBES, TRIAL_REPORT_AGE_MAX, TRIAL_SUCCESSES, TRIAL_WINDOW, TRIALS_MAX,
-};
 use crate::obstacle::ExcludedJobs;
 use crate::peers::Peers;
 use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;
+
+/// The number of attempts per handler whose results a node remembers, to compare failure rates.
+const ATTEMPTS_REMEMBERED: usize = 64;
+
+/// The number of recent attempts in which a node looks for [`TRIAL_FAILURES`].
+pub const TRIAL_WINDOW: usize = 16;
+
+/// The number of failures at which a node compares itself with its peers. A lower number would save
+/// attempts on a broken node, but an ordinary failure rate of 10 % would often reach it by chance.
+pub const TRIAL_FAILURES: usize = 8;
+
+/// The number of consecutive successes that end a trial or a quarantine.
+pub const TRIAL_SUCCESSES: u32 = 3;
+
+/// The number of consecutive failed probes after which a node reports a quarantine. They take 3 s, in
+/// which the peers run the jobs that the node has left to them.
+pub const TRIAL_PROBES: u32 = 3;
+
+/// The shortest time between two trials of jobs that fail everywhere, and the shortest history that a
+/// trial requests from its peers.
+const TRIAL_COOLDOWN: Duration = Duration::from_secs(1);
+
+/// The number of peers that a node compares itself with.
+const TRIAL_PEERS: usize = 8;
+
+/// The most trials on one node, which bounds its requests to its peers.
+const TRIALS_MAX: usize = 64;
+
+/// The delay between a trial's first two requests to its peers. It doubles with each request.
+const TRIAL_ASK_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The longest delay between two requests of a trial.
+const TRIAL_ASK_BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// How long a peer's report stays valid. The time allows for several lost datagrams.
+const TRIAL_REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// The age at which an attempt's result no longer counts as evidence of a node's health.
+pub const TRIAL_EVIDENCE_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The delay between a failing node's first two probes. It doubles with each probe that fails.
+const PROBE_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The longest delay between two probes. Each costs a job an attempt, and a repaired node stays idle
+/// for up to this time.
+const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(15);
 
 /// The beginning or end of a quarantine, which operators should learn of.
 #[derive(Clone, Debug, PartialEq, Eq)]

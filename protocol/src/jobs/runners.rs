@@ -6,14 +6,17 @@
 //! unable to run it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
 use crate::job::JobSpec;
-use crate::limits::READ_HANDLERS_AGAIN;
 use crate::peers::Peers;
 use crate::store::HandlerQueue;
 use crate::time::Instant;
+
+/// The delay before retrying a failed read of a member's handler set from the store.
+const READ_HANDLERS_AGAIN: Duration = Duration::from_secs(1);
 
 /// The handlers of this node and of the other present members.
 #[derive(Debug)]

@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::bounds::{
+    FRAME_ITEMS_MAX, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
+};
 use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload, MessagePosition};
-use super::limits::{
-    FRAME_ITEMS_MAX, PROBE_BYTES, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
-};
 use super::subject::Subject;
 use crate::id::{NodeId, Tenant};
 use crate::time::Instant;
 use crate::wire::codec;
+
+/// A peer confirms after this many bytes, so a steady flow never fills the window.
+const PROBE_BYTES: u64 = WINDOW_BYTES / 16;
 
 #[derive(Debug)]
 struct PeerSubscription {

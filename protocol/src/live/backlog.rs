@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::bounds::BACKLOG_BYTES;
 use super::effect::SubjectUpdate;
 use super::frame::LivePayload;
-use super::limits::BACKLOG_BYTES;
 use super::subject::Subject;
 
 struct BacklogEntry<M> {

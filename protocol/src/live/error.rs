@@ -1,10 +1,18 @@
 //! The error of publishing and subscribing.
 
-use super::limits::{
-    MESSAGE_BYTES_MAX, PUBLISH_QUEUE_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, SUBSCRIBERS_MAX,
-    TENANT_SHARES,
-};
+use super::bounds::{BACKLOG_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, TENANT_SHARES};
 use crate::store::StoreError;
+
+/// The maximum number of subscribers to one subject in one process. A batch wakes them all without
+/// yielding.
+pub const SUBSCRIBERS_MAX: usize = 65_536;
+
+/// The maximum size of a topic's message, so that a backlog holds a burst of them.
+pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
+
+/// The maximum size of one tenant's messages that wait for the hub. It is a quarter of a backlog,
+/// so one burst cannot overrun a subscriber.
+pub const PUBLISH_QUEUE_BYTES: usize = BACKLOG_BYTES / 4;
 
 /// The reason why a message was not published, or a subscription did not begin.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

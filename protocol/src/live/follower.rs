@@ -6,12 +6,20 @@
 //! to a state that was read.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use super::bounds::BACKLOG_BYTES;
 use super::effect::SubjectUpdate;
 use super::frame::{ActorStateChange, LivePayload};
-use super::limits::{BACKLOG_BYTES, OVERTAKEN_WAIT, PENDING_CHANGES_MAX};
 use crate::store::actors::state::State;
 use crate::time::Instant;
+
+/// How long a watcher waits for the announcements of commits that a read has overtaken.
+const OVERTAKEN_WAIT: Duration = Duration::from_millis(250);
+
+/// The maximum number of one actor's changes that wait for their predecessor. It covers the commits
+/// during a slow read.
+const PENDING_CHANGES_MAX: usize = 1_024;
 
 #[derive(Debug)]
 struct PendingChange {

@@ -2,13 +2,17 @@
 //! nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload};
-use super::limits::FORWARD_WAIT;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::time::Instant;
+
+/// How long a client waits for a node to publish its message. By then an unread parcel has been
+/// returned to its sender.
+pub(super) const FORWARD_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Forwards {

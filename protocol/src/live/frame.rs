@@ -2,11 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{FRAME_ITEMS_MAX, MESSAGE_OVERHEAD};
+use super::bounds::FRAME_ITEMS_MAX;
 use super::subject::Subject;
-use crate::limits::PARCEL_BYTES_MAX;
+use crate::bounds::PARCEL_BYTES_MAX;
 use crate::store::actors::state::State;
 use crate::wire::codec;
+
+/// The overhead counted for each queued message, so that the number of empty messages is bounded
+/// too.
+const MESSAGE_OVERHEAD: usize = 64;
 
 /// An encoded message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 
 use super::audience::RemoteSubscribers;
+use super::bounds::{FRAME_ITEMS_MAX, TICK};
 use super::effect::{Effect, Effects};
 use super::forwards::Forwards;
 use super::frame::{HubFrame, LivePayload};
 use super::interests::Interests;
-use super::limits::{FRAME_BYTES, FRAME_ITEMS_MAX, TICK};
 use super::states::WatchedActors;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::machine::Machine;
 use crate::store::actors::state::State;
 use crate::time::Instant;
+
+/// No message is added to a frame once it reaches this size, so it always fits into a parcel.
+const FRAME_BYTES: usize = 256 << 10;
 
 /// An event for the [`Hub`].
 #[derive(Debug)]

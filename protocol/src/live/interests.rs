@@ -1,13 +1,17 @@
 //! The subscriber's side: registers subjects with every node, renews them and detects gaps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
+use super::bounds::{FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
 use super::effect::{Effect, Effects, SubjectUpdate};
 use super::frame::{HubFrame, LivePayload, MessagePosition};
-use super::limits::{CONFIRM_WAIT, FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::time::Instant;
+
+/// How long a new subscription waits for a silent node. It covers two polls for parcels.
+pub(super) const CONFIRM_WAIT: Duration = Duration::from_secs(3);
 
 /// The receive state for one node and one subject.
 #[derive(Debug)]

@@ -8,6 +8,7 @@
 
 mod audience;
 pub mod backlog;
+pub mod bounds;
 pub mod effect;
 pub mod error;
 mod follower;
@@ -15,7 +16,6 @@ mod forwards;
 pub mod frame;
 pub mod hub;
 mod interests;
-pub mod limits;
 mod states;
 pub mod subject;
 #[cfg(test)]

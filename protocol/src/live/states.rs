@@ -3,14 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::time::Duration;
 
 use super::effect::{Effect, Effects, SubjectUpdate};
 use super::follower::Follower;
 use super::frame::ActorStateChange;
-use super::limits::{STATE_POLL_EVERY, STATE_READ_MAX};
 use super::subject::Subject;
 use crate::store::actors::state::{State, StateKey};
 use crate::time::Instant;
+
+/// How often a process reads one batch of its watched actors, to find changes that nobody announced.
+pub(super) const STATE_POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// The maximum number of actors in one read, which bounds the store's load however many are
+/// watched.
+const STATE_READ_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct WatchedActors {

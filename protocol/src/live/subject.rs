@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::bounds::SUBJECT_BYTES_MAX;
 use super::error::LiveError;
-use super::limits::SUBJECT_BYTES_MAX;
 use crate::id::{JobId, Tenant};
 use crate::store::actors::state::StateKey;
 

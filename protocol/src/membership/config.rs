@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::limits::INDIRECT_PINGS_MAX;
+/// The upper limit on the configured number of indirect probers per probe.
+pub const INDIRECT_PINGS_MAX: usize = 16;
 
 /// The settings of the SWIM protocol, which tracks mesh membership and detects failed nodes.
 ///

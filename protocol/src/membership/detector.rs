@@ -8,12 +8,30 @@
 //! - Each part of a datagram is measured before it is added, so no datagram exceeds the size limit.
 //! - A datagram to a member that is not considered alive carries that member's record first.
 
+mod composer;
+mod effect;
+mod isolation;
+mod others;
+mod probes;
+mod relay;
+mod round;
+mod silence;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use self::composer::{Composer, Outgoing, Piggyback};
+pub use self::effect::{DetectorCounters, Effect, Input};
+use self::isolation::Isolation;
+use self::others::PeerRecords;
+use self::probes::{PendingProbe, Probes};
+use self::relay::{IndirectProbes, Requester};
+use self::round::ProbeOrder;
+use self::silence::MissedPings;
 use crate::id::{Generation, NodeId, Owner};
-use crate::limits::UNKNOWN_PEER_REPLIES_MAX;
 use crate::load::LoadReport;
 use crate::machine::Machine;
 use crate::member::{Member, MemberState};
@@ -27,27 +45,10 @@ use crate::membership::{ChangedRecords, ProbeVerdict, ReceivedGossip, SwimConfig
 use crate::time::Instant;
 use crate::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
 
-mod composer;
-mod effect;
-mod isolation;
-mod others;
-mod probes;
-mod relay;
-mod round;
-mod silence;
-
-#[cfg(test)]
-mod tests;
-
-pub use effect::{DetectorCounters, Effect, Input};
-
-use composer::{Composer, Outgoing, Piggyback};
-use isolation::Isolation;
-use others::PeerRecords;
-use probes::{PendingProbe, Probes};
-use relay::{IndirectProbes, Requester};
-use round::ProbeOrder;
-use silence::MissedPings;
+/// The maximum number of replies per protocol period to pings from nodes that are not present
+/// members. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
+/// address.
+const UNKNOWN_PEER_REPLIES_MAX: u32 = 64;
 
 /// The number of members notified of a departure, immediately and again in each period until the
 /// node stops.

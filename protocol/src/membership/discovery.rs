@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::backoff::backoff;
+use crate::bounds::LEASES_MAX;
 use crate::id::Owner;
-use crate::limits::{DISCOVERY_DIALS_MAX, LEASES_MAX};
 use crate::membership::SwimConfig;
 use crate::time::Instant;
+
+/// The most unknown nodes that are dialled for one listing of the leases. More than one, because some
+/// may have crashed, and few, because behind a firewall every dial fails.
+const DISCOVERY_DIALS_MAX: usize = 3;
 
 /// The unknown peers in the latest listing, each with the time of its next dial and its number of
 /// dials.

@@ -157,14 +157,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::bounds::{DATAGRAM_BODY_BYTES_MAX, NAME_BYTES_MAX, PLAIN_MEMBER_BYTES_MAX};
     use crate::handlers::HandlersDigest;
     use crate::id::{Generation, Incarnation};
-    use crate::limits::{
-        DATAGRAM_BODY_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, NAME_BYTES_MAX, PLAIN_MEMBER_BYTES_MAX,
-    };
     use crate::load::{Load, LoadReport};
     use crate::member::MemberState;
     use crate::tags::Tags;
+    use crate::wire::datagram::DATAGRAM_DECODE_BYTES_MAX;
     use crate::wire::datagram::{Datagram, DatagramBody, Sender};
 
     fn member(name: &str, state: MemberState) -> Member {

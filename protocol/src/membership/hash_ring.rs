@@ -20,9 +20,13 @@ use std::io::Write as _;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::bounds::MEMBERS_MAX;
 use crate::id::NodeId;
-use crate::limits::{MEMBERS_MAX, VIRTUAL_NODES_MAX};
 use crate::membership::{Change, MembershipEvent};
+
+/// The maximum number of points per member on the hash ring. More would use memory without
+/// improving the balance.
+pub const VIRTUAL_NODES_MAX: u32 = 4_096;
 
 /// The default number of points per member on the hash ring.
 pub const VIRTUAL_NODES: u32 = 150;

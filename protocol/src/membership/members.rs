@@ -14,15 +14,18 @@
 //!   grants to only one of the two.
 //! - A member that has left is never dialled.
 
+mod effect;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub use self::effect::{DialError, Effect, Input, MemberCounters, Target};
+use super::bounds::{ADMISSION_WAIT, SEEDS_MAX};
+use crate::bounds::{CONNECT_TIMEOUT, MEMBERS_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, Incarnation, NodeId, Owner};
-use crate::limits::{
-    ADMISSION_WAIT, ADMISSIONS_MAX, ADMITTER_MEMBERS_MAX, CONNECT_TIMEOUT, GENERATION_ACCEPTED_MAX,
-    MEMBERS_MAX, RESPONSE_TIMEOUT, SEEDS_MAX, SYNC_DIALS_MAX,
-};
 use crate::load::LoadTable;
 use crate::machine::Machine;
 use crate::member::{Accusers, Member, MemberState};
@@ -39,11 +42,25 @@ use crate::time::Instant;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{GossipResponse, Request, StreamError};
 
-mod effect;
-#[cfg(test)]
-mod tests;
+/// The highest generation or incarnation that a node accepts from a peer.
+///
+/// Incarnations are counters. Generations are counters or milliseconds since the Unix epoch, and as
+/// a timestamp this limit is in the year 10889. A higher value must be forged, and accepting it
+/// could leave a node with no higher number to move to.
+const GENERATION_ACCEPTED_MAX: u64 = 1 << 48;
 
-pub use effect::{DialError, Effect, Input, MemberCounters, Target};
+/// The maximum number of joining nodes that can be waiting for the current holder of their name to
+/// answer.
+const ADMISSIONS_MAX: usize = 64;
+
+/// The maximum number of outgoing membership streams, not counting those to seeds and those for
+/// admissions.
+const SYNC_DIALS_MAX: usize = 16;
+
+/// In a mesh larger than this, a new node does its first state exchange with a random member
+/// instead of the seed that admitted it. If 256 nodes joined at once, the seed would otherwise send
+/// 256 tables of 256 records, which is 3 MB at 50 bytes per record.
+const ADMITTER_MEMBERS_MAX: usize = 256;
 
 /// The timeout of a dial. It covers connecting and the response, with a margin for a slow driver.
 const DIAL_EXPIRY: Duration = Duration::from_secs(10);

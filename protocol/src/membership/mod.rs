@@ -11,6 +11,7 @@
 //! Sources: Das, Gupta, Motivala, *SWIM* (DSN 2002); Dadgar, Phillips, Currey, *Lifeguard* (DSN-W
 //! 2018).
 
+pub mod bounds;
 pub mod config;
 pub mod detector;
 mod discovery;
@@ -28,9 +29,9 @@ pub mod suspicion;
 mod sync;
 mod table;
 
-pub use config::{ConfigError, SwimConfig};
-pub use detector::Detector;
-pub use event::{Change, MembershipEvent, MembershipSnapshot};
-pub use health::LocalHealth;
-pub use members::Members;
-pub use messages::{ChangedRecords, ProbeVerdict, ReceivedGossip};
+pub use self::config::{ConfigError, SwimConfig};
+pub use self::detector::Detector;
+pub use self::event::{Change, MembershipEvent, MembershipSnapshot};
+pub use self::health::LocalHealth;
+pub use self::members::Members;
+pub use self::messages::{ChangedRecords, ProbeVerdict, ReceivedGossip};

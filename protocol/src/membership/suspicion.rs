@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::bounds::ACCUSERS_MAX;
 use crate::id::{Generation, Incarnation, NodeId};
-use crate::limits::ACCUSERS_MAX;
 use crate::member::Member;
 use crate::time::{Instant, micros};
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::bounds::SEEDS_MAX;
 use crate::backoff::backoff;
 use crate::id::NodeId;
-use crate::limits::SEEDS_MAX;
 use crate::membership::SwimConfig;
 use crate::membership::suspicion::jittered;
 use crate::time::Instant;

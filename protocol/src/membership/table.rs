@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::bounds::MEMBERS_MAX;
 use crate::id::NodeId;
-use crate::limits::MEMBERS_MAX;
 use crate::member::{Member, MemberState};
 use crate::membership::records::Records;
 use crate::membership::{Change, MembershipEvent, MembershipSnapshot};

@@ -1,7 +1,7 @@
 //! The output of jobs: an append-only log of items, and of resets that replace earlier items.
 
+pub mod bounds;
 pub mod entry;
-pub mod limits;
 pub mod polls;
 #[cfg(test)]
 mod tests;

@@ -7,10 +7,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::limits::{ACTIVE_FOR, CHECKED_JOBS_MAX, POLL_INTERVALS, POLLED_JOBS_MAX};
 use crate::id::JobId;
 use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
+
+/// The maximum number of jobs in one poll. It bounds the response, whose rows can hold results.
+pub const POLLED_JOBS_MAX: usize = 128;
+/// The minimum and maximum interval between polls of active jobs. Idle jobs are checked at the
+/// maximum interval.
+pub const POLL_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(20), Duration::from_millis(500));
+/// How long a job stays active after a change. It spans a few writes of its progress.
+pub const ACTIVE_FOR: Duration = Duration::from_secs(3);
+/// The maximum number of idle jobs in one check. The store reads their revisions in a few
+/// milliseconds.
+const CHECKED_JOBS_MAX: usize = 1_024;
 
 /// The result of an idle job's last check.
 #[derive(Debug, Default)]

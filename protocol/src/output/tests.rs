@@ -5,9 +5,9 @@ use std::task::{Context, Poll, Waker};
 
 use serde_json::value::to_raw_value;
 
+use super::bounds::OUTPUT_BYTES_MAX;
 use super::entry::{ChunkBody, OutputEntry};
-use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX};
-use super::writer::{OutputWriter, TooLarge};
+use super::writer::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OutputWriter, TooLarge};
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StepRecord;

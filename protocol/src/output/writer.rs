@@ -10,12 +10,21 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::bounds::OUTPUT_BYTES_MAX;
 use super::entry::{ChunkBody, OutputEntry, OutputItem, Reset};
-use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX};
 use crate::flow::Journal;
 use crate::id::JobId;
 use crate::store::StoreResult;
 use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
+
+/// The maximum size of one item as JSON. A chunk with such an item still fits into an announcement.
+pub const ITEM_BYTES_MAX: usize = 256 << 10;
+/// The overhead counted for each item, besides its JSON and its step's name. This also bounds the
+/// number of items.
+pub const ITEM_OVERHEAD: usize = 64;
+/// The size at which a chunk takes no more entries. A handler with this many unstored bytes waits
+/// for the store.
+pub const CHUNK_BYTES: u64 = 256 << 10;
 
 /// The limit that an item exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
 use super::count::CensusFindings;
-use super::limits::ABSENT_AFTER_MS;
 use super::words::{counted, span};
 use crate::durable::{Holder, type_of};
 use crate::store::LeaseRow;
 use crate::store::inspect::stuck::StuckCandidate;
+
+/// How long a singleton must be without a node before it is reported. This is longer than a
+/// restart, and than the first four backoffs.
+const ABSENT_AFTER_MS: u64 = 20_000;
 
 /// Adds one item per actor type for the actors whose first queued message failed on an unreadable
 /// actor state.

@@ -6,12 +6,12 @@
 
 pub mod actors;
 pub mod attention;
+pub mod bounds;
 pub mod census;
 pub mod compose;
 pub mod count;
 mod figures;
 mod holds;
-pub mod limits;
 pub mod linking;
 pub mod sample;
 pub mod stalls;
@@ -21,6 +21,6 @@ mod sum;
 mod tests;
 mod words;
 
-pub use attention::{Attention, AttentionKind, Urgency};
-pub use compose::Overview;
-pub use figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
+pub use self::attention::{Attention, AttentionKind, Urgency};
+pub use self::compose::Overview;
+pub use self::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};

@@ -3,13 +3,21 @@
 use std::collections::BTreeMap;
 
 use super::attention::{Attention, AttentionKind, Urgency};
+use super::bounds::STUCK_AFTER_MS;
 use super::census::Census;
 use super::figures::QueueOverview;
-use super::limits::{BACKLOG_SEEN_MS, FILLING_MS, STUCK_AFTER_MS};
 use super::words::{counted, span};
 use crate::id::QueueName;
 use crate::report::MOVING_WINDOW;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
+
+/// How long an unexplained backlog must be observed before it is reported. This gives nodes time to
+/// report progress after a queue is resumed.
+const BACKLOG_SEEN_MS: u64 = 15_000;
+
+/// How long a job may stay due despite free slots before it is reported, because a chunk may take a
+/// minute to fill.
+const FILLING_MS: u64 = 65_000;
 
 fn explains(item: &Attention, row: &QueueOverview) -> bool {
     use AttentionKind::{Limit, NoNodes, PausedQueue, Store, Unserved};

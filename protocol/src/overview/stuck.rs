@@ -8,11 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, Urgency};
+use super::bounds::STUCK_AFTER_MS;
 use super::count::{CensusBudget, CensusFindings};
-use super::limits::{
-    BLOCKER_SEEN_MS, BUDGET_PER_STUCK_ROW, COMPENSATIONS_READ_MAX, FAILING_READ_MAX, KEYS_READ_MAX,
-    QUOTED_BYTES_MAX, STOPPED_READ_MAX, STUCK_AFTER_MS, STUCK_DEPTH_MIN, STUCK_FAILURES,
-};
 use crate::durable::{UNREADABLE, type_of};
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
@@ -20,6 +17,38 @@ use crate::store::inspect::census::{LANES_MAX, Lane};
 use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use crate::store::inspect::waits::WaitReason;
 use crate::store::{FoundJob, JobRecord, JobStatus};
+
+/// The search reads one waiting and one claimed job per this many jobs in the census budget.
+/// Including failed and blocked jobs, it adds about a seventh to that budget.
+const BUDGET_PER_STUCK_ROW: usize = 20;
+
+/// The minimum number of jobs that the search reads per lane, however many lanes there are.
+const STUCK_DEPTH_MIN: usize = 4;
+
+/// The maximum number of failing jobs whose full records are read. Each takes a request.
+const FAILING_READ_MAX: usize = 40;
+
+/// The maximum number of errors read for halted flows, and likewise for dead compensations. Each
+/// takes a request.
+const STOPPED_READ_MAX: usize = 20;
+
+/// The maximum number of compensations checked among those that have ever been dead. Each takes an
+/// index lookup.
+const COMPENSATIONS_READ_MAX: usize = 5_000;
+
+/// The maximum number of serial keys whose first jobs are read. Two requests cover all of them.
+const KEYS_READ_MAX: usize = 100;
+
+/// The number of consecutive failures at which a job counts as stuck. With the default backoff,
+/// they take 15 s.
+const STUCK_FAILURES: u32 = 5;
+
+/// How long the same job must be observed blocking others before it is reported. This time is
+/// included in [`STUCK_AFTER_MS`].
+pub const BLOCKER_SEEN_MS: u64 = 20_000;
+
+/// The length to which a quoted error is cut, because all items share one row of the store.
+const QUOTED_BYTES_MAX: usize = 500;
 
 /// Returns the requests that list the suspects.
 pub fn requests(budget: CensusBudget, lanes: &[Lane]) -> Vec<FindStuck> {

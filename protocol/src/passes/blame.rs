@@ -12,10 +12,10 @@
 //! A pass that is limited to one attempt may have effects that must not be repeated. It never
 //! starts again, and its outcome says whether it was the only suspect.
 
+use super::bounds::PASS_EXTRA_STARTS;
 use super::deadline::Deadline;
 use super::frame::ReplyStatus;
 use super::slot::SlotWord;
-use crate::limits::PASS_EXTRA_STARTS;
 
 /// The circumstances of a worker's death.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +79,8 @@ pub fn verdict(claimed: SlotWord, attempts: u8, death: WorkerDeath) -> RetryDeci
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::PASS_ATTEMPTS_MAX;
     use crate::passes::WorkerIndex;
+    use crate::passes::slot::PASS_ATTEMPTS_MAX;
 
     /// Returns how often a pass starts if every attempt ends in `death`, and its final status.
     fn starts(free: SlotWord, attempts: u8, death: WorkerDeath) -> (u8, ReplyStatus) {

@@ -4,11 +4,17 @@
 //! pages for the arguments and as many for the result, at least one. A worker allocates the rest of
 //! a longer result. The memory stays with the slot for its next passes, until the slot is idle.
 
+use std::time::Duration;
+
+use super::bounds::PASS_PAYLOAD_BYTES_END;
 use super::frame::INLINE_BYTES;
 use super::layout::PAGE_BYTES;
 use super::slot::{SlotState, SlotWord};
-use crate::limits::{PASS_PAYLOAD_BYTES_END, PASS_RELEASE_AFTER};
 use crate::time::Instant;
+
+/// How long a free slot must stay unused before the memory of its buffers is released. Allocating it
+/// again costs microseconds, so a short time is enough.
+pub const PASS_RELEASE_AFTER: Duration = Duration::from_secs(2);
 
 const _: () = assert!(PASS_PAYLOAD_BYTES_END / PAGE_BYTES < u8::MAX as usize);
 

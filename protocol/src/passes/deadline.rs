@@ -8,9 +8,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::bounds::PASS_WATCH_EVERY;
 use super::ids::WorkerIndex;
-use crate::limits::{PASS_PAUSE_AFTER, PASS_WATCH_EVERY};
 use crate::time::Instant;
+
+/// The longest gap between two deadline checks that still counts as running time. The checks are
+/// due every [`PASS_WATCH_EVERY`], so a longer gap means that the process could not run.
+const PASS_PAUSE_AFTER: Duration = Duration::from_millis(200);
 
 const FATAL: u64 = 1 << 63;
 const ABANDONED: u64 = 1 << 62;

@@ -4,8 +4,8 @@
 //! instance id of the pass file. Byte-range locks can extend past the end of a file, so there is
 //! room for any number of rows.
 
+use super::bounds::{PASS_CLIENTS_MAX, PASS_WORKERS_MAX};
 use super::ids::{ClientIndex, WorkerIndex};
-use crate::limits::{PASS_CLIENTS_MAX, PASS_WORKERS_MAX};
 
 /// The pass file's name in its directory.
 pub const FILE_NAME: &str = "passes.map";

@@ -4,9 +4,9 @@
 //! in the slot, and larger ones in the slot's buffer. The reader checks lengths against the layout
 //! before accessing any byte, so a corrupt file causes an error and not a crash.
 
+use super::bounds::PASS_PAYLOAD_BYTES_END;
 use super::ids::{ClosureId, Priority};
 use super::slot::ATTEMPT_MAX;
-use crate::limits::PASS_PAYLOAD_BYTES_END;
 
 /// The maximum size of arguments, or of a result, that is stored in the slot itself.
 pub const INLINE_BYTES: usize = 48;

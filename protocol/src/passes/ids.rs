@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::limits::PASS_SLOTS_MAX;
+use super::bounds::PASS_SLOTS_MAX;
 
 /// The width of a slot's generation counter.
 pub(super) const GENERATION_BITS: u32 = 40;

@@ -9,13 +9,20 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::bounds::{
+    PASS_CLIENT_SLOTS_MAX, PASS_CLIENT_SLOTS_MIN, PASS_CLIENTS_MAX, PASS_PAYLOAD_BYTES_END,
+    PASS_SLOTS_MAX, PASS_WORKERS_MAX,
+};
 use super::frame::{CallDescriptor, DISOWNED, INLINE_BYTES, ReplyDescriptor, ReplyStatus};
 use super::ids::{ClosureId, Priority, WorkerIndex};
 use super::slot::{SlotWord, WORKER_BITS};
-use crate::limits::{
-    PASS_CLIENT_SLOTS_MAX, PASS_CLIENT_SLOTS_MIN, PASS_CLIENTS_MAX, PASS_CLOSURES_MAX,
-    PASS_LOSSES_MAX, PASS_PAYLOAD_BYTES_END, PASS_SLOTS_MAX, PASS_WORKERS_MAX,
-};
+
+/// The maximum number of distinct closures in one pass file. A worker's row has one bit for each.
+pub const PASS_CLOSURES_MAX: usize = 256;
+
+/// The number of client names for which a pass file remembers that their replies were dropped. The
+/// records fill half of the header's page.
+pub const PASS_LOSSES_MAX: usize = 256;
 
 /// The first eight bytes of a finished file. They are written last.
 pub const MAGIC: u64 = u64::from_ne_bytes(*b"mwpasses");

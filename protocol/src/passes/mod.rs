@@ -18,6 +18,7 @@ pub mod atomic;
 pub mod beats;
 pub mod blame;
 pub mod board;
+pub mod bounds;
 pub mod buffers;
 pub mod completions;
 pub mod deadline;
@@ -35,4 +36,4 @@ pub mod succession;
 pub mod unserved;
 pub mod waits;
 
-pub use ids::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
+pub use self::ids::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};

@@ -12,8 +12,8 @@
 
 use std::time::Duration;
 
+use super::bounds::PASS_CLIENT_SLOTS_MAX;
 use crate::ewma::ewma;
-use crate::limits::PASS_CLIENT_SLOTS_MAX;
 use crate::time::Instant;
 
 /// The latency of waking a sleeping thread. It was measured at 22 to 52 microseconds.

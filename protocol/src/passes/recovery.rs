@@ -21,11 +21,14 @@ use std::time::Duration;
 
 use super::atomic::AtomicWord;
 use super::beats::HeartbeatMonitor;
+use super::bounds::PASS_WATCH_EVERY;
 use super::deadline::Deadline;
 use super::ids::{ClientIndex, WorkerIndex};
-use crate::limits::{PASS_SCAN_EVERY, PASS_WATCH_EVERY};
 use crate::machine::Machine;
 use crate::time::Instant;
+
+/// The interval at which a watchdog scans every lock and slot.
+pub const PASS_SCAN_EVERY: Duration = Duration::from_secs(1);
 
 /// Read access to the worker and client rows of a pass directory.
 pub trait DirectoryRows {

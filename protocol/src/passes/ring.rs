@@ -28,9 +28,9 @@
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 
 use super::atomic::AtomicWord;
+use super::bounds::PASS_SLOTS_MAX;
 use super::ids::{ClosureId, WorkerIndex};
 use super::slot::SlotWord;
-use crate::limits::PASS_SLOTS_MAX;
 
 const SLOT_BITS: u32 = 20;
 const GENERATION_BITS: u32 = 20;

@@ -19,8 +19,12 @@
 //! writes them in READY. CLAIMED(w) is revoked only by a process that has proof that worker w is
 //! dead, so two processes never write the same bytes.
 
+use super::bounds::PASS_WORKERS_MAX;
 use super::ids::{ATTEMPT_BITS, GENERATION_BITS, WorkerIndex};
-use crate::limits::{PASS_ATTEMPTS_MAX, PASS_WORKERS_MAX};
+
+/// The upper limit on the attempts of a pass, set by the size of the counter in the slot's state
+/// word.
+pub const PASS_ATTEMPTS_MAX: u8 = 63;
 
 pub(super) const WORKER_BITS: u32 = 12;
 const SPARED: u64 = 1 << (GENERATION_BITS + WORKER_BITS);

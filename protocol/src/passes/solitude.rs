@@ -9,9 +9,16 @@
 //! A closure can also depend on a deferred pass through another process, which cannot be detected.
 //! A [`ClaimPause`] is therefore lifted at intervals.
 
+use std::time::Duration;
+
+use super::bounds::PASS_EXTRA_STARTS;
 use super::slot::SlotWord;
-use crate::limits::{PASS_EXCLUSIVE_WAIT, PASS_EXTRA_STARTS};
 use crate::time::Instant;
+
+/// How long a process initially delays other passes for an exclusive run. A running closure that
+/// depends on a delayed pass stalls for this time, but with a shorter time fewer retries would run
+/// alone.
+pub const PASS_EXCLUSIVE_WAIT: Duration = Duration::from_secs(5);
 
 /// A period in which a process stops claiming other passes, to allow an exclusive run.
 #[derive(Clone, Copy, Debug)]

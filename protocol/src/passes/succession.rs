@@ -11,8 +11,12 @@
 
 use std::time::Duration;
 
-use crate::limits::PASS_ORPHANS_AFTER;
 use crate::time::Instant;
+
+/// The default time that a dead client's replies wait for a new client with the same name. The new
+/// client then has the same time again to collect them before they are dropped. Until then they
+/// occupy its slots.
+pub const PASS_ORPHANS_AFTER: Duration = Duration::from_secs(60);
 
 /// The client whose passes occupy a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use super::ids::{ClosureId, PassId};
 use super::waits::PassTimers;
-use crate::limits::PASS_RESTART_FACTOR;
 use crate::time::Instant;
+
+/// The factor by which the wait for a worker is extended for a pass that needs an exclusive run.
+/// Such a pass usually follows a crash, and a supervisor may back off before it restarts the
+/// worker.
+pub const PASS_RESTART_FACTOR: u32 = 12;
 
 /// Tracks how long each of a client's passes has waited without a suitable worker.
 #[derive(Debug)]

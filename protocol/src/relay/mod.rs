@@ -8,30 +8,40 @@
 //! Invariant: a node without unlinked peers makes no request unless it has something to send or was
 //! notified.
 
-pub mod limits;
 pub mod notifier;
 pub mod route;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::limits::{CONVERSATION, POLL_MAX, POLL_MIN};
 use self::notifier::Notifier;
 use self::route::as_body;
+use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX};
 use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
-use crate::limits::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX};
 use crate::machine::Machine;
 use crate::store::StoreResult;
-use crate::store::bounds::STORED_PARCEL_OVERHEAD;
-use crate::store::nodes::relay::{SendHints, StoredParcel, SwapParcels, batch_len};
+use crate::store::nodes::relay::{
+    STORED_PARCEL_OVERHEAD, SendHints, StoredParcel, SwapParcels, batch_len,
+};
 use crate::time::Instant;
 use crate::wire::codec;
 use crate::wire::datagram::DatagramBody;
 use crate::wire::parcel::ParcelService;
+
+/// The shortest interval between polls for parcels. It is about the time of two commits.
+const POLL_MIN: Duration = Duration::from_millis(10);
+
+/// The longest interval between polls for parcels, which equals that of the polls for jobs.
+const POLL_MAX: Duration = Duration::from_secs(1);
+
+/// How long a node keeps polling after an application's parcel, and allows replies to a sender that
+/// it does not know yet. It covers the default timeout of a call.
+pub const CONVERSATION: Duration = Duration::from_secs(30);
 
 /// The contents of a parcel.
 #[derive(Serialize, Deserialize)]

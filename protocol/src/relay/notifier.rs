@@ -5,13 +5,25 @@
 
 use std::time::Duration;
 
-use super::limits::{BATCH_COST_MAX, BURST, HINT_COST, HINTS_MAX};
+use crate::bounds::FINISHED_IDS_MAX;
 use crate::hint::Hint;
 use crate::id::NodeId;
 use crate::jobs::nudge::Nudge;
-use crate::limits::FINISHED_IDS_MAX;
 use crate::store::nodes::relay::SendHints;
 use crate::time::Instant;
+
+/// The maximum number of hints that wait to be sent. A receiver's connection buffers twice as many.
+const HINTS_MAX: usize = 128;
+
+/// The rate-limiter cost of one hint. It allows 500 transactions per second, which is more than a
+/// single caller needs.
+const HINT_COST: Duration = Duration::from_millis(2);
+
+/// The maximum rate-limiter cost of one transaction. A busy process therefore sends 100 per second.
+const BATCH_COST_MAX: Duration = Duration::from_millis(10);
+
+/// The rate limiter's burst allowance, so that the few hints of one call never wait.
+const BURST: Duration = Duration::from_millis(20);
 
 /// The hints that wait to be sent.
 #[derive(Debug)]

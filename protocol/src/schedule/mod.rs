@@ -10,13 +10,13 @@
 //! the cursor and inserts the jobs, so no crash separates the two, and a pruned job does not return.
 //! All times are those of the store's wall clock, in milliseconds since the Unix epoch.
 
-pub mod limits;
+pub mod bounds;
 pub mod messages;
 pub mod pace;
 pub mod record;
 mod scheduler;
 pub mod ticks;
 
-pub use record::{ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource};
-pub use scheduler::Scheduler;
-pub use ticks::{CatchUp, TickPlan, Timetable};
+pub use self::record::{ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource};
+pub use self::scheduler::Scheduler;
+pub use self::ticks::{CatchUp, TickPlan, Timetable};

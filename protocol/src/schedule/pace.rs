@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use super::limits::{POLL_EMPTY_EVERY, POLL_EVERY, POLL_MAX, STANDBY};
+use super::bounds::{POLL_EMPTY_EVERY, POLL_MAX, STANDBY};
 use crate::id::NodeId;
+
+/// How often some node of the mesh checks for changed schedules.
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// A node's position among the present members, ordered by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::limits::{POLL_EMPTY_EVERY, RETRY_AFTER, SWEEP_PAUSE_MIN};
+use super::bounds::POLL_EMPTY_EVERY;
 use super::messages::{Effect, Input, ScheduleCall, ScheduleEvaluator, Warning};
 use super::pace::{PollPosition, ms};
 use super::record::{
@@ -24,6 +24,12 @@ use crate::store::{
     NewJob, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
 use crate::time::Instant;
+
+/// The backoff after a sweep that failed.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The shortest pause between sweeps, such as after a lost swap.
+const SWEEP_PAUSE_MIN: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 struct OwnDeclaration {

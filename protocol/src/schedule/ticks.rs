@@ -7,9 +7,23 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::limits::{CATCH_UP_DEFAULT, CATCH_UP_MAX, CLOCK_STEP_MAX, GRACE, TICKS_PER_SWAP};
+use super::bounds::GRACE;
 use super::pace::ms;
 use crate::id::JobId;
+
+/// The furthest that a cursor may be in the future. A later cursor was written while the clock was
+/// wrong, and is reset. If the clock was set back by less, the schedule waits for it, so that no
+/// tick repeats.
+const CLOCK_STEP_MAX: Duration = Duration::from_secs(3 * 3_600);
+
+/// The largest bound of [`CatchUp::All`](super::CatchUp::All), which limits the burst after an outage.
+const CATCH_UP_MAX: u32 = 1_000;
+
+/// The default bound of the catch-up policy `all`.
+const CATCH_UP_DEFAULT: u32 = 100;
+
+/// The maximum number of jobs enqueued per transaction, to keep transactions short.
+const TICKS_PER_SWAP: usize = 32;
 
 /// The ticks of a schedule.
 pub trait Timetable {

@@ -1,12 +1,11 @@
 //! Prints every event of a simulation when `MESHWORK_TRACE=1` is set, for debugging a failure.
 
-use crate::limits::DATAGRAM_DECODE_BYTES_MAX;
 use crate::membership::detector;
 use crate::sim::host::Host;
 use crate::sim::machines::Output;
 use crate::time::Instant;
 use crate::wire::codec;
-use crate::wire::datagram::Datagram;
+use crate::wire::datagram::{DATAGRAM_DECODE_BYTES_MAX, Datagram};
 
 /// Returns `true` if tracing is enabled.
 pub(super) fn is_enabled() -> bool {

@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::bounds::NUMBER_MAX;
+use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::job::{Due, JobState};
-use crate::limits::LEASE_EXPIRY_DELAY;
 use crate::time::micros;
 
 /// The current time on both clocks, in milliseconds.

@@ -10,11 +10,30 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use crate::limits::{
-    HANDSHAKE_RATE_MAX, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX, OPENINGS_MAX, PARCEL_STREAMS_MAX,
-};
+use crate::bounds::MACHINE_NODES_MAX;
 use crate::time::Instant;
 use crate::transport::rates::Rates;
+
+/// The maximum number of peers that send application traffic to a node at once. Each takes a file
+/// descriptor.
+const PARCEL_STREAMS_MAX: usize = 1_024;
+
+/// The maximum number of connections per port in each of the two handshake phases. A peer without a
+/// key can therefore tie up four times this many file descriptors across both ports, which is half
+/// of the default process limit of 1,024.
+pub const HANDSHAKES_MAX: usize = 128;
+
+/// The maximum number of connections from one address in each handshake phase. It lets all nodes of
+/// a machine join at once.
+pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
+
+/// The maximum number of handshakes per second that a port answers for one address, which is also
+/// the burst size. This costs less than a tenth of a CPU.
+const HANDSHAKE_RATE_MAX: u32 = 8 * MACHINE_NODES_MAX;
+
+/// The number of valid handshake openings that a port remembers in order to reject replays. This
+/// takes 1.5 MB, and covers weeks of one node's attempts to reach a seed that is down.
+pub const OPENINGS_MAX: usize = 1 << 16;
 
 /// The phase of a connection, which reflects how far its peer is authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

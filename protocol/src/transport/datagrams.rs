@@ -11,8 +11,9 @@
 
 use std::net::SocketAddr;
 
+use super::bounds::SOURCE_RATE_MAX;
+use crate::bounds::DATAGRAM_BODY_BYTES_MAX;
 use crate::id::{Generation, KeyId, NodeId};
-use crate::limits::{DATAGRAM_BODY_BYTES_MAX, SOURCE_RATE_MAX, STALE_PINGS_RATE_MAX};
 use crate::time::Instant;
 use crate::transport::keyring::Keyring;
 use crate::transport::rates::{Rates, SourceRates};
@@ -21,6 +22,11 @@ use crate::transport::seal::{self, Nonce};
 use crate::wire::datagram::{
     self, Addressee, CLEAR, Datagram, DatagramBody, DatagramError, Label, Sender,
 };
+
+/// The maximum number of replies per second to pings addressed to earlier generations of this node.
+/// A member is pinged about once per period, and one reply is enough to tell the mesh of the
+/// restart.
+pub const STALE_PINGS_RATE_MAX: u32 = 16;
 
 /// The state for encrypting and filtering one process's datagrams.
 #[derive(Debug)]

@@ -30,8 +30,9 @@ use snow::{Builder, HandshakeState, TransportState, types};
 use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
+use super::bounds::HANDSHAKE_BYTES_MAX;
+use crate::bounds::{FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX};
 use crate::id::KeyId;
-use crate::limits::{FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX, HANDSHAKE_BYTES_MAX};
 use crate::transport::keyring::{KEY_BYTES, Key, Keyring};
 use crate::wire::codec;
 use crate::wire::datagram::{CLEAR, MAGIC, MeshIdentity, Sender, prefix};

@@ -19,7 +19,9 @@ use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use crate::id::KeyId;
-use crate::limits::KEYS_MAX;
+
+/// The maximum number of keys in a keyring. A rotation needs two.
+pub const KEYS_MAX: usize = 8;
 
 /// The length of a key in bytes.
 pub const KEY_BYTES: usize = 32;

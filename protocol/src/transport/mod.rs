@@ -5,6 +5,7 @@
 //! decoded before it is authenticated, and no message reaches a state machine twice. The caller
 //! supplies nonces and ephemeral keys.
 
+pub mod bounds;
 pub mod connections;
 pub mod datagrams;
 pub mod handshake;

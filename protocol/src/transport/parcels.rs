@@ -7,15 +7,33 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, NodeId};
-use crate::limits::{
-    PARCEL_BACKOFF_MAX, PARCEL_BACKOFF_MEMORY, PARCEL_BACKOFF_MIN, PARCEL_BYTES_MAX,
-    PARCEL_FRAME_BYTES, PARCEL_OLD_PEER_BACKOFF, PARCEL_PIECES_MAX, PARCEL_QUEUE_BYTES_MAX,
-    PARCEL_STREAM_IDLE, RESPONSE_TIMEOUT,
-};
 use crate::time::Instant;
+use crate::wire::bounds::PARCEL_PIECES_MAX;
 use crate::wire::parcel::{ParcelPiece, ParcelService};
 use crate::wire::stream::StreamError;
+
+/// The payload bytes in one frame. Encrypting them occupies the arbiter for about 50 µs, and even a
+/// slow link completes a frame before it counts as stalled.
+pub const PARCEL_FRAME_BYTES: usize = 60 << 10;
+
+/// How long an unused stream stays open. By then its receipts have cost more than a new handshake.
+const PARCEL_STREAM_IDLE: Duration = Duration::from_secs(60);
+
+/// The first backoff after a stream has failed. It is short, because the peer may merely not have
+/// learned of this node yet.
+const PARCEL_BACKOFF_MIN: Duration = Duration::from_millis(50);
+
+/// The longest backoff, and so the longest time for which a repaired link stays unused.
+const PARCEL_BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// A failure within this time after a backoff has ended doubles that backoff. The value exceeds the
+/// time that a connection attempt takes to fail.
+const PARCEL_BACKOFF_MEMORY: Duration = Duration::from_secs(10);
+
+/// The backoff for a peer of an older wire version. It can be long, because an upgrade ends it.
+const PARCEL_OLD_PEER_BACKOFF: Duration = Duration::from_secs(600);
 
 /// The memory that a queued payload takes besides its bytes.
 const ENTRY_BYTES: usize = 64;

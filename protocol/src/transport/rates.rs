@@ -10,8 +10,16 @@ use std::hash::Hash;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use crate::limits::{MACHINE_RATE_MAX, SOURCE_RATE_MAX, SOURCES_MAX};
+use super::bounds::SOURCE_RATE_MAX;
 use crate::time::Instant;
+
+/// The maximum number of datagrams per second from all ports of one machine, which may host many
+/// nodes.
+pub const MACHINE_RATE_MAX: u32 = 16 * SOURCE_RATE_MAX;
+
+/// The maximum number of addresses that have their own rate limit, which takes about 300 KB.
+/// Further addresses share a single limit.
+pub const SOURCES_MAX: usize = 4_096;
 
 /// A sender may use one second's quota in a single burst.
 const BURST: Duration = Duration::from_secs(1);

@@ -6,8 +6,17 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::limits::{REPLAY_SENDERS_MAX, REPLAY_WINDOW};
+use crate::bounds::MEMBERS_MAX;
 use crate::wire::datagram::Sender;
+
+/// An encrypted datagram is dropped if this many later datagrams from the same sender have already
+/// arrived.
+const REPLAY_WINDOW: usize = 32;
+
+/// A silent sender's replay window is forgotten after this many other senders were seen, counting
+/// each generation separately. The value equals a full member table. At most twice as many windows
+/// are kept, about 15 MB, and only peers with a key can create one.
+const REPLAY_SENDERS_MAX: usize = MEMBERS_MAX;
 
 /// A replay window for each generation of each sender. Only authenticated datagrams create a
 /// window.

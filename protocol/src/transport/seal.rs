@@ -16,8 +16,8 @@
 use chacha20::{R20, hchacha};
 use ring::aead::{self, Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 
+use crate::bounds::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
 use crate::id::{Generation, KeyId, NodeId};
-use crate::limits::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
 use crate::transport::keyring::{Key, Keyring};
 use crate::wire::datagram::{self, Addressee, DatagramError, Label};
 
@@ -138,7 +138,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::limits::DATAGRAM_BODY_BYTES_MAX;
+    use crate::bounds::DATAGRAM_BODY_BYTES_MAX;
     use crate::wire::datagram::MeshId;
 
     proptest! {

@@ -14,17 +14,21 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::id::{Generation, JobId, KeyId, NodeId, StoreId};
-use crate::limits::{
-    DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, DATAGRAM_HEADER_BYTES,
-    DATAGRAM_ITEMS_MAX, FINISHED_IDS_MAX,
+use crate::bounds::{
+    DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, DATAGRAM_ITEMS_MAX,
+    FINISHED_IDS_MAX,
 };
+use crate::id::{Generation, JobId, KeyId, NodeId, StoreId};
 use crate::links::LinkReport;
 use crate::load::LoadReport;
 use crate::member::Member;
 use crate::survey::Survey;
 use crate::wire::codec::{self, DecodeError};
 use crate::wire::version::{VersionGap, WireVersion};
+
+/// The decoder's memory budget for one datagram, in bytes. A one-byte integer decodes to at most
+/// eight bytes, so no valid message needs more than eight times its encoded size.
+pub const DATAGRAM_DECODE_BYTES_MAX: usize = 16 * DATAGRAM_BYTES_MAX;
 
 /// The first two bytes of everything that meshwork sends: "mw".
 pub const MAGIC: u16 = 0x6d77;

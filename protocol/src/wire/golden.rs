@@ -15,12 +15,12 @@ use super::datagram::{
 };
 use super::parcel::{ParcelFrame, ParcelPiece, ParcelReceipt, ParcelService};
 use super::stream::{GossipFrame, Hello, Offer, OfferedJob, StealFrame, encode_frame};
+use crate::bounds::FRAME_DECODE_BYTES_MAX;
 use crate::handlers::HandlersDigest;
 use crate::id::{
     FencingToken, Generation, HandlerName, Incarnation, JobId, NodeId, StoreId, Tenant,
 };
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
-use crate::limits::FRAME_DECODE_BYTES_MAX;
 use crate::links::LinkReport;
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};

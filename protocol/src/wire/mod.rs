@@ -3,11 +3,11 @@
 //! Golden tests pin the bytes of every message, so the codec can be replaced without upgrading all
 //! nodes at once. Only [`codec`] depends on the codec in use.
 
+pub mod bounds;
 pub mod codec;
 pub mod datagram;
+#[cfg(test)]
+mod golden;
 pub mod parcel;
 pub mod stream;
 pub mod version;
-
-#[cfg(test)]
-mod golden;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::PARCEL_PIECES_MAX;
+use super::bounds::PARCEL_PIECES_MAX;
 use crate::wire::codec;
 
 /// The part of a node that a payload is for. Each service has its own encoding.

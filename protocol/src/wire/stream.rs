@@ -10,11 +10,10 @@ use std::net::SocketAddr;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::bounds::STATE_CHUNK_MEMBERS_MAX;
+use crate::bounds::{FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX, MEMBERS_MAX, STEAL_BATCH_MAX};
 use crate::id::{Generation, JobId, KeyId};
 use crate::job::{Claim, ClaimedJob};
-use crate::limits::{
-    FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX, MEMBERS_MAX, STATE_CHUNK_MEMBERS_MAX, STEAL_BATCH_MAX,
-};
 use crate::load::{Load, LoadReport};
 use crate::member::Member;
 use crate::wire::codec::{self, DecodeError};

@@ -3,17 +3,17 @@
 
 use std::net::SocketAddr;
 
+use meshwork_protocol::bounds::{DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 use meshwork_protocol::id::{Generation, StoreId};
-use meshwork_protocol::limits::{
-    DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, MACHINE_RATE_MAX, NAME_BYTES_MAX, SOURCE_RATE_MAX,
-    STALE_PINGS_RATE_MAX,
-};
 use meshwork_protocol::time::Instant;
+use meshwork_protocol::transport::bounds::SOURCE_RATE_MAX;
 use meshwork_protocol::transport::datagrams::Datagrams;
+use meshwork_protocol::transport::datagrams::STALE_PINGS_RATE_MAX;
 use meshwork_protocol::transport::handshake::{
     Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
 };
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring, KeyringError, key_text};
+use meshwork_protocol::transport::rates::MACHINE_RATE_MAX;
 use meshwork_protocol::wire::datagram::{
     Addressee, Datagram, DatagramBody, DatagramError, MeshIdentity, Sender,
 };

@@ -7,7 +7,7 @@ use clap::Args;
 use meshwork::Tenant;
 use meshwork::durable_actors::ActorVersion;
 use meshwork_actors::admin::Admin;
-use meshwork_protocol::store::bounds::STATE_BYTES_MAX;
+use meshwork_protocol::durable::bounds::STATE_BYTES_MAX;
 use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::json;
 use serde_json::value::RawValue;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use meshwork::JobId;
 use meshwork_actors::admin::{Admin, PruneOptions, Pruned};
-use meshwork_actors::store::limits::REWRITE_BYTES_MAX;
+use meshwork_actors::store::sqlite::bounds::REWRITE_BYTES_MAX;
 use meshwork_actors::store::sqlite::{Rewrite, make_shrinkable};
 use meshwork_protocol::store::BulkAction;
 use serde_json::json;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use comfy_table::CellAlignment;
 use meshwork::JobState;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::store::bounds::LIST_MAX;
+use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::inspect::search::{ErrorGroup, Grouper};
 use serde_json::json;
 

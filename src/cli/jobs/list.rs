@@ -6,7 +6,7 @@ use meshwork::JobId;
 use meshwork_actors::admin::{Admin, Listed};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::store::Describe;
-use meshwork_protocol::store::bounds::LIST_MAX;
+use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::JobsArgs;

@@ -7,8 +7,7 @@ use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::bounds::{CHILDREN_BYTES_MAX, CHILDREN_MAX};
-use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
+use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, ChildKind, MailSource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,6 +15,10 @@ use super::kin::{KeyCheck, check_compensation};
 use super::running::{reach, refusal};
 use super::state::{flow, subscribe};
 use crate::handler::{JobContext, JobError};
+
+/// The maximum total size of the arguments of one step's children. It is a quarter of the commit
+/// queue's capacity.
+const CHILDREN_BYTES_MAX: usize = 16 << 20;
 
 /// The children that one step has started. Await them with [`JobContext::outcomes`].
 pub struct Children<J: Job> {

@@ -1,14 +1,14 @@
 //! Checks that depend on a job's ancestors and descendants, which are read from the store.
 
+use std::time::Duration;
+
 use meshwork_protocol::flow::{Fault, FlowStop};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::bounds::{
-    CHECKED_ANCESTORS_MAX, RESULT_CHECK_BACKOFF, RESULT_CHECKS_MAX,
-};
 use meshwork_protocol::store::flows::family::{
-    Ancestry, DescendantSearch, ReadAncestry, UndoCheck, blocked_key, must_be_undone,
+    Ancestry, CHECKED_ANCESTORS_MAX, DescendantSearch, ReadAncestry, UndoCheck, blocked_key,
+    must_be_undone,
 };
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::runs::ReadFlow;
@@ -17,6 +17,14 @@ use super::running::ActiveStep;
 use super::state::flow;
 use super::store::{StepStore, call_with_retries};
 use crate::handler::{JobContext, JobError};
+
+/// The maximum number of attempts to read whether a job is a child, which matters if its result
+/// does not round-trip through JSON. The job holds its slot meanwhile, so it gives up on a failing
+/// store after about 30 s.
+const RESULT_CHECKS_MAX: usize = 60;
+
+/// The backoff between the attempts of [`RESULT_CHECKS_MAX`].
+const RESULT_CHECK_BACKOFF: Duration = Duration::from_millis(500);
 
 async fn read(cx: &JobContext, job: JobId) -> StoreResult<Ancestry> {
     match cx.0.extensions.get::<StepStore>().as_deref() {

@@ -12,8 +12,8 @@ use actix_rt::time::timeout;
 use futures_util::future::maybe_done;
 use meshwork_actors::jobs::messages::SlotsHandle;
 use meshwork_actors::runtime::throttle::Throttle;
+use meshwork_protocol::flow::bounds::{HIDDEN_GRACE, RESIDENCY};
 use meshwork_protocol::flow::{BranchAction, FlowStop, Idle, OutsideAwaits, ResidencyPlan};
-use meshwork_protocol::store::bounds::{HIDDEN_GRACE, RESIDENCY};
 use meshwork_protocol::time::Instant;
 
 use super::bell::FlagWaker;

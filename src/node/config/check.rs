@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::id::{NodeId, QueueName, Tenant};
 use meshwork_protocol::jobs::lease::LeaseConfig;
-use meshwork_protocol::limits::SEEDS_MAX;
+use meshwork_protocol::membership::bounds::SEEDS_MAX;
 use meshwork_protocol::store::QueueSet;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;

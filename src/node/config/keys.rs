@@ -6,11 +6,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use meshwork_actors::platform::files;
-use meshwork_protocol::limits::SETTINGS_FILE_BYTES_MAX;
 use meshwork_protocol::transport::keyring::{Key, Keyring};
 use zeroize::Zeroizing;
 
 use crate::node::config::{Config, ConfigError, redacted};
+
+/// The maximum size of a key file or settings file, in bytes.
+const SETTINGS_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a keyring from a key file, for use with [`Mesh::set_keyring`](crate::Mesh::set_keyring).
 ///

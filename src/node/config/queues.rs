@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::id::QueueName;
-use meshwork_protocol::limits::NODE_QUEUES_MAX;
+use meshwork_protocol::queue::NODE_QUEUES_MAX;
 use meshwork_protocol::store::{QueueSet, unless_default};
 
 use crate::node::config::{Config, ConfigError, redacted};

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::store::bounds::RETENTION_RULES_MAX;
 use meshwork_protocol::store::jobs::retention::Retention;
-use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
+use meshwork_protocol::store::jobs::retention::policy::{NodeRetention, RETENTION_RULES_MAX};
 use meshwork_protocol::store::jobs::retention::sweeps::{RetentionRule, check_rule};
 
 use crate::node::config::{Config, ConfigError, redacted};

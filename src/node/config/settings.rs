@@ -11,18 +11,20 @@ use std::time::Duration;
 use jiff::{Span, SpanRelativeTo};
 #[cfg(feature = "sqlite")]
 use meshwork_actors::store::sqlite::Durability;
+use meshwork_protocol::bounds::{STEAL_BATCH_MAX, TAGS_BYTES_MAX};
 #[cfg(feature = "settings")]
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::fair::Rate;
+use meshwork_protocol::fair::bounds::TENANT_WEIGHT_MAX;
 #[cfg(feature = "settings")]
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::limits::{
-    DEQUE_CAPACITY_MAX, INDIRECT_PINGS_MAX, KEYS_MAX, NODE_QUEUES_MAX, STEAL_BATCH_MAX,
-    STEAL_RATE_MAX, TAGS_BYTES_MAX, TENANT_WEIGHT_MAX, VIRTUAL_NODES_MAX,
-};
+use meshwork_protocol::jobs::bounds::{DEQUE_CAPACITY_MAX, STEAL_RATE_MAX};
+use meshwork_protocol::membership::config::INDIRECT_PINGS_MAX;
+use meshwork_protocol::membership::hash_ring::VIRTUAL_NODES_MAX;
+use meshwork_protocol::queue::NODE_QUEUES_MAX;
 use meshwork_protocol::store::bounds::RETENTION_MIN;
 use meshwork_protocol::store::jobs::retention::sweeps::RetentionRule;
-use meshwork_protocol::transport::keyring::{Encryption, Key};
+use meshwork_protocol::transport::keyring::{Encryption, KEYS_MAX, Key};
 
 #[cfg(feature = "settings")]
 use crate::node::config::keys::refuse_key_in;

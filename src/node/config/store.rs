@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meshwork_actors::store::limits::BUSY_WAIT;
+use meshwork_actors::store::bounds::BUSY_WAIT;
 #[cfg(feature = "postgres")]
-use meshwork_actors::store::limits::CONNECTIONS_MAX;
+use meshwork_actors::store::bounds::CONNECTIONS_MAX;
 use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres")]
 use meshwork_actors::store::postgres::{PostgresOptions, Transactions, UrlError};

@@ -21,8 +21,9 @@ use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::singletons::messages::AwaitSingletons;
 use meshwork_actors::store::messages::{AskStore, Close};
-use meshwork_protocol::jobs::drain::{Drain, DrainPhase, Effect, Input, PhaseResult, Report};
-use meshwork_protocol::limits::STOP_PHASE_TIMEOUT;
+use meshwork_protocol::jobs::drain::{
+    Drain, DrainPhase, Effect, Input, PhaseResult, Report, STOP_PHASE_TIMEOUT,
+};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::{DeclareLeaseEnd, Release, Retire};

@@ -3,6 +3,7 @@
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use meshwork_actors::durable::stage::Codecs;
 use meshwork_actors::jobs::runner::{HandlerRunner, Handlers};
@@ -10,9 +11,9 @@ use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{HandlerName, QueueName};
+use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
-use meshwork_protocol::store::bounds::{CHUNK_JOBS_MAX, CHUNK_WAIT_MAX};
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
 use crate::handler::DataType;
@@ -20,6 +21,9 @@ use crate::handler::late::Awaiting;
 use crate::handler::middleware::{Layer, Wrapped};
 use crate::handler::steps::attempt;
 use crate::node::lifecycle::error::StartError;
+
+/// The longest wait for a chunk to fill. Its jobs are claimed meanwhile, and cannot be stolen.
+const CHUNK_WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) struct HandlerRegistration {
     pub(crate) name: String,

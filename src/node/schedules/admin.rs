@@ -9,7 +9,7 @@ use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId};
 use meshwork_protocol::overview::attention::Attention;
-use meshwork_protocol::schedule::limits::{GRACE, SCHEDULES_MAX};
+use meshwork_protocol::schedule::bounds::{GRACE, SCHEDULES_MAX};
 use meshwork_protocol::schedule::record::{TickOutcome, edit};
 use meshwork_protocol::schedule::{
     ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, Timetable,

@@ -1,7 +1,7 @@
 //! The error type for changing schedules.
 
 use meshwork_protocol::id::{NameError, NodeId};
-use meshwork_protocol::schedule::limits::SCHEDULES_MAX;
+use meshwork_protocol::schedule::bounds::SCHEDULES_MAX;
 use meshwork_protocol::store::StoreError;
 
 /// An error returned by [`Mesh::add_schedule`](crate::Mesh::add_schedule) and the other methods

@@ -5,7 +5,7 @@ use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::overview::attention::{
     Attention, Ticks, missed_schedule, unusable_schedule,
 };
-use meshwork_protocol::schedule::limits::GRACE;
+use meshwork_protocol::schedule::bounds::GRACE;
 use meshwork_protocol::schedule::{CatchUp, ScheduleRecord, ScheduleSource, Timetable};
 use serde::Serialize;
 

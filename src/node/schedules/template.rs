@@ -5,7 +5,9 @@ use meshwork_actors::request::json::{JobJson, write_job};
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::options::EnqueueOptions;
-use meshwork_protocol::schedule::limits::STORED_JOB_BYTES_MAX;
+
+/// The largest job that is stored with a schedule, as JSON. It is rewritten at each tick.
+const STORED_JOB_BYTES_MAX: usize = 16 << 10;
 
 /// A validated job that can be enqueued repeatedly.
 #[derive(Clone, Debug)]

@@ -14,7 +14,6 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::rollups::RollupWriter;
-use meshwork_protocol::history::limits::INTERRUPTED_PER_READ;
 use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
@@ -23,6 +22,10 @@ use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::jobs::retention::PRUNE_KEY;
 
 use crate::node::overview::Overviews;
+
+/// The number of interrupted jobs read per store request. Kept small because job traffic waits
+/// behind that request.
+const INTERRUPTED_PER_READ: usize = 100;
 
 /// The maximum random delay of a write, which makes conflicts between nodes rare.
 const SPREAD_MS: u64 = 5_000;

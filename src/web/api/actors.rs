@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use meshwork_protocol::classify;
 use meshwork_protocol::durable::address;
-use meshwork_protocol::durable::roster::limits::PAGE_MAX;
+use meshwork_protocol::durable::roster::bounds::PAGE_MAX;
 use meshwork_protocol::durable::roster::{ActorDetails, ActorError, ActorQuery, ActorVersion};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::redaction::{REDACTED, Redacted};

@@ -3,7 +3,7 @@
 use meshwork_actors::admin::{Admin, RewindError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::bounds::LIST_MAX;
+use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
 use serde_json::json;
 

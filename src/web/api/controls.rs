@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use meshwork_actors::admin::LimitError;
 use meshwork_protocol::id::{NodeId, QueueName};
-use meshwork_protocol::limits::{LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX};
 use meshwork_protocol::redaction::Redacted;
-use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitTarget};
+use meshwork_protocol::store::limits::rules::{
+    LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX, Limit, LimitScope, LimitTarget,
+};
 use serde_json::json;
 
 use super::call::{ApiRequest, ApiResult, ok};

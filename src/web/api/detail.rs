@@ -7,8 +7,7 @@ use meshwork_protocol::classify;
 use meshwork_protocol::flow::trace::{BarStatus, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::bounds::CHILDREN_MAX;
-use meshwork_protocol::store::flows::mailbox::MailRecord;
+use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, MailRecord};
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
 use meshwork_protocol::store::jobs::attempts::AttemptRecord;
 use meshwork_protocol::store::{

@@ -8,7 +8,7 @@ use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use meshwork_protocol::classify;
 use meshwork_protocol::job::Due;
-use meshwork_protocol::store::bounds::PREREQUISITES_PAGE_MAX;
+use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{JobStatus, Leases};
 use serde::Serialize;
 

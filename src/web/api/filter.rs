@@ -1,6 +1,6 @@
 //! Reads the filter that lists, counts, groups and bulk actions share.
 
-use meshwork_protocol::limits::KEY_BYTES_MAX;
+use meshwork_protocol::bounds::KEY_BYTES_MAX;
 use meshwork_protocol::redaction::Redaction;
 use meshwork_protocol::store::bounds::NUMBER_MAX;
 use meshwork_protocol::store::inspect::search::{GroupId, WaitFilter};

@@ -3,8 +3,8 @@
 use actix_web::http::StatusCode;
 use meshwork_actors::jobs::enqueue::UntypedEnqueue;
 use meshwork_actors::request::json::{JobJson, JsonError};
+use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::options::OPTIONS;
 use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::Value;

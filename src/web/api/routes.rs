@@ -7,8 +7,8 @@ use actix_web::http::header::{self, HeaderValue};
 use actix_web::web::{self, Bytes, Payload};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
-use meshwork_protocol::store::bounds::STATE_BYTES_MAX;
+use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
+use meshwork_protocol::durable::bounds::STATE_BYTES_MAX;
 
 use super::call::{ApiRequest, ApiResult};
 use super::fields::RequestFields;

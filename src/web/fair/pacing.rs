@@ -12,7 +12,7 @@ use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{Payload, ServiceRequest};
 use actix_web::web::Bytes;
 use futures_util::{StreamExt, stream};
-use meshwork_protocol::limits::TENANT_QUANTUM;
+use meshwork_protocol::fair::bounds::TENANT_QUANTUM;
 
 use super::task::{MovableTask, poll_number};
 

@@ -6,9 +6,8 @@ use std::collections::VecDeque;
 use actix::clock::sleep;
 use futures_util::future::join_all;
 use meshwork::Keyring;
-use meshwork_protocol::limits::{
-    HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX,
-};
+use meshwork_protocol::transport::bounds::{HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
+use meshwork_protocol::transport::connections::{HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX};
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::{role, sized};

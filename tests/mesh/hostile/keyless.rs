@@ -1,8 +1,8 @@
 //! Tests that a mesh without a key, which anyone can join, still survives invalid traffic.
 
 use meshwork::Keyring;
+use meshwork_protocol::bounds::FRAME_BYTES_MAX;
 use meshwork_protocol::id::StoreId;
-use meshwork_protocol::limits::FRAME_BYTES_MAX;
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::MeshIdentity;
 use meshwork_protocol::wire::stream::{GossipFrame, encode_frame};

@@ -5,7 +5,7 @@ use std::path::Path;
 use meshwork::MeshBuilder;
 use meshwork::prelude::*;
 #[cfg(target_os = "linux")]
-use meshwork_protocol::limits::RESPONSE_TIMEOUT;
+use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
 use meshwork_test_support::folder_in_memory;
 
 use super::common::{node, shut_down, within};

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{Client, JobUpdate, PgTransaction, PostgresOptions};
 use meshwork_actors::store::postgres::{MIGRATIONS, migrate, migrate_to};
-use meshwork_protocol::output::limits::ACTIVE_FOR;
+use meshwork_protocol::output::polls::ACTIVE_FOR;
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::LIMIT;
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,7 @@ use meshwork_actors::store::postgres::{MIGRATIONS, PostgresOptions, Transactions
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{Claim, JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
-use meshwork_protocol::store::bounds::UNREAD_SIGNALS_MAX;
+use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::{claim_due, id, insert, register, spec, unclaimed};
 use meshwork_test_support::wait::eventually;

@@ -5,8 +5,8 @@ use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::{Arc, Weak};
 
-use meshwork_protocol::limits::PASS_POLL_EVERY;
 use meshwork_protocol::passes::ClientIndex;
+use meshwork_protocol::passes::bounds::PASS_POLL_EVERY;
 use meshwork_protocol::passes::polling::{AdaptiveSpin, IdleAction, Spin};
 
 use super::shared::Shared;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_POLL_EVERY, PASS_WATCH_EVERY};
+use meshwork_protocol::passes::bounds::{PASS_POLL_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::frame::INLINE_BYTES;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, losses};
 use tokio::sync::oneshot;

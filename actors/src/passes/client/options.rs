@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_NO_WORKER_AFTER, PASS_ORPHANS_AFTER};
+use meshwork_protocol::passes::bounds::PASS_NO_WORKER_AFTER;
 use meshwork_protocol::passes::polling::Spin;
+use meshwork_protocol::passes::succession::PASS_ORPHANS_AFTER;
 
 use super::pass::Completion;
 

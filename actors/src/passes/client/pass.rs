@@ -3,12 +3,17 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_ATTEMPTS, PASS_ATTEMPTS_MAX};
 use meshwork_protocol::passes::frame::{FrameError, ReplyStatus};
+use meshwork_protocol::passes::slot::PASS_ATTEMPTS_MAX;
 use meshwork_protocol::passes::{ClosureId, PassId, Priority};
 use meshwork_protocol::trace::TraceContext;
 
 use crate::passes::memory::contents::Arrived;
+
+/// The default maximum number of attempts of a pass, which allows two retries after a worker's
+/// death. One worker may die for an unrelated reason, but if three die, the pass is the likely
+/// cause.
+const PASS_ATTEMPTS: u8 = 3;
 
 /// A call to a registered closure, made through shared memory and run by a worker in any local
 /// process.

@@ -9,11 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize}
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dashmap::DashMap;
-use meshwork_protocol::limits::{
-    PASS_ATTEMPTS_MAX, PASS_POLL_EVERY, PASS_SINK_BATCH, PASS_TRACE_BYTES_MAX,
-};
+use meshwork_protocol::passes::bounds::{PASS_POLL_EVERY, PASS_TRACE_BYTES_MAX};
 use meshwork_protocol::passes::frame::{CallDescriptor, INLINE_BYTES};
 use meshwork_protocol::passes::polling::{InlinePollBudget, LastPoll, Poll};
+use meshwork_protocol::passes::slot::PASS_ATTEMPTS_MAX;
 use meshwork_protocol::passes::unserved::UnservedPasses;
 use meshwork_protocol::passes::waits::PassTimers;
 use meshwork_protocol::passes::{ClosureId, PassId, WorkerIndex};
@@ -29,6 +28,10 @@ use crate::passes::memory::parking::{pause, wake};
 use crate::passes::memory::range::{CollectScope, SlotRange};
 use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
+
+/// The usual number of completions delivered to a client's sink at once, which is one word of the
+/// completion bitmap. The batch grows if there are more.
+const PASS_SINK_BATCH: usize = 64;
 
 /// The number of successful polls between two clock reads. An empty poll has time to spare, and
 /// always reads the clock.

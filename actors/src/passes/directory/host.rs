@@ -11,11 +11,12 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::limits::{PASS_NAME_BYTES_MAX, PASS_RECOVERY_WAIT, PASS_SCAN_EVERY};
 use meshwork_protocol::passes::blame::WorkerDeath;
 use meshwork_protocol::passes::board::Recovered;
+use meshwork_protocol::passes::bounds::PASS_NAME_BYTES_MAX;
 use meshwork_protocol::passes::files::LOCK_NAME;
 use meshwork_protocol::passes::layout::{Geometry, Layout};
+use meshwork_protocol::passes::recovery::PASS_SCAN_EVERY;
 use meshwork_protocol::passes::succession::{Occupant, RangeChoice};
 use meshwork_protocol::passes::{ClientIndex, WorkerIndex, losses};
 
@@ -30,6 +31,10 @@ use crate::passes::memory::ring::PassRing;
 use crate::passes::memory::rows::{Holder, WorkerRow};
 use crate::passes::memory::seat::WorkerSeat;
 use crate::runtime::clock::Clock;
+
+/// How long a joining client waits for a watchdog to release the lock on its dead predecessor's
+/// row. A watchdog holds the lock for microseconds, unless it is stopped midway.
+const PASS_RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// The initial value of a row's heartbeat counter. Any nonzero value would do.
 const FIRST_BEAT: u64 = 1;

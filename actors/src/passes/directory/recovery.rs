@@ -9,10 +9,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_GRACE, PASS_ORPHANS_AFTER};
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::passes::bounds::PASS_GRACE;
 use meshwork_protocol::passes::deadline::Deadline;
 use meshwork_protocol::passes::recovery::{DirectoryRows, Effect, Input, Recovery};
+use meshwork_protocol::passes::succession::PASS_ORPHANS_AFTER;
 use meshwork_protocol::passes::{ClientIndex, PassId, WorkerIndex};
 use meshwork_protocol::time::Instant;
 

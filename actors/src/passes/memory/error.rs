@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use meshwork_protocol::limits::{PASS_CREATION_WAIT, PASS_LOCK_FILES_MAX};
+use meshwork_protocol::passes::bounds::{PASS_CREATION_WAIT, PASS_LOCK_FILES_MAX};
 use meshwork_protocol::passes::files::FILE_NAME;
 use meshwork_protocol::passes::layout::{Geometry, GeometryError, HeaderError};
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshwork_protocol::limits::PASS_CREATION_WAIT;
+use meshwork_protocol::passes::bounds::PASS_CREATION_WAIT;
 use meshwork_protocol::passes::files::{CREATION_BYTE, FILE_NAME, LOCK_NAME, NEW_NAME};
 use meshwork_protocol::passes::layout::{Geometry, Header, Layout, MAGIC};
 use rustix::fs::FallocateFlags;

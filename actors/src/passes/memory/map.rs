@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 
 use memmap2::{Advice, MmapOptions, MmapRaw};
-use meshwork_protocol::limits::PASS_LOCK_FILES_MAX;
+use meshwork_protocol::passes::bounds::PASS_LOCK_FILES_MAX;
 
 use super::error::{OpenError, io_error};
 use super::rows::{

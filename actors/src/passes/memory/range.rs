@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meshwork_protocol::limits::PASS_CLIENT_SLOTS_MAX;
+use meshwork_protocol::passes::bounds::PASS_CLIENT_SLOTS_MAX;
 use meshwork_protocol::passes::buffers::{BufferReservation, IdleSlots};
 use meshwork_protocol::passes::completions::{CompletionBitmap, ones, take_announced};
 use meshwork_protocol::passes::frame::{CallDescriptor, DISOWNED};

@@ -10,11 +10,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use std::{fmt, io};
 
-use meshwork_protocol::limits::PASS_CLOSURES_MAX;
 use meshwork_protocol::passes::blame::WorkerDeath;
 use meshwork_protocol::passes::board::{Board, Memory, Recovered};
 use meshwork_protocol::passes::frame::{CallDescriptor, DISOWNED, INLINE_BYTES, ReplyDescriptor};
-use meshwork_protocol::passes::layout::{Layout, PAGE_BYTES, WORD_SLOTS};
+use meshwork_protocol::passes::layout::{Layout, PAGE_BYTES, PASS_CLOSURES_MAX, WORD_SLOTS};
 use meshwork_protocol::passes::ring::{HintRing, PassSlots};
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, Priority, WorkerIndex};

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_CLOSURES_MAX, PASS_POLL_EVERY};
+use meshwork_protocol::passes::bounds::PASS_POLL_EVERY;
 use meshwork_protocol::passes::deadline::Deadline;
 use meshwork_protocol::passes::frame::{CallDescriptor, ReplyDescriptor, ReplyStatus};
-use meshwork_protocol::passes::layout::PAGE_BYTES;
+use meshwork_protocol::passes::layout::{PAGE_BYTES, PASS_CLOSURES_MAX};
 use meshwork_protocol::passes::polling::{AdaptiveSpin, IdleAction, Spin};
 use meshwork_protocol::passes::ring::WaitingPass;
 use meshwork_protocol::passes::solitude::{ExclusiveRunStatus, is_exempt};

@@ -5,14 +5,14 @@
 //! application blocks its arbiters. It exits with the last worker.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use meshwork_protocol::limits::{PASS_POLL_EVERY, PASS_SCAN_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::WorkerIndex;
+use meshwork_protocol::passes::bounds::{PASS_POLL_EVERY, PASS_WATCH_EVERY};
 use meshwork_protocol::passes::deadline::RunClock;
+use meshwork_protocol::passes::recovery::PASS_SCAN_EVERY;
 
 use crate::passes::directory::host::{PassHost, print_warning};
 use crate::passes::directory::process::kill_descendants;

@@ -12,16 +12,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use meshwork_protocol::fair::bounds::{TENANT_QUANTUM, TENANTS_IDLE_MAX};
 use meshwork_protocol::fair::{Ledger, RoundRobin, Usage};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::limits::{
-    STALLING_POLL, TENANT_FUTURES_MAX, TENANT_QUANTUM, TENANTS_IDLE_MAX,
-};
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::budget::{Budget, SliceOutcome, Streak, defer};
 use super::crowd::{FutureSet, FutureWaker};
 use crate::runtime::guard::Guarded;
+
+/// A poll of this length counts as a stall of its thread. Time slicing cannot shield the other
+/// tenants from it.
+const STALLING_POLL: Duration = Duration::from_millis(100);
+
+/// The default maximum number of futures in a fair executor, which is about as many connections as
+/// a process can have.
+const TENANT_FUTURES_MAX: usize = 1 << 16;
 
 /// A type that identifies a tenant. Implemented for every type that meets the bounds.
 pub trait TenantKey: Clone + Ord + Hash + Unpin + Send + Sync + fmt::Debug + 'static {}

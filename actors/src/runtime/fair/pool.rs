@@ -1,19 +1,22 @@
 //! A thread pool for blocking work, shared fairly among tenants.
 
 use std::collections::{HashMap, VecDeque};
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
+use meshwork_protocol::fair::bounds::TENANT_QUANTUM;
 use meshwork_protocol::fair::{Ledger, RoundRobin, Usage};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::limits::{POOL_IDLE_MAX, TENANT_QUANTUM};
 use tokio::sync::oneshot;
 
 use super::executor::TenantKey;
 use crate::runtime::guard::guarded;
+
+/// How long an idle thread of the blocking pool waits for work before it exits. An idle thread
+/// costs memory, and starting a new one costs 50 µs.
+const POOL_IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// A bounded thread pool for blocking work, which shares thread time fairly among tenants.
 ///

@@ -8,15 +8,20 @@ use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Error, Row};
 
+use super::bounds::{MIGRATION_LOCK_WAIT, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
 use super::connect::{ConnectFailure, RawConnection, connect, explain};
 use super::migration_plan::{ConcurrentIndex, MigrationPhase, begin, lift_timeouts};
 use super::options::PostgresOptions;
 use super::repair::{Damage, REPAIR, has_lagging_sequences};
 use super::schema::{MIGRATIONS, Migration, in_schema};
-use crate::store::limits::{
-    BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_REPORT_EVERY, MIGRATION_TRIES_MAX, RECONNECT_BACKOFF,
-    RECONNECT_BACKOFF_MAX,
-};
+use crate::store::bounds::BUSY_WAIT;
+
+/// How often a migration reports the transactions that an index build is waiting for.
+const MIGRATION_REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// The maximum number of attempts of a migration to lock its tables. Together they take about five
+/// minutes.
+const MIGRATION_TRIES_MAX: u32 = 50;
 
 /// Why a database cannot be used as a store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

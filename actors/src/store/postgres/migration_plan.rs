@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use super::bounds::MIGRATION_LOCK_WAIT;
 use super::schema::{MIGRATIONS, Migration, in_schema};
-use crate::store::limits::MIGRATION_LOCK_WAIT;
 
 /// The timeouts that a role may have. Older servers lack some of them.
 const TIMEOUTS: &str = "unnest('{transaction_timeout, statement_timeout, lock_timeout, \

@@ -15,6 +15,7 @@
 //! server's settings promise, even if the connection breaks during that commit.
 
 mod actors;
+mod bounds;
 mod connect;
 mod connection;
 mod database;
@@ -96,6 +97,7 @@ use meshwork_protocol::store::{
 };
 use tokio::sync::oneshot;
 
+use self::bounds::TASK_UNITS;
 use self::database::PgDatabase;
 use self::exchange::ExchangeRequest;
 pub use self::jobs::enqueue::insert;
@@ -113,7 +115,7 @@ pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{ServerActivity, ServerFacts, Snapshot};
 use self::session::{ConnectionRole, PgSession};
 use self::worker::{ConnectionWorker, RequestQueues, WorkItem};
-use super::limits::{MAILBOX_MAX, TASK_UNITS};
+use super::bounds::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
 use crate::runtime::fair::FairContext;

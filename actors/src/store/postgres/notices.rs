@@ -7,8 +7,8 @@ use std::time::Duration;
 use actix_rt::time::Instant;
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{NodeId, Tenant};
+use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
-use meshwork_protocol::limits::ANNOUNCE_EVERY;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use tokio::sync::mpsc;
 

@@ -20,13 +20,14 @@ use tokio::time::timeout_at;
 use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 
+use super::bounds::{KEY_LOCK_WAIT, LOCK_WAIT, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
 use super::connect::explain;
 use super::connection::{PgConnection, PgError};
 use super::database::PgDatabase;
 use super::schema::in_schema;
-use crate::store::limits::{
-    CONFLICTS_MAX, KEY_LOCK_WAIT, LOCK_WAIT, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX,
-};
+
+/// The maximum number of attempts for a transaction that the server aborts because of a conflict.
+const CONFLICTS_MAX: u32 = 8;
 
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@
 //! depend on it: fencing tokens jump at every change of server, and each node audits its claims.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use actix_rt::time::Instant;
 use meshwork_protocol::id::Owner;
@@ -15,7 +16,17 @@ use meshwork_protocol::job::Claim;
 
 use super::query::{Query, query};
 use super::rows::{millis, number, uuid};
-use crate::store::limits::{MARKS_KEPT, MARKS_MAX};
+
+/// The number of recent commits that are checked after a reconnection. One is not enough, because
+/// other nodes may since have changed the job of the last commit.
+const MARKS_MAX: usize = 16;
+
+/// The maximum age of a commit that is checked after a reconnection. It is below the shortest
+/// retention period, so a pruned job is not mistaken for a lost one.
+///
+/// If an operator deletes a job within 45 s of its completion, `meshwork.resume` skips the commits
+/// before the deletion. This value must stay below those 45 s.
+const MARKS_KEPT: Duration = Duration::from_secs(30);
 
 /// The phase that a job has reached under one fencing token. The numbers match `meshwork.resume`.
 #[derive(Clone, Copy, Debug)]

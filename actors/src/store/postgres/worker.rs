@@ -3,19 +3,27 @@
 use std::collections::HashSet;
 use std::mem::{replace, take};
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::jobs::insert::insert_units;
 use meshwork_protocol::store::{Insert, StoreError};
 
+use super::bounds::INSERT_APART;
 use super::exchange::{ExchangeRequest, exchange};
 use super::jobs::blocked::{BlockedInserts, InsertProbe};
 use super::posts::{Post, send_posts};
 use super::request_queue::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
 use super::session::{ConnectionRole, PgSession};
 use super::task::AnyTask;
-use crate::store::limits::{BATCH_DELAY, INSERT_APART, SERIAL_KEYS_APART};
+
+/// For an insert with this many serial keys, a further commit costs less than two updates per key.
+const SERIAL_KEYS_APART: usize = 8;
+
+/// How long a claim or a batch of starts waits for the other under a backlog, so that they share a
+/// round trip. The timer rounds this up to the next millisecond.
+const BATCH_DELAY: Duration = Duration::from_micros(100);
 
 /// A request in a queue.
 pub(super) enum WorkItem {

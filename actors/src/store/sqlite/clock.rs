@@ -18,7 +18,15 @@ use super::file::layout::Layout;
 use super::schema::MIGRATIONS;
 use crate::runtime::process;
 use crate::store::StoreClock;
-use crate::store::limits::{CLOCK_CHECK_EVERY_MS, CLOCK_RECORD_EVERY_MS};
+
+/// How often a clock reading is stored in the database.
+///
+/// A wall-clock adjustment within this interval before a shutdown is mistaken for downtime.
+/// Restoring a copy of the database that is younger than this may go unnoticed.
+const CLOCK_RECORD_EVERY_MS: u64 = 10_000;
+
+/// How often a process checks that the stored clock reading has not been replaced by an older one.
+const CLOCK_CHECK_EVERY_MS: u64 = 1_000;
 
 /// One connection's view of the store's clocks.
 pub(super) struct MonotonicClock {

@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
@@ -15,6 +15,7 @@ use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
 use rusqlite::{ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 
+use super::bounds::LOG_PAGES_MAX;
 use super::clock::MonotonicClock;
 use super::columns::{number, unsigned};
 use super::connection::Connection;
@@ -27,10 +28,20 @@ use super::queue_cache::QueueCache;
 use super::write_lock::WriteLock;
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
-use crate::store::limits::{
-    CHECKPOINT_EVERY, FAILURES_EVERY, LOG_BYTES_IDLE, LOG_PAGES_MAX, STATISTICS_EVERY,
-};
 use crate::store::notices::Notices;
+
+/// How often a failing store logs its error.
+const FAILURES_EVERY: Duration = Duration::from_secs(1);
+
+/// How often an idle store checkpoints a write-ahead log that is larger than [`LOG_BYTES_IDLE`].
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
+
+/// How often a store in an application's file checks for planner statistics on its tables. Each
+/// check scans the list of the file's tables and indexes.
+const STATISTICS_EVERY: Duration = Duration::from_secs(1);
+
+/// The largest write-ahead log that an idle store does not checkpoint: about 1,000 lease renewals.
+const LOG_BYTES_IDLE: u64 = 1 << 20;
 
 /// A queued request of any type.
 pub(super) trait PendingRequest: Send {

@@ -11,6 +11,7 @@
 mod named;
 
 mod actors;
+pub mod bounds;
 mod clock;
 mod columns;
 mod connection;
@@ -34,7 +35,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
-use meshwork_protocol::limits::ANNOUNCE_EVERY;
+use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::Request;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
@@ -44,7 +45,7 @@ use self::database::{Database, PendingRequest};
 pub use self::file::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
 use self::jobs::inbox_drain::InboxAdmission;
 use self::operation::{Operation, OperationResult, QueuedOperation};
-use super::limits::MAILBOX_MAX;
+use super::bounds::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
 use crate::platform::filesystem::{Filesystem, Medium};

@@ -30,9 +30,17 @@ use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
 
-use crate::store::limits::{
-    BUSY_BACKOFF, BUSY_BACKOFF_MAX, BUSY_FAIR, BUSY_WAIT, OVERDUE, OVERDUE_BACKOFF, YIELD_DIVISOR,
-};
+use super::bounds::{BUSY_BACKOFF, BUSY_FAIR, OVERDUE, OVERDUE_BACKOFF};
+use crate::store::bounds::BUSY_WAIT;
+
+/// A process yields to overdue processes for at most its busy wait divided by this number. The
+/// remaining time is for SQLite's own lock, in case an overdue process has been stopped.
+const YIELD_DIVISOR: u32 = 10;
+
+/// The backoff after a long wait, which is typical with many processes. It limits 64 processes to
+/// 32,000 attempts per second. The initial backoff would allow 320,000, which is too many for two
+/// cores.
+const BUSY_BACKOFF_MAX: Duration = Duration::from_millis(2);
 
 /// Installs a busy handler that retries for up to `busy_wait`. It does not use the flag yet.
 pub(super) fn install_busy_handler(

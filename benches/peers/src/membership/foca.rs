@@ -9,7 +9,7 @@ use foca::{
     Config, Foca, Identity, NoCustomBroadcast, Notification, PeriodicParams, PostcardCodec,
     Runtime, Timer,
 };
-use meshwork_protocol::limits::DATAGRAM_BYTES_MAX;
+use meshwork_protocol::bounds::DATAGRAM_BYTES_MAX;
 use meshwork_protocol::sim::forecast::{Cluster, Forecast};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::durable::bounds::TURN_MESSAGES_MAX;
 use crate::durable::seats::TurnLane;
 use crate::durable::turn::TurnOutcome;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::store::actors::state::{State, StateKey};
-use crate::store::bounds::TURN_MESSAGES_MAX;
 use crate::time::Instant;
 
 /// Marks a stored call that may have crashed a node. This value causes no delay, and every store

@@ -9,11 +9,8 @@ use std::time::Duration;
 use super::Host;
 use super::actor::{Actor, ActorCall, ActorPhase, MUST_LEAD, ReadNeed};
 use super::effect::{Effect, Event, HostRequest};
+use crate::durable::bounds::{PEER_BACKOFF, REPEATS_SUSPECTED_FOR, VERDICTS_MAX};
 use crate::durable::frame::{HostFrame, Reply, WireMessage};
-use crate::durable::limits::{
-    ARRIVALS_MAX, CALL_UNITS_MAX, CLEARANCE_TTL, NEW_CALL_AGE, PEER_BACKOFF, RELAYED_CALL_TIMEOUT,
-    REPEATS_SUSPECTED_FOR, STORE_CALL_AFTER, VERDICTS_MAX,
-};
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
 use crate::jobs::nudge::Nudge;
@@ -22,6 +19,29 @@ use crate::queue::HandlerQueue;
 use crate::store::actors::state::StateKey;
 use crate::store::jobs::insert::insert_units;
 use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
+
+/// The maximum size of the calls that a node holds in memory, in units: one per call, plus one per
+/// KiB of arguments. One tenant can use half. Further calls are enqueued like ordinary jobs.
+const CALL_UNITS_MAX: usize = 32_768;
+
+/// A call is stored once it has waited or run for this long. Operators can then see and cancel it.
+const STORE_CALL_AFTER: Duration = Duration::from_secs(1);
+
+/// The maximum number of stored calls whose arrival times an actor remembers (24 KiB). Timers can
+/// overtake any further calls.
+const ARRIVALS_MAX: usize = 1_024;
+
+/// How long a node waits for another node to answer or store a call, before it stores the call itself.
+const RELAYED_CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A call whose id is older than this may be a repeat. It is stored before it runs, so that a finished
+/// message is not handled again, and one that crashes its node is counted.
+const NEW_CALL_AGE: Duration = Duration::from_secs(1);
+
+/// How long a node caches the store's answer that no pause or mesh-wide limit applies to a kind of
+/// message. Each commit checks and renews the answer, so this only bounds how long handlers can do
+/// wasted work after a change.
+const CLEARANCE_TTL: Duration = Duration::from_secs(1);
 
 impl Host {
     /// Handles a call from a caller on this node.

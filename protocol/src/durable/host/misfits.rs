@@ -13,15 +13,21 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Host;
 use super::actor::{Actor, ActorCall, ActorPhase};
 use super::effect::{Effect, Event};
+use crate::durable::bounds::UNREADABLE_STATE_DELAY;
 use crate::durable::frame::HostFrame;
-use crate::durable::limits::{HOPS_MAX, READERS_ASKED_MAX};
 use crate::durable::record::{HANDED_OVER, UNREADABLE};
 use crate::id::NodeId;
 use crate::job::{Disposition, JobSpec, truncate_error};
 use crate::queue::{HandlerQueue, queue_name};
 use crate::store::AttemptDetails;
 use crate::store::actors::state::StateKey;
-use crate::store::bounds::UNREADABLE_STATE_DELAY;
+
+/// How many times a call can be forwarded: to the key's owner, and from there to a node that can
+/// read the state.
+const HOPS_MAX: u8 = 2;
+
+/// The maximum number of peers that are asked whether they can read a state.
+const READERS_ASKED_MAX: usize = 64;
 
 /// Returns the id of the question whether peers can read the actor's state. Only peers that can run
 /// the message are asked, so the id covers its handler and queue.

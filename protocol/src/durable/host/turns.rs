@@ -10,16 +10,23 @@ use std::time::Duration;
 use super::Host;
 use super::actor::{Actor, ActorPhase, MUST_LEAD, ReadNeed, TurnBatch, TurnView};
 use super::effect::{Effect, Event, HostRequest};
-use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
+use crate::durable::bounds::TURN_MESSAGES_MAX;
 use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
+use crate::jobs::bounds::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::jobs::nudge::Nudge;
-use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{NextWork, OpenTurn, OpenedTurn};
-use crate::store::bounds::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
+use crate::store::bounds::BATCH_UNITS_MAX;
 use crate::store::jobs::serial_chunks::may_follow;
 use crate::store::{Release, StoreResult};
+
+/// The number of successive conflicts after which calls are stored, so that the store orders them.
+const CONFLICTS_MAX: u8 = 3;
+
+/// The delay before rerunning a message that was running when its node crashed. If an ordinary job
+/// caused the crash, that job then crashes first.
+const SUSPECT_DELAY: Duration = Duration::from_millis(250);
 
 /// The weight of one read. It limits a request to 128 reads, because the response can contain a
 /// state for each.

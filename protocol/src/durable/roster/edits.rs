@@ -4,12 +4,12 @@ use serde_json::value::RawValue;
 
 use super::query::split;
 use super::version::ActorVersion;
+use crate::bounds::KEY_BYTES_MAX;
+use crate::durable::bounds::STATE_BYTES_MAX;
 use crate::durable::record::StoredActor;
 use crate::id::Tenant;
-use crate::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::actors::state::{State, StateKey};
-use crate::store::bounds::STATE_BYTES_MAX;
 use crate::store::limits::rules::excerpt;
 
 /// The reason why an actor's state was not replaced or deleted. Nothing has changed, unless the store failed.

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use super::limits::{
+use super::bounds::{
     ACTORS_PER_REQUEST, BYTES_PER_REQUEST, KEYS_PER_REQUEST, MESSAGES_COUNTED_MAX, PAGE_MAX,
     PAGE_UNITS_MAX,
 };

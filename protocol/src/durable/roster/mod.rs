@@ -1,7 +1,7 @@
 //! The rules by which operators list, inspect and change actors and singletons.
 
+pub mod bounds;
 mod edits;
-pub mod limits;
 mod listing;
 mod query;
 mod singletons;
@@ -9,10 +9,10 @@ mod types;
 mod version;
 mod views;
 
-pub use edits::{ActorError, checked_key, replacement};
-pub use listing::ActorListing;
-pub use query::{ActorCursor, ActorQuery, BadActorCursor};
-pub use singletons::SingletonStatus;
-pub use types::{ActorTypes, TypeSearch};
-pub use version::{ActorVersion, BadActorVersion};
-pub use views::{ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer};
+pub use self::edits::{ActorError, checked_key, replacement};
+pub use self::listing::ActorListing;
+pub use self::query::{ActorCursor, ActorQuery, BadActorCursor};
+pub use self::singletons::SingletonStatus;
+pub use self::types::{ActorTypes, TypeSearch};
+pub use self::version::{ActorVersion, BadActorVersion};
+pub use self::views::{ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer};

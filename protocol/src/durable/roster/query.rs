@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
 
+use crate::bounds::{KEY_BYTES_MAX, NAME_BYTES_MAX};
 use crate::id::{HandlerName, Tenant};
-use crate::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX};
 use crate::store::inspect::actors::KeyPosition;
 
 /// Returns the name and the key in an address, or `None` if no actor can have that address.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::limits::{KEYS_PER_REQUEST, PAGE_UNITS_MAX};
+use super::bounds::{KEYS_PER_REQUEST, PAGE_UNITS_MAX};
 use super::query::{ActorQuery, split};
 use crate::id::Tenant;
 use crate::store::inspect::actors::{KeyPosition, ListKeys, after};

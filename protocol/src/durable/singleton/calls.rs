@@ -8,12 +8,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::holder::Holder;
-use super::limits::{CALLS_MAX, LOCATE_EVERY};
 use super::wire::{Reply, Request};
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::store::StoreError;
 use crate::time::Instant;
+
+/// The maximum number of unanswered calls from one node, and to one singleton. A singleton has one
+/// thread, so more would only wait.
+pub const CALLS_MAX: usize = 1_024;
+
+/// How often a node with waiting calls reads where a singleton runs. This adds little to a takeover.
+const LOCATE_EVERY: Duration = Duration::from_millis(100);
 
 /// The reason why a call to a singleton has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

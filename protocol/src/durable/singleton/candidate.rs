@@ -7,15 +7,28 @@
 //! paused or partitioned, it later removes that crash from the record itself.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use super::bounds::POLL_EVERY;
 use super::holder::Holder;
-use super::limits::{
-    CRASHES_FORGOTTEN_AFTER, FAILURES_FORGOTTEN_AFTER, POLL_EVERY, RELEASE_WAIT_MAX, VERIFY_EVERY,
-};
 use crate::id::{Generation, NodeId, Owner};
 use crate::machine::Machine;
 use crate::store::LeaseRow;
 use crate::time::Instant;
+
+/// How often the holder verifies its own record. Only a lost commit can take the singleton from a
+/// live holder.
+const VERIFY_EVERY: Duration = Duration::from_secs(5);
+
+/// The run time after which failures are forgotten. It exceeds the usual timeouts for connecting.
+const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+
+/// The run time after which crashes are forgotten. A crashed node has normally restarted by then, so
+/// rarer crashes cannot take a mesh down.
+const CRASHES_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+
+/// How long a draining node tries to release a singleton. The end of its lease also releases it.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a candidate.
 #[derive(Clone, Debug)]

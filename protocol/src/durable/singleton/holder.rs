@@ -4,13 +4,30 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{
-    BACKOFF_MAX, ERROR_BYTES_MAX, FAILED_NODES_MAX, FAILURES_NOTABLE, HALT_DOUBLINGS_MAX, HALT_MIN,
-    POLL_EVERY,
-};
+use super::bounds::POLL_EVERY;
 use crate::id::{Generation, NodeId, Tenant};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::{LeaseRow, StoreError, StoreResult};
+
+/// The longest backoff between two starts, and so the longest outage after the cause is fixed.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// The number of consecutive failures at which a singleton needs attention. By then it has been
+/// tried on other nodes.
+const FAILURES_NOTABLE: u32 = 5;
+
+/// The number of nodes with recent failures that a record lists. Each adds a second to the longest wait.
+const FAILED_NODES_MAX: usize = 8;
+
+/// The maximum length of the error in a record, which every candidate reads twice per second.
+const ERROR_BYTES_MAX: usize = 512;
+
+/// How long the first halt lasts. It is short, because an exit without a shutdown looks like a crash.
+const HALT_MIN: Duration = Duration::from_secs(2);
+
+/// How many times the length of a halt is doubled. At the maximum of 18 hours, a faulty singleton
+/// causes about one crash per day.
+const HALT_DOUBLINGS_MAX: usize = 15;
 
 /// The stored record of a singleton. It is replaced by a compare-and-set.
 ///

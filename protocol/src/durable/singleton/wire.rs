@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::PARCEL_BYTES_MAX;
+use crate::bounds::PARCEL_BYTES_MAX;
 use crate::wire::codec::{self, DecodeError};
 
 /// A message for a singleton.

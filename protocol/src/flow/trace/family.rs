@@ -7,10 +7,12 @@ use serde_json::value::RawValue;
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
-use crate::store::bounds::TRACED_CHILDREN_MAX;
 use crate::store::flows::mailbox::{Arrival, ChildKind, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::trace::ChildEntry;
 use crate::store::{FoundJob, StepRecord};
+
+/// The number of children on one page of a trace. They fit on one screen.
+const TRACED_CHILDREN_MAX: usize = 20;
 
 /// The entries of a mailbox by their source, with the outcomes that waits have received.
 ///

@@ -17,10 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::limits::RESERVED_MAX;
 use crate::router::Router;
 use crate::store::jobs::affinity::{ROUTE_RANGES_MAX, Reserve, ReservedRange, Route};
 use crate::time::Instant;
+
+/// A job that has been due for this much longer than `affinity_wait` may be claimed by any node that
+/// needs work, even one that has not seen it before. No job then starves if its owner is gone.
+const RESERVED_MAX: Duration = Duration::from_secs(1);
 
 /// When a node takes over an owner's jobs (an overflow), it takes this multiple of its need, so
 /// that `Route` requests are rarer than claims.

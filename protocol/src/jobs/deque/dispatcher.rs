@@ -21,15 +21,20 @@ mod claims;
 mod effect;
 mod hosted;
 mod inserts;
+#[cfg(test)]
+mod interleavings;
 mod releases;
 mod starts;
 mod steals;
+#[cfg(test)]
+mod tests;
 mod unlinked;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::effect::{Effect, Input, InsertPlan, JobSource, OfferPlan};
 use super::affinity::ReservedJobs;
 use super::budget::{CreditReservation, StartBudget};
 use super::capacity::Capacity;
@@ -44,21 +49,19 @@ use super::places::PermitTracker;
 use super::spilled::Spilled;
 use super::surplus::Surplus;
 use super::unserved::UnservedWatch;
+use crate::bounds::{RIVAL_CHECK, STEAL_BATCH_MAX};
 use crate::fair::{Overload, Sharing};
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, JobSpec};
 use crate::jobs::audit::Audit;
+use crate::jobs::bounds::{AFFINITY_WAIT, DEQUE_CAPACITY_MAX, OFFER_EXPIRY};
 use crate::jobs::executor::{self, CompletionBatch};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::pace::ExecutorPace;
 use crate::jobs::placement::{JobPlacement, KnownHandlers};
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, PollConfig};
 use crate::jobs::roles::{PeerProfile, Roles};
-use crate::limits::{
-    AFFINITY_WAIT, DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, RIVAL_CHECK,
-    STEAL_BATCH_MAX,
-};
 use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::peers::Peers;
@@ -67,7 +70,11 @@ use crate::store::Retake;
 use crate::survey::JobScope;
 use crate::time::Instant;
 
-pub use effect::{Effect, Input, InsertPlan, JobSource, OfferPlan};
+/// The maximum number of idle peers that a victim remembers.
+const LIFELINES_MAX: usize = 64;
+
+/// The delay before retrying a failed retake of offered jobs.
+const RETAKE_RETRY: Duration = Duration::from_secs(1);
 
 /// The settings of a deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -646,8 +653,3 @@ impl Machine for Dispatcher {
         while_open.into_iter().filter(|_| !self.closed).chain(always).flatten().min()
     }
 }
-
-#[cfg(test)]
-mod interleavings;
-#[cfg(test)]
-mod tests;

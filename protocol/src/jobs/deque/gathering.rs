@@ -12,9 +12,14 @@ use super::places;
 use super::tenants::Limited;
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
+use crate::jobs::bounds::CHUNK_JOBS_MAX;
 use crate::jobs::executor::ChunkRule;
-use crate::store::bounds::{CHUNK_BUFFERED_MAX, CHUNK_BYTES_MAX};
+use crate::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
 use crate::time::Instant;
+
+/// The number of jobs in a node's chunk buffers at which the oldest chunk is closed early. Each 16
+/// KiB of arguments counts as a job, so the buffers take at most 64 MiB.
+pub(super) const CHUNK_BUFFERED_MAX: usize = 4 * CHUNK_JOBS_MAX;
 
 /// The key by which jobs are grouped into chunks. A capped queue has separate chunks, because they
 /// count against its slots.

@@ -6,10 +6,14 @@
 //! returns jobs or finds the store empty, and after [`TENANT_PAUSE_MAX`] at the latest.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::id::Tenant;
-use crate::limits::TENANT_PAUSE_MAX;
 use crate::time::Instant;
+
+/// The longest time that a deque pauses while other tenants' jobs are being claimed. The claim
+/// normally ends the pause much sooner, so this matters only if it fails or is never sent.
+const TENANT_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// The current or most recent pause.
 #[derive(Clone, Debug, Default)]

@@ -9,10 +9,18 @@
 //! suspects from its claims for [`SUSPECTS_DEFERRED`]. It then accepts them for
 //! [`SUSPECTS_ACCEPTED`], in case the suspect runner cannot take them.
 
+use std::time::Duration;
+
 use crate::id::NodeId;
 use crate::jobs::roles::Roles;
-use crate::limits::{SUSPECTS_ACCEPTED, SUSPECTS_DEFERRED};
 use crate::time::Instant;
+
+/// How long a node leaves suspects to another member: long enough for that member to claim them, or to
+/// be declared dead if it is the one that crashed.
+const SUSPECTS_DEFERRED: Duration = Duration::from_secs(5);
+
+/// How long a node accepts crash suspects itself once [`SUSPECTS_DEFERRED`] has passed.
+const SUSPECTS_ACCEPTED: Duration = Duration::from_secs(5);
 
 /// A node's part in rerunning suspects.
 #[derive(Debug, Default)]

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
 use crate::id::NodeId;
-use crate::limits::{KEY_NODES, WORK_AHEAD};
+use crate::jobs::bounds::WORK_AHEAD;
 use crate::load::Load;
-use crate::router::{Router, rank};
+use crate::router::{KEY_NODES, Router, rank};
 use crate::store::HandlerQueue;
 use crate::time::{Instant, micros};
 

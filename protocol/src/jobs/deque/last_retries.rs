@@ -7,11 +7,20 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::job::JobSpec;
-use crate::limits::{LAST_RETRIES_MAX, LAST_RETRY_WAIT};
 use crate::obstacle::ExcludedJobs;
 use crate::time::Instant;
+
+/// After a job has failed on a node, how long that node leaves the job's last attempt to its
+/// unlinked peers. This covers two default poll intervals, because one poll may coincide with this
+/// node's claim.
+const LAST_RETRY_WAIT: Duration = Duration::from_millis(2_500);
+
+/// The maximum number of last attempts that a node remembers leaving to its peers. A broken node is
+/// quarantined after far fewer failures.
+const LAST_RETRIES_MAX: usize = 64;
 
 #[derive(Debug)]
 struct MovedRetry {

@@ -9,10 +9,14 @@
 //! balancing* (PPoPP 2011).
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::limits::HINT_AGAIN;
 use crate::time::Instant;
+
+/// The minimum interval before a victim repeats a hint to an idle peer that did not respond to the
+/// last one, unless the backlog has doubled since.
+const HINT_AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 struct Lifeline {

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::NodeId;
+use crate::jobs::bounds::NUDGE_PAUSE;
 use crate::jobs::nudge::Nudge;
-use crate::limits::NUDGE_PAUSE;
 use crate::time::Instant;
 
 /// The peers that were nudged less than [`NUDGE_PAUSE`] ago. The first nudge to a peer is sent at

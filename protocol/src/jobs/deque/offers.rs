@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::order::DequeEntry;
+use crate::bounds::{KEY_BYTES_MAX, NAME_BYTES_MAX};
 use crate::id::{FencingToken, JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
-use crate::limits::{
-    INLINE_ARGUMENT_BYTES_MAX, KEY_BYTES_MAX, NAME_BYTES_MAX, OFFER_INLINE_BYTES_MAX,
-};
+use crate::jobs::bounds::{INLINE_ARGUMENT_BYTES_MAX, OFFER_INLINE_BYTES_MAX};
 use crate::load::LoadReport;
 use crate::time::Instant;
 use crate::wire::stream::{Offer, OfferedJob};
@@ -180,10 +179,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::bounds::{FRAME_BYTES_MAX, STEAL_BATCH_MAX};
     use crate::id::{HandlerName, NodeId, Tenant};
     use crate::job::{Due, JobSpec, Overrides};
     use crate::jobs::deque::fixtures::{claimed, entry, id, job, owner, spec};
-    use crate::limits::{FRAME_BYTES_MAX, STEAL_BATCH_MAX};
     use crate::wire::stream::{StealFrame, encode_frame};
 
     #[test]

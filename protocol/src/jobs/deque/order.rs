@@ -41,10 +41,13 @@ use super::tenants::{
 use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::limits::PERMIT_HEAD_START;
-use crate::store::bounds::LISTED_TENANTS_MAX;
+use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
+
+/// The age that the deque adds to a job which holds a permit of a reached mesh-wide limit. This
+/// bounds how long such jobs can overtake another job.
+const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 
 /// A job in the deque.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,15 +15,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::order::DequeEntry;
+use crate::bounds::RIVAL_CHECK;
 use crate::job::{ClaimedJob, Permit};
 use crate::jobs::executor::DepartedJob;
 use crate::jobs::pace::ExecutorPace;
-use crate::limits::{
-    LIMITED_FOR, OFFER_EVERY, RIVAL_CHECK, RIVAL_CHECKS, RIVAL_MEMORY, RIVAL_OVERTAKEN,
-    RIVALS_KEPT, SCARCE_WAIT_MAX, SPARE_WAIT_MAX,
-};
 use crate::queue::HandlerQueue;
 use crate::time::Instant;
+
+/// How long a node limits its deque after claiming a job under a mesh-wide limit. The time spans
+/// several claims, because any one claim may find that another node has just taken the permits.
+const LIMITED_FOR: Duration = Duration::from_secs(3);
+
+/// How long a job may wait in the deque while other jobs wait for its permit.
+pub(crate) const SCARCE_WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// How long a job may wait in the deque with a permit that no other job was waiting for. This is
+/// longer than [`SCARCE_WAIT_MAX`], so that an unreached limit does not disturb the batching of
+/// short jobs.
+pub(crate) const SPARE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long a node that skips a tenant may reuse a scarce permit before offering it to its peers.
+/// An offer that no peer takes leaves the permit unused for two [`RIVAL_CHECK`]s, or 4 % of this
+/// time.
+const OFFER_EVERY: Duration = Duration::from_secs(1);
+
+/// The number of rival checks for one job after which the other lane counts as having no free slot.
+pub(crate) const RIVAL_CHECKS: u32 = 5;
+
+/// How long a node remembers its rival checks. A node with long jobs may claim only rarely.
+const RIVAL_MEMORY: Duration = Duration::from_secs(600);
+
+/// The maximum number of rivals whose checks a node remembers.
+const RIVALS_KEPT: usize = 256;
+
+/// How long a rival lane is overtaken once it counts as having no free slot. Rival checks therefore
+/// waste 5 % of a limit's capacity.
+pub(crate) const RIVAL_OVERTAKEN: Duration = Duration::from_secs(2);
 
 /// How long a job may wait for a slot with each kind of permit, most restrictive first.
 const WAITS: [(Permit, Duration); 2] =

@@ -4,8 +4,11 @@
 use std::collections::BTreeMap;
 
 use crate::id::Tenant;
-use crate::limits::SPILLED_TENANTS_MAX;
 use crate::time::Instant;
+
+/// The maximum number of tenants for which a node individually remembers that jobs were left in the
+/// store, which takes about 100 KB. Further tenants share one entry.
+const SPILLED_TENANTS_MAX: usize = 1_024;
 
 /// The highest priority of each tenant's jobs that wait in the store for this node. The tenant's
 /// later jobs of at most that priority also go to the store. Other tenants are unaffected.

@@ -2,11 +2,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
 use crate::id::JobId;
-use crate::limits::SURPLUS_CHECK_EVERY;
 use crate::time::Instant;
+
+/// How often a node with unlinked peers checks that its deque is making progress. The interval
+/// exceeds the time between two batches of starts.
+const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Measures how fast the deque moves.
 #[derive(Debug, Default)]

@@ -7,11 +7,19 @@
 //! cancelled. All other nodes poll a tenth as often. Each result is compared with the previous one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::id::HandlerName;
-use crate::limits::{UNSERVED_EVERY, UNSERVED_PAUSE};
 use crate::store::UnservedHandler;
 use crate::time::Instant;
+
+/// The minimum interval between two store queries for unserved handlers. With a million jobs, the
+/// query takes a fraction of a second.
+const UNSERVED_PAUSE: Duration = Duration::from_secs(1);
+
+/// The interval at which one node looks for unserved handlers whose jobs came from the command line
+/// or SQL. This is short beside the ten minutes after which the alert fires.
+const UNSERVED_EVERY: Duration = Duration::from_secs(30);
 
 /// How many poll intervals pass between the polls of a node that is not the poller.
 const FALLBACK_INTERVALS: u32 = 10;

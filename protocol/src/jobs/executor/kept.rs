@@ -6,8 +6,15 @@
 
 use std::time::Duration;
 
-use crate::limits::{SLOT_KEPT_DIVISOR, SLOT_KEPT_MAX};
 use crate::time::Instant;
+
+/// The longest that a slot is kept for the next job of a reached mesh-wide limit. This covers a
+/// completion and a claim on a slow store.
+const SLOT_KEPT_MAX: Duration = Duration::from_millis(50);
+
+/// Limits how long a slot is kept to the run time of its last job divided by this number. This
+/// bounds the slot time that is lost if no job follows.
+const SLOT_KEPT_DIVISOR: u32 = 8;
 
 /// The times until which slots are kept, earliest first.
 #[derive(Debug, Default)]

@@ -4,9 +4,14 @@
 //! own deadline, so that it shares a round trip with the next starts. All waiting completions are
 //! always sent together.
 
+use std::time::Duration;
+
 use super::report::Serial;
-use crate::limits::REFILL_LEAD;
 use crate::time::Instant;
+
+/// The executor requests more jobs this long before its delayed completions are due, so that the
+/// starts share their round trip. The time covers two messages within the node and a late timer.
+const REFILL_LEAD: Duration = Duration::from_millis(5);
 
 /// The requests that have not been sent yet.
 #[derive(Debug, Default)]

@@ -8,8 +8,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::report::Serial;
 use crate::job::{ClaimedJob, Permit};
-use crate::store::bounds::RESIDENTS_PER_SLOT;
 use crate::time::Instant;
+
+/// The maximum number of flows that wait in a node's memory, for each of its slots.
+const RESIDENTS_PER_SLOT: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Residents {

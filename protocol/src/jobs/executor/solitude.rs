@@ -19,9 +19,12 @@
 //! ahead of it. The exception is a suspect that blocks its thread, because it may still bring the
 //! node down.
 
+#[cfg(test)]
+mod tests;
+
 use super::report::Serial;
 use super::shards::Shards;
-use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
+use crate::jobs::bounds::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::time::Instant;
 
 /// The state of an executor's exclusive runs.
@@ -105,6 +108,3 @@ impl ExclusiveRuns {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

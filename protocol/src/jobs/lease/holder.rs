@@ -1,6 +1,9 @@
 //! The state machine that manages a node's lease across generations. It renews the lease, registers
 //! a new generation when the lease is lost, and monitors the leases of other nodes.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +13,11 @@ use super::held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
 use super::link_watch::{LinkEffect, LinkWatch};
 use super::observer::{Observer, ObserverEffect, ReapOutcome};
 use super::orphans::{Orphans, OrphansEffect};
+use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
-use crate::limits::LEASE_EXPIRY_DELAY;
 use crate::links::{LinkObservation, LinkReport, Links};
 use crate::machine::Machine;
 use crate::member::MemberState;
@@ -534,6 +537,3 @@ impl Machine for LeaseHolder {
         parts.into_iter().chain([own]).flatten().min()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -12,17 +12,30 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::LeaseConfig;
+use crate::bounds::MEMBERS_MAX;
 use crate::handlers::HandlersDigest;
 use crate::id::{NodeId, Owner};
-use crate::limits::{
-    CONNECT_FAILURES_APART, CONNECT_FAILURES_WITHIN, JOIN_GRACE, MEMBERS_MAX, NO_STREAMS_KEPT,
-};
 use crate::links::{LinkObservation, LinkReport, Links, UnlinkCause, Unlinked};
 use crate::member::MemberState;
 use crate::store::LeaseRow;
 use crate::time::Instant;
+
+/// How long a newly listed node has to join the mesh before it counts as unlinked.
+const JOIN_GRACE: Duration = Duration::from_secs(1);
+
+/// Two failed connections within this time unlink a pair of members. A single one may be a restart.
+const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
+
+/// The minimum time between two connection failures for both to count, because a node that has
+/// stalled receives several reports at once.
+const CONNECT_FAILURES_APART: Duration = Duration::from_secs(2);
+
+/// How long two members stay unlinked after their connections have failed. Each new attempt can
+/// delay jobs by one connection timeout.
+const NO_STREAMS_KEPT: Duration = Duration::from_secs(120);
 
 /// An action that a [`LinkWatch`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]

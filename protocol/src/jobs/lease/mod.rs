@@ -155,7 +155,7 @@ impl LeaseConfig {
 impl Default for LeaseConfig {
     /// Returns a term of 15 s, a drift of 1,000 ppm and a margin of 750 ms.
     fn default() -> Self {
-        Self::with_term(crate::limits::LEASE_TERM_DEFAULT).expect("the default is in range")
+        Self::with_term(crate::bounds::LEASE_TERM_DEFAULT).expect("the default is in range")
     }
 }
 

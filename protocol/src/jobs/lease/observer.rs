@@ -16,10 +16,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::LeaseConfig;
+use crate::bounds::LEASES_MAX;
 use crate::id::{NodeId, Owner};
-use crate::limits::{BUSY_SCAN_EVERY, FALLBACK_SCAN_TERMS, LEASE_WATCHERS, LEASES_MAX};
 use crate::member::MemberState;
 use crate::time::{Instant, micros};
+
+/// The number of members that scan the leases every period. With two, one can fail without delaying
+/// the takeover of its jobs.
+const LEASE_WATCHERS: usize = 2;
+
+/// The interval between the lease scans of a watcher that is running jobs. A lease term is counted
+/// from the scan that first shows the last renewal, so a takeover is late by at most this interval.
+const BUSY_SCAN_EVERY: Duration = Duration::from_millis(750);
+
+/// The number of lease terms between the scans of the other members. These scans matter only if the
+/// watchers are alive but cannot reach the store.
+const FALLBACK_SCAN_TERMS: u32 = 3;
 
 /// The outcome of a reap request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

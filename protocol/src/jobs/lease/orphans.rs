@@ -17,9 +17,12 @@ use std::time::Duration;
 use super::LeaseConfig;
 use crate::job::{Claim, Disposition};
 use crate::jobs::audit::Audit;
-use crate::limits::{IDLE_AUDIT_TERMS, ORPHANS_MAX};
+use crate::jobs::bounds::ORPHANS_MAX;
 use crate::store::RunningClaim;
 use crate::time::Instant;
+
+/// The number of lease terms between the audits of a node that holds no jobs.
+const IDLE_AUDIT_TERMS: u32 = 4;
 
 /// The error recorded for a job that the store showed as running on a node that did not run it.
 pub const STRANDED: &str = "interrupted: the store showed it as running, but its node did not";

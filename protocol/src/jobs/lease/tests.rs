@@ -5,10 +5,11 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
+use crate::bounds::LEASES_MAX;
 use crate::id::{FencingToken, Generation, JobId, NodeId, Owner};
 use crate::job::{Claim, Disposition};
 use crate::jobs::audit::Audit;
-use crate::limits::{LEASES_MAX, ORPHANS_MAX};
+use crate::jobs::bounds::ORPHANS_MAX;
 use crate::member::MemberState;
 use crate::store::Holdings;
 use crate::time::Instant;

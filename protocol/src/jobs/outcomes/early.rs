@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::JobId;
-use crate::limits::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
+use crate::jobs::bounds::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
 use crate::time::{Instant, micros};
 
 /// The ticks between lookups that are unlikely to find an outcome. A lookup at every tick would add

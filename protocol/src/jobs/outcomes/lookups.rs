@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use crate::id::JobId;
-use crate::limits::{LOOKUP_JOBS_MAX, LOOKUP_ROTATION_MAX};
+use crate::jobs::bounds::{LOOKUP_JOBS_MAX, LOOKUP_ROTATION_MAX};
 
 /// A FIFO queue of jobs without duplicates.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use crate::id::JobId;
-use crate::limits::EARLY_LOOKUP_TICK;
+use crate::jobs::bounds::EARLY_LOOKUP_TICK;
 use crate::time::Instant;
 
 /// The initial delay, which is roughly the latency of a no-op job.

@@ -1,11 +1,21 @@
 //! Keeps the latest successful outcomes, bounded by number, size and age.
 
 use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
 
 use crate::id::JobId;
 use crate::job::Recorded;
-use crate::limits::{RECENT_OUTCOMES_BYTES_MAX, RECENT_OUTCOMES_KEPT, RECENT_OUTCOMES_MAX};
 use crate::time::Instant;
+
+/// The maximum number of recent outcomes that are cached for callers who start waiting slightly
+/// late.
+pub(super) const RECENT_OUTCOMES_MAX: usize = 4_096;
+
+/// The maximum size of the cached outcomes. Their number alone would allow 4 GiB.
+pub(super) const RECENT_OUTCOMES_BYTES_MAX: usize = 32 << 20;
+
+/// How long an outcome is cached. It is the shortest retention, after which the id may name another job.
+pub(super) const RECENT_OUTCOMES_KEPT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct OutcomeCache {

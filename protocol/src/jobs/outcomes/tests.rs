@@ -1,11 +1,10 @@
 //! Tests the delivery of outcomes by asserting its exact effects.
 
+use super::recent::{RECENT_OUTCOMES_BYTES_MAX, RECENT_OUTCOMES_KEPT, RECENT_OUTCOMES_MAX};
 use super::*;
 use crate::job::JobState;
+use crate::jobs::bounds::LOOKUP_JOBS_MAX;
 use crate::jobs::deque::fixtures::{at_ms, id, node};
-use crate::limits::{
-    LOOKUP_JOBS_MAX, RECENT_OUTCOMES_BYTES_MAX, RECENT_OUTCOMES_KEPT, RECENT_OUTCOMES_MAX,
-};
 use crate::store::StoreError;
 
 /// The outcomes at node `me`, from 0 on.

@@ -5,12 +5,25 @@
 
 use std::collections::HashMap;
 use std::mem::take;
+use std::time::Duration;
 
 use crate::id::{JobId, NodeId};
-use crate::limits::{
-    LOOKUP_ROTATION_MAX, WATCH_AGAIN, WATCH_DELAY, WATCH_TERM, WATCHERS_MAX, WATCHES_MAX,
-};
+use crate::jobs::bounds::{LOOKUP_ROTATION_MAX, WATCH_TERM};
 use crate::time::Instant;
+
+/// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
+const WATCH_AGAIN: Duration = Duration::from_secs(20);
+
+/// The number of watched jobs at which a watch term ends early. This bounds the watches to a few
+/// megabytes.
+const WATCHES_MAX: usize = 1 << 14;
+
+/// The maximum number of processes that watch one job in a term. Further ones find it by polling.
+const WATCHERS_MAX: usize = 16;
+
+/// How long a watch is delayed if the outcome is likely to arrive anyway. A short job has finished
+/// by then.
+const WATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The watches that this process has to send.
 #[derive(Debug, Default)]

@@ -8,8 +8,14 @@
 use std::time::Duration;
 
 use crate::jobs::roles::Roles;
-use crate::limits::{WAKE_PAUSE, WAKE_PAUSE_PER_NODE};
 use crate::time::Instant;
+
+/// The minimum interval between two wakes of a group. Each wake costs every idle member a claim.
+const WAKE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The minimum interval between two wakes per member of the group. It limits a large group to about
+/// 1,000 nudges per second.
+const WAKE_PAUSE_PER_NODE: Duration = Duration::from_millis(1);
 
 /// The state of the rate limit.
 #[derive(Debug, Default)]

@@ -6,15 +6,23 @@ use std::time::Duration;
 
 use super::victim::Prospect;
 use crate::backoff::backoff;
+use crate::bounds::MEMBERS_MAX;
 use crate::ewma::ewma;
 use crate::id::NodeId;
+use crate::jobs::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
 use crate::jobs::deque::lifelines_of;
-use crate::limits::{ASK_TIMEOUT, ASK_TIMEOUT_MIN, MEMBERS_MAX, STEAL_BACKOFF, STEAL_BACKOFF_MAX};
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
 use crate::membership::round_trip::RoundTrips;
 use crate::time::{Instant, micros};
+
+/// The shortest timeout for a steal request, however close the victim is. This is the lower bound
+/// in RFC 6298, and gives TCP time to retransmit a lost segment twice.
+const ASK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// How long a thief avoids a victim after a failed request. It doubles with each further failure.
+const STEAL_BACKOFF: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
 struct StealPeer {

@@ -4,10 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::bounds::MACHINE_NODES_MAX;
 use crate::id::NodeId;
-use crate::limits::{MACHINE_NODES_MAX, RATE_LIMIT_PEERS_MAX, STEAL_RATE_MAX};
+use crate::jobs::bounds::STEAL_RATE_MAX;
 use crate::time::Instant;
 use crate::transport::rates::Rates;
+
+/// The maximum number of peers that the steal rate limiter tracks. The oldest is forgotten first.
+const RATE_LIMIT_PEERS_MAX: usize = 1_024;
 
 const WINDOW: Duration = Duration::from_secs(1);
 

@@ -28,6 +28,9 @@
 //! | the thief, after the transfer | the jobs are requeued when the thief's lease expires |
 //! | the victim | the transfer is valid until the victim's lease is reaped, which advances the tokens |
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -35,9 +38,10 @@ use super::effect::Effect;
 use super::peers::KnownPeers;
 use super::transfer::{Concluded, OfferKey, TransferError, Transfers};
 use super::victim::{Prospect, better_of_two};
+use crate::bounds::STEAL_BATCH_MAX;
 use crate::id::{Generation, NodeId, Owner};
 use crate::job::Claim;
-use crate::limits::{DEQUE_CAPACITY_MAX, STEAL_BATCH_MAX};
+use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::load::{Load, LoadReport};
 use crate::machine::Machine;
 use crate::membership::MembershipEvent;
@@ -503,6 +507,3 @@ impl Machine for Thief {
         asks.chain(self.transfers.next_deadline()).chain(returns).min()
     }
 }
-
-#[cfg(test)]
-mod tests;

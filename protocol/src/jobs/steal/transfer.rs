@@ -2,14 +2,24 @@
 //! if the store's response is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::effect::Effect;
+use crate::bounds::RESPONSE_TIMEOUT;
 use crate::id::{JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
-use crate::limits::{READ_BACK_TRIES_MAX, TRANSFER_TIMEOUT};
 use crate::store::Transferred;
 use crate::time::Instant;
 use crate::wire::stream::OfferedJob;
+
+/// How long a thief waits for the store to answer a transfer or a read-back before it queries the
+/// result.
+const TRANSFER_TIMEOUT: Duration = RESPONSE_TIMEOUT;
+
+/// The maximum number of attempts to read back a transfer whose response was lost. After that the
+/// thief gives up, and the jobs are recovered by the victim's retake or by this node's periodic
+/// listing of its claims.
+pub(super) const READ_BACK_TRIES_MAX: u32 = 5;
 
 /// The error of a transfer or a read-back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

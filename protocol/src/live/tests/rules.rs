@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use crate::id::{Generation, NodeId, Tenant};
+use crate::live::bounds::{RENEW_EVERY, TERM, WINDOW_BYTES};
 use crate::live::effect::{Effect, SubjectUpdate};
+use crate::live::error::MESSAGE_BYTES_MAX;
+use crate::live::forwards::FORWARD_WAIT;
 use crate::live::frame::{ActorStateChange, HubFrame, LivePayload, MessagePosition};
 use crate::live::hub::{Hub, Input};
-use crate::live::limits::{
-    CONFIRM_WAIT, FORWARD_WAIT, MESSAGE_BYTES_MAX, RENEW_EVERY, STATE_POLL_EVERY, TERM,
-    WINDOW_BYTES,
-};
+use crate::live::interests::CONFIRM_WAIT;
+use crate::live::states::STATE_POLL_EVERY;
 use crate::live::subject::Subject;
 use crate::machine::Machine;
 use crate::store::actors::state::State;

@@ -7,10 +7,11 @@ use meshwork_test_support::sized;
 
 use crate::id::{Generation, NodeId, Tenant};
 use crate::live::backlog::{BacklogCursor, SubjectBacklog};
+use crate::live::bounds::{BACKLOG_BYTES, TERM};
 use crate::live::effect::{Effect, SubjectUpdate};
+use crate::live::error::MESSAGE_BYTES_MAX;
 use crate::live::frame::{ActorStateChange, HubFrame, LivePayload};
 use crate::live::hub::{Hub, Input};
-use crate::live::limits::{BACKLOG_BYTES, MESSAGE_BYTES_MAX, TERM};
 use crate::live::subject::Subject;
 use crate::machine::Machine;
 use crate::store::actors::state::State;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crate::bounds::CONNECT_TIMEOUT;
 use crate::id::{Incarnation, NodeId};
-use crate::limits::CONNECT_TIMEOUT;
 use crate::member::{GenerationAt, Member};
 use crate::time::Instant;
 use crate::wire::datagram::Sender;

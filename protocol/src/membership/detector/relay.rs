@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::limits::RELAYS_MAX;
+use crate::membership::bounds::RELAYS_MAX;
 use crate::time::Instant;
 
 /// The member that asked for an indirect probe.

@@ -5,7 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{Generation, NodeId, Owner};
-use crate::limits::SILENT_PINGS;
+
+/// The number of consecutive unanswered pings after which a member counts as silent. With 10 %
+/// datagram loss, that happens to one probe in 4,000.
+const SILENT_PINGS: u32 = 5;
 
 /// The number of consecutive unanswered pings for each member.
 #[derive(Debug, Default)]

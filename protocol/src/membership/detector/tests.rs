@@ -3,15 +3,15 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::bounds::{DATAGRAM_BODY_BYTES_MAX, NAME_BYTES_MAX, TAGS_BYTES_MAX};
 use crate::handlers::HandlersDigest;
 use crate::id::Incarnation;
-use crate::limits::{
-    DATAGRAM_BODY_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, NAME_BYTES_MAX, RELAYS_MAX, TAGS_BYTES_MAX,
-};
 use crate::load::Load;
+use crate::membership::bounds::RELAYS_MAX;
 use crate::membership::{ProbeVerdict, suspicion};
 use crate::tags::Tags;
 use crate::wire::codec;
+use crate::wire::datagram::DATAGRAM_DECODE_BYTES_MAX;
 
 const PERIOD: Duration = Duration::from_millis(100);
 

@@ -50,7 +50,7 @@ pub enum Input {
     /// probed.
     Verdict(ProbeVerdict),
     /// A peer's request. It is answered by [`Effect::Respond`] or [`Effect::Decline`] of the same
-    /// `id`, at once or within [`ADMISSION_WAIT`](crate::limits::ADMISSION_WAIT).
+    /// `id`, at once or within [`ADMISSION_WAIT`](crate::membership::bounds::ADMISSION_WAIT).
     Request {
         /// A number of the caller's choice, repeated in the response.
         id: u64,

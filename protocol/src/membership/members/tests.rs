@@ -1,16 +1,17 @@
 //! Tests the member table's state machine by asserting its exact effects.
 
-use proptest::prelude::*;
-
 use std::net::SocketAddr;
 
+use proptest::prelude::*;
+
 use super::*;
+use crate::bounds::FRAME_BYTES_MAX;
 use crate::handlers::HandlersDigest;
 use crate::id::Incarnation;
-use crate::limits::{FRAME_BYTES_MAX, STATE_CHUNK_MEMBERS_MAX};
 use crate::load::{Load, LoadReport};
 use crate::membership::{Change, MembershipEvent};
 use crate::tags::Tags;
+use crate::wire::bounds::STATE_CHUNK_MEMBERS_MAX;
 use crate::wire::stream::{ResponseReader, encode_frame, response_frames};
 
 const PERIOD: Duration = Duration::from_millis(100);

@@ -3,11 +3,11 @@
 //! Source: SWIM (DSN 2002), section 4.1: the load on a member does not depend on the size of the
 //! group.
 
-use crate::limits::{DATAGRAM_BODY_BYTES_MAX, MEMBERS_MAX, RELAYS_MAX};
+use crate::bounds::{DATAGRAM_BODY_BYTES_MAX, MEMBERS_MAX};
+use crate::membership::bounds::RELAYS_MAX;
 use crate::membership::detector::Effect;
 use crate::sim::machines::Output;
-use crate::sim::world::Invariant;
-use crate::sim::world::Transition;
+use crate::sim::world::{Invariant, Transition};
 
 #[derive(Debug)]
 pub(super) struct Bounds;

@@ -3,9 +3,8 @@
 //!
 //! See `jobs::credit`, `jobs::executor` and invariant 5 in `ARCHITECTURE.md`.
 
-use crate::limits::JOBS_AHEAD_MAX;
-use crate::sim::world::Invariant;
-use crate::sim::world::Transition;
+use crate::bounds::JOBS_AHEAD_MAX;
+use crate::sim::world::{Invariant, Transition};
 
 #[derive(Debug)]
 pub(super) struct JobsBounded;

@@ -1,9 +1,7 @@
 //! The invariants that the simulator checks after every event, one per file.
 
-use crate::sim::world::Invariant;
-
 mod attempts;
-mod bounds;
+pub mod bounds;
 mod cancelled;
 mod charges;
 mod converged;
@@ -30,6 +28,8 @@ mod replays;
 mod serial;
 mod silence;
 mod step_output;
+#[cfg(test)]
+mod tests;
 mod ticks;
 mod timers;
 mod tokens_grow;
@@ -37,8 +37,9 @@ mod turns;
 mod unique;
 mod unique_tokens;
 
-pub use converged::converged;
-pub use nothing_lost::{finished, settled};
+pub use self::converged::converged;
+pub use self::nothing_lost::{finished, settled};
+use crate::sim::world::Invariant;
 
 /// Returns all job invariants.
 pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
@@ -85,6 +86,3 @@ pub(super) fn of_membership() -> Vec<Box<dyn Invariant>> {
         Box::<precedence::PrecedenceGrows>::default(),
     ]
 }
-
-#[cfg(test)]
-mod tests;

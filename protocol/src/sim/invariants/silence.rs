@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::limits::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
+use crate::jobs::bounds::{ASK_TIMEOUT, STEAL_BACKOFF_MAX};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::Output as JobsOutput;
 use crate::sim::machines::Output;
 use crate::sim::store::Applied;
-use crate::sim::world::Invariant;
-use crate::sim::world::{Transition, World};
+use crate::sim::world::{Invariant, Transition, World};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]

@@ -10,13 +10,13 @@ use super::messages::{Message, NodePart, ToActors};
 use super::output::Output;
 use super::play::{AttemptAction, AttemptScript};
 use super::runner::{self, CANCEL_GRACE, POLL_EVERY};
+use crate::durable::bounds::FOLLOWER_TIME_MAX;
 use crate::durable::host::Input;
 use crate::durable::{Action, Cache, Decoded, Turn, TurnData, TurnOutcome, TurnTask};
 use crate::id::{Generation, Owner};
 use crate::job::{AttemptEnd, Claim, JobSpec};
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::MessageOutcome;
-use crate::store::bounds::FOLLOWER_TIME_MAX;
 use crate::time::Instant;
 
 /// The handler of one message.

@@ -8,8 +8,8 @@ use super::play::AttemptAction;
 use super::runner::{BlockedShard, HandlerPoll, HandlerRun, POLL_EVERY};
 use super::{Jobs, Message, NodePart, Output};
 use crate::job::AttemptEnd;
+use crate::jobs::bounds::LONG_POLL;
 use crate::jobs::executor::{Input, Serial};
-use crate::limits::LONG_POLL;
 use crate::time::Instant;
 
 impl Jobs {

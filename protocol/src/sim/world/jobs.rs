@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::World;
 use crate::id::{Generation, JobId, NodeId, Owner, QueueName};
+use crate::jobs::credit::STARTED_AHEAD_WAIT_MAX;
 use crate::jobs::deque::ServiceChange;
 use crate::jobs::lease;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::quarantine::QuarantineChange;
-use crate::limits::STARTED_AHEAD_WAIT_MAX;
 use crate::relay::route::is_relayed;
 use crate::sim::host::{HostExit, HostIx};
 use crate::sim::jobs::{

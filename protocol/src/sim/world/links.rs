@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::World;
+use crate::bounds::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
 use crate::id::{JobId, NodeId};
 use crate::jobs::steal::{self, AskError};
-use crate::limits::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
 use crate::load::Load;
 use crate::member::Member;
 use crate::sim::host::HostIx;

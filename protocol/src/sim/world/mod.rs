@@ -14,15 +14,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::bounds::DATAGRAM_BYTES_MAX;
 use crate::id::{Generation, Incarnation, JobId, NodeId};
 use crate::jobs::{lease, steal};
-use crate::limits::DATAGRAM_BYTES_MAX;
 use crate::load::Load;
 use crate::member::{Member, MemberState};
-use crate::membership::members::Target;
+use crate::membership::members::{self, Target};
 use crate::membership::parts::Parts;
 use crate::membership::records::Records;
-use crate::membership::{SwimConfig, detector, members};
+use crate::membership::{SwimConfig, detector};
 use crate::schedule::ScheduleRecord;
 use crate::sim::clock::HostClock;
 use crate::sim::host::{Host, HostExit, HostIx, LastArrivals};

@@ -4,16 +4,15 @@
 use std::time::Duration;
 
 use super::World;
-use crate::limits::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::bounds::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
 use crate::membership::members::{self, DialError, Target};
 use crate::sim::host::HostIx;
 use crate::sim::machines::{Input, Machines, StreamWaiter};
 use crate::sim::state::{Event, Stream};
 use crate::wire::stream::{
-    FRAME_HEADER_BYTES, GossipFrame, RequestReader, ResponseReader, decode_frame, encode_frame,
-    request_frames, response_frames,
+    FRAME_HEADER_BYTES, GossipFrame, GossipResponse, Request, RequestReader, ResponseReader,
+    decode_frame, encode_frame, request_frames, response_frames,
 };
-use crate::wire::stream::{GossipResponse, Request};
 
 impl World {
     pub(super) fn dial(

@@ -9,9 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::mailbox::MailRecord;
 use crate::id::JobId;
 use crate::job::{JobState, Prerequisite};
-use crate::store::bounds::{CHECKED_ANCESTORS_MAX, CHECKED_DESCENDANTS_MAX};
 use crate::store::jobs::insert::NewJob;
 use crate::store::request::Request;
+
+/// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
+pub const CHECKED_ANCESTORS_MAX: usize = 16;
+
+/// The number of a flow's descendants that its compensation is checked against. Each costs two
+/// reads.
+const CHECKED_DESCENDANTS_MAX: usize = 100;
 
 /// Reads a job's parent and serial keys.
 #[derive(Clone, Debug)]

@@ -25,8 +25,19 @@ use serde_json::value::RawValue;
 
 use crate::id::{JobId, SignalName};
 use crate::job::Recorded;
-use crate::store::bounds::{CHILD_ERROR_CHARS_MIN, CHILD_ERRORS_CHARS};
 use crate::store::request::Request;
+
+/// The maximum number of children of one job. One transaction cancels them, in about a second.
+pub const CHILDREN_MAX: usize = 10_000;
+
+/// The maximum number of entries of a mailbox that an operator is shown.
+pub const LISTED_MAIL_MAX: usize = 100;
+
+/// The total number of characters for all children's errors in the result of one wait.
+pub const CHILD_ERRORS_CHARS: usize = 32_768;
+
+/// The minimum length to which a child's error is truncated, however many children there are.
+pub const CHILD_ERROR_CHARS_MIN: usize = 256;
 
 /// The result of a wait whose deadline has passed.
 pub const TIMED_OUT: &str = "null";
@@ -217,7 +228,7 @@ pub fn read_outcome(json: &str) -> serde_json::Result<Recorded> {
     })
 }
 
-/// Lists up to [`LISTED_MAIL_MAX`](crate::store::bounds::LISTED_MAIL_MAX) entries of a job's mailbox.
+/// Lists up to [`LISTED_MAIL_MAX`](LISTED_MAIL_MAX) entries of a job's mailbox.
 #[derive(Clone, Debug)]
 pub struct ReadMailbox {
     /// The job.

@@ -61,7 +61,7 @@ impl Default for StoredFlow {
 ///
 /// The flow gets the new arguments, and loses its steps, version, progress, attempts and charges.
 /// It keeps its id, its keys and its position in them, its parent and its unread signals. It also
-/// keeps the ids of the newest [`UNREAD_SIGNALS_MAX`](crate::store::bounds::UNREAD_SIGNALS_MAX) received
+/// keeps the ids of the newest [`UNREAD_SIGNALS_MAX`](super::signals::UNREAD_SIGNALS_MAX) received
 /// signals, so that duplicates are recognised. Its compensations are dropped, and its children
 /// become independent jobs.
 #[derive(Clone, Debug)]

@@ -6,9 +6,20 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::mailbox::MailSource;
+use super::steps::STEPS_MAX;
 use crate::id::{HandlerName, JobId, SignalName, Tenant};
 use crate::store::jobs::insert::NewJob;
 use crate::store::request::Request;
+
+/// The maximum size of a signal's payload, as JSON. This holds the body of a typical webhook.
+pub const SIGNAL_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum number of unread signals of one job. Each needs a step to be read.
+pub const UNREAD_SIGNALS_MAX: usize = STEPS_MAX;
+
+/// The number of unread signals that are searched for a correction of an undecodable one. Their
+/// payloads total at most 1 MiB.
+pub const CHECKED_SIGNALS_MAX: usize = 16;
 
 /// The job that a signal is sent to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -79,11 +90,11 @@ pub enum Posted {
     Unknown,
     /// This job has finished.
     Finished(JobId),
-    /// This job has [too many](crate::store::bounds::UNREAD_SIGNALS_MAX) unread signals.
+    /// This job has [too many](UNREAD_SIGNALS_MAX) unread signals.
     Full(JobId),
 }
 
-/// Reads up to [`CHECKED_SIGNALS_MAX`](crate::store::bounds::CHECKED_SIGNALS_MAX) unread signals, which stay unread.
+/// Reads up to [`CHECKED_SIGNALS_MAX`](CHECKED_SIGNALS_MAX) unread signals, which stay unread.
 #[derive(Clone, Debug)]
 pub struct PeekSignals {
     /// The job.

@@ -13,6 +13,9 @@ use crate::job::Claim;
 use crate::store::jobs::insert::{Insert, Inserted, NewJob, insert_units};
 use crate::store::request::Request;
 
+/// The maximum number of steps of one job. A resumed attempt reads them all in one request.
+pub const STEPS_MAX: usize = 1_024;
+
 /// Stores a step of a running job. From then on, the job's claims have
 /// [`has_steps`](crate::job::ClaimedJob::has_steps) set.
 ///

@@ -7,6 +7,9 @@ use crate::id::{HandlerName, JobId};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::request::Request;
 
+/// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
+pub const LISTED_MESSAGES_MAX: usize = 20;
+
 /// A tenant and a key, ordered bytewise. Neither has to exist or be valid.
 pub type KeyPosition = (String, String);
 
@@ -91,7 +94,7 @@ pub struct ActorRow {
     /// The first unfinished job of the key.
     pub first: Option<JobId>,
     /// The counted jobs after `first`, in order. Together with `first`, at most
-    /// [`LISTED_MESSAGES_MAX`](crate::store::bounds::LISTED_MESSAGES_MAX) jobs are listed.
+    /// [`LISTED_MESSAGES_MAX`](LISTED_MESSAGES_MAX) jobs are listed.
     pub following: Vec<JobId>,
 }
 

@@ -76,7 +76,7 @@ pub struct JobRecord {
     pub progress: Option<Progress>,
     /// The result of the job as JSON text, if it succeeded.
     pub result: Option<Arc<str>>,
-    /// The last 10 ([`ATTEMPT_ERRORS_MAX`](crate::store::bounds::ATTEMPT_ERRORS_MAX)) attempts that
+    /// The last 10 ([`ATTEMPT_ERRORS_MAX`](crate::store::jobs::attempts::ATTEMPT_ERRORS_MAX)) attempts that
     /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,

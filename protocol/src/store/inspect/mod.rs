@@ -1,6 +1,7 @@
 //! The requests and rules for the read-only views for operators.
 
 pub mod actors;
+pub mod bounds;
 pub mod census;
 pub mod jobs;
 mod json;

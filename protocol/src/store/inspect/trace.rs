@@ -8,6 +8,10 @@ use crate::job::JobState;
 use crate::store::flows::mailbox::MailSource;
 use crate::store::request::Request;
 
+/// The maximum number of descendants that a trace checks before it offers a rewind. Each costs a
+/// few lookups per refresh.
+pub const TRACED_DESCENDANTS_MAX: usize = 2_000;
+
 /// Reads the timing of a job's steps, which only traces need.
 #[derive(Clone, Debug)]
 pub struct ReadStepTimes {
@@ -33,7 +37,7 @@ pub struct StepTimes {
     pub has_undo: bool,
 }
 
-/// Reads the first [`TRACED_MAIL_MAX`](crate::store::bounds::TRACED_MAIL_MAX) entries of a job's mailbox, with the
+/// Reads the first [`TRACED_MAIL_MAX`](super::bounds::TRACED_MAIL_MAX) entries of a job's mailbox, with the
 /// states of its children.
 #[derive(Clone, Debug)]
 pub struct ReadChildEntries {
@@ -47,7 +51,7 @@ impl Request for ReadChildEntries {
 }
 
 /// Finds the steps of a flow that have [busy](crate::store::flows::compensation) descendants. Only the nearest
-/// [`TRACED_DESCENDANTS_MAX`](crate::store::bounds::TRACED_DESCENDANTS_MAX) descendants are checked.
+/// [`TRACED_DESCENDANTS_MAX`](TRACED_DESCENDANTS_MAX) descendants are checked.
 #[derive(Clone, Debug)]
 pub struct FindBusySteps {
     /// The flow.
@@ -62,7 +66,7 @@ impl Request for FindBusySteps {
 /// Finds the flow that a job compensates.
 ///
 /// A compensation's id has the same timestamp as its flow's id, so no extra index is needed. A
-/// database checks at most [`TRACED_MAIL_MAX`](crate::store::bounds::TRACED_MAIL_MAX) jobs with that
+/// database checks at most [`TRACED_MAIL_MAX`](super::bounds::TRACED_MAIL_MAX) jobs with that
 /// timestamp.
 #[derive(Clone, Debug)]
 pub struct FindCompensated {

@@ -13,8 +13,7 @@ use super::queues::HandlerQueue;
 pub use crate::fair::Reserve;
 use crate::id::{NodeId, Tenant};
 use crate::job::ClaimedJob;
-use crate::limits::KEY_NODES;
-use crate::router::{Router, rank};
+use crate::router::{KEY_NODES, Router, rank};
 use crate::store::request::Request;
 
 /// The maximum number of reserved jobs that a claim skips per tenant.

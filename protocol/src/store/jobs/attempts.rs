@@ -16,6 +16,9 @@ use crate::job::{Claim, Disposition, JobState};
 use crate::progress::Progress;
 use crate::store::request::Request;
 
+/// The number of most recent attempt errors that are kept per job.
+pub const ATTEMPT_ERRORS_MAX: usize = 10;
+
 /// Reads the last failed attempts of a job, and its current or final one.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadAttempts {

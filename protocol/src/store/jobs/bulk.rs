@@ -6,9 +6,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::id::JobId;
-use crate::store::bounds::{BULK_PAUSE_MIN, BULK_STEP_MAX, SUSPENSION_LAG_MAX_MS};
 use crate::store::inspect::status::JobStatus;
 use crate::store::request::Request;
+
+/// The maximum number of jobs that one batch of a bulk action changes, which takes about 10 ms.
+pub const BULK_STEP_MAX: usize = 200;
+
+/// The minimum pause between two batches of a bulk action.
+const BULK_PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// A suspended flow is due at most this long after its next sleep ends. The time covers slow commits.
+pub const SUSPENSION_LAG_MAX_MS: u64 = 30_000;
 
 /// A change to jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

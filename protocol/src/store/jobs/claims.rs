@@ -30,9 +30,21 @@ use super::queues::HandlerQueue;
 use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{NodeId, Owner, Tenant};
 use crate::job::ClaimedJob;
-use crate::store::bounds::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::error::StoreResult;
 use crate::store::request::Request;
+
+/// The maximum number of waiting tenants that a poll lists, at one index lookup each. If the list
+/// is full, the node assumes that some unlisted tenant has no job in the node's deque.
+pub const LISTED_TENANTS_MAX: usize = 8;
+
+/// The maximum number of late tenants that one search of a handler's jobs skips, at one index
+/// lookup each. Further late tenants are served, so a million new tenants cannot stall a claim.
+pub const LATE_TENANTS_MAX: usize = 256;
+
+/// The number of late tenants that a claim skips per job, if the total exceeds
+/// [`LATE_TENANTS_MAX`]. New tenants can then keep a round open only if they arrive this many times
+/// faster than they are served.
+pub const LATE_PER_JOB: usize = 16;
 
 /// Selects jobs by their affinity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -36,7 +36,7 @@ pub struct Upcoming {
     /// The highest priority among the queued jobs.
     pub highest: Option<i16>,
     /// The tenants with queued jobs of that priority: the first
-    /// [`LISTED_TENANTS_MAX`](crate::store::bounds::LISTED_TENANTS_MAX) by name.
+    /// [`LISTED_TENANTS_MAX`](super::claims::LISTED_TENANTS_MAX) by name.
     pub tenants: Vec<Tenant>,
 }
 

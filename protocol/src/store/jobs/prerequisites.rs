@@ -31,6 +31,10 @@ use crate::id::JobId;
 use crate::job::Prerequisite;
 use crate::store::request::Request;
 
+/// The maximum number of jobs in one page of prerequisites. Each result can be up to 1 MiB, though
+/// most are much smaller.
+pub const PREREQUISITES_PAGE_MAX: usize = 256;
+
 /// Reads a job's prerequisites, in the order in which the job lists them. Deleted prerequisites are
 /// omitted.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +44,7 @@ pub struct ReadPrerequisites {
     /// The `next` cursor of the previous page, or 0 for the first page.
     pub from: u32,
     /// The page size. Must be at least 1, and is capped at
-    /// [`PREREQUISITES_PAGE_MAX`](crate::store::bounds::PREREQUISITES_PAGE_MAX).
+    /// [`PREREQUISITES_PAGE_MAX`](PREREQUISITES_PAGE_MAX).
     pub max: usize,
 }
 

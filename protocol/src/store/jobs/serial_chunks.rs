@@ -13,6 +13,9 @@ use crate::job::{Claim, JobSpec};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::request::Request;
 
+/// The maximum size of the arguments in one chunk, or of the followers in one turn. This is one commit.
+pub const CHUNK_BYTES_MAX: usize = 4 << 20;
+
 /// Returns `true` if `job` can run as a follower of `leader`. A job that the store has to check at
 /// its start can only be a leader.
 pub fn may_follow(leader: &JobSpec, job: &JobSpec) -> bool {
@@ -41,7 +44,7 @@ impl ReadSerialChunk {
 impl Request for ReadSerialChunk {
     /// The keyed state, and the followers in order. The list stops at the first job that waits for
     /// anything but the key, is under a mesh-wide limit, or would exceed
-    /// [`CHUNK_BYTES_MAX`](crate::store::bounds::CHUNK_BYTES_MAX). A key with a [hold](crate::store::flows::compensation)
+    /// [`CHUNK_BYTES_MAX`](CHUNK_BYTES_MAX). A key with a [hold](crate::store::flows::compensation)
     /// has no followers.
     type Response = (State, Vec<Arc<JobSpec>>);
 }

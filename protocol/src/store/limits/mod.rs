@@ -1,4 +1,5 @@
 //! The requests and rules for mesh-wide limits.
 
+pub mod bounds;
 pub mod gates;
 pub mod rules;

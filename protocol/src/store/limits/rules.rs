@@ -11,10 +11,17 @@ use std::time::Duration;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::bounds::KEY_BYTES_MAX;
 use crate::id::{QueueName, Tenant};
 use crate::job::JobSpec;
-use crate::limits::{KEY_BYTES_MAX, LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX};
 use crate::store::request::Request;
+
+/// The largest concurrency, rate and burst of a mesh-wide limit. The store counts in microseconds,
+/// so it cannot pace more starts per second than this.
+pub const LIMIT_COUNT_MAX: u32 = 1_000_000;
+
+/// The maximum period of a mesh-wide rate limit. Third-party quotas are often stated per day.
+pub const LIMIT_PERIOD_MAX: Duration = Duration::from_secs(86_400);
 
 /// The property of a job that a mesh-wide limit applies to.
 ///

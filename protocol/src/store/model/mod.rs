@@ -21,7 +21,6 @@ use self::tables::edges::DependencyGraph;
 use self::tables::jobs::{SerialKey, TableRow, UniqueKey};
 use self::tables::limits::LimitState;
 use self::tables::sets::remove_from;
-use super::bounds::REMEMBERED_MAX;
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
 use super::flows::compensation::{SerialPosition, next_front};
@@ -35,6 +34,10 @@ use crate::defaults::HandlerDefaults;
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
 use crate::job::{Claim, JobSpec, JobState};
+
+/// The maximum number of finished jobs that the in-memory store keeps. The oldest are dropped
+/// first.
+const REMEMBERED_MAX: usize = 1 << 17;
 
 /// Executes a request synchronously.
 pub trait Apply<R: Request> {

@@ -2,8 +2,17 @@
 
 use crate::id::Generation;
 use crate::job::{FinalCause, JobState};
-use crate::store::bounds::{CRASH_BUDGET, LEASE_EXPIRY_BUDGET, NUMBER_MAX};
+use crate::store::bounds::NUMBER_MAX;
 use crate::store::error::{StoreError, StoreResult};
+
+/// The default number of node crashes after which a job is marked dead. A crash counts only if the
+/// job ran alone. One or two can be coincidence; after three, the job is the likely cause.
+pub const CRASH_BUDGET: u32 = 3;
+
+/// The default number of lease expiries that may interrupt a job before it is marked dead. This
+/// allows for a laptop that is suspended every night for months. It also bounds a job that kills
+/// its process when the crash cannot be detected.
+const LEASE_EXPIRY_BUDGET: u32 = 100;
 
 /// The error recorded for a job whose node crashed while the job was running.
 pub const INTERRUPTED: &str = "interrupted by the crash of its node";
@@ -68,7 +77,7 @@ impl LeaseEnd {
 ///   such message, it counts against a job that was being retried alone.
 /// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
-///   second ([`LEASE_EXPIRY_DELAY`](crate::limits::LEASE_EXPIRY_DELAY)).
+///   second ([`LEASE_EXPIRY_DELAY`](crate::bounds::LEASE_EXPIRY_DELAY)).
 /// - **Shutdown.** A handler that is aborted by an orderly shutdown costs the job nothing.
 ///
 /// In all three cases, an at-most-once job that had been started is marked dead.
@@ -122,7 +131,7 @@ pub struct HeldJob {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orphaned {
     /// The new state: queued, dead, cancelled, or failed if the job has to wait for
-    /// [`LEASE_EXPIRY_DELAY`](crate::limits::LEASE_EXPIRY_DELAY).
+    /// [`LEASE_EXPIRY_DELAY`](crate::bounds::LEASE_EXPIRY_DELAY).
     pub state: JobState,
     /// Whether the job's handler had started running.
     pub had_begun: bool,

@@ -2,8 +2,19 @@
 
 use crate::hint::Hint;
 use crate::id::NodeId;
-use crate::store::bounds::{STORED_PARCEL_OVERHEAD, SWAP_BYTES};
 use crate::store::request::Request;
+
+/// The size at which a batch of parcels is full. It delays other requests no more than one large job.
+pub const SWAP_BYTES: usize = 1 << 20;
+
+/// The size added to each parcel's payload, so that a batch has at most 1,024 parcels.
+pub const STORED_PARCEL_OVERHEAD: usize = 1 << 10;
+
+/// The age at which a sender takes its parcel back. A live receiver has polled at least twice by then.
+pub const PARCEL_RETURN_MS: u64 = 3_000;
+
+/// The age at which any node deletes a parcel, because both its sender and its receiver are gone.
+pub const PARCEL_KEPT_MS: u64 = 60_000;
 
 /// Sends hints as notifications. A store without notifications drops them.
 ///
@@ -36,8 +47,8 @@ pub struct StoredParcel {
 /// incoming parcels.
 ///
 /// The batch is ordered by sender and number. It includes the node's own parcels that have waited for
-/// [`PARCEL_RETURN_MS`](crate::store::bounds::PARCEL_RETURN_MS), which their receivers can then no longer get.
-/// Any parcel that has waited for [`PARCEL_KEPT_MS`](crate::store::bounds::PARCEL_KEPT_MS) is deleted.
+/// [`PARCEL_RETURN_MS`](PARCEL_RETURN_MS), which their receivers can then no longer get.
+/// Any parcel that has waited for [`PARCEL_KEPT_MS`](PARCEL_KEPT_MS) is deleted.
 ///
 /// This request must not be repeated, because a parcel is delivered at most once.
 #[derive(Clone, Debug, PartialEq, Eq)]

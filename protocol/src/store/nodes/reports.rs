@@ -5,13 +5,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::recovery::LeaseEnd;
+use crate::bounds::LEASE_TERM_DEFAULT;
 use crate::id::{Generation, NodeId, Owner, QueueName};
-use crate::limits::LEASE_TERM_DEFAULT;
 use crate::member::{Member, MemberState};
 use crate::obstacle::Exclusion;
 use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
 use crate::store::request::Request;
 use crate::survey::JobScope;
+
+/// How long the row of a departed node is kept at least. Its generation fences a process that was only frozen.
+pub const DEPARTED_KEPT: Duration = Duration::from_secs(7 * 86_400);
 
 /// Replaces the report of a lease. It does nothing if the lease has ended.
 #[derive(Clone, Debug)]
@@ -49,7 +52,7 @@ impl Request for ListCrashed {
 }
 
 /// Deletes the nodes whose lease has ended and was last renewed at least
-/// [`DEPARTED_KEPT`](crate::store::bounds::DEPARTED_KEPT) ago, unless a job or a handler's defaults refer
+/// [`DEPARTED_KEPT`](DEPARTED_KEPT) ago, unless a job or a handler's defaults refer
 /// to them. If there are candidates, the request scans all jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct ForgetNodes;

@@ -1,10 +1,10 @@
 //! Properties that must hold for any bytes received from the network.
 #![allow(unreachable_pub, reason = "the library of tests/fuzz exports this module")]
 
-use meshwork_protocol::id::{Generation, NodeId, StoreId};
-use meshwork_protocol::limits::{
+use meshwork_protocol::bounds::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, FRAME_BYTES_MAX,
 };
+use meshwork_protocol::id::{Generation, NodeId, StoreId};
 use meshwork_protocol::live::frame::HubFrame;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::datagrams::Datagrams;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::jobs::bounds::{AFFINITY_WAIT, ANNOUNCE_EVERY};
 use meshwork_protocol::jobs::deque::DequeConfig;
-use meshwork_protocol::limits::{AFFINITY_WAIT, ANNOUNCE_EVERY};
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sim::jobs::{
     AttemptAction, AttemptScript, JobKind, JobsConfig, SimStoreCall,

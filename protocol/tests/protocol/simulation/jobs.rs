@@ -11,7 +11,7 @@ use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, TenantOptionsMap};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sim::jobs::{AttemptAction, AttemptScript, JobsConfig};
 use meshwork_protocol::sim::{Faults, JobPlan, RUNS, Sabotage, World, for_seeds};
-use meshwork_protocol::store::bounds::CRASH_BUDGET;
+use meshwork_protocol::store::nodes::recovery::CRASH_BUDGET;
 
 use super::chaos::{chaos, chaos_with};
 use super::jobs_common::{calm, ms, settle, small, swim};

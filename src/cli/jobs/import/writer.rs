@@ -16,7 +16,7 @@ use meshwork::JobId;
 use meshwork_actors::store::messages::{StoreHandle, StoreRequest};
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::job::Prerequisite;
-use meshwork_protocol::store::bounds::PREREQUISITES_PAGE_MAX;
+use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{Insert, Inserted, Lookup, StoreError, StoreResult};
 use tokio::sync::mpsc::Receiver;
 

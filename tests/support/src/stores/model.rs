@@ -12,10 +12,8 @@ use meshwork_protocol::id::{Generation, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{
     Claim, ClaimedJob, Disposition, Due, JobSpec, JobState, Permit, Prerequisite, Terms,
 };
+use meshwork_protocol::store::actors::bounds::{MESSAGE_KEPT, TIMER_RECHECK};
 use meshwork_protocol::store::actors::state::StateKey;
-use meshwork_protocol::store::bounds::{
-    DEPARTED_KEPT, MESSAGE_KEPT, TIMER_RECHECK, WAKE_FALLBACK_MS,
-};
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, ReadMailbox};
 use meshwork_protocol::store::flows::resume::ReadEvents;
@@ -31,7 +29,9 @@ use meshwork_protocol::store::jobs::output::{
 };
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
+use meshwork_protocol::store::limits::bounds::WAKE_FALLBACK_MS;
 use meshwork_protocol::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget};
+use meshwork_protocol::store::nodes::reports::DEPARTED_KEPT;
 use meshwork_protocol::store::*;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};

@@ -21,8 +21,12 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 pub(super) use self::errors::{ConnectFailure, explain};
 use self::login::NewConnection;
 pub(super) use self::pool::{cancel, pool, take};
+use super::bounds::CONNECT_WAIT;
 use super::options::PostgresOptions;
-use crate::store::limits::{CONNECT_WAIT, SERVER_MESSAGES_MAX};
+
+/// Notices and notifications that a connection buffers for its owner. Further ones are dropped.
+/// Notifications may fill only half of the buffer.
+const SERVER_MESSAGES_MAX: usize = 512;
 
 /// An open connection. It closes when `client` is dropped and all requests have been answered.
 pub(super) struct RawConnection {

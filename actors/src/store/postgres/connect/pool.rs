@@ -16,7 +16,7 @@ use super::errors::explain;
 use super::login::NewConnection;
 use super::search::search;
 use super::{memory, tls};
-use crate::store::limits::CONNECT_WAIT;
+use crate::store::postgres::bounds::CONNECT_WAIT;
 
 /// Returns a pool of at most `max` connections, which are made when they are needed. Use [`take`] to
 /// get one.

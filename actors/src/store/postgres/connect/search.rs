@@ -10,7 +10,7 @@ use super::super::options::PostgresOptions;
 use super::super::options::hosts::{ConnectOutcome, Host, Target};
 use super::errors::ConnectFailure;
 use super::login::{NewConnection, log_in};
-use crate::store::limits::CONNECT_WAIT;
+use crate::store::postgres::bounds::CONNECT_WAIT;
 
 /// Returns a connection to the first suitable server, or the reason why each host failed.
 ///

@@ -16,11 +16,14 @@ use super::json::{
     ClaimRow, JobRow, RareParameters, Reassigned, Released, TakenClaim, Undo, debounced, demands,
     relate, to_json,
 };
-use crate::store::limits::AFFINITY_TIMEOUT;
 use crate::store::postgres::database::PgDatabase;
 use crate::store::postgres::notices::NoticeListener;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{millis, number, text, uuid};
+
+/// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
+/// seen it yet. This covers a poll, a nudge and a claim.
+const AFFINITY_TIMEOUT: Duration = Duration::from_millis(40);
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";

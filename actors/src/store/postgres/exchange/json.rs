@@ -12,8 +12,11 @@ use meshwork_protocol::trace::TraceContext;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::store::limits::{DEMANDS_MAX, INSERT_APART};
+use crate::store::postgres::bounds::INSERT_APART;
 use crate::store::postgres::rows::{after_ms, at_ms, millis, saturated, uuid};
+
+/// The most entries in the summary of an insert. It is sent even if no limit exists, so it has to be cheap.
+const DEMANDS_MAX: usize = 8;
 
 pub(in super::super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all map keys are strings")

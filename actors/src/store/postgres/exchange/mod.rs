@@ -29,7 +29,9 @@ use super::connection::PgConnection;
 use super::maintenance::{set_aside, tidy};
 use super::request_queue::{PendingRequest, QueuedRequest};
 use super::session::{AccessMode, PgSession, RetryState};
-use crate::store::limits::INSERT_WAIT;
+
+/// The extra timeout per job of a large insert. It is about ten times the usual cost of a job.
+const INSERT_WAIT: Duration = Duration::from_micros(500);
 
 /// Executes and answers requests that [fit together](ExchangeRequest::fits).
 ///

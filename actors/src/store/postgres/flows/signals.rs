@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio_postgres::Row;
 
-use crate::store::limits::{KEY_LOCK_WAIT, TASK_UNITS};
+use crate::store::postgres::bounds::{KEY_LOCK_WAIT, TASK_UNITS};
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::exchange::{AddedJobs, to_json};
 use crate::store::postgres::posts::{POST, read_reply};

@@ -2,9 +2,8 @@
 
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::store::actors::state::State;
-use meshwork_protocol::store::bounds::LISTED_MESSAGES_MAX;
 use meshwork_protocol::store::inspect::actors::{
-    ActorRow, KeyPosition, ListKeys, ReadActors, TimerRow,
+    ActorRow, KeyPosition, LISTED_MESSAGES_MAX, ListKeys, ReadActors, TimerRow,
 };
 use tokio_postgres::Row;
 use uuid::Uuid;

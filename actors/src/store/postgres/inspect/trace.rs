@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::bounds::{HALT_HORIZON, TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
+use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::store::inspect::bounds::TRACED_MAIL_MAX;
 use meshwork_protocol::store::inspect::trace::{
     ChildEntry, FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes, StepTimes,
-    state_of_outcome,
+    TRACED_DESCENDANTS_MAX, state_of_outcome,
 };
 use tokio_postgres::Row;
 

@@ -14,7 +14,7 @@ use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::store::Insert;
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 
-use crate::store::limits::{KEY_LOCK_WAIT, LOCK_WAIT};
+use crate::store::postgres::bounds::{KEY_LOCK_WAIT, LOCK_WAIT};
 use crate::store::postgres::request_queue::PendingRequest;
 
 /// A retry of a blocked insert. If the insert is still blocked, it is sent back through `again`.

@@ -1,7 +1,7 @@
 //! Appends to and reads the output of jobs.
 
 use actix_rt::time::Instant;
-use meshwork_protocol::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
+use meshwork_protocol::output::bounds::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, Appended, OutputChunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,

@@ -1,6 +1,6 @@
 //! Executes the requests that read the prerequisites of jobs.
 
-use meshwork_protocol::store::bounds::PREREQUISITES_PAGE_MAX;
+use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{PrerequisitePage, ReadPrerequisites};
 use tokio_postgres::Row;
 

@@ -7,7 +7,7 @@ use meshwork_protocol::store::{
 use tokio_postgres::Row;
 
 use super::enqueue::insert;
-use crate::store::limits::KEY_LOCK_WAIT;
+use crate::store::postgres::bounds::KEY_LOCK_WAIT;
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;

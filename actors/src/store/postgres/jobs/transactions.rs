@@ -21,13 +21,17 @@ use tokio_postgres::{Client, Error, Row};
 
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
-use crate::store::limits::{OUTAGE_BACKOFF_MAX, RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
+use crate::store::postgres::bounds::{RECONNECT_BACKOFF, RECONNECT_BACKOFF_MAX};
 use crate::store::postgres::connect::{cancel, explain, pool, take};
 use crate::store::postgres::migrate::ConnectError;
 use crate::store::postgres::options::PostgresOptions;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{number, uuid};
 use crate::store::postgres::schema::in_schema;
+
+/// The maximum extra backoff for jobs whose transaction cannot be started. It is also the interval
+/// at which that failure is logged.
+const OUTAGE_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The connection pool for the transactions of a node's handlers.
 pub struct Transactions {

@@ -1,8 +1,8 @@
 //! Releases the jobs of a generation that has ended, as [`CrashRule`] decides.
 
-use meshwork_protocol::limits::LEASE_EXPIRY_DELAY;
+use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::store::Reaped;
-use meshwork_protocol::store::bounds::ATTEMPT_ERRORS_MAX;
+use meshwork_protocol::store::jobs::attempts::ATTEMPT_ERRORS_MAX;
 use meshwork_protocol::store::nodes::recovery::{Charges, CrashRule, HeldJob, LeaseEnd, Orphaned};
 use uuid::Uuid;
 

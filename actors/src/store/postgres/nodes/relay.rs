@@ -6,7 +6,7 @@
 use actix_rt::time::Instant;
 use meshwork_protocol::hint::{Hint, is_client};
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::limits::WATCH_TERM;
+use meshwork_protocol::jobs::bounds::WATCH_TERM;
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::nodes::relay::{SendHints, StoredParcel, SwapParcels};
 

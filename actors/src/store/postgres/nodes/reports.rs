@@ -1,24 +1,28 @@
 //! Writes and lists the nodes' reports, and marks leases for a drain.
 
+use std::time::Duration;
+
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::store::bounds::DEPARTED_KEPT;
 use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::nodes::reports::{
-    CRASH_LISTED_MS, CheckWrites, ForgetNodes, ListCrashed,
+    CRASH_LISTED_MS, CheckWrites, DEPARTED_KEPT, ForgetNodes, ListCrashed,
 };
 use meshwork_protocol::store::{
     ListNodes, NodeRow, NodeStatus, RequestDrain, StoreResult, WriteReport,
 };
 use tokio_postgres::Row;
 
-use crate::store::limits::DISK_FULL_FOR;
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, millis, number, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
+
+/// How long a store counts as unable to write after the server has reported a full disk. Small writes
+/// may succeed meanwhile, and results that could not be recorded are retried within this time.
+const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 
 const WRITE: &str = "
     INSERT INTO meshwork.node_reports (node, generation, reported_ms, report)

@@ -22,7 +22,15 @@ use self::keywords::ConnectionParameters;
 use self::password::Password;
 use self::security::Security;
 pub use self::syntax::is_connection_string;
-use crate::store::limits::{BUSY_WAIT, CONNECT_WAIT, CONNECTIONS_MAX, KEEPALIVE, SILENCE_MAX};
+use super::bounds::CONNECT_WAIT;
+use crate::store::bounds::{BUSY_WAIT, CONNECTIONS_MAX};
+
+/// How long sent data may stay unacknowledged before a PostgreSQL connection counts as broken.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// How long a connection may be idle before a keepalive probe is sent. Middleboxes may drop an idle
+/// connection within minutes.
+const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The environment variable that supplies the password if the URL has none, as in libpq.
 pub const PASSWORD_VARIABLE: &str = "PGPASSWORD";

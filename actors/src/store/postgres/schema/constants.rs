@@ -6,12 +6,28 @@
 use std::fmt::{Display, Write as _};
 
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::limits as protocol;
-use meshwork_protocol::store::bounds;
-use meshwork_protocol::store::flows::mailbox::MailSource;
+use meshwork_protocol::jobs::bounds;
+use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
+use meshwork_protocol::metadata::METADATA_BYTES_MAX;
+use meshwork_protocol::store::flows::mailbox::{
+    CHILD_ERROR_CHARS_MIN, CHILD_ERRORS_CHARS, LISTED_MAIL_MAX, MailSource,
+};
+use meshwork_protocol::store::flows::signals::{
+    CHECKED_SIGNALS_MAX, SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX,
+};
 use meshwork_protocol::store::jobs::affinity::{SKIPPED_JOBS_MAX, SKIPPED_TENANTS_MAX};
+use meshwork_protocol::store::jobs::attempts::ATTEMPT_ERRORS_MAX;
+use meshwork_protocol::store::jobs::claims::{LATE_PER_JOB, LATE_TENANTS_MAX, LISTED_TENANTS_MAX};
+use meshwork_protocol::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
+use meshwork_protocol::store::nodes::relay::{
+    PARCEL_KEPT_MS, PARCEL_RETURN_MS, STORED_PARCEL_OVERHEAD, SWAP_BYTES,
+};
+use meshwork_protocol::store::{self, actors, limits};
+use meshwork_protocol::{self};
 
-use crate::store::limits::{LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT};
+use crate::store::postgres::bounds::{
+    LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT,
+};
 
 fn value(name: &str) -> Option<&'static dyn Display> {
     Some(match name {
@@ -44,10 +60,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "PARKED" => &9,
 
         // The parcels between unlinked nodes.
-        "PARCEL_KEPT_MS" => &bounds::PARCEL_KEPT_MS,
-        "PARCEL_RETURN_MS" => &bounds::PARCEL_RETURN_MS,
-        "STORED_PARCEL_OVERHEAD" => &bounds::STORED_PARCEL_OVERHEAD,
-        "SWAP_BYTES" => &bounds::SWAP_BYTES,
+        "PARCEL_KEPT_MS" => &PARCEL_KEPT_MS,
+        "PARCEL_RETURN_MS" => &PARCEL_RETURN_MS,
+        "STORED_PARCEL_OVERHEAD" => &STORED_PARCEL_OVERHEAD,
+        "SWAP_BYTES" => &SWAP_BYTES,
 
         // `cause`, which distinguishes the outcomes of one state.
         "INTERRUPTED" => &1,
@@ -104,41 +120,41 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "SESSION_OF_LOCK" => &include_str!("upgrade/session_of_lock.sql"),
 
         "ADOPTED" => &MailSource::ADOPTED,
-        "ANNOUNCE_EVERY_MS" => &const { protocol::ANNOUNCE_EVERY.as_millis() },
-        "ARGUMENT_BYTES_MAX" => &protocol::ARGUMENT_BYTES_MAX,
-        "INSERTS_MAX" => &protocol::INSERTS_MAX,
-        "KEY_BYTES_MAX" => &protocol::KEY_BYTES_MAX,
-        "METADATA_BYTES_MAX" => &protocol::METADATA_BYTES_MAX,
-        "NAME_BYTES_MAX" => &protocol::NAME_BYTES_MAX,
-        "PREREQUISITES_MAX" => &protocol::PREREQUISITES_MAX,
+        "ANNOUNCE_EVERY_MS" => &const { bounds::ANNOUNCE_EVERY.as_millis() },
+        "ARGUMENT_BYTES_MAX" => &meshwork_protocol::bounds::ARGUMENT_BYTES_MAX,
+        "INSERTS_MAX" => &bounds::INSERTS_MAX,
+        "KEY_BYTES_MAX" => &meshwork_protocol::bounds::KEY_BYTES_MAX,
+        "METADATA_BYTES_MAX" => &METADATA_BYTES_MAX,
+        "NAME_BYTES_MAX" => &meshwork_protocol::bounds::NAME_BYTES_MAX,
+        "PREREQUISITES_MAX" => &PREREQUISITES_MAX,
         "SKIPPED_JOBS_MAX" => &SKIPPED_JOBS_MAX,
         "SKIPPED_TENANTS_MAX" => &SKIPPED_TENANTS_MAX,
-        "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
-        "ATTEMPT_ERRORS_MAX" => &bounds::ATTEMPT_ERRORS_MAX,
-        "CHILD_ERRORS_CHARS" => &bounds::CHILD_ERRORS_CHARS,
-        "CHILD_ERROR_CHARS_MIN" => &bounds::CHILD_ERROR_CHARS_MIN,
-        "CHUNK_BYTES_MAX" => &bounds::CHUNK_BYTES_MAX,
-        "EXPIRE_MAX" => &bounds::EXPIRE_MAX,
-        "LATE_PER_JOB" => &bounds::LATE_PER_JOB,
-        "LATE_TENANTS_MAX" => &bounds::LATE_TENANTS_MAX,
-        "LISTED_TENANTS_MAX" => &bounds::LISTED_TENANTS_MAX,
-        "LISTED_TIMERS_MAX" => &bounds::LISTED_TIMERS_MAX,
-        "TIMERS_MAX" => &bounds::TIMERS_MAX,
-        "MESSAGE_KEPT_MS" => &const { bounds::MESSAGE_KEPT.as_millis() },
-        "TIMER_RECHECK_MS" => &const { bounds::TIMER_RECHECK.as_millis() },
+        "RIVAL_CHECK_MS" => &const { meshwork_protocol::bounds::RIVAL_CHECK.as_millis() },
+        "ATTEMPT_ERRORS_MAX" => &ATTEMPT_ERRORS_MAX,
+        "CHILD_ERRORS_CHARS" => &CHILD_ERRORS_CHARS,
+        "CHILD_ERROR_CHARS_MIN" => &CHILD_ERROR_CHARS_MIN,
+        "CHUNK_BYTES_MAX" => &CHUNK_BYTES_MAX,
+        "EXPIRE_MAX" => &store::bounds::EXPIRE_MAX,
+        "LATE_PER_JOB" => &LATE_PER_JOB,
+        "LATE_TENANTS_MAX" => &LATE_TENANTS_MAX,
+        "LISTED_TENANTS_MAX" => &LISTED_TENANTS_MAX,
+        "LISTED_TIMERS_MAX" => &actors::bounds::LISTED_TIMERS_MAX,
+        "TIMERS_MAX" => &actors::bounds::TIMERS_MAX,
+        "MESSAGE_KEPT_MS" => &const { actors::bounds::MESSAGE_KEPT.as_millis() },
+        "TIMER_RECHECK_MS" => &const { actors::bounds::TIMER_RECHECK.as_millis() },
         "LOCK_WAIT_MS" => &const { LOCK_WAIT.as_millis() },
         "TURN_LOCK_WAIT_MS" => &const { TURN_LOCK_WAIT.as_millis() },
         "NOTIFIED_MESSAGES_MAX" => &NOTIFIED_MESSAGES_MAX,
-        "PROMOTE_MAX" => &bounds::PROMOTE_MAX,
-        "RIVALS_MAX" => &bounds::RIVALS_MAX,
-        "SETTLE_MAX" => &bounds::SETTLE_MAX,
-        "TOKEN_BATCH_US" => &bounds::TOKEN_BATCH_US,
-        "CHECKED_SIGNALS_MAX" => &bounds::CHECKED_SIGNALS_MAX,
-        "LISTED_MAIL_MAX" => &bounds::LISTED_MAIL_MAX,
-        "SIGNAL_BYTES_MAX" => &bounds::SIGNAL_BYTES_MAX,
-        "UNREAD_SIGNALS_MAX" => &bounds::UNREAD_SIGNALS_MAX,
-        "UNPARK_MAX" => &bounds::UNPARK_MAX,
-        "WAKE_FALLBACK_MS" => &bounds::WAKE_FALLBACK_MS,
+        "PROMOTE_MAX" => &store::bounds::PROMOTE_MAX,
+        "RIVALS_MAX" => &limits::bounds::RIVALS_MAX,
+        "SETTLE_MAX" => &store::bounds::SETTLE_MAX,
+        "TOKEN_BATCH_US" => &limits::bounds::TOKEN_BATCH_US,
+        "CHECKED_SIGNALS_MAX" => &CHECKED_SIGNALS_MAX,
+        "LISTED_MAIL_MAX" => &LISTED_MAIL_MAX,
+        "SIGNAL_BYTES_MAX" => &SIGNAL_BYTES_MAX,
+        "UNREAD_SIGNALS_MAX" => &UNREAD_SIGNALS_MAX,
+        "UNPARK_MAX" => &limits::bounds::UNPARK_MAX,
+        "WAKE_FALLBACK_MS" => &limits::bounds::WAKE_FALLBACK_MS,
         _ => return None,
     })
 }

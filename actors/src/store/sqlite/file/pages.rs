@@ -2,7 +2,11 @@
 
 use rusqlite::Connection;
 
-use crate::store::limits::{FREE_PART, SHRINK_PAGES};
+use crate::store::sqlite::bounds::SHRINK_PAGES;
+
+/// A database keeps one page in this many free for reuse, so that a steady flow of new and pruned
+/// jobs does not move pages.
+const FREE_PART: i64 = 16;
 
 /// The value of `PRAGMA auto_vacuum` for incremental vacuum.
 const INCREMENTAL: i64 = 2;

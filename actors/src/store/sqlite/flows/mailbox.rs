@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::bounds::LISTED_MAIL_MAX;
 use meshwork_protocol::store::flows::mailbox::{
-    Arrival, MailRecord, MailSource, ReadMailbox, answer_values, first_ready,
+    Arrival, LISTED_MAIL_MAX, MailRecord, MailSource, ReadMailbox, answer_values, first_ready,
 };
 use meshwork_protocol::store::flows::signals::Receiver;
 use rusqlite::{OptionalExtension, Row};

@@ -2,12 +2,12 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::bounds::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::flows::mailbox::{Arrival, ChildKind, MailSource};
 use meshwork_protocol::store::flows::resume::ResumeFlow;
 use meshwork_protocol::store::flows::runs::{
     Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
 };
+use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{CheckRetry, RetryJobs};
 use rusqlite::OptionalExtension;

@@ -2,9 +2,10 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
-use meshwork_protocol::store::bounds::{CHECKED_SIGNALS_MAX, UNREAD_SIGNALS_MAX};
 use meshwork_protocol::store::flows::mailbox::MailSource;
-use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal, Posted, Receiver};
+use meshwork_protocol::store::flows::signals::{
+    CHECKED_SIGNALS_MAX, PeekSignals, PostSignal, Posted, Receiver, UNREAD_SIGNALS_MAX,
+};
 use meshwork_protocol::store::jobs::insert::insert_units;
 use rusqlite::OptionalExtension;
 

@@ -1,10 +1,10 @@
 //! Executes the [operators' reads of actors](meshwork_protocol::store::inspect::actors).
 
 use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::store::actors::bounds::LISTED_TIMERS_MAX;
 use meshwork_protocol::store::actors::state::StateKey;
-use meshwork_protocol::store::bounds::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
 use meshwork_protocol::store::inspect::actors::{
-    ActorRow, KeyPosition, ListKeys, ReadActors, TimerRow, after,
+    ActorRow, KeyPosition, LISTED_MESSAGES_MAX, ListKeys, ReadActors, TimerRow, after,
 };
 use rusqlite::types::FromSql;
 use rusqlite::{OptionalExtension, Params, Row};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::bounds::SCAN_ROWS_MAX;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;
 use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, JobLifecycle, ScanBody, ScanHead, Scanner, SearchIndex,
     flow_version, preview, suspension,

@@ -3,7 +3,7 @@
 //!
 //! SQLite has no notifications. Such a process counts its inserts in its row of `nodes`, whose
 //! `renewals` is otherwise unused, and each node reads the sum once per
-//! [`ANNOUNCE_EVERY`](meshwork_protocol::limits::ANNOUNCE_EVERY). Unlike a claim, that takes no write lock.
+//! [`ANNOUNCE_EVERY`](meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY). Unlike a claim, that takes no write lock.
 
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::job::Disposition;
-use meshwork_protocol::store::bounds::ATTEMPT_ERRORS_MAX;
 use meshwork_protocol::store::flows::signals::Receiver;
-use meshwork_protocol::store::jobs::attempts::{AttemptDetails, AttemptRecord, ReadAttempts};
+use meshwork_protocol::store::jobs::attempts::{
+    ATTEMPT_ERRORS_MAX, AttemptDetails, AttemptRecord, ReadAttempts,
+};
 use meshwork_protocol::store::{Finish, FinishedAttempt, NoteProgress, Start, Unstart};
 use meshwork_protocol::time::micros;
 use rusqlite::{OptionalExtension, Row, ToSql};

@@ -7,8 +7,8 @@ use std::collections::{HashMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::store::bounds::SHARE_MAX;
 use meshwork_protocol::store::jobs::debounce::{BurstLeader, yields};
+use meshwork_protocol::store::limits::bounds::SHARE_MAX;
 use rusqlite::OptionalExtension;
 
 use super::lookup::state;

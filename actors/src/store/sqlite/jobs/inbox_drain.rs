@@ -11,7 +11,7 @@ use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::sync::oneshot;
 
 use super::inbox::Admit;
-use crate::store::limits::MAILBOX_MAX;
+use crate::store::bounds::MAILBOX_MAX;
 use crate::store::sqlite::database::{Database, PendingRequest};
 use crate::store::sqlite::operation::QueuedOperation;
 

@@ -2,7 +2,7 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
-use meshwork_protocol::output::limits::{PAGE_BYTES, PAGE_CHUNKS_MAX};
+use meshwork_protocol::output::bounds::{PAGE_BYTES, PAGE_CHUNKS_MAX};
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, Appended, OutputChunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
     revision_of,

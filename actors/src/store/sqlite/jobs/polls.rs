@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use meshwork_protocol::id::{HandlerName, Tenant};
-use meshwork_protocol::store::bounds::LISTED_TENANTS_MAX;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::jobs::claims::LISTED_TENANTS_MAX;
 use meshwork_protocol::store::limits::gates::ON_PERMIT;
 use meshwork_protocol::store::{NextDue, Unserved, Upcoming};
 use rusqlite::Row;

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Prerequisite};
-use meshwork_protocol::store::bounds::PREREQUISITES_PAGE_MAX;
-use meshwork_protocol::store::jobs::prerequisites::NewDependant;
+use meshwork_protocol::store::jobs::prerequisites::{NewDependant, PREREQUISITES_PAGE_MAX};
 use meshwork_protocol::store::{PrerequisitePage, ReadPrerequisites};
 use rusqlite::OptionalExtension;
 

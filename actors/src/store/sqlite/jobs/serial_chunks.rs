@@ -4,9 +4,8 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::actors::state::StateKey;
-use meshwork_protocol::store::bounds::CHUNK_BYTES_MAX;
 use meshwork_protocol::store::jobs::serial_chunks::{
-    CommitSerialChunk, Committed, ReadSerialChunk,
+    CHUNK_BYTES_MAX, CommitSerialChunk, Committed, ReadSerialChunk,
 };
 use rusqlite::OptionalExtension;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
 use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
-use meshwork_protocol::store::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::jobs::affinity::Claimed;
+use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
     self, Bucket, Gate, GateRows, GatedJobs, InsertAdmission, JobSortKey, Names, ON_PERMIT, Rules,
     Starts, WaitingJobs, Wake, first_queued,

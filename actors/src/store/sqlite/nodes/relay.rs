@@ -1,8 +1,9 @@
 //! Stores and takes parcels. SQLite has no notifications, so hints are dropped.
 
 use meshwork_protocol::id::NodeId;
-use meshwork_protocol::store::bounds::{PARCEL_KEPT_MS, PARCEL_RETURN_MS};
-use meshwork_protocol::store::nodes::relay::{SendHints, StoredParcel, SwapParcels, batch_len};
+use meshwork_protocol::store::nodes::relay::{
+    PARCEL_KEPT_MS, PARCEL_RETURN_MS, SendHints, StoredParcel, SwapParcels, batch_len,
+};
 use rusqlite::Row;
 
 use crate::store::sqlite::columns::{name, number};

@@ -1,10 +1,9 @@
 //! Writes and lists the nodes' reports, and marks leases for a drain.
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
-use meshwork_protocol::store::bounds::DEPARTED_KEPT;
 use meshwork_protocol::store::nodes::recovery::LeaseEnd;
 use meshwork_protocol::store::nodes::reports::{
-    CRASH_LISTED_MS, CheckWrites, ForgetNodes, ListCrashed,
+    CRASH_LISTED_MS, CheckWrites, DEPARTED_KEPT, ForgetNodes, ListCrashed,
 };
 use meshwork_protocol::store::{ListNodes, NodeRow, RequestDrain, WriteReport};
 

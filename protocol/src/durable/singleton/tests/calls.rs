@@ -1,5 +1,4 @@
-use crate::durable::singleton::calls::{Effect, Input, SingletonCalls, SingletonError};
-use crate::durable::singleton::limits::CALLS_MAX;
+use crate::durable::singleton::calls::{CALLS_MAX, Effect, Input, SingletonCalls, SingletonError};
 use crate::durable::singleton::wire::{Reply, Request, SingletonPayload};
 use crate::id::NodeId;
 use crate::machine::Machine;

@@ -14,13 +14,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ClaimInFlight, Dispatcher, Effect};
+use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::{NodeId, Owner};
 use crate::job::{ClaimedJob, Permit};
+use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::jobs::executor;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::polling::{ClaimTrigger, Fill};
-use crate::limits::{DEQUE_CAPACITY_MAX, RIVAL_CHECK};
 use crate::obstacle::ExcludedJobs;
 use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::{Claimed, Rival, Routed};

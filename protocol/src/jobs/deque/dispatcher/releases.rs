@@ -1,19 +1,24 @@
 //! Answers whether a job may start here, and returns the jobs that may not to the store.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::{Dispatcher, Effect};
+use crate::bounds::RIVAL_CHECK;
 use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::deque::gathering::ChunkBuffer;
 use crate::jobs::deque::order::{Deque, DequeEntry};
 use crate::jobs::deque::places;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::quarantine;
-use crate::limits::{HIDDEN_WAIT_MAX, RIVAL_CHECK};
 use crate::obstacle::{Exclusion, Obstacle};
 use crate::store::Release;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
+
+/// How long a per-node limit may delay a job in the deque while the node has enough slots for all
+/// its jobs. Such a node releases at most one job per slot in this time.
+const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Why claims are released, which decides who is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

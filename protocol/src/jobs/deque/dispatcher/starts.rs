@@ -2,10 +2,10 @@
 
 use super::Dispatcher;
 use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::jobs::bounds::WORK_AHEAD;
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
 use crate::jobs::nudge::Nudge;
-use crate::limits::WORK_AHEAD;
 use crate::time::Instant;
 
 impl Dispatcher {

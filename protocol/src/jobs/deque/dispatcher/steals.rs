@@ -1,10 +1,10 @@
 //! Offers queued jobs to thieves, and reserves deque space for this node's own steals.
 
 use super::{Dispatcher, Effect, OfferPlan};
+use crate::bounds::STEAL_BATCH_MAX;
 use crate::id::{NodeId, Owner};
 use crate::jobs::deque::keyed::{KeyedSteals, need_of};
 use crate::jobs::deque::offers::Settled;
-use crate::limits::STEAL_BATCH_MAX;
 use crate::load::Load;
 use crate::queue::HandlerQueue;
 use crate::time::Instant;

@@ -4,12 +4,23 @@
 //! for [`UNLINKED_AHEAD`] of work, which is none if jobs are long and a full deque if they are short.
 //! The other jobs stay unclaimed, and the node wakes its peers as it does with a full deque.
 
+use std::time::Duration;
+
 use super::{Dispatcher, Effect};
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::jobs::nudge::Nudge;
-use crate::limits::{UNLINKED_AHEAD, UNLINKED_HEAD_START};
 use crate::time::Instant;
+
+/// The amount of work that a node queues if it has unlinked peers, which cannot steal from it. Half
+/// of this time covers a claim on a distant database. Waking a peer through the store would not
+/// start the jobs much sooner.
+const UNLINKED_AHEAD: Duration = Duration::from_millis(125);
+
+/// How long a node waits after nudging an unlinked peer before it polls for the job itself. Not
+/// every store delivers the nudge, and the peer may have left. The delay exceeds the poll interval
+/// behind a connection pooler.
+const UNLINKED_HEAD_START: Duration = Duration::from_millis(250);
 
 impl Dispatcher {
     /// Updates the unlinked peers that have one of this node's handlers.

@@ -1,12 +1,12 @@
 //! Tests the exclusive runs of crash suspects.
 
 use crate::job::ClaimedJob;
+use crate::jobs::bounds::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::jobs::deque::fixtures::{at_ms, spec};
 use crate::jobs::executor::tests::{
     NOW, claim, credit, effects, finished, job, may_run, opened, returned, run, sharded,
 };
 use crate::jobs::executor::{Effect, Executor, FinishOutcome, Input, Serial};
-use crate::limits::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
 use crate::machine::Machine;
 
 fn suspect(n: u64) -> Input {

@@ -9,12 +9,12 @@ use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
 use super::script::{Script, ScriptBranch, ScriptEnding, ScriptOp, TIMEOUT_MS};
 use crate::flow::notes::{FailureKind, StepFailure};
+use crate::flow::polls::WAIT_SNOOZE;
 use crate::flow::{Circumstances, Fault, FlowStop, Origin, StepKind, StepLookup};
 use crate::job::{AttemptEnd, JobSpec};
 use crate::sim::jobs::family::vary;
 use crate::sim::jobs::messages::StepBegan;
 use crate::sim::jobs::play::{AttemptAction, AttemptScript};
-use crate::store::bounds::WAIT_SNOOZE;
 use crate::store::flows::mailbox::{ChildKind, MailSource, TIMED_OUT};
 use crate::store::{NewJob, SaveStep, Saved, StepValue};
 

@@ -7,8 +7,7 @@ use super::requests::{CloseOutcome, CloseTurn, CloseTurns, MessageOutcome};
 use super::rows::{ActorRows, StoredMessage, StoredTimer};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::store::bounds::UNREAD_SIGNALS_MAX;
-use crate::store::flows::signals::{PostSignal, Posted};
+use crate::store::flows::signals::{PostSignal, Posted, UNREAD_SIGNALS_MAX};
 use crate::store::jobs::insert::NewJob;
 
 /// Executes the request on `rows`.

@@ -7,8 +7,9 @@ use super::order::first_due;
 use super::requests::{NextWork, OpenTurn, OpenTurns, OpenedTurn};
 use super::rows::{ActorRows, ClaimHolder, StoredMessage, StoredTimer};
 use crate::job::{ClaimedJob, JobSpec, JobState};
-use crate::store::bounds::{CHUNK_BYTES_MAX, LISTED_TIMERS_MAX, TIMER_RECHECK};
+use crate::store::actors::bounds::{LISTED_TIMERS_MAX, TIMER_RECHECK};
 use crate::store::clock::{DueTime, StoreTime};
+use crate::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
 use crate::time::micros;
 
 /// Executes the request on `rows`.

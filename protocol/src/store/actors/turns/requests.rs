@@ -57,7 +57,7 @@ impl Request for OpenTurns {
 ///
 /// The actor's timers that the owner has claimed are rescheduled, except for one that is
 /// [next](NextWork::Timer). They can be claimed again after
-/// [`TIMER_RECHECK`](crate::store::bounds::TIMER_RECHECK), and keep their position in the order.
+/// [`TIMER_RECHECK`](crate::store::actors::bounds::TIMER_RECHECK), and keep their position in the order.
 #[derive(Clone, Debug)]
 pub struct OpenTurn {
     /// The actor.
@@ -85,7 +85,7 @@ pub struct OpenTurn {
 pub struct OpenedTurn {
     /// The committed state.
     pub state: State,
-    /// The actor's timers, newest first, and at most [`LISTED_TIMERS_MAX`](crate::store::bounds::LISTED_TIMERS_MAX).
+    /// The actor's timers, newest first, and at most [`LISTED_TIMERS_MAX`](crate::store::actors::bounds::LISTED_TIMERS_MAX).
     ///
     /// Version 0.1.2 fires a timer by appending a message that keeps the timer's origin. Such a message
     /// is listed here until it finishes, and is otherwise an ordinary stored message.
@@ -247,7 +247,7 @@ pub enum CloseOutcome {
     Conflict,
     /// The [previous](CloseTurn::previous) message is dead because of crashes or expired leases.
     Interrupted,
-    /// This receiver of a signal had [too many](crate::store::bounds::UNREAD_SIGNALS_MAX) unread signals before
+    /// This receiver of a signal had [too many](crate::store::flows::signals::UNREAD_SIGNALS_MAX) unread signals before
     /// the turn. One turn may take it past that limit.
     Full(JobId),
 }

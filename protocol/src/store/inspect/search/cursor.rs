@@ -199,7 +199,7 @@ pub struct BadCursor(String);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::NAME_BYTES_MAX;
+    use crate::bounds::NAME_BYTES_MAX;
 
     #[test]
     fn longest_cursor_round_trips_and_invalid_text_is_rejected() {

@@ -4,7 +4,10 @@ use std::ops::Range;
 use std::str::FromStr;
 
 use crate::job::JobState;
-use crate::store::bounds::ACCEPTANCE_SKEW_MAX_MS;
+
+/// How far an enqueuer's clock may be ahead before a search by time interval can miss jobs. Such a
+/// search reads this far past the end of its interval.
+const ACCEPTANCE_SKEW_MAX_MS: u64 = 10_000;
 
 /// Matches the jobs that met any of the enabled conditions within an interval.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,11 +8,13 @@ use super::cursor::SearchCursor;
 use crate::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use crate::job::JobState;
 use crate::options::EnqueueOptions;
-use crate::store::bounds::PREVIEW_BYTES_MAX;
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::{JobStatus, Readiness};
 use crate::store::jobs::bulk::BulkAction;
 use crate::store::request::Request;
+
+/// The maximum length of the arguments preview in a search result. It fills one line of a list.
+const PREVIEW_BYTES_MAX: usize = 200;
 
 /// A matching job, as a store reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]

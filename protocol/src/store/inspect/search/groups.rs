@@ -6,8 +6,10 @@ use serde::Serialize;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::id::{HandlerName, JobId};
-use crate::store::bounds::ERROR_GROUPS_MAX;
 use crate::store::inspect::jobs::JobSummary;
+
+/// The maximum number of groups of errors in an answer. With the longest errors, they are 400 KiB.
+const ERROR_GROUPS_MAX: usize = 100;
 
 /// Stands for a number or an id.
 const MASK: char = '#';

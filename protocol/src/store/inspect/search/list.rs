@@ -10,14 +10,14 @@ use crate::store::request::Request;
 /// Lists jobs in pages, most recently accepted first.
 ///
 /// Failed, dead, cancelled, claimed and running jobs are found through an index. For other states,
-/// each request scans at most [`LIST_SCAN_MAX`](crate::store::bounds::LIST_SCAN_MAX) jobs, newest first.
+/// each request scans at most [`LIST_SCAN_MAX`](crate::store::inspect::bounds::LIST_SCAN_MAX) jobs, newest first.
 #[derive(Clone, Debug, Default)]
 pub struct ListJobs {
     /// Selects the jobs to list.
     pub filter: JobFilter,
     /// The `next` cursor of the previous page, or `None` for the first page.
     pub before: Option<ListPlace>,
-    /// The page size. Must be at least 1, and is capped at [`LIST_MAX`](crate::store::bounds::LIST_MAX).
+    /// The page size. Must be at least 1, and is capped at [`LIST_MAX`](crate::store::inspect::bounds::LIST_MAX).
     pub max: usize,
 }
 

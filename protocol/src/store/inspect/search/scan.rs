@@ -12,8 +12,8 @@ use super::text::Needle;
 use super::waiting::WaitFilter;
 use crate::job::JobState;
 use crate::metadata::Metadata;
-use crate::store::bounds::{LIST_MAX, LIST_SCAN_MAX};
 use crate::store::clock::StoreTime;
+use crate::store::inspect::bounds::{LIST_MAX, LIST_SCAN_MAX};
 use crate::store::inspect::status::{JobStatus, Readiness, is_halted};
 use crate::store::request::Request;
 

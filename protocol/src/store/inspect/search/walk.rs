@@ -1,15 +1,20 @@
 //! Turns a query into a series of scans.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::cursor::{Horizon, IndexPosition, SearchCursor, SearchIndex};
 use super::groups::GroupId;
 use super::query::JobQuery;
 use super::scan::Scan;
-use crate::store::bounds::{SCAN_BYTES_MAX, SCAN_ROWS_MAX, SCAN_TIME_MAX};
+use crate::store::inspect::bounds::{SCAN_BYTES_MAX, SCAN_ROWS_MAX};
 use crate::store::inspect::jobs::JobSummary;
 use crate::store::inspect::status::JobStatus;
 use crate::store::jobs::bulk::BulkAction;
+
+/// The time after which SQLite ends a scan request. A scan blocks all other requests, and uncached
+/// rows take many times longer to read.
+const SCAN_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// The progress of a search through the indexes that hold its jobs.
 ///

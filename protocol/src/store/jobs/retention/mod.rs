@@ -14,10 +14,25 @@ use self::requests::{ListEnded, Prune, PruneListed};
 use self::sweeps::{PruneCandidate, RetentionRule, RuleScope, message_age, rule_for};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::store::bounds::{
-    PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN, PRUNE_SMALL, PRUNE_SMALL_FOR, RETENTION_MIN, SWEEP_MAX,
-};
+use crate::store::bounds::{PRUNE_MAX, RETENTION_MIN};
 use crate::time::Instant;
+
+/// The size of a pruning batch in a store where it blocks all other writers. It takes about as long
+/// as a commit.
+const PRUNE_SMALL: usize = 64;
+
+/// How long a round of pruning uses batches of [`PRUNE_SMALL`]. Full batches delete the rest, at a
+/// lower cost per job.
+const PRUNE_SMALL_FOR: Duration = Duration::from_secs(20);
+
+/// The interval between checks for old jobs, once all old jobs have been deleted.
+pub const PRUNE_EVERY: Duration = Duration::from_secs(60);
+
+/// The minimum pause between two pruning batches.
+const PRUNE_PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// The number of jobs that one request of a sweep reads. Reading is much cheaper than deleting.
+pub const SWEEP_MAX: usize = 4 * PRUNE_MAX;
 
 /// The key on the hash ring whose owner removes old jobs.
 pub const PRUNE_KEY: &str = "meshwork/retention";
@@ -492,7 +507,7 @@ mod tests {
             let (handler, queue) = (handler.parse().unwrap(), "q".parse().unwrap());
             let job =
                 [PruneCandidate { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
-            let later = crate::store::bounds::MESSAGE_KEPT;
+            let later = crate::store::actors::bounds::MESSAGE_KEPT;
             for (age, spared) in [(RETENTION_MIN, SWEEP_MAX + 1), (later, 0)] {
                 assert_eq!((pruner.sweep().unwrap().age, pruner.expired(&job).len()), (age, 1));
                 pruner.swept(&job, vec![job[0].id; spared], Duration::ZERO, Instant::ZERO + DAY);

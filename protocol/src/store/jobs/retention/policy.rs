@@ -16,9 +16,15 @@ use super::sweeps::{PruneCandidate, RetentionRule, check_rule, final_state, rule
 use crate::id::{NodeId, Tenant};
 use crate::job::JobState;
 use crate::store::actors::state::{State, StateKey};
-use crate::store::bounds::{DECLARATION_KEPT, RETENTION_RULES_MAX};
 use crate::store::error::{StoreError, StoreResult};
 use crate::store::limits::rules::excerpt;
+
+/// The maximum number of retention rules. Each job of a sweep is compared with all of them.
+pub const RETENTION_RULES_MAX: usize = 768;
+
+/// How long the retention settings of a node still count after it has left. A restart must not give a node
+/// with a shorter period the chance to delete jobs.
+pub const DECLARATION_KEPT: Duration = Duration::from_secs(300);
 
 /// The periods in a node's settings, by selector. `None` is forever.
 pub type DeclaredPeriods = BTreeMap<String, Option<Duration>>;

@@ -12,7 +12,7 @@ use crate::store::request::Request;
 /// Deletes old finished jobs, in order of completion. Their ids can then be reused.
 ///
 /// A prerequisite is kept until its dependants have finished. A succeeded message to an actor is
-/// kept for at least [`MESSAGE_KEPT`](crate::store::bounds::MESSAGE_KEPT).
+/// kept for at least [`MESSAGE_KEPT`](crate::store::actors::bounds::MESSAGE_KEPT).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prune {
     /// The state of the jobs to delete. Nothing is deleted if the state is not final.

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::id::{HandlerName, JobId, QueueName};
 use crate::job::JobState;
-use crate::store::bounds::{MESSAGE_KEPT, RETENTION_MIN};
+use crate::store::actors::bounds::MESSAGE_KEPT;
+use crate::store::bounds::RETENTION_MIN;
 use crate::store::clock::StoreTime;
 
 /// Returns the retention period of actor messages, given the period `age` of other jobs in `state`.

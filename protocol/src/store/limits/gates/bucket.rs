@@ -1,6 +1,6 @@
 //! The token bucket of a rate limit, as one timestamp (the generic cell rate algorithm).
 
-use crate::store::bounds::TOKEN_BATCH_US;
+use crate::store::limits::bounds::TOKEN_BATCH_US;
 use crate::store::limits::rules::Limit;
 use crate::time::micros;
 

@@ -13,18 +13,28 @@ use std::sync::Arc;
 use super::matching::{Names, Rules};
 use super::meter::{GateUsage, Meter};
 use super::rivals::{Rivals, WaitingJobs};
+use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::QueueName;
 use crate::job::{ClaimedJob, JobSpec, Permit};
-use crate::limits::RIVAL_CHECK;
-use crate::store::bounds::{
-    CLAIM_MAX, NUMBER_MAX, PARK_MAX, PASS_OVER_MAX, UNPARK_MAX, WAKE_FALLBACK_MS, WAKES_EXTRA,
-};
+use crate::store::bounds::{CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
 use crate::store::jobs::queues::HandlerQueue;
+use crate::store::limits::bounds::{UNPARK_MAX, WAKE_FALLBACK_MS};
 use crate::store::limits::rules::LimitScope;
 use crate::time::micros;
+
+/// The maximum number of jobs that one claim passes over because of mesh-wide limits, which takes
+/// some tens of milliseconds. The next claim continues.
+const PARK_MAX: usize = 4 * CLAIM_MAX;
+
+/// The maximum number of a key's parked jobs that one claim skips because their tenants are at a
+/// limit.
+const PASS_OVER_MAX: usize = 256;
+
+/// A claim unparks jobs for one limit key per requested job, plus this many keys.
+const WAKES_EXTRA: usize = 16;
 
 /// The time of a wake whose key is at its concurrency limit. Every claim checks such keys, so no
 /// other request has to report that it freed a permit. The number of such keys is at most the

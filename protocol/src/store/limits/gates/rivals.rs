@@ -12,9 +12,9 @@ use super::meter::{GateRows, GateUsage};
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
 use crate::queue::{HandlerQueue, queue_name};
-use crate::store::bounds::RIVALS_MAX;
 use crate::store::jobs::affinity::Rival;
 use crate::store::jobs::claims::{AffinityFilter, DueJobs};
+use crate::store::limits::bounds::RIVALS_MAX;
 use crate::store::limits::rules::LimitScope;
 
 /// The priority, due time and seq of a waiting job. The lowest sort key goes first.

@@ -2,13 +2,17 @@
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::store::bounds::{LISTED_MAIL_MAX, MAIL_NOTICES_MAX};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::flows::mailbox::{MailRecord, MailSource, ReadMailbox, first_ready};
+use crate::store::flows::mailbox::{
+    LISTED_MAIL_MAX, MailRecord, MailSource, ReadMailbox, first_ready,
+};
 use crate::store::model::tables::mailbox::{MailContent, MailEntries, MailEntry};
 use crate::store::model::tables::steps::StoredStep;
 use crate::store::model::{Apply, JobTable, TableRow};
+
+/// The maximum number of mail notices that the in-memory table buffers. Notices are best-effort.
+const MAIL_NOTICES_MAX: usize = 256;
 
 impl TableRow {
     /// Returns the source that answers a wait, if one is ready.

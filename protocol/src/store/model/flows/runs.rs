@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::store::bounds::UNREAD_SIGNALS_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::flows::resume::ResumeFlow;
 use crate::store::flows::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
+use crate::store::flows::signals::UNREAD_SIGNALS_MAX;
 use crate::store::jobs::retry::{CheckRetry, RetryJobs, RetryRefusal};
 use crate::store::model::tables::mailbox::MailEntry;
 use crate::store::model::tables::steps::{StepList, StoredStep};

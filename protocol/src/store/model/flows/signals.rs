@@ -1,10 +1,11 @@
 //! Executes the requests that send signals, and read the unread ones.
 
-use crate::store::bounds::{CHECKED_SIGNALS_MAX, UNREAD_SIGNALS_MAX};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::flows::mailbox::MailSource;
-use crate::store::flows::signals::{PeekSignals, PostSignal, Posted, Receiver};
+use crate::store::flows::signals::{
+    CHECKED_SIGNALS_MAX, PeekSignals, PostSignal, Posted, Receiver, UNREAD_SIGNALS_MAX,
+};
 use crate::store::jobs::insert::{Insert, NewJob};
 use crate::store::model::tables::mailbox::{MailContent, MailEntry};
 use crate::store::model::{Apply, JobTable};

@@ -5,11 +5,13 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use crate::id::Tenant;
+use crate::store::actors::bounds::LISTED_TIMERS_MAX;
 use crate::store::actors::state::StateKey;
-use crate::store::bounds::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::inspect::actors::{ActorRow, KeyPosition, ListKeys, ReadActors, TimerRow};
+use crate::store::inspect::actors::{
+    ActorRow, KeyPosition, LISTED_MESSAGES_MAX, ListKeys, ReadActors, TimerRow,
+};
 use crate::store::model::{Apply, JobTable};
 
 fn position(tenant: &Tenant, key: &str) -> KeyPosition {

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::id::JobId;
-use crate::store::bounds::{TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::flows::mailbox::MailSource;
+use crate::store::inspect::bounds::TRACED_MAIL_MAX;
 use crate::store::inspect::trace::{
     ChildEntry, FindBusySteps, FindCompensated, ReadChildEntries, ReadStepTimes, StepTimes,
-    state_of_outcome,
+    TRACED_DESCENDANTS_MAX, state_of_outcome,
 };
 use crate::store::model::tables::mailbox::{MailContent, MailEntry};
 use crate::store::model::tables::steps::StoredStep;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use crate::id::{FencingToken, Owner};
 use crate::job::{JobSpec, JobState};
 use crate::store::actors::turns::timer_address;
-use crate::store::bounds::UNFINISHED_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::error::{StoreError, StoreResult};
 use crate::store::jobs::insert::{Insert, Inserted, NewJob};
@@ -17,6 +16,10 @@ use crate::store::model::tables::mailbox::MailEntries;
 use crate::store::model::tables::steps::StepList;
 use crate::store::model::{Apply, JobTable};
 use crate::store::nodes::recovery::Charges;
+
+/// The maximum number of unfinished jobs in the in-memory store. Further inserts are rejected as
+/// busy.
+const UNFINISHED_MAX: usize = 1 << 20;
 
 /// Returns `spec` without its prerequisites, which is the form that the store returns.
 fn without_prerequisites(spec: &Arc<JobSpec>) -> Arc<JobSpec> {

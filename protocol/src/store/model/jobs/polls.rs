@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::handlers::HandlerSet;
 use crate::id::HandlerName;
-use crate::store::bounds::LISTED_TENANTS_MAX;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
+use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::polls::{NextDue, Unserved, UnservedHandler, Upcoming};
 use crate::store::jobs::queues::of_handler;
 use crate::store::model::{Apply, JobTable};

@@ -1,10 +1,11 @@
 //! Releases or cancels the dependants of a finished job in the in-memory table.
 
 use crate::job::{FinalCause, JobState};
-use crate::store::bounds::PREREQUISITES_PAGE_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::jobs::prerequisites::{NewDependant, PrerequisitePage, ReadPrerequisites};
+use crate::store::jobs::prerequisites::{
+    NewDependant, PREREQUISITES_PAGE_MAX, PrerequisitePage, ReadPrerequisites,
+};
 use crate::store::model::tables::edges::{PrerequisiteEdge, PrerequisiteList};
 use crate::store::model::{Apply, JobTable, TableRow};
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use crate::id::JobId;
 use crate::job::{JobSpec, JobState};
 use crate::store::actors::state::State;
-use crate::store::bounds::CHUNK_BYTES_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::jobs::serial_chunks::{CommitSerialChunk, Committed, ReadSerialChunk};
+use crate::store::jobs::serial_chunks::{
+    CHUNK_BYTES_MAX, CommitSerialChunk, Committed, ReadSerialChunk,
+};
 use crate::store::model::{Apply, JobTable, TableRow};
 
 impl Apply<ReadSerialChunk> for JobTable {

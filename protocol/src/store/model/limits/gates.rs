@@ -246,7 +246,7 @@ mod tests {
     use super::*;
     use crate::id::{Generation, Owner};
     use crate::store::Apply;
-    use crate::store::bounds::BUCKETS_FORGOTTEN_MAX;
+    use crate::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
     use crate::store::limits::gates::InsertAdmission;
     use crate::store::limits::rules::Limit;
     use crate::store::limits::rules::SetLimit;

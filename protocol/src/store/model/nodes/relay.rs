@@ -1,10 +1,11 @@
 //! The parcels of the reference model, which has no notifications.
 
-use crate::store::bounds::{PARCEL_KEPT_MS, PARCEL_RETURN_MS};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::model::{Apply, JobTable};
-use crate::store::nodes::relay::{SendHints, StoredParcel, SwapParcels, batch_len};
+use crate::store::nodes::relay::{
+    PARCEL_KEPT_MS, PARCEL_RETURN_MS, SendHints, StoredParcel, SwapParcels, batch_len,
+};
 
 impl Apply<SendHints> for JobTable {
     fn apply(&mut self, _: StoreTime, _: &SendHints) -> StoreResult<bool> {

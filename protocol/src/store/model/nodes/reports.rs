@@ -1,14 +1,13 @@
 //! Implements node reports and drain requests for the in-memory table.
 
 use crate::id::NodeId;
-use crate::store::bounds::DEPARTED_KEPT;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::model::{Apply, JobTable};
 use crate::store::nodes::recovery::LeaseEnd;
 use crate::store::nodes::reports::{
-    CRASH_LISTED_MS, CheckWrites, ForgetNodes, ListCrashed, ListNodes, NodeRow, NodeStatus,
-    RequestDrain, WriteReport,
+    CRASH_LISTED_MS, CheckWrites, DEPARTED_KEPT, ForgetNodes, ListCrashed, ListNodes, NodeRow,
+    NodeStatus, RequestDrain, WriteReport,
 };
 
 impl Apply<WriteReport> for JobTable {

@@ -8,9 +8,9 @@ use super::jobs::TableRow;
 use super::sets::remove_from;
 use super::wakes::WakeIndex;
 use crate::job::JobSpec;
-use crate::store::bounds::BUCKETS_FORGOTTEN_MAX;
 use crate::store::clock::StoreTime;
 use crate::store::jobs::queues::HandlerQueue;
+use crate::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use crate::store::limits::gates::{Bucket, Gate, JobSortKey, Rules};
 
 /// A lane and a limit key.

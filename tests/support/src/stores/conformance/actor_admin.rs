@@ -1,6 +1,7 @@
 //! Tests listing, inspecting and repairing actors and singletons.
 
 use meshwork_actors::store::census::take_census;
+use meshwork_protocol::durable::bounds::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
 use meshwork_protocol::durable::roster::*;
 use meshwork_protocol::durable::{Holder, UNREADABLE, message_of_timer};
 use meshwork_protocol::id::Tenant;
@@ -8,7 +9,6 @@ use meshwork_protocol::job::{Disposition, JobSpec};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::actors::turns::{CloseTurn, NextWork};
-use meshwork_protocol::store::bounds::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
 use meshwork_protocol::store::inspect::actors::{ListKeys, ReadActors};
 use meshwork_protocol::store::jobs::serial_chunks::{CommitSerialChunk, ReadSerialChunk};
 use meshwork_protocol::store::{JobStatus, Release};

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use meshwork_protocol::job::{JobSpec, JobState, Recorded};
 use meshwork_protocol::metadata::Metadata;
+use meshwork_protocol::store::actors::bounds::MESSAGE_KEPT;
 use meshwork_protocol::store::actors::turns::*;
-use meshwork_protocol::store::bounds::{MESSAGE_KEPT, UNREAD_SIGNALS_MAX};
 use meshwork_protocol::store::flows::mailbox::ChildKind;
+use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::jobs::attempts::ReadAttempts;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
 use meshwork_protocol::store::*;

@@ -4,7 +4,7 @@ use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Due, JobSpec, JobState};
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::actors::turns::*;
-use meshwork_protocol::store::bounds::CHUNK_BYTES_MAX;
+use meshwork_protocol::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
 use meshwork_protocol::store::*;
 
 use super::actor_fixtures::*;

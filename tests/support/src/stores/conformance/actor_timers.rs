@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Recorded, timer_origin};
+use meshwork_protocol::store::actors::bounds::{LISTED_TIMERS_MAX, TIMER_RECHECK};
 use meshwork_protocol::store::actors::turns::*;
-use meshwork_protocol::store::bounds::{LISTED_TIMERS_MAX, TIMER_RECHECK};
 use meshwork_protocol::store::*;
 
 use super::actor_fixtures::*;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use meshwork_actors::store::census::take_census;
+use meshwork_protocol::job::HALT_DELAY;
 use meshwork_protocol::job::{Disposition, Due, JobSpec};
-use meshwork_protocol::limits::HALT_DELAY;
 use meshwork_protocol::overview::Workload;
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
 use meshwork_protocol::store::inspect::census::*;

@@ -3,8 +3,9 @@
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
 use meshwork_protocol::metadata::Metadata;
-use meshwork_protocol::store::bounds::{LISTED_MAIL_MAX, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::flows::mailbox::LISTED_MAIL_MAX;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailRecord, ReadMailbox};
+use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Recorded};
-use meshwork_protocol::store::bounds::ATTEMPT_ERRORS_MAX;
+use meshwork_protocol::store::jobs::attempts::ATTEMPT_ERRORS_MAX;
 use meshwork_protocol::store::nodes::recovery::{Charges, INTERRUPTED};
 use meshwork_protocol::store::*;
 

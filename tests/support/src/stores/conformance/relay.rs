@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::store::bounds::{PARCEL_KEPT_MS, PARCEL_RETURN_MS, SWAP_BYTES};
 use meshwork_protocol::store::nodes::relay::SwapParcels;
+use meshwork_protocol::store::nodes::relay::{PARCEL_KEPT_MS, PARCEL_RETURN_MS, SWAP_BYTES};
 
 use crate::stores::{Subject, ask, node};
 

@@ -6,8 +6,10 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use meshwork_actors::admin::{PruneOptions, Pruned};
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::bounds::{DECLARATION_KEPT, DEPARTED_KEPT, PRUNE_MAX};
+use meshwork_protocol::store::bounds::PRUNE_MAX;
+use meshwork_protocol::store::jobs::retention::policy::DECLARATION_KEPT;
 use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
+use meshwork_protocol::store::nodes::reports::DEPARTED_KEPT;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;

@@ -1,12 +1,13 @@
 //! Continuing, rewinding, cancelling and resuming flows.
 
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
-use meshwork_protocol::store::bounds::{HALT_DELAY, UNREAD_SIGNALS_MAX};
+use meshwork_protocol::store::bounds::HALT_DELAY;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::runs::{
     Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
 };
 use meshwork_protocol::store::flows::signals::PostSignal;
+use meshwork_protocol::store::flows::signals::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::*;
 

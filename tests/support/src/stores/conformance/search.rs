@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::HALT_DELAY;
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState};
-use meshwork_protocol::limits::HALT_DELAY;
-use meshwork_protocol::store::bounds::{LISTED_PREREQUISITES_MAX, SCAN_BYTES_MAX, SCAN_ROWS_MAX};
 use meshwork_protocol::store::flows::runs::Continue;
+use meshwork_protocol::store::inspect::bounds::{
+    LISTED_PREREQUISITES_MAX, SCAN_BYTES_MAX, SCAN_ROWS_MAX,
+};
 use meshwork_protocol::store::inspect::search::Walk;
 use meshwork_protocol::store::*;
 

@@ -10,12 +10,15 @@ use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio_postgres::Row;
 
 use super::parameters::CloseTurnsParameters;
-use crate::store::limits::TURN_SPLIT_PARTS;
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::rows::{RowError, list};
 use crate::store::postgres::session::{AccessMode, PgSession, RetryState};
 use crate::store::postgres::stamps::Reached;
 use crate::store::postgres::task::Task;
+
+/// The number of parts into which a blocked batch of turns is split. Committing all parts takes
+/// about as long as one more lock wait.
+const TURN_SPLIT_PARTS: usize = 16;
 
 impl Task for CloseTurns {
     async fn run(

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::job::Permit;
+use crate::jobs::deque::gathering::CHUNK_BUFFERED_MAX;
 use crate::jobs::executor::ChunkRule;
-use crate::store::bounds::CHUNK_BUFFERED_MAX;
 
 /// A dispatcher whose chunks have three jobs and wait for `wait_ms`.
 fn batching(slots: usize, wait_ms: u64, sharing: Sharing) -> Dispatcher {

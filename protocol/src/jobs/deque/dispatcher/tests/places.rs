@@ -1,9 +1,10 @@
 //! Tests how a node holds, passes on and yields the permits of mesh-wide limits.
 
 use super::*;
+use crate::bounds::RIVAL_CHECK;
 use crate::job::Permit;
+use crate::jobs::deque::places::{RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::jobs::executor::{CompletionBatch, Serial};
-use crate::limits::{RIVAL_CHECK, RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::Rival;
 

@@ -13,7 +13,7 @@ pub const ACTORS_PER_REQUEST: usize = 32;
 
 /// A request stops after reading this many bytes of records, which is the maximum size of one
 /// state.
-pub const BYTES_PER_REQUEST: usize = crate::store::bounds::STATE_BYTES_MAX;
+pub const BYTES_PER_REQUEST: usize = crate::durable::bounds::STATE_BYTES_MAX;
 
 /// The maximum number of messages counted for one actor. It is enough to tell a backlog from a
 /// burst.
@@ -22,10 +22,3 @@ pub const MESSAGES_COUNTED_MAX: usize = 1_000;
 /// The work budget of one page, about a tenth of a second. One unit is a key, a timer, a kilobyte
 /// of state or eight messages.
 pub const PAGE_UNITS_MAX: usize = 8_192;
-
-/// The maximum number of singletons listed. Each is declared in code, so programs have far fewer.
-pub const SINGLETONS_MAX: usize = 1_000;
-
-/// The maximum number of tries to resume a singleton. Its nodes write the record at most a few
-/// times per second.
-pub const RESUME_TRIES_MAX: usize = 16;

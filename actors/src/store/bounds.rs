@@ -1,0 +1,15 @@
+//! The limits and timeouts of the store actors, each with its reason.
+//!
+//! Limits that belong to the store protocol are in [`meshwork_protocol::store::bounds`].
+
+use std::time::Duration;
+
+/// The capacity of a store's actix mailbox. Senders wait while it is full.
+pub const MAILBOX_MAX: usize = 4_096;
+
+/// How long a SQLite store waits for the write lock before the batch fails.
+pub const BUSY_WAIT: Duration = Duration::from_secs(10);
+
+/// The default number of connections for the transactions of a node's handlers.
+#[cfg(feature = "postgres")]
+pub const CONNECTIONS_MAX: usize = 8;

@@ -1,0 +1,22 @@
+//! The bounds of schedules.
+
+use std::time::Duration;
+
+/// A tick that is at most this old is on time, and is enqueued under every catch-up policy.
+pub const GRACE: Duration = Duration::from_secs(30);
+
+/// The number of stored schedules at which no more can be added at run time. Every node reads all
+/// schedules after each change.
+pub const SCHEDULES_MAX: usize = 1_000;
+
+/// Replaces [`POLL_EVERY`](super::pace::POLL_EVERY) while the store has no schedule.
+pub const POLL_EMPTY_EVERY: Duration = Duration::from_secs(5);
+
+/// The longest time between two checks of one node. It is below [`GRACE`], so the first tick of a
+/// new schedule is on time even if only one node can enqueue it.
+pub const POLL_MAX: Duration = Duration::from_secs(20);
+
+/// The minimum time that other nodes wait for the preferred node to enqueue a tick.
+pub const STANDBY: Duration = Duration::from_millis(500);
+
+const _: () = assert!(POLL_MAX.as_millis() + 2 * STANDBY.as_millis() < GRACE.as_millis());

@@ -1,0 +1,26 @@
+//! The shared bounds of mesh-wide limits, each with the reason for its value.
+
+use crate::store::bounds::{CLAIM_MAX, SETTLE_MAX};
+
+/// The maximum number of replaced debounced jobs that get their outcome in one transaction. A job
+/// counts once more for each KiB of the result, because each gets a copy.
+pub const SHARE_MAX: usize = 8 * SETTLE_MAX;
+
+/// The maximum number of parked jobs that one claim queues again. No claim could take more.
+pub const UNPARK_MAX: usize = CLAIM_MAX;
+
+/// The time after which a limit key is checked again if its unparked jobs have not been claimed, for
+/// example because they were cancelled.
+pub const WAKE_FALLBACK_MS: u64 = 1_000;
+
+/// A fast rate limit accumulates tokens for this many microseconds before it wakes nodes, so that
+/// they do not claim once per token.
+pub const TOKEN_BATCH_US: u64 = 25_000;
+
+/// A claim looks for rivals only at gates with at most this many free permits. With more, the
+/// rivals' nodes get permits anyway.
+pub const RIVALS_MAX: usize = 64;
+
+/// The maximum number of full token buckets that one claim deletes. Each claimed job creates at most
+/// four.
+pub const BUCKETS_FORGOTTEN_MAX: usize = 4 * CLAIM_MAX;
