@@ -42,7 +42,7 @@
 //! # }
 //! ```
 
-pub use meshwork_protocol::durable::roster::{
+pub use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorSummary, ActorTimer,
     ActorVersion, BadActorCursor, BadActorVersion, SingletonStatus,
 };

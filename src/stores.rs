@@ -20,7 +20,7 @@ pub use meshwork_actors::store::postgres::{PostgresOptions, UrlError};
 #[cfg(feature = "sqlite")]
 pub use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
 pub use meshwork_protocol::store::CrashRule;
-pub use meshwork_protocol::store::jobs::retention::Retention;
+pub use meshwork_protocol::store::jobs::retention::periods::Retention;
 pub use meshwork_protocol::store::jobs::retention::policy::{RetentionError, RetentionStatus};
 
 #[doc(no_inline)]

@@ -65,7 +65,7 @@ pub(crate) fn measure(kind: Kind) -> Backlog {
             backlog.random_claim_us[at] = asker.claim_without(&QueueName::default_queue()).await;
             backlog.node_mb[at] = memory::of_a_node(&fresh);
         }
-        backlog.urgent_us = soon::urgent(&mut fresh).await;
+        backlog.urgent_us = latency::urgent(&mut fresh).await;
         backlog
     })
 }

@@ -14,8 +14,8 @@
 
 mod backlog;
 mod bare;
+mod latency;
 mod memory;
-mod soon;
 mod throughput;
 
 use meshwork_bench_support::report;
@@ -104,7 +104,7 @@ fn main() {
     let kinds =
         Kind::ALL.into_iter().filter(|kind| named.is_empty() || named.contains(&kind.name()));
     let stores: Vec<Figures> = kinds.map(measure).collect();
-    let idle = soon::idle();
+    let idle = latency::idle();
     print!("{:<46}", "");
     stores.iter().for_each(|of| print!("{:>15}", format!("{} {}", of.store, of.durability)));
     println!();
@@ -141,7 +141,7 @@ fn measure(kind: Kind) -> Figures {
         eprintln!("{}: {what}: {}", kind.name(), text(figure));
         figure
     };
-    let [start_p50_us, start_p99_us] = soon::started_by_key_owner(kind);
+    let [start_p50_us, start_p99_us] = latency::started_by_key_owner(kind);
     let e2e_per_s_512 = told("whole, 512 callers", throughput::end_to_end(kind, 512, 64));
     let bare_per_s = told("bare SQL", bare::end_to_end(kind));
     let backlog = backlog::measure(kind);
@@ -166,7 +166,7 @@ fn measure(kind: Kind) -> Figures {
         claim_us_1m: told("claim of 1 M", claim_us_1m),
         start_p50_us: told("start, median", start_p50_us),
         start_p99_us: told("start, 99 %", start_p99_us),
-        steal_start_p50_us: told("stolen start", soon::stolen(kind)),
+        steal_start_p50_us: told("stolen start", latency::stolen(kind)),
         burn_down_per_s_small_buffer: told(
             "backlog, 64 slots, small buffer",
             throughput::burn_down(kind, 64, 256),

@@ -8,7 +8,7 @@
 
 mod bulk;
 mod cluster;
-mod crowd;
+mod copies;
 mod database;
 mod http;
 mod pages;

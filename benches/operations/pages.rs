@@ -114,7 +114,7 @@ pub(crate) async fn run(database: &Database, copies: u64) -> Vec<Read> {
     let [flow, parent] = seed(&cluster.nodes[0]).await.expect("the models are stored");
     cluster.stop().await;
     let seeded = unix_ms().to_string();
-    crate::crowd::fill(database, copies);
+    crate::copies::fill(database, copies);
     let cluster = Dashboards::start_with(database.store(), register).await;
     reads::time(cluster, REQUESTS, &[("{FLOW}", flow), ("{PARENT}", parent), ("{SEEDED}", seeded)])
         .await

@@ -8,7 +8,8 @@ use meshwork_actors::transport::entropy::random;
 use meshwork_bench_support::median::median;
 use meshwork_protocol::bounds::DATAGRAM_BODY_BYTES_MAX;
 use meshwork_protocol::transport::seal::{open, seal};
-use meshwork_protocol::wire::datagram::{MeshId, to_clear};
+use meshwork_protocol::wire::datagram::to_clear;
+use meshwork_protocol::wire::mesh_identity::MeshId;
 
 const MESSAGE: [u8; DATAGRAM_BODY_BYTES_MAX] = [0x5a; _];
 

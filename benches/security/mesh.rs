@@ -14,7 +14,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_bench_support::cluster::Cluster;
 use meshwork_bench_support::median::median;
 use meshwork_protocol::store::Identify;
-use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::datagram::{forged, key};

@@ -1,7 +1,7 @@
 //! The methods of [`Client`] that list and repair durable actors and singletons.
 
 use meshwork_protocol::durable::address;
-use meshwork_protocol::durable::roster::{
+use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorVersion, SingletonStatus,
 };
 use meshwork_protocol::id::Tenant;

@@ -2,6 +2,22 @@
 //!
 //! The parent process starts each node as a child process and controls it over pipes.
 
+pub(crate) mod child;
+mod files;
+mod fleet;
+mod header;
+mod ledger;
+mod page;
+mod plan;
+mod plots;
+mod regions;
+mod report;
+mod run;
+mod screen;
+mod tenants;
+mod verify;
+mod work;
+
 use std::io::BufWriter;
 use std::path::Path;
 use std::process::ExitCode;
@@ -27,22 +43,6 @@ use crate::demo::run::{DemoRun, KillAt, RunError, RunParts};
 use crate::demo::screen::{Screen, ScreenOptions};
 use crate::demo::verify::{ReferenceDigests, Verification, verify};
 use crate::demo::work::DemoWorkload;
-
-pub(crate) mod child;
-mod files;
-mod fleet;
-mod header;
-mod ledger;
-mod page;
-mod pictures;
-mod plan;
-mod regions;
-mod report;
-mod run;
-mod screen;
-mod tenants;
-mod verify;
-mod work;
 
 /// The exit status if the output pipe is closed. It matches termination by SIGPIPE.
 const OUTPUT_CLOSED: u8 = 128 + 13;
@@ -197,7 +197,7 @@ async fn run_and_verify(
     if let (Err(e), Some(path)) = (&out, &args.out) {
         run.screen().problem(&format!("error: --out: {}: {e}", path.display()));
     }
-    let pictures = pictures::write(args, &report, run.ledger());
+    let pictures = plots::write(args, &report, run.ledger());
     if let Err(error) = &pictures {
         run.screen().problem(&format!("error: {error}"));
     }

@@ -2,7 +2,7 @@
 //! the nodes send, and stops the nodes even if the run fails. A run that makes no progress times out.
 
 mod controls;
-mod showing;
+mod page_data;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -11,13 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, Interval, interval, timeout};
-use meshwork::JobId;
-use meshwork::JobRow;
 use meshwork::control::protocol::{
     Change, ControlJobEvent, ControlRequest, ControlResponse, ControlStatus, JobRequest,
     RequestLine,
 };
 use meshwork::control::service::now_us;
+use meshwork::{JobId, JobRow};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::{CountJobs, Lookup};

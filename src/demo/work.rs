@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use super::plots::REPORT_START;
 use crate::cli::args::{DemoArgs, JOBS_DEFAULT, JOBS_MAX, TENANTS_JOBS_DEFAULT};
 use crate::demo::files::{self, FoundFiles};
+use crate::demo::regions;
 use crate::demo::report::grouped;
 use crate::demo::tenants::{self, TenantPlan};
-use crate::demo::{pictures, regions};
 
 /// The demo's validated workload.
 pub(super) struct DemoWorkload {
@@ -86,7 +87,7 @@ impl DemoWorkload {
         }
         let out = args.out.as_deref().map(|path| create("--out", path, ROW_START)).transpose()?;
         if let Some(path) = &args.report {
-            create("--report", path, pictures::REPORT_START.as_bytes())?;
+            create("--report", path, REPORT_START.as_bytes())?;
         }
         if let Some(folder) = &args.svg {
             std::fs::create_dir_all(folder)

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::enqueue::EnqueueError;
-use meshwork_protocol::durable::roster::{ActorError, ActorVersion};
+use meshwork_protocol::durable::inspect::{ActorError, ActorVersion};
 use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;

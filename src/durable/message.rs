@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::durable::stage::TURN_DATA;
+use meshwork_actors::durable::turn_runner::TURN_DATA;
 use meshwork_actors::jobs::runner::{Attempt, HandlerRunner};
 use meshwork_actors::request::enqueue::Job;
 use meshwork_protocol::durable::TurnData;

@@ -7,7 +7,7 @@ use actix_rt::time::{Instant, sleep};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::live::handle::{FeedReader, Live};
-use meshwork_actors::output::news::JobAnnouncement;
+use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_actors::output::poller::{OutputPoller, PollReceiver};
 use meshwork_actors::runtime::subscribers::Delivery;
 use meshwork_protocol::id::JobId;

@@ -12,11 +12,13 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
+#[cfg(feature = "postgres")]
+use super::steps::ancestry::check_result;
 use super::steps::running::RenewsAttempts;
 use super::steps::supervisor::supervise;
 use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 #[cfg(feature = "postgres")]
-use super::{TRANSACTIONS, steps::kin::check_result, transaction};
+use super::{TRANSACTIONS, transaction};
 
 /// An async function that runs jobs of one type.
 ///

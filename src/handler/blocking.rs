@@ -15,7 +15,7 @@ use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use tokio::sync::oneshot;
 
-use super::not_begun::not_started;
+use super::not_started::not_started;
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::steps::state::verdict;

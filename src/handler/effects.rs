@@ -1,6 +1,6 @@
 //! Keeps the effects of a durable actor's handler inside its commit.
 
-use meshwork_actors::durable::stage::TURN_DATA;
+use meshwork_actors::durable::turn_runner::TURN_DATA;
 use meshwork_protocol::store::StoreError;
 
 pub(crate) fn is_in_actor() -> bool {

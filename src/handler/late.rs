@@ -11,7 +11,7 @@ use meshwork_actors::jobs::runner::{Attempt, Extensions, HandlerRunner};
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use tokio::sync::watch;
 
-use super::not_begun::not_started;
+use super::not_started::not_started;
 
 /// How long an attempt keeps its slot while it waits for a value.
 const WAIT: Duration = Duration::from_secs(5);

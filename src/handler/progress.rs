@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix_rt::time::timeout;
 use meshwork_actors::live::handle::Live;
-use meshwork_actors::output::news::JobAnnouncement;
+use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::bounds::ANNOUNCED_REPORTS_MAX;
 use meshwork_protocol::progress::Progress;

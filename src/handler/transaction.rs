@@ -12,7 +12,7 @@ use meshwork_actors::store::postgres::{JobTransaction, Transactions};
 use meshwork_protocol::job::AttemptEnd;
 use tokio_postgres::Client;
 
-use super::not_begun::not_started;
+use super::not_started::not_started;
 
 /// A handler argument that provides an open transaction on the node's PostgreSQL database.
 ///

@@ -30,7 +30,7 @@ use meshwork_protocol::trace::TraceContext;
 use serde::{Deserialize, Serialize};
 
 use crate::handler::JobError;
-use crate::handler::not_begun::not_started;
+use crate::handler::not_started::not_started;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 

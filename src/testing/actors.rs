@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use meshwork_actors::durable::actor_host::StoreRecipients;
-use meshwork_actors::durable::stage::TurnRunner;
+use meshwork_actors::durable::turn_runner::TurnRunner;
 use meshwork_protocol::durable::Host;
 use meshwork_protocol::durable::host::{Effect, Event, HostRequest, Input};
 use meshwork_protocol::job::{ClaimedJob, Disposition};

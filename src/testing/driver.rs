@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use meshwork_actors::durable::stage::TurnRunner;
+use meshwork_actors::durable::turn_runner::TurnRunner;
 use meshwork_actors::jobs::attempt::run_attempt;
-use meshwork_actors::output::news::JobAnnouncement;
+use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::durable::Host;
 use meshwork_protocol::fair::ClaimFilter;

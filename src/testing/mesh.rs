@@ -18,7 +18,7 @@ use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::bounds::HALT_DELAY;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
-use meshwork_protocol::store::jobs::retention::Retention;
+use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::{JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register};
 use tokio::sync::oneshot;
 

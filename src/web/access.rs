@@ -21,10 +21,10 @@ use serde_json::Value;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
+use super::error::ApiError;
 use crate::node::read_secret;
 use crate::web::audit;
 use crate::web::redaction::JobPart;
-use crate::web::refusal::ApiError;
 use crate::web::user::{Principal, Role, User};
 
 /// The maximum number of wrong tokens per second from one machine. Beyond it, even a correct token

@@ -16,12 +16,12 @@ use meshwork_protocol::store::{BulkAction, StoreResult};
 use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 
+use super::error::ApiError;
+use super::throttle::{PAUSE_MAX, ReadThrottle};
 use crate::metrics::register_samples;
 use crate::node::{HealthReport, Mesh};
 use crate::web::access::{Access, OriginHeader, WebError};
 use crate::web::feed::{Feed, FeedHandle};
-use crate::web::ration::{PAUSE_MAX, ReadThrottle};
-use crate::web::refusal::ApiError;
 use crate::web::source::{NodeSource, Source};
 
 /// How long a health report is cached. Health checks are unauthenticated, so they must not be able

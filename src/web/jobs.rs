@@ -15,8 +15,8 @@ use meshwork_protocol::store::{BulkAction, Counts, JobFilter, JobPage, ListJobs,
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::error::ApiError;
 use crate::web::dashboard::{Operator, Shared, Viewer};
-use crate::web::refusal::ApiError;
 
 /// The number of jobs per page.
 const LISTED: usize = 50;

@@ -12,12 +12,12 @@ use prometheus_client::encoding::{prometheus_text, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::error::ApiError;
 use crate::node::HealthReport;
 use crate::web::assets::{ASSETS, Asset, POLICY};
 use crate::web::dashboard::{Anybody, Dashboard, Operator, Viewer};
 use crate::web::feed::{FindOwner, READERS_MAX, ReadPoints, WatchFeed};
 use crate::web::history::SeriesPoint;
-use crate::web::refusal::ApiError;
 use crate::web::{access, api, audit, jobs};
 
 /// Returns an actix-web service that serves the dashboard at `path`, such as `/mesh`. Pass it to

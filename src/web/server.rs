@@ -14,10 +14,9 @@ use actix_web::{App, HttpServer};
 use meshwork_actors::platform::network::limit_stalls;
 use rustix::net::sockopt;
 
+use super::request_limiter::{REQUESTS_MAX, RequestLimiter, limit_requests};
 use crate::web::access::{Access, WebError};
-use crate::web::connection::{
-    REQUESTS_MAX, RequestLimiter, answer_once, limit_requests, stop_reading_soon,
-};
+use crate::web::connection::{answer_once, stop_reading_soon};
 use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;

@@ -7,7 +7,7 @@ use actix::Recipient;
 use meshwork_actors::durable::actor_host::{self, ActorHost, ActorShardHandle, StoreRecipients};
 use meshwork_actors::durable::actor_shard::{self, ActorShard};
 use meshwork_actors::durable::messages::TurnsRan;
-use meshwork_actors::durable::stage::TurnRunner;
+use meshwork_actors::durable::turn_runner::TurnRunner;
 use meshwork_actors::jobs::attempt::Polling;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::store::messages::StoreHandle;

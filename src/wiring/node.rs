@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_actors::durable::actor_host::StoreRecipients;
-use meshwork_actors::durable::stage::{Codecs, TurnRunner};
+use meshwork_actors::durable::turn_runner::{Codecs, TurnRunner};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
     AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStarts, PauseStealer,

@@ -4,10 +4,10 @@
 
 mod actors;
 mod admin;
-mod circles;
+mod citations;
+mod cycles;
 mod docs;
 mod exports;
-mod flows;
 mod growth;
 mod imports;
 mod pass_layout;

@@ -148,7 +148,7 @@ fn bounds(setting: &Setting) -> Vec<String> {
 
 #[test]
 fn each_builder_method_documents_range_and_default() {
-    let source = include_str!("../../src/node/builder.rs");
+    let source = include_str!("../../src/node/builder/settings.rs");
     for setting in
         Setting::all().iter().filter(|it| !bounds(it).is_empty() && !it.key().contains('.'))
     {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use meshwork_test_support::cli::place::{Node, ShellDir};
+use meshwork_test_support::cli::shell_dir::{Node, ShellDir};
 
 /// A node that runs a script for jobs of the kind `it`.
 struct Script {

@@ -1,6 +1,6 @@
 //! Tests `meshwork doctor` against real misconfigurations.
 
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 
 const DOCTOR: &str = "meshwork doctor --bind localhost:0";
 

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use meshwork_test_support::cli::place::ShellDir;
 use meshwork_test_support::cli::schedules::manage_schedules;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 
 #[test]
 fn schedules_are_declared_reloaded_and_managed() {

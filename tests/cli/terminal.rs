@@ -1,6 +1,6 @@
 //! Tests terminal output: line width, error messages, shell completions and manual pages.
 
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::skip;
 
 /// Returns `true` and reports the test as skipped if `program` is not installed.

@@ -11,7 +11,7 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::actors::turns::NextWork;
 use meshwork_protocol::store::{Prune, RetryJobs};
 use meshwork_test_support::released::{Sandbox, check_store, store_file};
-use meshwork_test_support::stores::hosted::{open, reading, version};
+use meshwork_test_support::stores::turn_requests::{open, reading, version};
 use meshwork_test_support::stores::{START_MS, TestClock, ask, id, register, start_sqlite, state};
 
 fn check_sqlite(name: &str, schedules: &[&str]) {

@@ -1,7 +1,7 @@
 //! Lists, reads, replaces and deletes durable actors.
 
-use meshwork_protocol::durable::roster::bounds::MESSAGES_COUNTED_MAX;
-use meshwork_protocol::durable::roster::{
+use meshwork_protocol::durable::inspect::bounds::MESSAGES_COUNTED_MAX;
+use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorListing, ActorMailbox, ActorPage, ActorQuery,
     ActorTypes, ActorVersion, TypeSearch, checked_key, replacement,
 };

@@ -1,7 +1,7 @@
 //! Lists and resumes singletons.
 
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::durable::roster::SingletonStatus;
+use meshwork_protocol::durable::inspect::SingletonStatus;
 use meshwork_protocol::store::{Leases, StoreError, StoreResult};
 
 use super::Admin;

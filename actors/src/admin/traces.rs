@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meshwork_protocol::classify;
-use meshwork_protocol::flow::culprit::FailedStep;
+use meshwork_protocol::flow::failed_step::FailedStep;
 use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, FamilyBars, Recording, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;

@@ -7,7 +7,7 @@
 //!
 //! - [`CallActor`] from the application and from handlers;
 //! - [`Parcels`] and [`LinkLost`] from the courier;
-//! - [`News`] from the deque owner;
+//! - [`HostEvents`] from the deque owner;
 //! - [`TurnsRan`] from the shards;
 //! - [`CancelAll`], [`CancelClaims`] and [`AuditClaims`] from the lease keeper;
 //! - [`AwaitIdle`] and [`CancelAll`] during a drain.
@@ -43,7 +43,7 @@ pub use self::requests::StoreRecipients;
 use super::messages::{CallActor, InspectRecord, NewTurn, RunTurns, TurnsRan};
 use crate::jobs::attempt::{DropTracker, Polling};
 use crate::jobs::messages::{
-    AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, News, NudgeNodes,
+    AuditClaims, AwaitIdle, CancelAll, CancelClaims, HostEvents, MessageEvents, NudgeNodes,
     RequestFailed, ShedMessages,
 };
 use crate::jobs::records;
@@ -301,11 +301,11 @@ impl Handler<LinkLost> for ActorHost {
     }
 }
 
-impl Handler<News> for ActorHost {
+impl Handler<HostEvents> for ActorHost {
     type Result = ();
 
-    fn handle(&mut self, News(news): News, ctx: &mut Self::Context) {
-        self.input_batched(news.into_iter().map(Input::HostEvent), ctx);
+    fn handle(&mut self, HostEvents(events): HostEvents, ctx: &mut Self::Context) {
+        self.input_batched(events.into_iter().map(Input::HostEvent), ctx);
     }
 }
 

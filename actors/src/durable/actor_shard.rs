@@ -17,7 +17,7 @@ use meshwork_protocol::fair::TenantOptionsMap;
 use meshwork_protocol::jobs::executor::Serial;
 
 use super::messages::{InspectRecord, NewTurn, RunTurns, TurnsRan};
-use super::stage::TurnRunner;
+use super::turn_runner::TurnRunner;
 use crate::jobs::attempt::{Leased, Polling, executor_for, warn_of_long_poll};
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::{FairContext, FairExecutor};

@@ -3,4 +3,4 @@
 pub mod actor_host;
 pub mod actor_shard;
 pub mod messages;
-pub mod stage;
+pub mod turn_runner;

@@ -21,7 +21,7 @@
 //!
 //! - inserts, claims, releases and lookups to the store (see `requests.rs`);
 //! - [`Run`] and [`Finished`] to the executor;
-//! - [`News`] to the host of actors;
+//! - [`HostEvents`] to the host of actors;
 //! - [`FindWork`] to the stealer;
 //! - [`JobEvent`] to the result collector;
 //! - [`RequestFailed`] to the lease keeper;
@@ -42,10 +42,10 @@ use meshwork_protocol::id::{Generation, HandlerName};
 use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
+use meshwork_protocol::jobs::host_event::HostEvent;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::placement::EnqueueRefusal;
 use meshwork_protocol::jobs::roles::PeerProfile;
-use meshwork_protocol::jobs::tidings::HostEvent;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
@@ -58,8 +58,8 @@ use tokio::sync::oneshot;
 pub use self::requests::StoreRecipients;
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
-    AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, JobEvent, LowWater,
-    News, NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
+    AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, HostEvents, JobEvent,
+    LowWater, NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
     ReleasePermits, Reports, RequestFailed, Run, Settle, ShedMessages, Surrender,
 };
 use crate::jobs::records;
@@ -114,7 +114,7 @@ pub struct Recipients {
     /// `LeaseKeeper`.
     pub failed: Recipient<RequestFailed>,
     /// `ActorHost`.
-    pub host_events: Recipient<News>,
+    pub host_events: Recipient<HostEvents>,
     /// Other nodes.
     pub hints: Hints,
 }
@@ -307,7 +307,7 @@ impl Carrier for DequeOwner {
         records::dispatched(&self.setup.metrics, before, self.counted);
         self.setup.load.set_deque(dispatcher.queued(), dispatcher.stealable());
         if !self.host_events.is_empty() {
-            self.recipients.host_events.do_send(News(std::mem::take(&mut self.host_events)));
+            self.recipients.host_events.do_send(HostEvents(std::mem::take(&mut self.host_events)));
         }
     }
 }

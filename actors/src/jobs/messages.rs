@@ -19,8 +19,8 @@ use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::bounds::AWAITS_MAX;
 use meshwork_protocol::jobs::deque::JobSource;
 use meshwork_protocol::jobs::executor::{ExecutorReport, FinishReceipt, Input, Serial};
+use meshwork_protocol::jobs::host_event::HostEvent;
 use meshwork_protocol::jobs::nudge::Nudge;
-use meshwork_protocol::jobs::tidings::HostEvent;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::obstacle::Exclusion;
 use meshwork_protocol::progress::Progress;
@@ -456,4 +456,4 @@ pub struct ReadDepths;
 /// The events from one dispatch of `DequeOwner`, for `ActorHost`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct News(pub Vec<HostEvent>);
+pub struct HostEvents(pub Vec<HostEvent>);

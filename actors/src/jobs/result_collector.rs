@@ -41,7 +41,7 @@ use crate::jobs::messages::{
 use crate::live::handle::Live;
 use crate::membership::hints::Hints;
 use crate::membership::messages::{EndedElsewhere, JobCancelled, RelayHint, Watched};
-use crate::output::news::JobAnnouncement;
+use crate::output::announcement::JobAnnouncement;
 #[cfg(target_os = "linux")]
 use crate::passes::awaits::PassAwaits;
 #[cfg(target_os = "linux")]
@@ -429,7 +429,7 @@ mod tests {
     use arc_swap::ArcSwap;
     use meshwork_protocol::id::{Generation, StoreId};
     use meshwork_protocol::time::Instant;
-    use meshwork_protocol::wire::datagram::MeshIdentity;
+    use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 
     use super::*;
     use crate::membership::member_table::MemberTable;

@@ -25,25 +25,24 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::membership::members::{DialError, Effect, Input, Members};
 use meshwork_protocol::membership::{MembershipEvent, MembershipSnapshot};
 use meshwork_protocol::wire::datagram::Sender;
-use meshwork_protocol::wire::stream::GossipResponse;
-use meshwork_protocol::wire::stream::StreamError;
+use meshwork_protocol::wire::stream::{GossipResponse, StreamError};
 use tokio::sync::oneshot;
 
+use super::change_log::MembershipLog;
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{
     AnnounceLeave, Dial, GenerationChanged, IsolationChanged, JoinSeeds, LeasesListed, Leave,
     LoadChanged, MemberVerdict, MembersHeard, MembershipChanged, PeerRequest, ReadLoads, SetTags,
     SpreadChanged, SubscribeMembership,
 };
-use crate::membership::story::MembershipLog;
 use crate::runtime::driver::{Carrier, Driver};
+use crate::runtime::fair::FairContext;
 use crate::runtime::messages::NodeNotice;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::{Publisher, Subscribers};

@@ -14,7 +14,7 @@ use meshwork_protocol::store::StoreError;
 use meshwork_protocol::store::jobs::output::{AppendOutput, Appended};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::news::JobAnnouncement;
+use super::announcement::JobAnnouncement;
 use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
 

@@ -8,7 +8,8 @@ use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::links::Links;
 use meshwork_protocol::time::Instant;
-use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
+use meshwork_protocol::wire::datagram::Sender;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 
 /// A generation, and the deadline until which its claims are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

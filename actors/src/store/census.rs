@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::durable::Holder;
-use meshwork_protocol::durable::roster::bounds::{ACTORS_PER_REQUEST, BYTES_PER_REQUEST};
+use meshwork_protocol::durable::inspect::bounds::{ACTORS_PER_REQUEST, BYTES_PER_REQUEST};
 use meshwork_protocol::id::{HandlerName, QueueName, Tenant};
 use meshwork_protocol::overview::actors::{add_singletons, add_unreadable};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings, Count};

@@ -20,7 +20,8 @@ use meshwork_protocol::transport::handshake::{
     Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
 };
 use meshwork_protocol::transport::keyring::Keyring;
-use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
+use meshwork_protocol::wire::datagram::Sender;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use meshwork_protocol::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, frame_len};
 use meshwork_protocol::wire::version::WireVersion;
 use serde::Serialize;

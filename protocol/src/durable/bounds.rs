@@ -1,5 +1,5 @@
 //! The limits and delays of a node's durable actors. The limits that stores use are in
-//! `store/limits.rs`.
+//! `store/actors/bounds.rs`.
 
 use std::time::Duration;
 

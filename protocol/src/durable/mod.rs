@@ -13,16 +13,16 @@ mod decoded;
 mod fields;
 mod frame;
 pub mod host;
+pub mod inspect;
 mod intake;
 mod outbox;
 mod readers;
 mod record;
-pub mod roster;
-mod seats;
 mod shards;
 pub mod singleton;
 mod stranded;
 mod turn;
+mod turn_slots;
 
 pub use self::cache::Cache;
 pub use self::decoded::{Codec, Decoded};

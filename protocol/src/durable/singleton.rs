@@ -5,12 +5,11 @@
 //! replaces that record by compare-and-set. [`Calls`](calls::Calls) routes messages to the node in
 //! the record.
 
-pub mod bounds;
 pub mod calls;
 pub mod candidate;
-mod holder;
+mod record;
 #[cfg(test)]
 mod tests;
 pub mod wire;
 
-pub use self::holder::Holder;
+pub use self::record::Holder;

@@ -12,10 +12,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::bounds::GATES_MAX;
 use super::options::{Limits, Rate, Sharing, TenantOptions, TenantOptionsMap};
-use super::reserve::Reserve;
 use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
@@ -477,6 +477,18 @@ impl<K: Ord + Clone> GatesOf<K> {
         }
         highest
     }
+}
+
+/// The conditions under which a claim takes *reserved* jobs, whose keys belong to other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reserve {
+    /// A reserved job is skipped until it has been due for this long.
+    pub age: Duration,
+    /// The number of jobs that the node needs to keep its slots busy. If only one tenant has jobs
+    /// of a priority, reserved jobs fill the claim to at most this size, and the claim ends there.
+    /// With several tenants, reserved jobs stay in the rotation, because fairness outranks
+    /// affinity.
+    pub need: usize,
 }
 
 #[cfg(test)]

@@ -5,14 +5,12 @@ mod gates;
 mod ledger;
 mod options;
 mod overload;
-mod reserve;
 mod round_robin;
 mod shares;
 
-pub use self::gates::{BlockedKinds, ClaimFilter, NodeGates};
+pub use self::gates::{BlockedKinds, ClaimFilter, NodeGates, Reserve};
 pub use self::ledger::{Ledger, Usage};
 pub use self::options::{Limits, OptionsError, Rate, Sharing, TenantOptions, TenantOptionsMap};
 pub use self::overload::Overload;
-pub use self::reserve::Reserve;
 pub use self::round_robin::RoundRobin;
 pub use self::shares::Shares;

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use super::bounds::{NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX};
 use super::branches::{BranchState, Branches, NEW};
-use super::culprit::{FailedStep, FailedStepTracker};
 use super::error::StepError;
+use super::failed_step::{FailedStep, FailedStepTracker};
 use super::missed::{EventTimesQuery, Expected};
 use super::notes::{Note, NoteHistory, StepFailure, StoredFailure, UnsentNotes, is_notes};
-use super::setbacks::{FailureCause, ObservedFailure, ObservedFailures};
+use super::observed_failures::{FailureCause, ObservedFailure, ObservedFailures};
 use super::undecodable::is_deadline;
 use crate::job::Claim;
 use crate::store::flows::mailbox::{Arrival, CHILDREN_MAX, MailSource};

@@ -17,15 +17,15 @@
 pub mod bounds;
 mod branches;
 pub mod cache;
-pub mod culprit;
 mod error;
+pub mod failed_step;
 mod idle;
 mod journal;
 pub mod json;
 mod missed;
 pub mod notes;
+mod observed_failures;
 pub mod polls;
-mod setbacks;
 #[cfg(test)]
 mod tests;
 pub mod trace;
@@ -39,4 +39,4 @@ pub use self::journal::{
     Circumstances, DEADLINE_STEP, Fault, FlowStop, Journal, StepKind, StepLookup,
 };
 pub use self::missed::EventTimesQuery;
-pub use self::setbacks::Origin;
+pub use self::observed_failures::Origin;

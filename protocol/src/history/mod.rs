@@ -4,7 +4,6 @@
 //! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
 //! oldest, so the history has a fixed number of rows and needs no pruning.
 
-pub mod bounds;
 mod handlers;
 mod period;
 mod rollup;

@@ -5,11 +5,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::bounds::{PAIRS_MAX, TIMED_PAIRS_MAX};
 use super::period::Period;
 use crate::activity::{Histogram, OTHER};
 use crate::id::NodeId;
 use crate::time::micros;
+
+/// The number of name pairs that get their own row in a table. Their stored counts take about 30
+/// KB.
+pub(super) const PAIRS_MAX: usize = 1_000;
+
+/// The number of name pairs that get their own histograms in a stored rollup. Each takes up to 1
+/// KB.
+pub(super) const TIMED_PAIRS_MAX: usize = 100;
 
 /// The maximum number of marks of each kind in a rollup. The limit is per kind so that a deployment
 /// cannot displace operators' actions.

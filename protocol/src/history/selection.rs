@@ -2,8 +2,7 @@
 
 use serde::Serialize;
 
-use super::bounds::{PAIRS_MAX, TIMED_PAIRS_MAX};
-use super::rollup::{Figures, OutcomeCounts, Rollup};
+use super::rollup::{Figures, OutcomeCounts, PAIRS_MAX, Rollup, TIMED_PAIRS_MAX};
 use crate::activity::{Histogram, OTHER};
 use crate::time::micros;
 

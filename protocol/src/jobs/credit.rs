@@ -24,7 +24,6 @@
 use std::time::Duration;
 
 use super::bounds::{STARTED_AHEAD_WAIT, WORK_AHEAD};
-use super::pace::ExecutorPace;
 use crate::bounds::JOBS_AHEAD_MAX;
 use crate::ewma::ewma;
 use crate::fair::bounds::BATCH_SERVICE_MAX;
@@ -265,6 +264,34 @@ fn smooth(known: &mut u64, sample: Duration) {
     let us = micros(sample).max(1);
     let average = |known| micros(ewma(Duration::from_micros(known), Duration::from_micros(us)));
     *known = if *known == 0 { us } else { average(*known) };
+}
+
+/// How many jobs a node needs in advance to keep its slots busy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExecutorPace {
+    /// The maximum number of concurrent jobs.
+    pub slots: usize,
+    /// The minimum capacity of the deque. It exceeds the configured one only if jobs are short.
+    pub capacity: usize,
+    /// The deque requests more jobs at or below this length.
+    pub low_water: usize,
+    /// The size of a claim from a store with a backlog. It is 0 if jobs are long.
+    pub claim: usize,
+    /// The credits that were granted only to fill a batch. An insert or a claim must not use them
+    /// to start jobs, because the executor decides which jobs may be started that early.
+    pub spare_credits: usize,
+    /// The smoothed slot time per job, or 0 if no job has run.
+    pub service_us: u64,
+    /// Whether the executor starts jobs in batches, because there is a backlog.
+    pub is_batching: bool,
+}
+
+impl ExecutorPace {
+    /// Returns how many jobs the slots finish in `time`, or 0 while none has run.
+    pub fn jobs_within(&self, time: Duration) -> usize {
+        let work_us = (self.slots as u64).saturating_mul(micros(time));
+        usize::try_from(work_us.checked_div(self.service_us).unwrap_or(0)).unwrap_or(usize::MAX)
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //!
 //! A job normally goes through four phases: *starting* while the store commits its start, *ready*
 //! while it waits for a slot, *running*, and *recording* while the store commits its result. Before
-//! it starts, a job is *waiting* if it or an earlier job has to run alone (`solitude.rs`). During a
+//! it starts, a job is *waiting* if it or an earlier job has to run alone (`exclusive_runs.rs`). During a
 //! drain, a ready job is *returning* while the store undoes its start and refunds the attempt.
 //!
 //! A slot is freed when the handler returns, not when the result is recorded, and the executor
@@ -29,12 +29,12 @@
 
 mod chunks;
 mod effect;
+mod exclusive_runs;
 mod kept;
 mod outbox;
 mod report;
 mod residents;
 mod shards;
-mod solitude;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +45,7 @@ use std::time::Duration;
 use self::chunks::Chunks;
 pub use self::chunks::{ChunkPosition, ChunkRule};
 pub use self::effect::{Effect, FinishOutcome, Input};
+use self::exclusive_runs::{ExclusiveRuns, FirstWaiting};
 use self::kept::KeptSlots;
 use self::outbox::PendingWrites;
 pub use self::report::{
@@ -52,7 +53,6 @@ pub use self::report::{
 };
 use self::residents::Residents;
 use self::shards::Shards;
-use self::solitude::{ExclusiveRuns, FirstWaiting};
 use super::audit::Audit;
 use super::bounds::{RECORD_AGAIN, STARTED_AHEAD_WAIT};
 use super::credit::CreditLine;

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::INSERTS_MAX;
+use super::member_handlers::MemberHandlers;
 use crate::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::JobSpec;
 use crate::jobs::inserts::Inserts;
-use crate::jobs::runners::MemberHandlers;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 
 /// The maximum total number of prerequisites in one batch. It allows a batch of the maximum size to

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::audience::RemoteSubscribers;
 use super::bounds::{FRAME_ITEMS_MAX, TICK};
 use super::effect::{Effect, Effects};
 use super::forwards::Forwards;
 use super::frame::{HubFrame, LivePayload};
 use super::interests::Interests;
+use super::remote_subscribers::RemoteSubscribers;
 use super::states::WatchedActors;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};

@@ -6,7 +6,6 @@
 //! Invariants: a subscriber gets each node's messages at most once and in order, and a reset for each gap.
 //! Without subscribers, there is no frame, request or timer.
 
-mod audience;
 pub mod backlog;
 pub mod bounds;
 pub mod effect;
@@ -16,6 +15,7 @@ mod forwards;
 pub mod frame;
 pub mod hub;
 mod interests;
+mod remote_subscribers;
 mod states;
 pub mod subject;
 #[cfg(test)]

@@ -10,12 +10,12 @@
 
 mod composer;
 mod effect;
+mod indirect_probes;
 mod isolation;
-mod others;
+mod missed_pings;
+mod peer_records;
+mod probe_order;
 mod probes;
-mod relay;
-mod round;
-mod silence;
 #[cfg(test)]
 mod tests;
 
@@ -25,12 +25,12 @@ use std::time::Duration;
 
 use self::composer::{Composer, Outgoing, Piggyback};
 pub use self::effect::{DetectorCounters, Effect, Input};
+use self::indirect_probes::{IndirectProbes, Requester};
 use self::isolation::Isolation;
-use self::others::PeerRecords;
+use self::missed_pings::MissedPings;
+use self::peer_records::PeerRecords;
+use self::probe_order::ProbeOrder;
 use self::probes::{PendingProbe, Probes};
-use self::relay::{IndirectProbes, Requester};
-use self::round::ProbeOrder;
-use self::silence::MissedPings;
 use crate::id::{Generation, NodeId, Owner};
 use crate::load::LoadReport;
 use crate::machine::Machine;

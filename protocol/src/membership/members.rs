@@ -124,7 +124,7 @@ enum DialPurpose {
     /// A state exchange with a random member, or with a node that only the store lists.
     Sync,
     /// A push of the records that a peer's table lacks.
-    Tell,
+    Push,
     /// An attempt to reconnect to a dead member.
     Redial(NodeId),
     /// A ping to the member that currently holds a newcomer's name.
@@ -320,7 +320,7 @@ impl Members {
                 let highest = self.table.get(&from.node).map(|known| known.generation);
                 self.respond_with_state(id, highest);
             }
-            Request::Tell { members } => {
+            Request::Push { members } => {
                 self.merge_state(now, members);
                 self.respond(id, GossipResponse::Pong);
             }
@@ -583,7 +583,7 @@ impl Members {
         request: Request,
     ) {
         let is_exchange = |d: &&PendingDial| {
-            matches!(d.purpose, DialPurpose::Sync | DialPurpose::Tell | DialPurpose::Redial(_))
+            matches!(d.purpose, DialPurpose::Sync | DialPurpose::Push | DialPurpose::Redial(_))
         };
         if self.dials.values().filter(is_exchange).count() >= SYNC_DIALS_MAX {
             self.dial_failed(now, purpose, DialError::TimedOut);
@@ -629,8 +629,8 @@ impl Members {
             && !lacks.is_empty()
             && !self.is_over()
         {
-            let request = Request::Tell { members: lacks };
-            self.dial_within_bound(now, DialPurpose::Tell, addr, request);
+            let request = Request::Push { members: lacks };
+            self.dial_within_bound(now, DialPurpose::Push, addr, request);
         }
     }
 
@@ -701,7 +701,7 @@ impl Members {
                 self.dial_answered(now, purpose, by);
             }
             Ok((by, GossipResponse::Pong)) if !purpose.joins() => {
-                self.counters.syncs += u64::from(purpose != DialPurpose::Tell);
+                self.counters.syncs += u64::from(purpose != DialPurpose::Push);
                 self.dial_answered(now, purpose, by);
             }
             Ok((_, GossipResponse::Refused { holder })) => {

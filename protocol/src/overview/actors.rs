@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
 use super::count::CensusFindings;
-use super::words::{counted, span};
+use super::format::{counted, span};
 use crate::durable::{Holder, type_of};
 use crate::store::LeaseRow;
 use crate::store::inspect::stuck::StuckCandidate;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
-use super::words::{counted, number, span};
+use super::format::{counted, number, span};
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::store::JobStatus;
 use crate::store::limits::rules::LimitTarget;

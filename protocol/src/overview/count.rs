@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::attention::Attention;
+use super::blockers::Blockers;
 use super::figures::{QueueOverview, Workload};
-use super::holds::Blockers;
 use super::sample::{Cells, RATE_WINDOW_MS, cells};
 use super::sum::{Evidence, JobEstimate};
 use crate::handlers::HandlerSet;

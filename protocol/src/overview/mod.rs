@@ -6,12 +6,12 @@
 
 pub mod actors;
 pub mod attention;
-pub mod bounds;
+mod blockers;
 pub mod census;
 pub mod compose;
 pub mod count;
 mod figures;
-mod holds;
+mod format;
 pub mod linking;
 pub mod sample;
 pub mod stalls;
@@ -19,7 +19,6 @@ pub mod stuck;
 mod sum;
 #[cfg(test)]
 mod tests;
-mod words;
 
 pub use self::attention::{Attention, AttentionKind, Urgency};
 pub use self::compose::Overview;

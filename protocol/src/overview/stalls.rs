@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::attention::{Attention, AttentionKind, Urgency};
-use super::bounds::STUCK_AFTER_MS;
 use super::census::Census;
 use super::figures::QueueOverview;
-use super::words::{counted, span};
+use super::format::{counted, span};
 use crate::id::QueueName;
 use crate::report::MOVING_WINDOW;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
+
+/// How long a job must be stalled to count as stuck. The next census then reports it within a
+/// minute of the stall's start.
+pub const STUCK_AFTER_MS: u64 = 30_000;
 
 /// How long an unexplained backlog must be observed before it is reported. This gives nodes time to
 /// report progress after a queue is resumed.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, Urgency};
-use super::bounds::STUCK_AFTER_MS;
 use super::count::{CensusBudget, CensusFindings};
+use super::stalls::STUCK_AFTER_MS;
 use crate::durable::{UNREADABLE, type_of};
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;

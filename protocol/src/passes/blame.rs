@@ -2,7 +2,7 @@
 //!
 //! When a process dies while running several passes, any of them may be the cause. Each is
 //! therefore *spared*: the attempt does not count. Every retry runs alone in its process (see
-//! [`solitude`](super::solitude)), so a further death identifies the faulty pass and counts.
+//! [`solitude`](super::exclusive_runs)), so a further death identifies the faulty pass and counts.
 //!
 //! Other passes can still run beside a retry, because its closure may depend on them. A death in
 //! that case never poisons a pass: the pass is retried until it has exceeded its limit by

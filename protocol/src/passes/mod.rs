@@ -22,6 +22,7 @@ pub mod bounds;
 pub mod buffers;
 pub mod completions;
 pub mod deadline;
+pub mod exclusive_runs;
 pub mod files;
 pub mod frame;
 pub mod ids;
@@ -31,9 +32,7 @@ pub mod polling;
 pub mod recovery;
 pub mod ring;
 pub mod slot;
-pub mod solitude;
 pub mod succession;
 pub mod unserved;
-pub mod waits;
 
 pub use self::ids::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};

@@ -3,10 +3,10 @@
 //! The client checks its waiting passes periodically. A pass's timer starts at the first check at
 //! which no live worker has its closure, and is reset by any check at which one does.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use super::ids::{ClosureId, PassId};
-use super::waits::PassTimers;
 use crate::time::Instant;
 
 /// The factor by which the wait for a worker is extended for a pass that needs an exclusive run.
@@ -40,6 +40,32 @@ impl UnservedPasses {
         let unserved = waiting.into_iter().filter(|(_, closure)| !is_served(*closure));
         let limit = |pass| if runs_alone(pass) { longer } else { self.after };
         self.waits.expired(now, unserved.map(|(pass, _)| (pass, limit(pass))))
+    }
+}
+
+/// The passes that met a condition at the last check, and the first check at which each did.
+#[derive(Debug, Default)]
+pub struct PassTimers(HashMap<PassId, Instant>);
+
+impl PassTimers {
+    /// Records the passes that meet the condition, each with its limit, and forgets all others.
+    /// Returns those that have reached their limit, in ascending order.
+    pub fn expired(
+        &mut self,
+        now: Instant,
+        passes: impl IntoIterator<Item = (PassId, Duration)>,
+    ) -> Vec<PassId> {
+        let earlier = std::mem::take(&mut self.0);
+        let mut expired = Vec::new();
+        for (pass, limit) in passes {
+            let since = earlier.get(&pass).copied().unwrap_or(now);
+            self.0.insert(pass, since);
+            if now.saturating_since(since) >= limit {
+                expired.push(pass);
+            }
+        }
+        expired.sort_unstable();
+        expired
     }
 }
 

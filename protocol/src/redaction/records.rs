@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::redactor::{Redact, Redactor};
 use super::rules::DataKind;
-use crate::durable::roster::{
+use crate::durable::inspect::{
     ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer, SingletonStatus,
 };
 use crate::overview::{Attention, NodeOverview, Overview};

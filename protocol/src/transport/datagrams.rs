@@ -20,8 +20,9 @@ use crate::transport::rates::{Rates, SourceRates};
 use crate::transport::replay::ReplayWindows;
 use crate::transport::seal::{self, Nonce};
 use crate::wire::datagram::{
-    self, Addressee, CLEAR, Datagram, DatagramBody, DatagramError, Label, Sender,
+    self, Addressee, CLEAR, Datagram, DatagramBody, DatagramError, Sender,
 };
+use crate::wire::mesh_identity::Label;
 
 /// The maximum number of replies per second to pings addressed to earlier generations of this node.
 /// A member is pinged about once per period, and one reply is enough to tell the mesh of the

@@ -35,7 +35,8 @@ use crate::bounds::{FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX};
 use crate::id::KeyId;
 use crate::transport::keyring::{KEY_BYTES, Key, Keyring};
 use crate::wire::codec;
-use crate::wire::datagram::{CLEAR, MAGIC, MeshIdentity, Sender, prefix};
+use crate::wire::datagram::{CLEAR, MAGIC, Sender, prefix};
+use crate::wire::mesh_identity::MeshIdentity;
 use crate::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, frame};
 use crate::wire::version::WireVersion;
 

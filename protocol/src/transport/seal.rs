@@ -19,7 +19,8 @@ use ring::aead::{self, Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use crate::bounds::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
 use crate::id::{Generation, KeyId, NodeId};
 use crate::transport::keyring::{Key, Keyring};
-use crate::wire::datagram::{self, Addressee, DatagramError, Label};
+use crate::wire::datagram::{self, Addressee, DatagramError};
+use crate::wire::mesh_identity::Label;
 
 /// The random part of a nonce, drawn from the OS for each datagram.
 pub type Nonce = [u8; NONCE_BYTES];
@@ -139,7 +140,7 @@ mod tests {
 
     use super::*;
     use crate::bounds::DATAGRAM_BODY_BYTES_MAX;
-    use crate::wire::datagram::MeshId;
+    use crate::wire::mesh_identity::MeshId;
 
     proptest! {
         #[test]

@@ -10,9 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{decode, encode, encoded_len};
-use super::datagram::{
-    Datagram, DatagramBody, DatagramWriter, MeshId, MeshIdentity, Sender, from_clear, to_clear,
-};
+use super::datagram::{Datagram, DatagramBody, DatagramWriter, Sender, from_clear, to_clear};
+use super::mesh_identity::{MeshId, MeshIdentity};
 use super::parcel::{ParcelFrame, ParcelPiece, ParcelReceipt, ParcelService};
 use super::stream::{GossipFrame, Hello, Offer, OfferedJob, StealFrame, encode_frame};
 use crate::bounds::FRAME_DECODE_BYTES_MAX;
@@ -268,7 +267,7 @@ fn gossip_frames_match_golden_bytes() {
             GossipFrame::Join(alive()),
             "00 0163 02 01 00 00 007f000001fb0a1f 0120010db800000000000000000000000150 07 00",
         ),
-        (GossipFrame::Tell, "01"),
+        (GossipFrame::Push, "01"),
         (
             GossipFrame::Chunk { members: vec![alive()], last: true },
             "02 01 0163 02 01 00 00 007f000001fb0a1f 0120010db800000000000000000000000150 07 00 01",
@@ -282,7 +281,7 @@ fn gossip_frames_match_golden_bytes() {
     for (number, (frame, bytes)) in frames.into_iter().enumerate() {
         let index = match frame {
             GossipFrame::Join(_) => 0,
-            GossipFrame::Tell => 1,
+            GossipFrame::Push => 1,
             GossipFrame::Chunk { .. } => 2,
             GossipFrame::End { .. } => 3,
             GossipFrame::Refused { .. } => 4,

@@ -8,6 +8,7 @@ pub mod codec;
 pub mod datagram;
 #[cfg(test)]
 mod golden;
+pub mod mesh_identity;
 pub mod parcel;
 pub mod stream;
 pub mod version;

@@ -11,13 +11,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::STATE_CHUNK_MEMBERS_MAX;
+use super::mesh_identity::{MeshIdentity, MeshMismatch};
 use crate::bounds::{FRAME_BYTES_MAX, FRAME_DECODE_BYTES_MAX, MEMBERS_MAX, STEAL_BATCH_MAX};
 use crate::id::{Generation, JobId, KeyId};
 use crate::job::{Claim, ClaimedJob};
 use crate::load::{Load, LoadReport};
 use crate::member::Member;
 use crate::wire::codec::{self, DecodeError};
-use crate::wire::datagram::{MeshIdentity, MeshMismatch, Sender};
+use crate::wire::datagram::Sender;
 use crate::wire::version::VersionGap;
 
 /// The size of a frame's length prefix.
@@ -37,7 +38,7 @@ pub enum Request {
         digest: u64,
     },
     /// Sends records that the peer's table lacks.
-    Tell {
+    Push {
         /// The records.
         members: Vec<Member>,
     },
@@ -150,7 +151,7 @@ pub enum GossipFrame {
     /// The newcomer's own record.
     Join(Member),
     /// Records follow, in chunks.
-    Tell,
+    Push,
     /// A part of a member table.
     Chunk {
         /// The records, at most [`STATE_CHUNK_MEMBERS_MAX`].
@@ -288,8 +289,8 @@ pub fn request_frames(request: &Request) -> Vec<GossipFrame> {
     match request {
         Request::Join { me } => vec![GossipFrame::Join(me.clone())],
         Request::Sync { digest } => vec![GossipFrame::Sync { digest: *digest }],
-        Request::Tell { members } => {
-            let mut frames = vec![GossipFrame::Tell];
+        Request::Push { members } => {
+            let mut frames = vec![GossipFrame::Push];
             push_chunks(&mut frames, members);
             frames
         }
@@ -347,14 +348,14 @@ impl RequestReader {
             (RequestState::Start, GossipFrame::Sync { digest }) => {
                 Ok(Some(Request::Sync { digest }))
             }
-            (RequestState::Start, GossipFrame::Tell) => {
+            (RequestState::Start, GossipFrame::Push) => {
                 self.0 = RequestState::Table(Vec::new());
                 Ok(None)
             }
             (RequestState::Table(table), GossipFrame::Chunk { members, last }) => {
                 let members = extended(table, members, last)?;
                 if last {
-                    return Ok(Some(Request::Tell { members }));
+                    return Ok(Some(Request::Push { members }));
                 }
                 self.0 = RequestState::Table(members);
                 Ok(None)

@@ -12,8 +12,9 @@ use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Encryption;
 use meshwork_protocol::wire::datagram::{
-    DatagramBody, DatagramWriter, MeshId, Sender, from_clear, to_clear,
+    DatagramBody, DatagramWriter, Sender, from_clear, to_clear,
 };
+use meshwork_protocol::wire::mesh_identity::MeshId;
 use meshwork_protocol::wire::stream::{
     GossipFrame, GossipResponse, Request, StealFrame, encode_frame, request_frames, response_frames,
 };
@@ -86,7 +87,7 @@ fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("join", frames(request_frames(&Request::Join { me: member("a", MemberState::Alive) }))),
         ("sync", frames(request_frames(&Request::Sync { digest: u64::MAX / 3 }))),
-        ("tell", frames(request_frames(&Request::Tell { members: members() }))),
+        ("tell", frames(request_frames(&Request::Push { members: members() }))),
         (
             "state",
             frames(response_frames(&GossipResponse::State {

@@ -14,9 +14,8 @@ use meshwork_protocol::transport::handshake::{
 };
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring, KeyringError, key_text};
 use meshwork_protocol::transport::rates::MACHINE_RATE_MAX;
-use meshwork_protocol::wire::datagram::{
-    Addressee, Datagram, DatagramBody, DatagramError, MeshIdentity, Sender,
-};
+use meshwork_protocol::wire::datagram::{Addressee, Datagram, DatagramBody, DatagramError, Sender};
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use meshwork_protocol::wire::stream::StreamError;
 use meshwork_protocol::wire::version::{VERSION, VersionGap, WireVersion};
 

@@ -21,8 +21,9 @@ use meshwork_protocol::wire::bounds::STATE_CHUNK_MEMBERS_MAX;
 use meshwork_protocol::wire::codec::{self, DecodeError};
 use meshwork_protocol::wire::datagram::DATAGRAM_DECODE_BYTES_MAX;
 use meshwork_protocol::wire::datagram::{
-    Datagram, DatagramBody, DatagramError, DatagramWriter, MeshId, Sender, from_clear, to_clear,
+    Datagram, DatagramBody, DatagramError, DatagramWriter, Sender, from_clear, to_clear,
 };
+use meshwork_protocol::wire::mesh_identity::MeshId;
 use meshwork_protocol::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, Hello, Offer, OfferedJob, RequestReader, ResponseReader,
     StealFrame, StreamError, decode_frame, encode_frame, frame_len, request_frames,
@@ -153,7 +154,7 @@ fn datagram() -> impl Strategy<Value = Datagram> {
 fn gossip_frame() -> impl Strategy<Value = GossipFrame> {
     prop_oneof![
         member().prop_map(GossipFrame::Join),
-        Just(GossipFrame::Tell),
+        Just(GossipFrame::Push),
         number().prop_map(|digest| GossipFrame::Sync { digest }),
         (prop::collection::vec(member(), 0..20), any::<bool>())
             .prop_map(|(members, last)| GossipFrame::Chunk { members, last }),
@@ -392,7 +393,7 @@ proptest! {
         me in member(),
         holder in addr(),
     ) {
-        for request in [Request::Join { me }, Request::Tell { members: members.clone() }, Request::Sync { digest: 7 }, Request::Ping] {
+        for request in [Request::Join { me }, Request::Push { members: members.clone() }, Request::Sync { digest: 7 }, Request::Ping] {
             prop_assert_eq!(read_request(&request_frames(&request)), Ok(request));
         }
         let state = GossipResponse::State { members, highest: highest.map(Generation) };
@@ -412,10 +413,10 @@ proptest! {
                 Ok(Some(request)) => {
                     prop_assert!(!done);
                     prop_assert_eq!(read_request(&request_frames(&request)), Ok(request.clone()));
-                    prop_assert_eq!(matches!(request, Request::Tell { .. }), frames[0] == GossipFrame::Tell);
+                    prop_assert_eq!(matches!(request, Request::Push { .. }), frames[0] == GossipFrame::Push);
                     done = true;
                 }
-                Ok(None) => prop_assert!(!done && frames[0] == GossipFrame::Tell, "frame {}", i),
+                Ok(None) => prop_assert!(!done && frames[0] == GossipFrame::Push, "frame {}", i),
                 Err(_) => done = true,
             }
         }
@@ -600,7 +601,7 @@ fn a_list_one_longer_than_its_bound_is_refused() {
 #[test]
 fn largest_member_table_fits_frames_and_larger_one_is_rejected() {
     let mut members: Vec<Member> = (0..MEMBERS_MAX).map(widest_member).collect();
-    let request = Request::Tell { members: members.clone() };
+    let request = Request::Push { members: members.clone() };
     let frames = request_frames(&request);
     assert_eq!(frames.len(), 1 + MEMBERS_MAX / STATE_CHUNK_MEMBERS_MAX);
     for frame in &frames {
@@ -610,7 +611,7 @@ fn largest_member_table_fits_frames_and_larger_one_is_rejected() {
 
     members.push(widest_member(MEMBERS_MAX));
     let over = Err(StreamError::Unexpected("the member table exceeds the size limit"));
-    assert_eq!(read_request(&request_frames(&Request::Tell { members: members.clone() })), over);
+    assert_eq!(read_request(&request_frames(&Request::Push { members: members.clone() })), over);
     let answer = GossipResponse::State { members, highest: None };
     let over = Err(StreamError::Unexpected("the member table exceeds the size limit"));
     assert_eq!(read_response(&response_frames(&answer)), over);
@@ -627,7 +628,7 @@ fn reader_rejects_unexpected_frames() {
         let mut reader = RequestReader::default();
         frames.iter().map(|frame| reader.frame((*frame).clone()).is_ok()).collect::<Vec<_>>()
     };
-    let sync = GossipFrame::Tell;
+    let sync = GossipFrame::Push;
     assert_eq!(asks(&[&chunk(0, true)]), [false], "a chunk that nobody announced");
     assert_eq!(asks(&[&sync, &sync]), [true, false]);
     assert_eq!(asks(&[&sync, &GossipFrame::Ping]), [true, false]);

@@ -6,7 +6,7 @@ use clap::Args;
 use meshwork::Tenant;
 use meshwork::durable_actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_protocol::durable::roster::bounds::MESSAGES_COUNTED_MAX;
+use meshwork_protocol::durable::inspect::bounds::MESSAGES_COUNTED_MAX;
 
 use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::show;

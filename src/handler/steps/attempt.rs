@@ -12,12 +12,12 @@ use meshwork_protocol::flow::{Blame, Fault, FlowStop, Journal};
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
 use meshwork_protocol::store::flows::runs::{Continue, Continued};
 
+use super::ancestry::check_result;
 use super::emit;
-use super::kin::check_result;
 use super::state::{self, flow, now_ms, store_notes};
 use super::store::{NodeFlows, StepStore};
 use super::undecodable::pass_on;
-use crate::handler::not_begun::not_started;
+use crate::handler::not_started::not_started;
 use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError};
 

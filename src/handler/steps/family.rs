@@ -11,7 +11,7 @@ use meshwork_protocol::store::flows::mailbox::{CHILDREN_MAX, ChildKind, MailSour
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::kin::{KeyCheck, check_compensation};
+use super::ancestry::{KeyCheck, check_compensation};
 use super::running::{reach, refusal};
 use super::state::{flow, subscribe};
 use crate::handler::{JobContext, JobError};

@@ -2,12 +2,12 @@
 //!
 //! [`meshwork_protocol::flow`] has the rules, which these modules drive.
 
+pub(crate) mod ancestry;
 pub(crate) mod attempt;
-mod bell;
 mod context;
 pub(crate) mod emit;
 pub(crate) mod family;
-pub(crate) mod kin;
+mod flag_waker;
 pub(crate) mod running;
 mod runs;
 mod scope;

@@ -16,7 +16,7 @@ use meshwork_protocol::flow::bounds::{HIDDEN_GRACE, RESIDENCY};
 use meshwork_protocol::flow::{BranchAction, FlowStop, Idle, OutsideAwaits, ResidencyPlan};
 use meshwork_protocol::time::Instant;
 
-use super::bell::FlagWaker;
+use super::flag_waker::FlagWaker;
 use super::scope::StepScope;
 use super::state::{self, flow, is_under_test, store_now, verdict};
 use crate::handler::progress::ProgressBoard;

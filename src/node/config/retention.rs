@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::store::jobs::retention::Retention;
+use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::jobs::retention::policy::{NodeRetention, RETENTION_RULES_MAX};
 use meshwork_protocol::store::jobs::retention::sweeps::{RetentionRule, check_rule};
 

@@ -6,7 +6,7 @@ use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres")]
 use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresStore, ServerFacts};
 use meshwork_protocol::store::{LeaseRow, Leases, ListNodes, NodeStatus};
-use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 
 use super::finding::{Finding, Severity};
 use crate::node::config::Config;

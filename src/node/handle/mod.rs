@@ -2,10 +2,14 @@
 
 mod actors;
 pub(super) mod context;
+mod enqueue;
 pub(super) mod health;
 mod idle;
+mod jobs;
 mod limits;
+mod membership;
 pub(super) mod mesh;
+mod monitoring;
 mod nodes;
 mod overview;
 #[cfg(feature = "web")]
@@ -15,4 +19,5 @@ pub(super) mod sample;
 #[cfg(feature = "periodic")]
 mod schedules;
 mod search;
+mod shutdown;
 mod steps;

@@ -32,8 +32,8 @@ use tokio::sync::watch;
 
 use crate::node::lifecycle::shutdown::NodeStopped;
 use crate::node::lifecycle::system;
+use crate::node::tasks::arbiter_probe;
 use crate::node::tasks::history::HistoryRecorder;
-use crate::node::tasks::pulse;
 use crate::wiring::node::DrainRecipients;
 use crate::wiring::placement::Arbiters;
 
@@ -80,7 +80,7 @@ impl StopTask {
             let fault = faults.wait_for(Option::is_some).await.ok();
             fault.and_then(|fault| fault.clone()).unwrap_or_else(overseer_died)
         };
-        let blocked = pulse::first_blocked(self.arbiters.unblocked(), self.stall_limit);
+        let blocked = arbiter_probe::first_blocked(self.arbiters.unblocked(), self.stall_limit);
         let fault = async {
             tokio::select! {
                 fault = fault => fault,

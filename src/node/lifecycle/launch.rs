@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use meshwork_actors::admin::Admin;
 use meshwork_actors::durable::actor_host::StoreRecipients;
-use meshwork_actors::durable::stage::Codecs;
+use meshwork_actors::durable::turn_runner::Codecs;
 use meshwork_actors::jobs::hooks::Hook;
 use meshwork_actors::jobs::runner::{Extensions, Handlers};
 use meshwork_actors::runtime::clock::Clock;
@@ -38,11 +38,11 @@ use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
 use crate::handler::blocking::Threads;
-use crate::handler::chunk_turns;
 use crate::handler::late::LateData;
 #[cfg(target_os = "linux")]
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
+use crate::handler::serial_chunks;
 use crate::handler::shutdown::ShutdownRequested;
 use crate::handler::steps::store::HasEphemeralStore;
 use crate::links::{DirectLinks, Links};
@@ -212,7 +212,7 @@ pub(crate) async fn start_actors(
         }
     }
     let hooks: Arc<[_]> = std::mem::take(&mut program.hooks).into();
-    let handlers = chunk_turns::lead(handlers, &chunks, hooks.clone(), sharing.clone());
+    let handlers = serial_chunks::lead(handlers, &chunks, hooks.clone(), sharing.clone());
     let host = machines::host(&config, (here.clone(), known), (&handlers, types), sharing);
 
     if config.slots == 0 {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_actors::durable::stage::Codecs;
+use meshwork_actors::durable::turn_runner::Codecs;
 use meshwork_actors::jobs::runner::{HandlerRunner, Handlers};
 use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;

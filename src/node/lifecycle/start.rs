@@ -28,7 +28,8 @@ use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::store::{Identify, LeaseOf, Reaped, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
+use meshwork_protocol::wire::datagram::Sender;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use meshwork_protocol::wire::stream::StreamError;
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! Background tasks that run beside a node's actors until the node stops.
 
+pub(super) mod arbiter_probe;
 pub(super) mod history;
 pub(super) mod progress;
-pub(super) mod pulse;
 pub(super) mod report;
 pub(super) mod retention;

@@ -15,10 +15,11 @@ use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::{AskStore, StoreHandle};
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::jobs::retention::policy::{
     NodeRetention, Periods, Policy, RetentionStatus,
 };
-use meshwork_protocol::store::jobs::retention::{PRUNE_EVERY, PRUNE_KEY, Pruner, Retention};
+use meshwork_protocol::store::jobs::retention::{PRUNE_EVERY, PRUNE_KEY, Pruner};
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 

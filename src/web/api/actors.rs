@@ -3,8 +3,8 @@
 use actix_web::http::StatusCode;
 use meshwork_protocol::classify;
 use meshwork_protocol::durable::address;
-use meshwork_protocol::durable::roster::bounds::PAGE_MAX;
-use meshwork_protocol::durable::roster::{ActorDetails, ActorError, ActorQuery, ActorVersion};
+use meshwork_protocol::durable::inspect::bounds::PAGE_MAX;
+use meshwork_protocol::durable::inspect::{ActorDetails, ActorError, ActorQuery, ActorVersion};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::redaction::{REDACTED, Redacted};
 use meshwork_protocol::store::limits::rules::excerpt;
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::fields::RequestFields;
+use super::request::{ApiRequest, ApiResult, ok};
 use super::search::LISTED_DEFAULT;
 use crate::web::audit;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 pub(super) async fn list(ApiRequest { page, query, .. }: ApiRequest) -> ApiResult {
     let mut filter =

@@ -7,11 +7,11 @@ use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
 use serde_json::json;
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::fields::RequestFields;
 use super::filter::{self, FILTER};
+use super::request::{ApiRequest, ApiResult, ok};
 use crate::web::dashboard::Shared;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 use crate::web::{audit, jobs};
 
 pub(super) const ACTIONS: [BulkAction; 4] =

@@ -10,10 +10,10 @@ use meshwork_protocol::store::limits::rules::{
 };
 use serde_json::json;
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::fields::RequestFields;
+use super::request::{ApiRequest, ApiResult, ok};
 use crate::web::audit;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 /// The maximum number of waiting jobs counted when listing limits. Operators tend to edit a limit
 /// just when its backlog is longest.

@@ -17,11 +17,11 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::changes::ACTIONS;
+use super::request::{ApiRequest, ApiResult, ok};
 use super::timeline::{self, TimelineEvent};
+use crate::web::error::ApiError;
 use crate::web::jobs::not_found;
-use crate::web::refusal::ApiError;
 
 /// The maximum number of prerequisites listed, and likewise of dependants.
 const RELATED_MAX: usize = 100;

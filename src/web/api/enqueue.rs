@@ -12,14 +12,14 @@ use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{JobStatus, Leases};
 use serde::Serialize;
 
-use super::call::{ApiRequest, ApiResult};
 use super::new_job;
 use super::outcome::{OutcomeBody, OutcomeWaiter};
+use super::request::{ApiRequest, ApiResult};
 use super::response::ApiResponse;
 use crate::node::Mesh;
 use crate::web::audit;
 use crate::web::dashboard::WaiterKind;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 #[derive(Serialize)]
 struct EnqueueResponse {

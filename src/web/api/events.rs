@@ -14,13 +14,13 @@ use meshwork_protocol::redaction::Redacted;
 use serde::Serialize;
 use serde_json::json;
 
-use super::call::{ApiRequest, ApiResult};
 use super::outcome::OutcomeBody;
+use super::request::{ApiRequest, ApiResult};
 use super::response::{ApiResponse, ServerEvent};
 use crate::follow::tail::{self, TailEvent};
 use crate::web::access;
-use crate::web::connection::RequestGuard;
 use crate::web::dashboard::{Shared, WaiterKind};
+use crate::web::request_limiter::RequestGuard;
 
 /// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 /// The only query parameter that takes a list.
 const LIST: &str = "status";

@@ -7,7 +7,7 @@ use meshwork_protocol::store::inspect::search::{GroupId, WaitFilter};
 use meshwork_protocol::store::{JobQuery, JobStatus};
 
 use super::fields::RequestFields;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 pub(super) const FILTER: &[&str] = &[
     "status",

@@ -11,11 +11,11 @@ use meshwork_protocol::store::Leases;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::fields::RequestFields;
+use super::request::{ApiRequest, ApiResult, ok};
 use super::{enqueue, new_job};
 use crate::web::audit;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 /// Divides a body into the signal and the job that it may start.
 fn split(body: &[u8]) -> serde_json::Result<(SignalJson, Option<&RawValue>)> {

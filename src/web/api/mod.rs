@@ -4,7 +4,6 @@
 //! receives a `Call` that has passed those checks.
 
 mod actors;
-mod call;
 mod changes;
 mod controls;
 mod detail;
@@ -16,6 +15,7 @@ mod flows;
 mod new_job;
 mod outcome;
 mod overview;
+mod request;
 mod response;
 mod retention;
 mod routes;
@@ -23,4 +23,4 @@ mod schedules;
 mod search;
 mod timeline;
 
-pub(super) use routes::scope;
+pub(super) use self::routes::scope;

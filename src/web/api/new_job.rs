@@ -10,7 +10,7 @@ use meshwork_protocol::store::limits::rules::excerpt;
 use serde_json::Value;
 
 use super::fields::JsonMembers;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 /// The maximum number of members examined. It exceeds the number of valid fields, so a longer
 /// object has an unknown or repeated field within this prefix.

@@ -4,7 +4,7 @@ use meshwork_protocol::history::{HistoryFilter, Period};
 use meshwork_protocol::redaction::Redacted;
 use serde_json::json;
 
-use super::call::{ApiRequest, ApiResult, ok};
+use super::request::{ApiRequest, ApiResult, ok};
 use crate::node::Mesh;
 use crate::web::user::Principal;
 

@@ -8,10 +8,10 @@ use meshwork_protocol::store::jobs::retention::policy::RetentionError;
 use meshwork_protocol::store::jobs::retention::sweeps::check_rule;
 use serde_json::json;
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::fields::RequestFields;
+use super::request::{ApiRequest, ApiResult, ok};
 use crate::web::audit;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 /// The maximum retention period: about 285 years, which is within the range of the settings.
 const AGE_MS_MAX: u64 = 9_000_000_000_000;

@@ -10,9 +10,9 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::durable::bounds::STATE_BYTES_MAX;
 
-use super::call::{ApiRequest, ApiResult};
 use super::fields::RequestFields;
 use super::filter::FILTER;
+use super::request::{ApiRequest, ApiResult};
 use super::response::ApiResponse;
 use super::{
     actors, changes, controls, detail, enqueue, events, flows, outcome, overview, retention,
@@ -21,7 +21,7 @@ use super::{
 use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 
 const OPENAPI: &str = include_str!("openapi.json");
 /// The maximum size of an ordinary body. It fits 1,000 job ids, however the JSON is indented.

@@ -11,8 +11,8 @@ pub(super) use self::enabled::{list, pause, resume, trigger};
 mod disabled {
     use actix_web::http::StatusCode;
 
-    use crate::web::api::call::{ApiRequest, ApiResult};
-    use crate::web::refusal::ApiError;
+    use crate::web::api::request::{ApiRequest, ApiResult};
+    use crate::web::error::ApiError;
 
     pub(in crate::web::api) async fn refuse(_: ApiRequest) -> ApiResult {
         let reason = "this node was built without schedules; enable meshwork's `periodic` feature";
@@ -27,8 +27,8 @@ mod enabled {
     use serde_json::json;
 
     use crate::node::{ScheduleAdmin, ScheduleChangeError, ScheduleStatus, Triggered};
-    use crate::web::api::call::{ApiRequest, ApiResult, ok};
-    use crate::web::refusal::ApiError;
+    use crate::web::api::request::{ApiRequest, ApiResult, ok};
+    use crate::web::error::ApiError;
 
     classify! { ScheduleStatus:
         public(

@@ -3,8 +3,8 @@
 use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::JobStatus;
 
-use super::call::{ApiRequest, ApiResult, ok};
 use super::filter;
+use super::request::{ApiRequest, ApiResult, ok};
 
 pub(super) const LISTED_DEFAULT: usize = 50;
 const LISTED_MAX: usize = 500;

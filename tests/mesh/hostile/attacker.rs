@@ -9,7 +9,8 @@ use meshwork::{Addressee, Keyring, Member, Mesh};
 use meshwork_actors::transport::entropy::random;
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::{Cipher, Initiator, Local, Port};
-use meshwork_protocol::wire::datagram::{DatagramBody, MeshIdentity, Sender};
+use meshwork_protocol::wire::datagram::{DatagramBody, Sender};
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 

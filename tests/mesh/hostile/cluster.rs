@@ -14,7 +14,7 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Delete, Identify};
-use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use meshwork_test_support::wait::eventually;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};

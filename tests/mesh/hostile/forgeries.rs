@@ -57,7 +57,7 @@ async fn forged_member_updates_are_ignored_without_the_key() {
         member("stranger"),
     ];
     let chunk = GossipFrame::Chunk { members: forged.to_vec(), last: true };
-    let tell = [encode_frame(&()), encode_frame(&GossipFrame::Tell), encode_frame(&chunk)];
+    let tell = [encode_frame(&()), encode_frame(&GossipFrame::Push), encode_frame(&chunk)];
     let tell = tell.map(Result::unwrap).concat();
     for keys in [Keyring::default(), keyring(&[2]), Keyring::new([lookalike(&key(1))]).unwrap()] {
         let mut attacker = cluster.attacker(keys);

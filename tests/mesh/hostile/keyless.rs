@@ -4,7 +4,7 @@ use meshwork::Keyring;
 use meshwork_protocol::bounds::FRAME_BYTES_MAX;
 use meshwork_protocol::id::StoreId;
 use meshwork_protocol::transport::handshake::Port;
-use meshwork_protocol::wire::datagram::MeshIdentity;
+use meshwork_protocol::wire::mesh_identity::MeshIdentity;
 use meshwork_protocol::wire::stream::{GossipFrame, encode_frame};
 use meshwork_test_support::sized;
 use meshwork_test_support::wait::eventually;

@@ -1,12 +1,10 @@
 //! Tests how a node survives faults, with one module for each kind of fault.
 
 mod arbiters;
-mod away;
 #[cfg(target_os = "linux")]
 mod child;
 mod clock;
 mod common;
-mod elsewhere;
 #[cfg(unix)]
 mod files;
 mod identity;
@@ -18,5 +16,7 @@ mod replicas;
 mod signals;
 #[cfg(target_os = "linux")]
 mod starts;
+mod store_outage;
 #[cfg(target_os = "linux")]
 mod terms;
+mod unserved;

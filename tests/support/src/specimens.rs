@@ -71,7 +71,7 @@ pub fn message(from: &Sender, body: DatagramBody, updates: &[Member]) -> Vec<u8>
 pub fn gossip_frames(from: &str) -> Vec<GossipFrame> {
     vec![
         GossipFrame::Join(member(from)),
-        GossipFrame::Tell,
+        GossipFrame::Push,
         GossipFrame::Chunk { members: vec![member("c")], last: true },
         GossipFrame::End { highest: None },
         GossipFrame::Refused { holder: member("c").gossip },

@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::place::ShellDir;
+use crate::cli::shell_dir::ShellDir;
 use crate::process::Process;
 use crate::program::meshwork_path;
 use crate::wait::{LIMIT, until};

@@ -8,7 +8,7 @@ use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::store::actors::state::State;
 use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

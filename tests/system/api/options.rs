@@ -9,7 +9,7 @@ use meshwork::sql::{PostgresStatement, SqliteStatement};
 use meshwork::{Client, JobId, JobQuery, parse_duration};
 use meshwork_actors::request::json::{JobJson, read_jobs};
 use meshwork_protocol::options::{JobOption, OPTIONS, OptionKind};
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde_json::{Map, Value, json};
 

@@ -8,7 +8,7 @@ use meshwork_protocol::job::Disposition;
 use meshwork_protocol::store::bounds::HALT_DELAY;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::{FinishedAttempt, SaveStep, StepValue};
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::{
     SERVER, ask, claim, claimed, finish, id, insert, register, spec, start, unclaimed,
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{Client, JobId, SendSignal, SignalError};
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde_json::json;
 

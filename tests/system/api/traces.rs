@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::SERVER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

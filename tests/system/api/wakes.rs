@@ -7,7 +7,7 @@ use std::time::Duration;
 use meshwork::prelude::*;
 use meshwork::{Client, JobState};
 use meshwork_protocol::jobs::polling::FAST_POLL_WINDOW;
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::stores::{SERVER, Subject};
 use meshwork_test_support::wait::eventually;
 use serde_json::json;

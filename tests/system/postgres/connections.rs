@@ -10,7 +10,7 @@ use std::time::Duration;
 use meshwork_actors::store::postgres::{PostgresOptions, ServerFacts, Transactions, migrate};
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::Claim;
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::postgres::{PoolMode, Pooler, Server};
 use meshwork_test_support::stores::id;
 

@@ -1,6 +1,6 @@
 //! Tests the operator's commands, `meshwork doctor` and `meshwork migrate`, on real servers.
 
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::postgres::{PoolMode, Pooler, Server};
 use meshwork_test_support::wait::until;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::{Client, Mesh, Store};
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::wait::LIMIT;
 

@@ -3,7 +3,7 @@
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::count::CensusBudget;
 use meshwork_protocol::store::{ListLimits, ListNodes, WasQueueUsed};
-use meshwork_test_support::cli::place::ShellDir;
+use meshwork_test_support::cli::shell_dir::ShellDir;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;

@@ -12,7 +12,7 @@ use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
-use meshwork_test_support::stores::hosted::*;
+use meshwork_test_support::stores::turn_requests::*;
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 use serde_json::json;

@@ -20,7 +20,7 @@ use meshwork_protocol::passes::recovery::PASS_SCAN_EVERY;
 use meshwork_protocol::passes::succession::{Occupant, RangeChoice};
 use meshwork_protocol::passes::{ClientIndex, WorkerIndex, losses};
 
-use super::crew::LocalWorkers;
+use super::local_workers::LocalWorkers;
 use super::process::ProcessIdentity;
 use super::snapshot::PassSnapshot;
 use crate::passes::memory::error::OpenError;

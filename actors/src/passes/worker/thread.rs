@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use meshwork_protocol::passes::bounds::PASS_POLL_EVERY;
 use meshwork_protocol::passes::deadline::Deadline;
+use meshwork_protocol::passes::exclusive_runs::{ExclusiveRunStatus, is_exempt};
 use meshwork_protocol::passes::frame::{CallDescriptor, ReplyDescriptor, ReplyStatus};
 use meshwork_protocol::passes::layout::{PAGE_BYTES, PASS_CLOSURES_MAX};
 use meshwork_protocol::passes::polling::{AdaptiveSpin, IdleAction, Spin};
 use meshwork_protocol::passes::ring::WaitingPass;
-use meshwork_protocol::passes::solitude::{ExclusiveRunStatus, is_exempt};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::trace::TraceContext;
 use tracing::Level;
@@ -21,8 +21,8 @@ use tracing::span::EnteredSpan;
 
 use super::registry::{Closure, PassCall, PassPlace, PassRegistry, PassReply};
 use super::timekeeper;
-use crate::passes::directory::crew::LocalWorkers;
 use crate::passes::directory::host::{JoinError, PassHost};
+use crate::passes::directory::local_workers::LocalWorkers;
 use crate::passes::directory::process::ProcessIdentity;
 use crate::passes::memory::Alarm;
 use crate::passes::memory::bytes::{ClaimedCall, ReplyWriter};

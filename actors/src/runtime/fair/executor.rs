@@ -18,7 +18,7 @@ use meshwork_protocol::id::Tenant;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::budget::{Budget, SliceOutcome, Streak, defer};
-use super::crowd::{FutureSet, FutureWaker};
+use super::future_set::{FutureSet, FutureWaker};
 use crate::runtime::guard::Guarded;
 
 /// A poll of this length counts as a stall of its thread. Time slicing cannot shield the other

@@ -9,7 +9,7 @@ use futures_util::Stream;
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::budget::{Budget, SliceOutcome, Streak, TimeSlice, defer};
-use super::crowd::FutureSet;
+use super::future_set::FutureSet;
 
 /// A set of futures that share one scheduling budget, such as the connections of one tenant.
 ///

@@ -4,14 +4,16 @@
 //! is as if the request had never been made, unless the error is `StoreError::Gone`.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::jobs::claims::ClaimRotation;
-use meshwork_protocol::store::{CrashRule, StoreError, StoreTime};
+use meshwork_protocol::store::limits::gates::Rules;
+use meshwork_protocol::store::{CrashRule, HandlerQueue, StoreError, StoreTime};
 use rusqlite::{ErrorCode, OptionalExtension, ffi};
 use tokio::sync::mpsc;
 
@@ -24,7 +26,6 @@ use super::file::layout::Layout;
 use super::file::open::{self, OpenError, SqliteOptions};
 use super::file::statistics::remove_statistics;
 use super::jobs::announcements;
-use super::queue_cache::QueueCache;
 use super::write_lock::WriteLock;
 use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
@@ -582,6 +583,27 @@ impl Tx<'_> {
     pub(super) fn live(&self, owner: &Owner) -> rusqlite::Result<Option<i64>> {
         Ok(self.live_with_handlers(owner)?.map(|(seq, _)| seq))
     }
+}
+
+/// The seqs of a handler's row for one queue (`seq`) and for the default queue (`handler`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LaneSeqs {
+    pub(crate) seq: i64,
+    pub(crate) handler: i64,
+}
+
+/// The cached queue data. A rollback clears it, because the transaction may have changed the data.
+#[derive(Default)]
+pub(crate) struct QueueCache {
+    /// The handlers' rows for non-default queues. These rows are never removed.
+    pub(crate) rows: HashMap<HandlerQueue, i64>,
+    /// The claimable lanes of each handler set, in ascending order.
+    pub(crate) sets: HashMap<i64, Arc<[LaneSeqs]>>,
+    pub(crate) paused: HashSet<String>,
+    /// The rules of mesh-wide limits, or `None` if claims can ignore limits.
+    pub(crate) limits: Option<Arc<Rules>>,
+    /// The store's change counter when `sets`, `paused` and `limits` were read.
+    pub(crate) as_of: Option<i64>,
 }
 
 #[cfg(test)]

@@ -25,7 +25,6 @@ mod nodes;
 mod operation;
 #[cfg(test)]
 mod plans;
-mod queue_cache;
 mod schema;
 mod write_lock;
 

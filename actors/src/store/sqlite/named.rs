@@ -17,7 +17,7 @@ macro_rules! sql {
     (@ EXPIRED) => { 2 };
     (@ PREREQUISITE_FAILED) => { 3 };
     // The bits of `due_by`.
-    (@ STEADY) => { 1 };
+    (@ MONOTONIC) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
     (@ $text:literal) => { $text };

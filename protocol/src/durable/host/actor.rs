@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::durable::bounds::TURN_MESSAGES_MAX;
-use crate::durable::seats::TurnLane;
 use crate::durable::turn::TurnOutcome;
+use crate::durable::turn_slots::TurnLane;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::store::actors::state::{State, StateKey};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::holder::Holder;
+use super::record::Holder;
 use super::wire::{Reply, Request};
 use crate::id::NodeId;
 use crate::machine::Machine;

@@ -9,8 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::bounds::POLL_EVERY;
-use super::holder::Holder;
+use super::record::{Holder, POLL_EVERY};
 use crate::id::{Generation, NodeId, Owner};
 use crate::machine::Machine;
 use crate::store::LeaseRow;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{DEADLINE_STEP, Fault, FlowStop, Journal, failed_outcomes};
 use crate::flow::notes::{Note, StepFailure, WorkTime};
-use crate::flow::setbacks::{FailureCause, ObservedFailure, Origin};
+use crate::flow::observed_failures::{FailureCause, ObservedFailure, Origin};
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, truncate_error};
 use crate::store::flows::mailbox::{Arrival, MailSource, read_outcome};
 

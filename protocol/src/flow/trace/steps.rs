@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedValue};
 use super::family::{FamilyBars, arrival};
-use crate::flow::culprit::FailedStep;
+use crate::flow::failed_step::FailedStep;
 use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;

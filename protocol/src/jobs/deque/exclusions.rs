@@ -3,8 +3,8 @@
 //! Together with the deque's per-node limits, these conditions determine both the [`Obstacle`] of a
 //! single job and the list of [`Exclusion`]s that a claim skips.
 
-use super::isolation::SuspectRouting;
 use super::last_retries::LastRetries;
+use super::suspect_routing::SuspectRouting;
 use crate::fair::BlockedKinds;
 use crate::job::JobSpec;
 use crate::jobs::quarantine::Quarantine;

@@ -10,33 +10,33 @@
 pub(crate) mod affinity;
 mod budget;
 mod capacity;
+mod chunk_buffer;
 mod dispatcher;
 mod exclusions;
 #[cfg(test)]
 pub(crate) mod fixtures;
-mod gathering;
-mod hold;
 mod insert_batch;
 mod insert_time;
-mod isolation;
 mod keyed;
 mod last_retries;
 mod lifelines;
 mod nudges;
 mod offers;
 mod order;
-pub(crate) mod places;
+mod pause;
+pub(crate) mod permits;
 mod spilled;
 mod surplus;
+mod suspect_routing;
 mod tenants;
 mod unserved;
 
-pub use capacity::Capacity;
-pub use dispatcher::{
+pub use self::capacity::Capacity;
+pub use self::dispatcher::{
     DequeConfig, DequeCounters, Dispatcher, Effect, Input, InsertPlan, JobSource, OfferPlan,
 };
-pub use insert_batch::{InsertAnswer, InsertBatch, PendingInserts};
-pub use lifelines::{Lifelines, lifelines_of};
-pub use offers::{InTransit, Settled};
-pub use order::{Deque, DequeEntry};
-pub use unserved::{ServiceChange, UnservedWatch};
+pub use self::insert_batch::{InsertAnswer, InsertBatch, PendingInserts};
+pub use self::lifelines::{Lifelines, lifelines_of};
+pub use self::offers::{InTransit, Settled};
+pub use self::order::{Deque, DequeEntry};
+pub use self::unserved::{ServiceChange, UnservedWatch};

@@ -34,7 +34,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use super::hold::DequePause;
+use super::pause::DequePause;
 use super::tenants::{
     CLASSES, DequeLocation, DequeSortKey, Limited, OWNED, PINNED, TenantIndex, TenantJobs,
 };
@@ -597,7 +597,7 @@ impl Deque {
     }
 }
 
-/// Accounting for chunks, whose jobs wait in [`ChunkBuffer`](super::gathering::ChunkBuffer).
+/// Accounting for chunks, whose jobs wait in [`ChunkBuffer`](super::chunk_buffer::ChunkBuffer).
 impl Deque {
     /// Charges the limits that count each job of a chunk.
     pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::fair::BlockedKinds;
 use crate::id::{Generation, JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
+use crate::jobs::credit::ExecutorPace;
 use crate::jobs::nudge::Nudge;
-use crate::jobs::pace::ExecutorPace;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::store::{Finish, FinishedAttempt};
 

@@ -5,8 +5,8 @@ use crate::backoff::with_jitter;
 use crate::id::FencingToken;
 use crate::job::{Claim, JobSpec, Overrides, Terms};
 use crate::jobs::bounds::STARTED_AHEAD_WAIT;
+use crate::jobs::credit::ExecutorPace;
 use crate::jobs::deque::fixtures::{at_ms, claimed, id, spec};
-use crate::jobs::pace::ExecutorPace;
 use crate::store::{Holdings, StoreError};
 
 pub(super) const NOW: Generation = Generation(3);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::others::PeerRecords;
+use super::peer_records::PeerRecords;
 use crate::id::{Generation, NodeId};
 use crate::load::{Load, LoadReport, LoadTable};
 use crate::member::{Member, MemberState};

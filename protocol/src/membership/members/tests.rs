@@ -422,7 +422,7 @@ fn large_state_exchange_is_chunked_and_merges_both_tables() {
     left.handle_response(ms(2), dial, Ok(answered));
     let (_, to, told) = dials(&effects(&mut left)).pop().unwrap();
     assert_eq!(to, Target::Addr(addr(2)));
-    assert!(matches!(&told, Request::Tell { members } if members.len() == 1_501), "what it lacked");
+    assert!(matches!(&told, Request::Push { members } if members.len() == 1_501), "what it lacked");
     right.handle_request(ms(3), 2, &sender(left.me()), told);
     assert_eq!(
         effects(&mut right).pop(),
@@ -441,7 +441,7 @@ fn reported_death_becomes_suspicion_and_forgotten_tombstones_stay_forgotten() {
     let dead = with(&a, 0, MemberState::Dead);
     let mut members = members(&[]);
     hear(&mut members, std::slice::from_ref(&a));
-    let state = Request::Tell { members: vec![dead.clone(), long_dead.clone()] };
+    let state = Request::Push { members: vec![dead.clone(), long_dead.clone()] };
     members.handle_request(ms(1), 1, &sender(&member("c", 30)), state.clone());
     assert_eq!(members.table.get(&id("a")).map(|m| m.state), Some(MemberState::Suspect));
     assert_eq!(members.table.get(&id("b")), Some(&long_dead), "a young node learns of the dead");
@@ -634,7 +634,7 @@ proptest! {
                 }
                 1 => {
                     asked += 1;
-                    members.handle_request(now, asked, &sender(&one), Request::Tell { members: records });
+                    members.handle_request(now, asked, &sender(&one), Request::Push { members: records });
                 }
                 2 => {
                     let state = GossipResponse::State { members: records, highest };

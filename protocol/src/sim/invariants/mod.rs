@@ -6,6 +6,7 @@ mod cancelled;
 mod charges;
 mod converged;
 mod debounce;
+mod deque_space;
 mod epochs;
 mod expired;
 mod families;
@@ -20,7 +21,6 @@ mod one_owner;
 mod one_run;
 mod own_record;
 mod paused;
-mod permits;
 mod precedence;
 mod prerequisites;
 mod queues;
@@ -60,7 +60,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<one_owner::OneOwner>::default(),
         Box::<one_run::OneRun>::default(),
         Box::new(paused::PausedQueues),
-        Box::<permits::DequeSpaceBounded>::default(),
+        Box::<deque_space::DequeSpaceBounded>::default(),
         Box::<prerequisites::PrerequisitesFirst>::default(),
         Box::new(queues::ServedQueues),
         Box::<replays::Replays>::default(),

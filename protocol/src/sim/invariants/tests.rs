@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::deque_space::DequeSpaceBounded;
 use super::{
     attempts, cancelled, charges, debounce, expired, families, jobs_bounded, limits,
-    no_stale_write, one_owner, paused, permits, prerequisites, silence, ticks, tokens_grow, unique,
+    no_stale_write, one_owner, paused, prerequisites, silence, ticks, tokens_grow, unique,
 };
 use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{FencingToken, Generation, Owner, QueueName};
@@ -151,7 +152,7 @@ fn check(rule: &mut impl Invariant, world: &World, outputs: &[Output]) -> Result
 
 #[test]
 fn detects_deque_over_capacity_except_for_readopted_jobs() {
-    let (mut world, mut rule) = (world(), permits::DequeSpaceBounded::default());
+    let (mut world, mut rule) = (world(), DequeSpaceBounded::default());
     assert_eq!(check(&mut rule, &world, &[]), Ok(()));
     let jobs = (1..=5).map(|n| claimed(spec(n), 1)).collect();
     let dispatcher =

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::attempt_script::{AttemptAction, AttemptScript};
 use super::ledger::{Ledger, LedgerMessage, Version};
 use super::messages::{Message, NodePart, ToActors};
 use super::output::Output;
-use super::play::{AttemptAction, AttemptScript};
 use super::runner::{self, CANCEL_GRACE, POLL_EVERY};
 use crate::durable::bounds::FOLLOWER_TIME_MAX;
 use crate::durable::host::Input;

@@ -2,9 +2,9 @@
 
 use std::task::Poll;
 
+use super::attempt_script::AttemptAction;
 use super::flow::{Action, Flow};
 use super::messages::ToHandler;
-use super::play::AttemptAction;
 use super::runner::{BlockedShard, HandlerPoll, HandlerRun, POLL_EVERY};
 use super::{Jobs, Message, NodePart, Output};
 use crate::job::AttemptEnd;

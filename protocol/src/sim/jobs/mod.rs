@@ -9,6 +9,7 @@
 mod actor_host;
 mod actor_shard;
 mod actors;
+mod attempt_script;
 mod deque;
 mod executor;
 mod family;
@@ -20,7 +21,6 @@ mod messages;
 mod outcomes;
 mod output;
 pub(super) mod periodic;
-mod play;
 mod runner;
 mod schedules;
 mod stealer;
@@ -29,12 +29,25 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub use self::actors::Actors;
+pub use self::attempt_script::{AttemptAction, AttemptScript};
+pub(super) use self::ledger::LedgerMessage;
+pub use self::ledger::{Ledger, LedgerOp, LedgerReply, Version};
+pub(super) use self::messages::of_datagram;
+pub use self::messages::{
+    FlowReply, Message, NodePart, RequestId, SimStoreCall, StepBegan, Surrender, ToActors, ToDeque,
+    ToHandler, ToStealer,
+};
+pub use self::output::{Output, Refused};
+pub use self::periodic::Periodic;
+pub use self::runner::HandlerPoll;
 use crate::fair::Sharing;
 use crate::handlers::HandlerSet;
 use crate::id::{Generation, HandlerName, JobId, NodeId, Owner};
 use crate::job::{JobSpec, RetryPolicy};
-use crate::jobs::deque::Input as ToDispatcher;
-use crate::jobs::deque::{DequeConfig, Dispatcher, PendingInserts, ServiceChange};
+use crate::jobs::deque::{
+    DequeConfig, Dispatcher, Input as ToDispatcher, PendingInserts, ServiceChange,
+};
 use crate::jobs::executor::{Executor, ExecutorConfig};
 use crate::jobs::lease::{self, LeaseConfig, LeaseHolder};
 use crate::jobs::outcomes::Outcomes;
@@ -42,8 +55,7 @@ use crate::jobs::placement::RunsAt;
 use crate::jobs::polling::PollConfig;
 use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::PeerProfile;
-use crate::jobs::steal;
-use crate::jobs::steal::{RateLimit, StealConfig, Thief};
+use crate::jobs::steal::{self, RateLimit, StealConfig, Thief};
 use crate::links::Links;
 use crate::load::Load;
 use crate::machine::Machine;
@@ -55,20 +67,6 @@ use crate::schedule::Scheduler;
 use crate::store::{QueueSet, Registered, StoreResult};
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
-
-pub use actors::Actors;
-pub(super) use ledger::LedgerMessage;
-pub use ledger::{Ledger, LedgerOp, LedgerReply, Version};
-pub use messages::ToActors;
-pub(super) use messages::of_datagram;
-pub use messages::{
-    FlowReply, Message, NodePart, RequestId, SimStoreCall, StepBegan, Surrender, ToDeque,
-    ToHandler, ToStealer,
-};
-pub use output::{Output, Refused};
-pub use periodic::Periodic;
-pub use play::{AttemptAction, AttemptScript};
-pub use runner::HandlerPoll;
 
 /// The job settings shared by all nodes of a world.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::play::{AttemptAction, AttemptScript};
+use super::attempt_script::{AttemptAction, AttemptScript};
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{Due, JobSpec, Terms, schedule_origin};
 use crate::schedule::messages::ScheduleEvaluator;

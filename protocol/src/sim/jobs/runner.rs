@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::attempt_script::{AttemptAction, AttemptScript};
 use super::flow::Flow;
-use super::play::{AttemptAction, AttemptScript};
 use crate::id::{Generation, JobId};
 use crate::job::ClaimedJob;
 use crate::jobs::executor::{ChunkPosition, Serial};

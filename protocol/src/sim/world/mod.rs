@@ -5,9 +5,9 @@ mod actors;
 mod clients;
 mod faults;
 mod jobs;
-mod links;
 mod relay;
 mod schedules;
+mod steals;
 mod streams;
 
 use std::collections::{BTreeMap, HashMap};
@@ -35,7 +35,8 @@ use crate::sim::store::Applied;
 use crate::sim::tally::MembershipTally;
 use crate::sim::trace;
 use crate::time::Instant;
-use crate::wire::datagram::{self, MeshId};
+use crate::wire::datagram;
+use crate::wire::mesh_identity::MeshId;
 use crate::wire::stream::Request;
 
 /// The number of datagrams that a socket buffers for a paused process.

@@ -113,7 +113,7 @@ impl World {
                 reader.frame(self.round_trip_frame(&frame)).expect("its own frames are in order");
         }
         let mut read = read.expect("the frames of a request make a request");
-        if let Request::Tell { members } = &mut read {
+        if let Request::Push { members } = &mut read {
             self.share_names(members);
         }
         read

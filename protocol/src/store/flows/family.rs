@@ -4,8 +4,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use super::mailbox::MailRecord;
 use crate::id::JobId;
 use crate::job::{JobState, Prerequisite};

@@ -5,8 +5,6 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
-use serde::Serialize;
-
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::request::Request;

@@ -11,9 +11,8 @@ use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::{Initiator, Local, Port, Responder};
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::codec;
-use meshwork_protocol::wire::datagram::{
-    Addressee, MeshId, MeshIdentity, Sender, decode, from_clear, to_clear,
-};
+use meshwork_protocol::wire::datagram::{Addressee, Sender, decode, from_clear, to_clear};
+use meshwork_protocol::wire::mesh_identity::{MeshId, MeshIdentity};
 use meshwork_protocol::wire::parcel::{ParcelFrame, ParcelReceipt};
 use meshwork_protocol::wire::stream::{
     FRAME_HEADER_BYTES, GossipFrame, Hello, RequestReader, ResponseReader, StealFrame,

@@ -1,6 +1,6 @@
 //! Lists and drains a node with the binary.
 
-use crate::cli::place::ShellDir;
+use crate::cli::shell_dir::ShellDir;
 
 /// Runs a node on the new database `db`, and drains it while a command is running.
 pub fn list_and_drain(db: &str) {

@@ -1,7 +1,7 @@
 //! Retries jobs whose prerequisites are not in the database.
 
 use super::import::id;
-use super::place::ShellDir;
+use super::shell_dir::ShellDir;
 
 /// Checks `meshwork retry` in the new database at `db`. `sql` runs a statement there, with table names
 /// that start with `schema`.

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::place::ShellDir;
+use super::shell_dir::ShellDir;
 
 const NIGHTLY: &str = r#"
 [schedule.nightly]

@@ -1,7 +1,7 @@
 //! Finds jobs by their text, and runs one before its time.
 
 use super::import::id;
-use super::place::ShellDir;
+use super::shell_dir::ShellDir;
 
 /// Checks the filters of `jobs`, `dead` and `retry`, and `retry --now`, in the new database at `db`.
 pub fn search_and_run_now(db: &str) {

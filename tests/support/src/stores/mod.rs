@@ -1,12 +1,12 @@
 //! Stores under test, and the two suites that every store must pass.
 
 pub mod conformance;
-pub mod hosted;
 pub mod json_cases;
 pub mod model;
 mod model_turns;
 mod requests;
 mod subject;
+pub mod turn_requests;
 
 pub use requests::*;
 pub use subject::*;

@@ -10,9 +10,9 @@ use proptest::bool::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::hosted::*;
 use super::requests::*;
 use super::subject::Subject;
+use super::turn_requests::*;
 
 const KEYS: [&str; 2] = ["s", "t"];
 

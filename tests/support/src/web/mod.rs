@@ -1,8 +1,8 @@
 //! Fixtures for web tests: the binary with its dashboard, a node embedded in an app, and raw HTTP
 //! requests.
 
-pub mod crowd;
 pub mod metrics;
+pub mod synthetic_mesh;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -10,7 +10,6 @@
 mod call;
 mod change;
 mod json;
-mod permits;
 mod reply;
 mod solo;
 

@@ -1,11 +1,13 @@
 //! Decodes the reply to an exchange, and answers its requests.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
-use meshwork_protocol::job::{Claim, ClaimedJob, Permit};
+use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
+use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
 };
@@ -13,7 +15,6 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::change::{ExchangeRequest, needs_lease};
-use super::permits::GateLabels;
 use crate::store::postgres::database::DatabaseState;
 use crate::store::postgres::jobs::affinity;
 use crate::store::postgres::notices;
@@ -298,4 +299,37 @@ fn inserted(row: &Row) -> Result<Vec<Inserted>, RowError> {
         })
     };
     list(row, "inserted")?.into_iter().zip(tokens).enumerate().map(outcome).collect()
+}
+
+/// The labels of gates, each as `SCOPE NAME`.
+#[derive(Default)]
+pub(super) struct GateLabels {
+    /// The gates of the jobs that an exchange has given to its node.
+    pub(super) gates: HashSet<String>,
+    /// The gates that the exchange's claim has exhausted.
+    pub(super) scarce: HashSet<String>,
+}
+
+impl GateLabels {
+    /// Returns the permit of a job that did not come from the claim.
+    pub(super) fn kept(&self, job: &JobSpec) -> Permit {
+        if has_gate_in(&self.gates, job) { Permit::Spare } else { Permit::None }
+    }
+
+    /// Sets the permit of each job, and moves those with a scarce one to the front of their priority.
+    pub(super) fn assign(&self, jobs: &mut [ClaimedJob]) {
+        for job in jobs.iter_mut() {
+            let is_scarce = has_gate_in(&self.scarce, &job.spec);
+            job.permit = if is_scarce { Permit::Scarce } else { self.kept(&job.spec) };
+        }
+        if jobs.iter().any(|job| job.permit == Permit::Scarce) {
+            jobs.sort_by_key(|job| (Reverse(job.spec.priority), job.permit != Permit::Scarce));
+        }
+    }
+}
+
+fn has_gate_in(labels: &HashSet<String>, job: &JobSpec) -> bool {
+    let label = |scope: LimitScope| Some(format!("{} {}", scope as u8, scope.of(job)?));
+    !labels.is_empty()
+        && LimitScope::ALL.into_iter().filter_map(label).any(|it| labels.contains(&it))
 }

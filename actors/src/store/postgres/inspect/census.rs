@@ -70,15 +70,16 @@ const QUEUED: &str = tallies!(rows!(
     "s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms"
 ));
 const OVERDUE: &str = tallies!(
-    later!("s.due_by = {STEADY_CLOCK} AND s.due_ms <= c.steady_ms UNION ALL "),
+    later!("s.due_by = {MONOTONIC_CLOCK} AND s.due_ms <= c.steady_ms UNION ALL "),
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms <= c.unix_ms")
 );
 const PARKED_JOBS: &str = tallies!(later!("s.due_by = {PARKED}"));
 /// Tallies [`CensusPart::Distant`]: jobs that are due more than `$4` ms from now.
-const DISTANT: &str = tallies!(later!("s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms + $4"));
+const DISTANT: &str =
+    tallies!(later!("s.due_by = {MONOTONIC_CLOCK} AND s.due_ms > c.steady_ms + $4"));
 const LATER: &str = tallies!(
     later!(
-        "s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms AND s.due_ms <= c.steady_ms + $4 UNION ALL "
+        "s.due_by = {MONOTONIC_CLOCK} AND s.due_ms > c.steady_ms AND s.due_ms <= c.steady_ms + $4 UNION ALL "
     ),
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms > c.unix_ms UNION ALL "),
     later!("s.due_by >= {BEHIND} AND s.due_by < {PARKED} UNION ALL "),

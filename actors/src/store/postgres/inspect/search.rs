@@ -202,7 +202,7 @@ const LATER: &str = scan!(
                 CASE WHEN $10 & 2 = 2 THEN 9223372036854775807 ELSE k.now_ms END AS until_ms
             FROM (VALUES
                 ({PARKED}, 9223372036854775807), (7, -1), (6, -1), (5, -1), (4, -1), (3, -1), (2, -1),
-                ({STEADY_CLOCK}, (SELECT steady_ms FROM c)), ({WALL_CLOCK}, (SELECT unix_ms FROM c))
+                ({MONOTONIC_CLOCK}, (SELECT steady_ms FROM c)), ({WALL_CLOCK}, (SELECT unix_ms FROM c))
             ) k(due_by, now_ms) WHERE h.seq < $4 OR k.due_by <= $5 OFFSET 0
         ) k
         CROSS JOIN LATERAL (SELECT h.seq = $4 AND k.due_by = $5 AND $7 <= k.until_ms AS is_begun) p

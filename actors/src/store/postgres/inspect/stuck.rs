@@ -28,10 +28,10 @@ const STUCK: &str = "
                 WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms LIMIT $4
             ) UNION ALL (
                 SELECT s.*, false FROM meshwork.job_states s
-                WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {STEADY_CLOCK}
+                WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {MONOTONIC_CLOCK}
                     AND s.due_ms > c.steady_ms + $7 ORDER BY s.due_ms LIMIT $4
             ) UNION ALL SELECT n.* FROM (
-                VALUES ({STEADY_CLOCK}, c.steady_ms + $7), ({BEHIND} | {STEADY_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
+                VALUES ({MONOTONIC_CLOCK}, c.steady_ms + $7), ({BEHIND} | {MONOTONIC_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
             ) r(due_by, until_ms) CROSS JOIN LATERAL (
                 SELECT s.*, r.due_by >= {BEHIND} FROM meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = r.due_by

@@ -50,7 +50,7 @@ const RUN_NOW: &str = "
         ) skipped
         WHERE e.may_sleep AND w.job = ANY (ARRAY[e.id]) AND w.awaits IS NULL AND w.wake_ms - (SELECT steady_ms FROM c) BETWEEN 1 AND skipped.ms
     )
-    UPDATE meshwork.job_states SET due_by = {STEADY_CLOCK}, due_ms = (SELECT steady_ms FROM c)
+    UPDATE meshwork.job_states SET due_by = {MONOTONIC_CLOCK}, due_ms = (SELECT steady_ms FROM c)
     WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";
 const CANCEL_UNSTARTED: &str = "
     UPDATE meshwork.job_states s SET

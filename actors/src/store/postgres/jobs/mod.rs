@@ -6,7 +6,6 @@ pub(super) mod blocked;
 pub(super) mod bulk;
 pub(super) mod cancel;
 pub(super) mod enqueue;
-pub(super) mod enqueue_batch;
 pub(super) mod lookup;
 pub(super) mod output;
 pub(super) mod polls;

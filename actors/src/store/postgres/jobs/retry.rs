@@ -72,7 +72,7 @@ const REVIVE: &str = "
     UPDATE meshwork.job_states s SET
         (state, due_by, due_ms) = (
             SELECT CASE WHEN s.serial_key IS NULL AND u.open = 0 AND NOT e.is_early THEN {QUEUED} ELSE {SCHEDULED} END,
-                CASE WHEN e.is_early THEN s.due_by & {CLOCK_BIT} ELSE {STEADY_CLOCK} END
+                CASE WHEN e.is_early THEN s.due_by & {CLOCK_BIT} ELSE {MONOTONIC_CLOCK} END
                     + {BEHIND} * (s.serial_key IS NOT NULL)::integer + {BLOCKED} * (u.open > 0)::integer,
                 CASE WHEN e.is_early THEN s.due_ms ELSE c.steady_ms END
             FROM (SELECT s.cause = {PREREQUISITE_FAILED} AND s.due_ms > CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END) e(is_early)

@@ -30,7 +30,7 @@ const REQUEUE: &str = "
         error = coalesce(u.error, s.error),
         finished_ms = CASE WHEN u.state IN ({DEAD}, {CANCELLED}) THEN c.unix_ms END,
         due_ms = CASE WHEN u.state = {FAILED} THEN c.steady_ms + $9 ELSE s.due_ms END,
-        due_by = CASE WHEN u.state = {FAILED} THEN {STEADY_CLOCK} ELSE s.due_by END,
+        due_by = CASE WHEN u.state = {FAILED} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
         suspect = s.suspect OR u.suspect
     FROM unnest($1::uuid[], $2::smallint[], $3::int[], $4::int[], $5::int[], $6::text[], $7::boolean[],
         $8::smallint[], $10::boolean[])

@@ -47,7 +47,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // waits for. A search for due jobs matches the plain clock values, and so skips every
         // flagged job. `expires_by` holds only a clock.
         "WALL_CLOCK" => &0,
-        "STEADY_CLOCK" => &1,
+        "MONOTONIC_CLOCK" => &1,
         "CLOCK_BIT" => &1,
         // The job is not the first of its serial key.
         "BEHIND" => &2,

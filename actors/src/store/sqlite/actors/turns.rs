@@ -48,7 +48,7 @@ const ANY_HOLD: &str = "SELECT 1 FROM meshwork_holds";
 /// Also starts the job, unless `?4` is null.
 const CLAIM: &str = sql!("
     UPDATE job_states SET state = iif(?4 IS NULL, " CLAIMED ", " RUNNING "), owner = ?2, token = token + 1,
-        due_by = " STEADY ", due_ms = ?3, error = iif(state = " SCHEDULED ", NULL, error),
+        due_by = " MONOTONIC ", due_ms = ?3, error = iif(state = " SCHEDULED ", NULL, error),
         attempts = attempts + (?4 IS NOT NULL), started = coalesce(?4, started),
         started_ms = iif(?4 IS NULL, started_ms, ?5)
     WHERE seq = ?1");
@@ -62,12 +62,12 @@ const RECORD: &str = sql!("
         priority, due_ms, handler, tenant, serial_key, is_message
     ) VALUES (?1, " SUCCEEDED ", ?2, ?2, 1, 1, ?3, ?4, ?5, max(?4 - ?5, 0), ?6, ?7, ?8, ?9, ?10, ?11)");
 const TO_FRONT: &str = sql!("
-    UPDATE job_states SET state = " QUEUED ", due_by = " STEADY ", due_ms = ?2
+    UPDATE job_states SET state = " QUEUED ", due_by = " MONOTONIC ", due_ms = ?2
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 /// Keeps only the clock and the wait for prerequisites, so the job is no longer parked.
 const STEP_BACK: &str = sql!("
     UPDATE job_states SET state = iif(cancelled, " CANCELLED ", " SCHEDULED "), finished_ms = iif(cancelled, ?2, NULL),
-        due_by = due_by & (" STEADY " | " BLOCKED ") | " BEHIND ", owner = NULL, token = token + ?3,
+        due_by = due_by & (" MONOTONIC " | " BLOCKED ") | " BEHIND ", owner = NULL, token = token + ?3,
         attempts = attempts - (state = " RUNNING "), started = iif(state = " RUNNING ", 0, started)
     WHERE seq = ?1");
 const CANCEL_IF_AWAITED: &str = sql!("

@@ -33,7 +33,7 @@ const IS_UNWINDING: &str = sql!("
 const AWAIT_DESCENDANT: &str =
     "INSERT OR IGNORE INTO meshwork_undo_waits (flow, nth, job) VALUES (?1, 0, ?2)";
 const BLOCK: &str = sql!("
-    UPDATE job_states SET state = " SCHEDULED ", due_by = (due_by & (" STEADY " | " BEHIND ")) | " BLOCKED "
+    UPDATE job_states SET state = " SCHEDULED ", due_by = (due_by & (" MONOTONIC " | " BEHIND ")) | " BLOCKED "
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?2) AND state IN (" SCHEDULED ", " QUEUED ")
         AND EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE flow = ?1)");
 const AWAIT_COMPENSATION: &str = sql!("

@@ -28,7 +28,7 @@ const FLOW: &str = sql!("
     FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 /// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
-    UPDATE job_states SET state = " SCHEDULED ", due_ms = ?2, due_by = max(due_by, 0) | " STEADY ", owner = NULL,
+    UPDATE job_states SET state = " SCHEDULED ", due_ms = ?2, due_by = max(due_by, 0) | " MONOTONIC ", owner = NULL,
         token = token + ?3, attempts = 0, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
         expires_ms = NULL
     WHERE seq = ?1");

@@ -29,13 +29,13 @@ const IN_SET_ASIDE: &str = suspects!(["set_aside WHERE state >= " FAILED " ORDER
     "state = " FAILED " AND error IS NOT NULL AND due_ms <= ?3");
 const IN_QUEUED: &str =
     suspects!(["due WHERE state = " QUEUED " AND handler = ?3"] "error IS NOT NULL");
-const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms <= ?4"]
+const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " MONOTONIC " AND due_ms <= ?4"]
     "state = " FAILED " AND error IS NOT NULL");
 /// Selects jobs that have waited for their serial key since `?4`. `?5` is true if that time is on
 /// the monotonic clock.
 const IN_BEHIND: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " BEHIND " + ?5 AND due_ms <= ?4"]
     "serial_key IS NOT NULL");
-const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms > ?4"]
+const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " MONOTONIC " AND due_ms > ?4"]
     "state = " FAILED);
 const DEAD_COMPENSATIONS: &str = sql!("
     SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), s.handler, s.attempts, 0, s.tenant, s.serial_key,

@@ -1,7 +1,7 @@
 //! Applies the rules of [debouncing](meshwork_protocol::store::jobs::debounce).
 //!
 //! Replaced jobs, and a leader that is not in front, have [`BEHIND`](super::settle::BEHIND) in
-//! `due_by`. That hides them from claims, and makes `ends.rs` call [`settle`] when a job finishes.
+//! `due_by`. That hides them from claims, and makes `settle.rs` call [`settle`] when a job finishes.
 
 use std::collections::{HashMap, HashSet};
 

@@ -13,8 +13,7 @@ use super::affinity::RESERVED_FOR;
 use super::served::without_queues;
 use super::settle::rows_may_have_ended;
 use crate::store::sqlite::columns::{name, number, unsigned};
-use crate::store::sqlite::database::Tx;
-use crate::store::sqlite::queue_cache::LaneSeqs;
+use crate::store::sqlite::database::{LaneSeqs, Tx};
 
 /// Builds two queries over the due jobs of a lane: one for a given affinity, and one for any. Each
 /// uses the matching index, and both bind the affinity as `?2`.

@@ -1,6 +1,6 @@
 //! Tracks the prerequisites of jobs, and updates dependent jobs when a prerequisite finishes.
 //!
-//! `ends.rs` first checks whether any job is waiting, so finishing a job costs nothing extra when
+//! `settle.rs` first checks whether any job is waiting, so finishing a job costs nothing extra when
 //! none is.
 
 use std::collections::BTreeMap;

@@ -12,9 +12,8 @@ use rusqlite::OptionalExtension;
 
 use super::served::serves;
 use crate::store::sqlite::columns::{name, number, unsigned};
-use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::database::{LaneSeqs, Tx};
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
-use crate::store::sqlite::queue_cache::LaneSeqs;
 
 pub(crate) const OF_SET: &str = concat!(
     "

@@ -6,8 +6,7 @@ use meshwork_protocol::store::{QueueSet, unless_default};
 use rusqlite::OptionalExtension;
 
 use crate::store::sqlite::columns::{name, number};
-use crate::store::sqlite::database::Tx;
-use crate::store::sqlite::queue_cache::LaneSeqs;
+use crate::store::sqlite::database::{LaneSeqs, Tx};
 
 /// Expands to a SQL condition: the handler set `$digest` serves `$queue`.
 macro_rules! serves {

@@ -19,10 +19,9 @@ use meshwork_protocol::time::micros;
 use rusqlite::{OptionalExtension, Params, Row};
 
 use crate::store::sqlite::columns::{name, number, unsigned};
-use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::database::{LaneSeqs, Tx};
 use crate::store::sqlite::jobs::due::{DueRows, NEXT_HANDLER, is_invalid_row, select, set_aside};
 use crate::store::sqlite::jobs::rows::{BY_SEQ, claimed_job};
-use crate::store::sqlite::queue_cache::LaneSeqs;
 
 /// The `due_by` of a parked job. The statements use its literal value.
 pub(crate) const PARKED: i8 = -7;

@@ -1,6 +1,6 @@
 use super::world::World;
 use crate::durable::singleton::candidate::Input;
-use crate::durable::singleton::holder::Holder;
+use crate::durable::singleton::record::Holder;
 use crate::store::actors::state::State;
 
 fn crash(world: &mut World, times: usize) {

@@ -1,7 +1,7 @@
 //! Three candidates and a store on virtual time. Each step checks that at most one actor can be polled.
 
 use crate::durable::singleton::candidate::{Config, Effect, Input, Reading, SingletonCandidate};
-use crate::durable::singleton::holder::Holder;
+use crate::durable::singleton::record::Holder;
 use crate::id::{Generation, NodeId, Owner};
 use crate::machine::Machine;
 use crate::store::LeaseRow;

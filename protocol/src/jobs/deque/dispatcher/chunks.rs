@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::Dispatcher;
 use crate::id::HandlerName;
 use crate::job::JobSpec;
-use crate::jobs::deque::gathering::{ChunkBuffer, PendingChunk};
+use crate::jobs::deque::chunk_buffer::{ChunkBuffer, PendingChunk};
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, ChunkRule};
 use crate::time::Instant;

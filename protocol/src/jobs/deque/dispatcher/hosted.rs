@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::{Dispatcher, Effect, Input, InsertPlan};
 use crate::id::{HandlerName, Tenant};
 use crate::jobs::executor::ExecutorReport;
+use crate::jobs::host_event::{HostEvent, MeshView};
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::jobs::tidings::{HostEvent, MeshView};
 
 impl Dispatcher {
     /// Tells the dispatcher that its node has a host, which runs the messages of `handlers`.

@@ -10,16 +10,16 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use super::super::fixtures::{claimed, digest_here, handler, handlers, node, owner, spec};
-use super::super::places;
 use super::{DequeConfig, Dispatcher, Effect, Input, InsertPlan, JobSource};
 use crate::fair::{Sharing, TenantOptions, TenantOptionsMap};
 use crate::id::{FencingToken, Generation, JobId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, JobSpec, Permit};
+use crate::jobs::credit::ExecutorPace;
+use crate::jobs::deque::permits;
 use crate::jobs::executor::{
     self, Assignment, CompletionBatch, DepartedJob, ExecutorReport, Serial,
 };
 use crate::jobs::nudge::{Notice, Nudge};
-use crate::jobs::pace::ExecutorPace;
 use crate::jobs::polling::PollConfig;
 use crate::jobs::roles::PeerProfile;
 use crate::machine::Machine;
@@ -449,7 +449,7 @@ impl Model {
             Op::Wait(ms) => {
                 self.now = self.now + Duration::from_millis(ms);
                 self.it.handle_timeout(self.now);
-                let mut deadlines = self.it.deque.entries().filter_map(places::deadline);
+                let mut deadlines = self.it.deque.entries().filter_map(permits::deadline);
                 assert!(deadlines.all(|at| at > self.now), "a job keeps its place without a slot");
             }
             Op::Retaken(held) if !self.retakes.is_empty() => {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::{Dispatcher, Effect};
 use crate::bounds::RIVAL_CHECK;
 use crate::job::{ClaimedJob, JobSpec};
-use crate::jobs::deque::gathering::ChunkBuffer;
+use crate::jobs::deque::chunk_buffer::ChunkBuffer;
 use crate::jobs::deque::order::{Deque, DequeEntry};
-use crate::jobs::deque::places;
+use crate::jobs::deque::permits;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::quarantine;
 use crate::obstacle::{Exclusion, Obstacle};
@@ -143,7 +143,7 @@ impl Dispatcher {
         let buffered = self.chunk_buffer.permit_deadlines(now);
         let is_overdue = |entry: &DequeEntry| {
             let in_chunk = buffered.get(&entry.job.spec.id).copied();
-            in_chunk.or_else(|| places::deadline(entry)).is_some_and(|at| at <= now)
+            in_chunk.or_else(|| permits::deadline(entry)).is_some_and(|at| at <= now)
         };
         let entries = take_where(now, &mut self.deque, &mut self.chunk_buffer, is_overdue);
         self.release(now, all(entries, ReleaseReason::NoSlot));

@@ -2,7 +2,7 @@
 
 mod chunks;
 mod claims;
-mod places;
+mod permits;
 mod polling;
 
 use std::collections::BTreeSet;

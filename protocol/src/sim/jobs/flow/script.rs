@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use crate::sim::jobs::play::AttemptAction;
+use crate::sim::jobs::attempt_script::AttemptAction;
 
 /// The timeout of each wait for the signal `go`.
 pub(super) const TIMEOUT_MS: u64 = 700;

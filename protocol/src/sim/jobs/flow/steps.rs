@@ -12,9 +12,9 @@ use crate::flow::notes::{FailureKind, StepFailure};
 use crate::flow::polls::WAIT_SNOOZE;
 use crate::flow::{Circumstances, Fault, FlowStop, Origin, StepKind, StepLookup};
 use crate::job::{AttemptEnd, JobSpec};
+use crate::sim::jobs::attempt_script::{AttemptAction, AttemptScript};
 use crate::sim::jobs::family::vary;
 use crate::sim::jobs::messages::StepBegan;
-use crate::sim::jobs::play::{AttemptAction, AttemptScript};
 use crate::store::flows::mailbox::{ChildKind, MailSource, TIMED_OUT};
 use crate::store::{NewJob, SaveStep, Saved, StepValue};
 

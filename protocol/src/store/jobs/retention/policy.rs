@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Retention;
+use super::periods::Retention;
 use super::sweeps::{PruneCandidate, RetentionRule, check_rule, final_state, rule_for};
 use crate::id::{NodeId, Tenant};
 use crate::job::JobState;

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-
 use super::sweeps::PruneCandidate;
 use crate::id::JobId;
 use crate::job::JobState;

@@ -2,7 +2,7 @@
 
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::durable::bounds::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
-use meshwork_protocol::durable::roster::*;
+use meshwork_protocol::durable::inspect::*;
 use meshwork_protocol::durable::{Holder, UNREADABLE, message_of_timer};
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, JobSpec};
@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 
 use super::actor_fixtures::*;
 use super::fixtures::*;
-use crate::stores::hosted::*;
+use crate::stores::turn_requests::*;
 use crate::stores::*;
 
 const RECORD: &str = r#"{"format":2,"state":1}"#;

@@ -17,7 +17,7 @@ use meshwork_protocol::trace::TraceContext;
 use super::actor_fixtures::*;
 use super::fixtures::*;
 use super::flow_fixtures::*;
-use crate::stores::hosted::*;
+use crate::stores::turn_requests::*;
 use crate::stores::*;
 
 pub(super) async fn calls_are_stored_in_order_as_if_they_had_run_on_the_owner(t: Subject) {

@@ -8,7 +8,7 @@ use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
 use meshwork_protocol::store::*;
 
 use super::flow_fixtures::{MS, die, tie};
-use crate::stores::hosted::*;
+use crate::stores::turn_requests::*;
 use crate::stores::*;
 
 pub(super) const DONE: CloseOutcome =

@@ -10,7 +10,7 @@ use meshwork_protocol::store::*;
 use super::actor_fixtures::*;
 use super::fixtures::*;
 use super::flow_fixtures::*;
-use crate::stores::hosted::*;
+use crate::stores::turn_requests::*;
 use crate::stores::*;
 
 pub(super) async fn turns_need_a_live_lease(t: Subject) {

@@ -11,7 +11,7 @@ use meshwork_protocol::store::*;
 use super::actor_fixtures::*;
 use super::fixtures::*;
 use super::flow_fixtures::*;
-use crate::stores::hosted::*;
+use crate::stores::turn_requests::*;
 use crate::stores::*;
 
 pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_insertion(t: Subject) {

@@ -22,6 +22,7 @@ mod inserts;
 mod job_output;
 mod leases;
 mod mailbox;
+mod manual_retry;
 mod mesh_limits;
 mod nodes;
 mod periodic;
@@ -29,18 +30,17 @@ mod prerequisites;
 mod queues;
 mod reads;
 mod relay;
-mod replay;
 mod resume;
 mod retention;
 mod runs;
 mod schedules;
 mod search;
 mod serial;
+mod serial_chunks;
 mod served;
 mod steps;
 mod stuck;
 mod transfers;
-mod turns;
 mod unwinding;
 mod waits;
 
@@ -251,7 +251,7 @@ cases! {
         dependant_does_not_wait_for_a_retried_prerequisite,
         prerequisites_are_retained_and_read_in_order,
     }
-    replay {
+    manual_retry {
         retried_job_waits_again_for_unfinished_prerequisites,
         retried_job_is_cancelled_if_its_prerequisite_fails_again,
         missing_prerequisite_blocks_a_retry_unless_it_had_succeeded,
@@ -318,7 +318,7 @@ cases! {
         pruning_later_deletes_a_job_that_it_had_to_spare,
         concurrent_additions_to_the_history_each_count_once,
     }
-    turns {
+    serial_chunks {
         serial_chunk_commit_is_atomic_and_idempotent,
         keyed_state_changes_only_if_its_version_matches,
         concurrent_serial_chunks_each_get_their_own_outcome,

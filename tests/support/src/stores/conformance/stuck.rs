@@ -18,7 +18,7 @@ use super::actor_fixtures::put;
 use super::fixtures::*;
 use super::flow_fixtures::*;
 use super::search::delayed;
-use crate::stores::hosted::message;
+use crate::stores::turn_requests::message;
 use crate::stores::*;
 
 const SECOND: Duration = Duration::from_secs(1);

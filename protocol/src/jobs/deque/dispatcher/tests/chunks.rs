@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::job::Permit;
-use crate::jobs::deque::gathering::CHUNK_BUFFERED_MAX;
+use crate::jobs::deque::chunk_buffer::CHUNK_BUFFERED_MAX;
 use crate::jobs::executor::ChunkRule;
 
 /// A dispatcher whose chunks have three jobs and wait for `wait_ms`.

@@ -1,7 +1,7 @@
 //! Starts and stops nodes with different settings, and checks the periods that result.
 
 use super::*;
-use crate::store::jobs::retention::rules_of;
+use crate::store::jobs::retention::periods::rules_of;
 use crate::store::jobs::retention::sweeps::RuleScope;
 
 const HOUR: Option<Duration> = Some(Duration::from_secs(3_600));

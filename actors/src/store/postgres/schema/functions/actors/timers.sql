@@ -52,12 +52,12 @@ BEGIN
         WHERE s.id = ANY (timers) AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node AND s.started IS NULL FOR NO KEY UPDATE SKIP LOCKED
     ),
     kept AS (
-        UPDATE meshwork.timers t SET due_by = {STEADY_CLOCK}, due_ms = h.due_ms FROM held h
+        UPDATE meshwork.timers t SET due_by = {MONOTONIC_CLOCK}, due_ms = h.due_ms FROM held h
         WHERE t.ctid = (SELECT o.ctid FROM meshwork.timers o WHERE o.tenant = h.tenant AND o.key = h.key COLLATE "C" AND o.job = h.id)
             AND h.due_ms < meshwork.steady_due(t.due_by, t.due_ms, me.unix_ms, me.steady_ms)
     )
     UPDATE meshwork.job_states s SET
-        state = {SCHEDULED}, owner = NULL, token = s.token + 1, error = NULL, due_by = {STEADY_CLOCK}, due_ms = me.steady_ms + {TIMER_RECHECK_MS}
+        state = {SCHEDULED}, owner = NULL, token = s.token + 1, error = NULL, due_by = {MONOTONIC_CLOCK}, due_ms = me.steady_ms + {TIMER_RECHECK_MS}
     WHERE s.id = ANY (ARRAY(SELECT id FROM held));
 END $$;
 

@@ -186,7 +186,7 @@ BEGIN
         RETURN false;
     END IF;
     UPDATE meshwork.job_states s SET waits_for = 0,
-        due_by = CASE WHEN s.due_ms > c.unix_ms THEN s.due_by - {BLOCKED} ELSE (s.due_by - {BLOCKED}) | {STEADY_CLOCK} END,
+        due_by = CASE WHEN s.due_ms > c.unix_ms THEN s.due_by - {BLOCKED} ELSE (s.due_by - {BLOCKED}) | {MONOTONIC_CLOCK} END,
         due_ms = CASE WHEN s.due_ms > CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END THEN s.due_ms ELSE c.steady_ms END
     WHERE s.id = compensation AND s.due_by & {BLOCKED} = {BLOCKED};
     IF FOUND THEN

@@ -21,7 +21,7 @@ BEGIN
     IF related <> '[]' THEN
         it.followed := it.followed || meshwork.relate_jobs(related, it.made, NULL);
         PERFORM set_config('meshwork.fronts', concat_ws(',', nullif(current_setting('meshwork.fronts', true), ''), string_agg(s.id::text, ',')), true)
-        FROM meshwork.job_states s WHERE s.id = ANY (it.followed) AND s.due_by + 0 = {STEADY_CLOCK} + {BEHIND} AND s.due_ms + 0 <= me.steady_ms AND s.id = (
+        FROM meshwork.job_states s WHERE s.id = ANY (it.followed) AND s.due_by + 0 = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms + 0 <= me.steady_ms AND s.id = (
             SELECT f.id FROM meshwork.job_states f WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN ({UNFINISHED})
             ORDER BY f.due_by & {BEHIND}, f.seq LIMIT 1
         ) AND NOT EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = s.tenant AND h.serial_key = s.serial_key OFFSET 0);
@@ -34,7 +34,7 @@ CREATE OR REPLACE FUNCTION meshwork.queue_fronts() RETURNS void LANGUAGE plpgsql
 DECLARE
     fronts uuid[] := string_to_array(current_setting('meshwork.fronts'), ',');
 BEGIN
-    UPDATE meshwork.job_states s SET state = {QUEUED} WHERE s.id = ANY (fronts) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {STEADY_CLOCK};
+    UPDATE meshwork.job_states s SET state = {QUEUED} WHERE s.id = ANY (fronts) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {MONOTONIC_CLOCK};
 END $$;
 
 -- Identifies the node that wants to claim new children, and locks its lease. The request may hold rows that the node's

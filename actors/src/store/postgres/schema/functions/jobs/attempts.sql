@@ -81,7 +81,7 @@ BEGIN
             started = CASE WHEN NOT e.is_retried THEN s.started END,
             attempts = s.attempts - (e.is_retried AND are_interrupted[u.nth])::integer,
             due_ms = CASE WHEN e.is_retried THEN meshwork.after(me.steady_ms, delays_ms[u.nth]) ELSE s.due_ms END,
-            due_by = CASE WHEN e.is_retried THEN {STEADY_CLOCK} ELSE s.due_by END,
+            due_by = CASE WHEN e.is_retried THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
             expires_ms = CASE WHEN NOT e.is_retried THEN s.expires_ms END,
             suspect = false,
             started_ms = s.started_ms + coalesce(CASE e.state WHEN {SUCCEEDED} THEN delays_ms[cardinality(ids) + u.nth] END, 0),

@@ -13,7 +13,7 @@ BEGIN
     WITH late AS MATERIALIZED (
         SELECT lane, k.*, {PROMOTE_MAX} / count(*) OVER () + 1 AS share
         FROM unnest(lanes) lane
-        CROSS JOIN (VALUES ({WALL_CLOCK}, me.unix_ms), ({STEADY_CLOCK}, me.steady_ms)) k(due_by, now_ms)
+        CROSS JOIN (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(due_by, now_ms)
         CROSS JOIN LATERAL (
             SELECT FROM meshwork.job_states s WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = lane AND s.due_by = k.due_by
                 AND s.due_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1
@@ -29,7 +29,7 @@ BEGIN
         ) l
     ),
     changed AS (
-        UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {STEADY_CLOCK}, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
+        UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
             error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END
         FROM due WHERE s.id = ANY (ARRAY[due.id]) RETURNING s.due_ms
     )
@@ -418,7 +418,7 @@ BEGIN
                 SELECT n.id FROM meshwork.job_states n WHERE n.tenant = f.tenant AND n.serial_key = f.serial_key AND n.state IN ({UNFINISHED})
                 ORDER BY n.due_by & {BEHIND}, n.seq LIMIT 1
             ) n WHERE f.id = finished AND NOT f.awaited
-        ) AND s.state + 0 = {SCHEDULED} AND s.due_by = {STEADY_CLOCK} + {BEHIND} AND s.due_ms <= me.steady_ms AND NOT s.suspect
+        ) AND s.state + 0 = {SCHEDULED} AND s.due_by = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms <= me.steady_ms AND NOT s.suspect
             AND s.limit_key IS NULL AND meshwork.may_take(s, me) AND NOT memory -> 'cursors' ? s.priority::text
             AND (s.affinity = me.node OR NOT s.has_key AND (s.stamp IS NOT NULL OR s.affinity = {ANY_NODE}))
             AND NOT EXISTS (SELECT FROM meshwork.job_states q WHERE q.state = {QUEUED} AND q.handler + 0 > 0)

@@ -260,7 +260,7 @@ BEGIN
         END IF;
     END LOOP;
 
-    UPDATE meshwork.job_states s SET due_by = {STEADY_CLOCK} WHERE s.id = front.job AND s.due_by = {HIDDEN} RETURNING * INTO own;
+    UPDATE meshwork.job_states s SET due_by = {MONOTONIC_CLOCK} WHERE s.id = front.job AND s.due_by = {HIDDEN} RETURNING * INTO own;
     IF FOUND AND was_behind THEN
         PERFORM pg_notify('meshwork', format('%s %s 0', n.id, own.priority)) FROM meshwork.nodes n WHERE n.seq = own.affinity;
     END IF;

@@ -65,7 +65,7 @@ BEGIN
         ORDER BY s.due_ms LIMIT 1
     ), (
         SELECT s.due_ms - me.steady_ms FROM meshwork.job_states s
-        WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {STEADY_CLOCK} AND s.due_ms >= coalesce(from_ms, 0)
+        WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {MONOTONIC_CLOCK} AND s.due_ms >= coalesce(from_ms, 0)
             AND s.due_ms <= CASE WHEN h.queue = '' OR NOT me.knows_4 THEN meshwork.after(me.steady_ms, horizon_ms) ELSE never END
             AND meshwork.may_take(s, me)
         ORDER BY s.due_ms LIMIT 1
@@ -274,7 +274,7 @@ DECLARE
     from_seq bigint := coalesce(meshwork.floor(memory, 'unsettled'), 0);
 BEGIN
     RETURN EXISTS (SELECT FROM meshwork.unsettled u WHERE u.seq > from_seq) OR EXISTS (
-        SELECT FROM (VALUES ({WALL_CLOCK}, me.unix_ms), ({STEADY_CLOCK}, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
+        SELECT FROM (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
             SELECT FROM meshwork.job_states s
             WHERE s.state IN ({SCHEDULED}, {QUEUED}, {CLAIMED}) AND s.expires_by = k.expires_by AND s.started IS NULL
                 AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms LIMIT 1

@@ -221,11 +221,11 @@ BEGIN
             ),
             enqueue.priority,
             CASE WHEN waits OR is_parked OR at_ms > unix_ms OR delay_ms > 0 THEN {SCHEDULED} ELSE {QUEUED} END,
-            CASE WHEN enqueue.debounce_key IS NOT NULL THEN {HIDDEN} WHEN at_ms > unix_ms THEN {WALL_CLOCK} WHEN is_parked THEN {PARKED} ELSE {STEADY_CLOCK} END
+            CASE WHEN enqueue.debounce_key IS NOT NULL THEN {HIDDEN} WHEN at_ms > unix_ms THEN {WALL_CLOCK} WHEN is_parked THEN {PARKED} ELSE {MONOTONIC_CLOCK} END
                 + CASE WHEN enqueue.serial_key IS NOT NULL THEN {BEHIND} ELSE 0 END + CASE WHEN others > 0 THEN {BLOCKED} ELSE 0 END,
             others, enqueue.tenant, CASE WHEN enqueue.unique_key IS NOT NULL THEN enqueue.handler END,
             enqueue.unique_key, enqueue.serial_key,
-            CASE WHEN expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN expires_in_ms IS NOT NULL THEN {STEADY_CLOCK} END,
+            CASE WHEN expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN expires_in_ms IS NOT NULL THEN {MONOTONIC_CLOCK} END,
             coalesce(expires_at_ms, meshwork.after(steady_ms, expires_in_ms)),
             nullif(enqueue.queue, 'default'), enqueue.limit_key, enqueue.debounce_key IS NOT NULL
         ) ON CONFLICT DO NOTHING RETURNING s.handler INTO lane;

@@ -91,14 +91,14 @@ BEGIN
             ) END,
             u.priority, u.tenant,
             CASE WHEN due.is_stale THEN {CANCELLED} WHEN due.is_later THEN {SCHEDULED} WHEN mine.is_claimed THEN {CLAIMED} ELSE {QUEUED} END,
-            CASE WHEN u.run_at_ms > me.unix_ms THEN {WALL_CLOCK} WHEN it.are_parked[u.ordinality] THEN {PARKED} ELSE {STEADY_CLOCK} END
+            CASE WHEN u.run_at_ms > me.unix_ms THEN {WALL_CLOCK} WHEN it.are_parked[u.ordinality] THEN {PARKED} ELSE {MONOTONIC_CLOCK} END
                 + CASE WHEN is_behind THEN {BEHIND} ELSE 0 END + CASE WHEN u.waits_for > 0 THEN {BLOCKED} ELSE 0 END,
             CASE WHEN u.run_at_ms > me.unix_ms THEN u.run_at_ms ELSE meshwork.after(me.steady_ms, coalesce(u.delay_ms, 0)) END,
             CASE WHEN mine.is_claimed THEN me.token_floor ELSE 0 END,
             CASE WHEN mine.is_claimed THEN me.node END,
             CASE WHEN mine.is_claimed AND u.start THEN first_stamp + u.ordinality END,
             CASE WHEN mine.is_claimed AND u.start THEN 1 ELSE 0 END,
-            CASE WHEN u.expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN u.expires_after_ms IS NOT NULL THEN {STEADY_CLOCK} END,
+            CASE WHEN u.expires_at_ms IS NOT NULL THEN {WALL_CLOCK} WHEN u.expires_after_ms IS NOT NULL THEN {MONOTONIC_CLOCK} END,
             coalesce(u.expires_at_ms, meshwork.after(me.steady_ms, u.expires_after_ms)),
             CASE WHEN u.unique_key IS NOT NULL THEN u.handler END, u.unique_key, u.serial_key, u.waits_for,
             u.awaited IS NOT NULL, u.limit_key, CASE WHEN due.is_stale THEN {EXPIRED} ELSE 0 END, CASE WHEN due.is_stale THEN me.unix_ms END,
@@ -155,7 +155,7 @@ BEGIN
     SELECT j.id, j.key IS NOT NULL, new_stamp, coalesce(
             (SELECT h.seq FROM meshwork.handlers h WHERE h.name = j.handler AND h.queue = coalesce(j.queue, 'default')),
             meshwork.lane(j.handler, coalesce(j.queue, 'default'))
-        ), j.queue, me.node, j.priority, j.tenant, {CLAIMED}, {STEADY_CLOCK}, me.steady_ms, me.token_floor, me.node,
+        ), j.queue, me.node, j.priority, j.tenant, {CLAIMED}, {MONOTONIC_CLOCK}, me.steady_ms, me.token_floor, me.node,
         CASE WHEN starts THEN new_stamp END, starts::integer, is_child, me.unix_ms
     WHERE me.is_live AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND coalesce(j.queue, 'default') <> ALL (me.paused)
     ON CONFLICT (id) DO NOTHING;

@@ -77,7 +77,7 @@ DECLARE
 BEGIN
     IF expires THEN
         expired := meshwork.expire_jobs(ARRAY(
-            SELECT l.id FROM (VALUES ({WALL_CLOCK}, me.unix_ms), ({STEADY_CLOCK}, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
+            SELECT l.id FROM (VALUES ({WALL_CLOCK}, me.unix_ms), ({MONOTONIC_CLOCK}, me.steady_ms)) k(expires_by, now_ms) CROSS JOIN LATERAL (
                 SELECT s.id FROM meshwork.job_states s
                 WHERE s.state IN ({SCHEDULED}, {QUEUED}, {CLAIMED}) AND s.expires_by = k.expires_by AND s.started IS NULL
                     AND s.expires_ms BETWEEN coalesce(from_ms + k.now_ms - me.steady_ms, 0) AND k.now_ms

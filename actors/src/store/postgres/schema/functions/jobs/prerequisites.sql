@@ -89,7 +89,7 @@ BEGIN
             cause = CASE WHEN e.fails THEN {PREREQUISITE_FAILED} ELSE 0 END,
             finished_ms = CASE WHEN e.fails THEN c.unix_ms END,
             due_by = CASE WHEN s.waits_for > e.n THEN s.due_by
-                WHEN s.due_ms > c.unix_ms THEN s.due_by - {BLOCKED} ELSE (s.due_by - {BLOCKED}) | {STEADY_CLOCK} END,
+                WHEN s.due_ms > c.unix_ms THEN s.due_by - {BLOCKED} ELSE (s.due_by - {BLOCKED}) | {MONOTONIC_CLOCK} END,
             due_ms = CASE WHEN s.waits_for > e.n
                 OR s.due_ms > CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END
                 THEN s.due_ms ELSE c.steady_ms END
@@ -117,7 +117,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET due_by = s.due_by # {BEHIND},
-            state = CASE WHEN s.due_by = {STEADY_CLOCK} + {BEHIND} AND s.due_ms <= queue_ms AND s.handler = ANY (lanes)
+            state = CASE WHEN s.due_by = {MONOTONIC_CLOCK} + {BEHIND} AND s.due_ms <= queue_ms AND s.handler = ANY (lanes)
                 THEN {QUEUED} ELSE {SCHEDULED} END
         WHERE s.ctid = ANY (ARRAY(SELECT f.ctid FROM meshwork.job_states f WHERE f.id = ANY (jobs) FOR NO KEY UPDATE SKIP LOCKED))
             AND s.state + 0 = {SCHEDULED} AND s.due_by & flag = flag
@@ -337,7 +337,7 @@ BEGIN
             )) AS is_claimed OFFSET 0) mine
         )
         FROM u WHERE s.id = ANY (ARRAY[u.id]) AND (u.serial_key IS NULL OR u.nth_of_key = 1)
-            AND s.state + 0 IN ({SCHEDULED}, {QUEUED}) AND s.due_by = {STEADY_CLOCK} AND s.due_ms <= me.steady_ms
+            AND s.state + 0 IN ({SCHEDULED}, {QUEUED}) AND s.due_by = {MONOTONIC_CLOCK} AND s.due_ms <= me.steady_ms
         RETURNING u.position, s.token, CASE WHEN s.started IS NOT NULL THEN 3 WHEN s.state = {CLAIMED} THEN 2 ELSE 1 END AS outcome
     LOOP
         it.outcomes[job.position] := job.outcome;

@@ -212,7 +212,7 @@ BEGIN
             ) s WHERE f.state <> {QUEUED} OR NOT f.is_gated
         ),
         offered AS (
-            UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = CASE WHEN f.is_gated THEN {PARKED} ELSE {STEADY_CLOCK} END,
+            UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = CASE WHEN f.is_gated THEN {PARKED} ELSE {MONOTONIC_CLOCK} END,
                 affinity = CASE WHEN f.is_gated THEN me.node ELSE s.affinity END
             FROM free f WHERE s.id = ANY (ARRAY[f.id])
         )

@@ -93,7 +93,7 @@ BEGIN
         started_ms, ran_ms, finished_ms, result, handler
     )
     SELECT u.id, u.key IS NOT NULL, u.pinned AND u.key = u.serial_key, 0, u.queue, me.node, me.node, u.priority, u.tenant, u.serial_key,
-        {SUCCEEDED}, {STEADY_CLOCK}, me.steady_ms, me.token_floor, 1, me.unix_ms - u.ran_ms, u.ran_ms, me.unix_ms, u.result,
+        {SUCCEEDED}, {MONOTONIC_CLOCK}, me.steady_ms, me.token_floor, 1, me.unix_ms - u.ran_ms, u.ran_ms, me.unix_ms, u.result,
         coalesce(
             (SELECT h.seq FROM meshwork.handlers h WHERE h.name = u.handler AND h.queue = coalesce(u.queue, 'default')),
             meshwork.lane(u.handler, coalesce(u.queue, 'default'))
@@ -154,7 +154,7 @@ BEGIN
     END IF;
     IF sent IS NOT NULL THEN
         UPDATE meshwork.job_states s SET state = {QUEUED}
-        WHERE s.id = ANY (sent) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {STEADY_CLOCK} AND s.due_ms + 0 <= me.steady_ms;
+        WHERE s.id = ANY (sent) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {MONOTONIC_CLOCK} AND s.due_ms + 0 <= me.steady_ms;
     END IF;
     -- A commit that notifies waits for the other ones that do.
     PERFORM set_config('lock_timeout', '0', true);

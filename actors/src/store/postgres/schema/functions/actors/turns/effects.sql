@@ -137,7 +137,7 @@ BEGIN
         RETURNING s.id, s.cancelled
     )
     SELECT array_agg(id) INTO followed FROM changed WHERE cancelled;
-    UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {STEADY_CLOCK}, due_ms = me.steady_ms WHERE s.id = ANY (messages);
+    UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = me.steady_ms WHERE s.id = ANY (messages);
 END $$;
 
 -- Posts and delivers the signals of turns. Returns the turn and the index of each signal without a receiver.

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::fields::RequestFields;
 use super::response::ApiResponse;
 use crate::web::dashboard::Shared;
-use crate::web::refusal::ApiError;
+use crate::web::error::ApiError;
 use crate::web::user::Principal;
 
 pub(super) type ApiResult = Result<ApiResponse, ApiError>;

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 
 use super::query::split;
-use super::version::ActorVersion;
+use super::views::ActorVersion;
 use crate::bounds::KEY_BYTES_MAX;
 use crate::durable::bounds::STATE_BYTES_MAX;
 use crate::durable::record::StoredActor;

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::bounds::POLL_EVERY;
 use crate::id::{Generation, NodeId, Tenant};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::{LeaseRow, StoreError, StoreResult};
+
+/// How often a node checks whether a singleton is free. It is also the first backoff after a failure.
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// The longest backoff between two starts, and so the longest outage after the cause is fixed.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::order::DequeEntry;
-use super::places;
+use super::permits;
 use super::tenants::Limited;
 use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
@@ -107,7 +107,7 @@ impl ChunkBuffer {
         self.last_number = self.last_number.max(number);
         // Other jobs may be waiting for this job's permits.
         let wait =
-            places::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
+            permits::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
         // Only the store knows how much time an expiring job has left.
         let wait = if spec.terms.expires.is_some() { Duration::ZERO } else { wait };
         let empty = PendingChunk {
@@ -149,7 +149,7 @@ impl ChunkBuffer {
         for chunk in self.chunks.values() {
             let due_at = if chunk.due_at <= self.now { chunk.due_at } else { now };
             deadlines.extend(chunk.jobs.iter().filter_map(|it| {
-                let wait = places::wait_max(it.job.permit)?;
+                let wait = permits::wait_max(it.job.permit)?;
                 Some((it.job.spec.id, due_at.max(it.queued_at) + wait))
             }));
         }

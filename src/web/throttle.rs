@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use meshwork_protocol::store::StoreError;
 use tokio::sync::Mutex;
 
-use crate::web::refusal::ApiError;
+use super::error::ApiError;
 
 /// Reads may take at most 1/`PARTS` of the time.
 const PARTS: u32 = 4;

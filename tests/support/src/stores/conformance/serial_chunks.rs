@@ -11,7 +11,7 @@ use meshwork_protocol::store::jobs::serial_chunks::{
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
-use crate::stores::hosted::version;
+use crate::stores::turn_requests::version;
 use crate::stores::*;
 
 const DONE: Committed = Committed::Done { skipped: Vec::new() };

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::{Acquire, SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meshwork_protocol::passes::WorkerIndex;
-use meshwork_protocol::passes::solitude::{ClaimPause, ExclusiveRunStatus, next_status};
+use meshwork_protocol::passes::exclusive_runs::{ClaimPause, ExclusiveRunStatus, next_status};
 
 use crate::passes::memory::Alarm;
 use crate::passes::memory::parking::wake;

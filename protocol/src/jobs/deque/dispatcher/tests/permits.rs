@@ -3,7 +3,7 @@
 use super::*;
 use crate::bounds::RIVAL_CHECK;
 use crate::job::Permit;
-use crate::jobs::deque::places::{RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
+use crate::jobs::deque::permits::{RIVAL_CHECKS, RIVAL_OVERTAKEN, SCARCE_WAIT_MAX, SPARE_WAIT_MAX};
 use crate::jobs::executor::{CompletionBatch, Serial};
 use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::Rival;

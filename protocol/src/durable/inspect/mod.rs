@@ -6,7 +6,6 @@ mod listing;
 mod query;
 mod singletons;
 mod types;
-mod version;
 mod views;
 
 pub use self::edits::{ActorError, checked_key, replacement};
@@ -14,5 +13,6 @@ pub use self::listing::ActorListing;
 pub use self::query::{ActorCursor, ActorQuery, BadActorCursor};
 pub use self::singletons::SingletonStatus;
 pub use self::types::{ActorTypes, TypeSearch};
-pub use self::version::{ActorVersion, BadActorVersion};
-pub use self::views::{ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer};
+pub use self::views::{
+    ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer, ActorVersion, BadActorVersion,
+};

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::attention::{Attention, AttentionKind, HALT_REMEDY, ITEMS_MAX, Urgency};
+use super::format::{counted, number, period};
 use super::sum::{Evidence, JobEstimate};
-use super::words::{counted, number, period};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, QueueName};
 use crate::store::JobStatus;

@@ -1,7 +1,7 @@
 //! Keeps the reruns after a crash from delaying other jobs.
 //!
 //! A *crash suspect* was running when its node crashed, and is retried in an exclusive run
-//! (`executor/solitude.rs`). During that run, the node leaves all other work to its peers. That
+//! (`executor/exclusive_runs.rs`). During that run, the node leaves all other work to its peers. That
 //! helps only if the peers are not doing the same, so one member of each group, the *suspect
 //! runner*, gets all suspects.
 //!

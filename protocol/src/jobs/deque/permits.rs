@@ -17,8 +17,8 @@ use std::time::Duration;
 use super::order::DequeEntry;
 use crate::bounds::RIVAL_CHECK;
 use crate::job::{ClaimedJob, Permit};
+use crate::jobs::credit::ExecutorPace;
 use crate::jobs::executor::DepartedJob;
-use crate::jobs::pace::ExecutorPace;
 use crate::queue::HandlerQueue;
 use crate::time::Instant;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_protocol::durable::roster::{ActorCursor, ActorListing, ActorQuery};
+use meshwork_protocol::durable::inspect::{ActorCursor, ActorListing, ActorQuery};
 use meshwork_protocol::store::actors::state::State;
 use meshwork_protocol::store::inspect::actors::{ActorRow, KeyPosition};
 

@@ -9,7 +9,7 @@ use super::tab::Tab;
 #[actix::test]
 async fn large_mesh_is_animated_unless_reduced_motion_is_preferred() {
     const TIMES: &str = "(await import('./map.js')).frameTimes";
-    let (tab, page) = (Tab::new().await, crowd::serve().await);
+    let (tab, page) = (Tab::new().await, large_mesh::serve().await);
     tab.prefers("reduced-motion", "reduce").await;
     tab.open(&page.url()).await;
     tab.until("all('#members .alive').length == 64 && total('stolen') > 12000").await;
