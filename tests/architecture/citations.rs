@@ -8,6 +8,7 @@ use walkdir::WalkDir;
 use crate::sources::{texts, workspace};
 
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
+const CODE_PATHS: &str = "docs/internals/code-paths.md";
 const FAILURES: &str = "tests/FAILURES.md";
 const INVARIANTS: &str = "tests/INVARIANTS.md";
 const TESTING: &str = "tests/README.md";
@@ -75,10 +76,10 @@ fn every_cited_file_and_item_exists() {
 #[test]
 fn flows_and_invariants_cite_code() {
     for (page, heading) in [
-        (ARCHITECTURE, "### A job, from `Enqueue` to its commit"),
-        (ARCHITECTURE, "### A steal, from an idle node to a busy one"),
-        (ARCHITECTURE, "### A membership change, from a datagram to the ring"),
-        (ARCHITECTURE, "### A pass, from a caller to a worker and back"),
+        (CODE_PATHS, "## A job, from `Enqueue` to its commit"),
+        (CODE_PATHS, "## A steal, from an idle node to a busy one"),
+        (CODE_PATHS, "## A membership change, from a datagram to the ring"),
+        (CODE_PATHS, "## A pass, from a caller to a worker and back"),
         (TESTING, "### Scenarios of membership"),
         (FAILURES, "# Failures"),
     ] {
