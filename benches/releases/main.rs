@@ -16,7 +16,7 @@ use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
 /// The newest release.
-const PREVIOUS: &str = "68ddb6a3";
+const PREVIOUS: &str = "c8962690";
 
 /// The name of each workload in `workloads.rs`, and its figure.
 const WORKLOADS: [(&str, &str); 17] = [

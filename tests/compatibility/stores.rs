@@ -42,6 +42,11 @@ fn released_sqlite_8_store_opens_and_runs() {
     check_sqlite("sqlite-8", &["yearly"]);
 }
 
+#[test]
+fn released_sqlite_9_store_opens_and_runs() {
+    check_sqlite("sqlite-9", &["yearly"]);
+}
+
 /// The released file has no actor, so this adds the rows of one as version 0.1.2 writes them.
 fn add_actor(file: &rusqlite::Connection) {
     let job = "

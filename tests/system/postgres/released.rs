@@ -57,6 +57,11 @@ fn released_postgres_3_store_opens_and_runs() {
 }
 
 #[test]
+fn released_postgres_4_store_opens_and_runs() {
+    check_postgres(4, 1_798_861_400_000, &["yearly"]);
+}
+
+#[test]
 fn released_sql_interface_exists_in_a_new_store() {
     let server = Server::start(false);
     server.create("new", None);
