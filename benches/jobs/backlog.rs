@@ -18,7 +18,7 @@ use meshwork_protocol::job::{Due, JobSpec, Terms};
 use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register, SetPaused};
 
 use crate::throughput::Nothing;
-use crate::{memory, soon};
+use crate::{latency, memory};
 
 /// The backlog sizes at which measurements are taken.
 const SIZES: [usize; 2] = [10_000, 1_000_000];

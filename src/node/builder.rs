@@ -13,11 +13,6 @@ use futures_util::future::{BoxFuture, LocalBoxFuture};
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::runtime::overseer::StopReason;
 
-use crate::handler::asynchronous::JobHandler;
-use crate::handler::blocking::BlockingHandler;
-use crate::handler::hook::AttemptHook;
-use crate::handler::middleware::Middleware;
-use crate::links::Links;
 use crate::node::config::Config;
 #[cfg(all(feature = "periodic", feature = "settings"))]
 use crate::node::config::schedules::ScheduleSetting;
@@ -289,8 +284,6 @@ mod tests {
     use crate::node::config::store::StoreKind;
     use crate::wiring::placement::Placement;
     use crate::{Await, Enqueue, JobContext, JobError, Recorded};
-    #[cfg(feature = "periodic")]
-    use meshwork_actors::jobs::enqueue::Enqueue;
     #[cfg(feature = "sqlite")]
     use meshwork_actors::store::sqlite::Durability;
 

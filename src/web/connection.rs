@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix_rt::time::sleep;
+use actix_web::HttpRequest;
 use actix_web::body::MessageBody;
 use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
-use actix_web::{HttpMessage, HttpRequest};
 use rustix::fd::AsFd;
 use rustix::net::Shutdown;
 use tokio::net::TcpStream;
@@ -154,20 +154,4 @@ pub(super) async fn answer_once(
         return Err(actix_web::error::ErrorBadRequest(""));
     }
     next.call(request).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::web::request_limiter::{READS_MAX, REQUESTS_MAX, RequestLimiter};
-
-    #[test]
-    fn reads_leave_capacity_for_changes() {
-        let limiter = RequestLimiter::new();
-        let fill = |is_read| std::iter::from_fn(|| limiter.take(is_read).ok()).collect::<Vec<_>>();
-        let taken = [true, false].map(fill);
-        assert_eq!(taken.each_ref().map(Vec::len), [READS_MAX, REQUESTS_MAX - READS_MAX]);
-        drop(taken);
-        assert_eq!(fill(false).len(), REQUESTS_MAX);
-    }
 }

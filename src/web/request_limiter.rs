@@ -7,7 +7,6 @@ use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest};
-use rustix::fd::AsFd;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::ApiError;
@@ -16,7 +15,7 @@ use super::error::ApiError;
 pub(super) const REQUESTS_MAX: usize = 128;
 /// The maximum number of read-only requests within `REQUESTS_MAX`, so that readers cannot lock out
 /// producers and operators.
-pub(super) const READS_MAX: usize = 96;
+const READS_MAX: usize = 96;
 
 /// Limits the number of API requests in progress.
 pub(super) struct RequestLimiter {
@@ -77,4 +76,19 @@ pub(super) async fn limit_requests(
         request.extensions_mut().insert(Rc::downgrade(guard));
     }
     next.call(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_leave_capacity_for_changes() {
+        let limiter = RequestLimiter::new();
+        let fill = |is_read| std::iter::from_fn(|| limiter.take(is_read).ok()).collect::<Vec<_>>();
+        let taken = [true, false].map(fill);
+        assert_eq!(taken.each_ref().map(Vec::len), [READS_MAX, REQUESTS_MAX - READS_MAX]);
+        drop(taken);
+        assert_eq!(fill(false).len(), REQUESTS_MAX);
+    }
 }

@@ -15,7 +15,6 @@ use crate::handler::blocking::{BlockingHandler, BlockingRunner};
 use crate::handler::hook::{AttemptHook, UserHook};
 use crate::handler::middleware::{Middleware, layer};
 use crate::handler::options::JobOptions;
-use crate::links::Links;
 #[cfg(target_os = "linux")]
 use crate::node::config::PassSettings;
 use crate::node::lifecycle::registrations::HandlerRegistration;

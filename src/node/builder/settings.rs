@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_actors::jobs::enqueue::Job;
 #[cfg(feature = "sqlite")]
 use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
@@ -18,8 +17,6 @@ use meshwork_protocol::wire::version::WireVersion;
 use super::MeshBuilder;
 use crate::handler::asynchronous::JobHandler;
 use crate::handler::blocking::BlockingHandler;
-use crate::handler::hook::AttemptHook;
-use crate::handler::middleware::Middleware;
 use crate::links::Links;
 #[cfg(feature = "settings")]
 use crate::node::config::sources::{self, SettingError};

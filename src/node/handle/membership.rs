@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::Stream;
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::messages::PauseStealer;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::messages::{

@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;
-use futures_util::Stream;
 use meshwork_actors::admin::{Admin, LocalNode};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::messages::{
     Await, AwaitWithin, PauseStarts, PauseStealer, SubscribeJobs,
 };

@@ -1,8 +1,6 @@
 //! The methods of [`Mesh`] that report the node's load, metrics and health.
 
 use actix::prelude::*;
-use futures_util::Stream;
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::messages::ReadDepths;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;

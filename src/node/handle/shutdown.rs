@@ -4,8 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures_util::Stream;
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::runtime::overseer::StopReason;
 
 use super::mesh::{Inner, Mesh};

@@ -1,7 +1,7 @@
 //! Tests the dashboard's event stream.
 
 use meshwork_test_support::wait::LIMIT;
-use meshwork_test_support::web::{crowd, send};
+use meshwork_test_support::web::{send, synthetic_mesh};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, sink};
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
@@ -11,7 +11,7 @@ const OVERFLOW_BYTES: u64 = 256 << 10;
 
 #[actix::test]
 async fn a_stalled_reader_is_sent_a_gap_instead_of_a_backlog() {
-    let page = crowd::serve().await;
+    let page = synthetic_mesh::serve().await;
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let mut stalled = socket.connect(page.address()).await.unwrap();

@@ -2,14 +2,14 @@
 //! real nodes would compete with the browser for CPU. The feed, server and page are real. Timings
 //! are printed, not asserted.
 
-use meshwork_test_support::web::crowd;
+use meshwork_test_support::web::synthetic_mesh;
 
 use super::tab::Tab;
 
 #[actix::test]
 async fn large_mesh_is_animated_unless_reduced_motion_is_preferred() {
     const TIMES: &str = "(await import('./map.js')).frameTimes";
-    let (tab, page) = (Tab::new().await, large_mesh::serve().await);
+    let (tab, page) = (Tab::new().await, synthetic_mesh::serve().await);
     tab.prefers("reduced-motion", "reduce").await;
     tab.open(&page.url()).await;
     tab.until("all('#members .alive').length == 64 && total('stolen') > 12000").await;

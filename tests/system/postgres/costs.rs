@@ -197,7 +197,7 @@ async fn turns_read_only_their_own_rows_even_with_stale_plans() {
 
 /// Opens and closes every kind of turn, with job numbers from `n` on.
 async fn take_every_turn(t: &Subject, n: u64) {
-    use hosted::{answer, calling, claiming, message, timer};
+    use turn_requests::{answer, calling, claiming, message, timer};
 
     let (store, [a], key) = (&t.store, register(&t.store, ["a"]).await, &format!("k{n}"));
     let commit = async |turns: Vec<CloseTurn>| {
@@ -215,9 +215,9 @@ async fn take_every_turn(t: &Subject, n: u64) {
     insert(store, &a, vec![unclaimed(message(n + 4, key), "a"), claimed(n + 5, &a)]).await;
     t.clock.advance(Duration::from_millis(6));
     claim_due(store, &a, 9).await;
-    hosted::open(store, &a, claiming(key)).await;
+    turn_requests::open(store, &a, claiming(key)).await;
     commit(vec![firing(n, n + 6, key)]).await;
-    assert_eq!(hosted::open(store, &a, claiming(key)).await.followers.len(), 1);
+    assert_eq!(turn_requests::open(store, &a, claiming(key)).await.followers.len(), 1);
     let (followers, signals) = (vec![(id(n + 4), answer(1))], vec![signal(n + 5, "s", 1)]);
     commit(vec![CloseTurn {
         followers,
@@ -548,7 +548,7 @@ async fn node_uses_three_connections_and_one_for_actors() {
         "SELECT count(*) FROM pg_stat_activity WHERE datname = '{database}' AND backend_type = 'client backend'"
     );
     assert_eq!(SERVER.ask("postgres", &open), "3");
-    hosted::open(&store, &a, hosted::reading("k")).await;
+    turn_requests::open(&store, &a, turn_requests::reading("k")).await;
     assert_eq!(SERVER.ask("postgres", &open), "4");
 }
 
