@@ -58,6 +58,7 @@ pub mod router;
 pub mod schedule;
 #[cfg(feature = "sim")]
 pub mod sim;
+pub mod sorted;
 pub mod store;
 pub mod survey;
 pub mod tags;

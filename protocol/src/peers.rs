@@ -6,6 +6,7 @@ use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId};
 use crate::job::JobSpec;
 use crate::queue::HandlerQueue;
+use crate::sorted::OrderBy;
 
 /// A snapshot of the other present members that run any handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ impl Peers {
         others: impl IntoIterator<Item = (NodeId, HandlerSet)>,
     ) -> Self {
         let mut others: Vec<_> = others.into_iter().filter(|(_, set)| !set.is_empty()).collect();
-        others.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        others.order_by(|(a, _), (b, _)| a.cmp(b));
         Self { me, here, others }
     }
 
@@ -107,10 +108,10 @@ fn rank(node: &NodeId, salt: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
 
     use super::*;
     use crate::jobs::deque::fixtures::{handlers, node, spec};
+    use crate::sorted::SortedSet;
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -123,7 +124,7 @@ mod tests {
 
     #[test]
     fn successor_cycles_through_every_member_with_the_handler() {
-        let mut first_choices = BTreeSet::new();
+        let mut first_choices = SortedSet::new();
         for job in (0..50).map(spec) {
             let mut path = vec![node("a")];
             while path.len() <= NAMES.len() {

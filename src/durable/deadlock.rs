@@ -1,6 +1,5 @@
 //! Checks a job's call to an actor for a [deadlock](meshwork_protocol::durable::deadlock).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use meshwork_protocol::durable::deadlock::{
 };
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
+use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::jobs::bulk::{CancelUnstarted, Delete};
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk,
@@ -25,7 +25,7 @@ pub(crate) struct DeadlockWatch {
     store: StoreHandle,
     caller: Arc<JobSpec>,
     call: WaitingCall,
-    recorded: BTreeSet<LimitTarget>,
+    recorded: SortedSet<LimitTarget>,
     check_delay: Duration,
 }
 
@@ -36,7 +36,7 @@ impl DeadlockWatch {
             store,
             caller: caller.spec.clone(),
             call,
-            recorded: BTreeSet::new(),
+            recorded: SortedSet::new(),
             check_delay: DEADLOCK_CHECK_EVERY,
         }
     }

@@ -18,6 +18,7 @@ use meshwork_actors::runtime::guard::Guarded;
 use meshwork_protocol::bounds::LEASE_EXPIRY_DELAY;
 use meshwork_protocol::job::{AttemptEnd, Claim, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::ChunkPosition;
+use meshwork_protocol::sorted::OrderBy;
 use tokio::sync::{mpsc, oneshot};
 
 use super::options::JobOptions;
@@ -133,7 +134,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
 
     async fn serve(self, mut members: Vec<ChunkMember<J>>) {
         let nth = |attempt: &Attempt| attempt.chunk_position.map_or(0, |seat| seat.nth);
-        members.sort_by_key(|member| nth(&member.attempt));
+        members.order_by_key(|member| nth(&member.attempt));
         let (mut jobs, mut waiting) = (Chunk::new(), Vec::new());
         for ChunkMember { job, attempt, end } in members {
             match job {

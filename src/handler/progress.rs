@@ -1,6 +1,5 @@
 //! Buffers the progress reports of running handlers until the node writes them to the store.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use meshwork_actors::output::announcement::JobAnnouncement;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::bounds::ANNOUNCED_REPORTS_MAX;
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use tokio::sync::Notify;
 
 use super::JobContext;
@@ -28,13 +28,13 @@ pub(crate) struct ProgressBoard {
 
 #[derive(Default)]
 struct ProgressReports {
-    unwritten: BTreeMap<Claim, Progress>,
-    in_flight: BTreeSet<Claim>,
+    unwritten: SortedMap<Claim, Progress>,
+    in_flight: SortedSet<Claim>,
     /// The number of reports that each attempt has made for followers since the last write.
-    announced: BTreeMap<Claim, usize>,
+    announced: SortedMap<Claim, usize>,
     /// The attempts whose latest report exceeded the announcement limit. That report is announced
     /// with the next write, or when the attempt finishes.
-    withheld: BTreeMap<Claim, Live>,
+    withheld: SortedMap<Claim, Live>,
 }
 
 impl ProgressBoard {

@@ -1,7 +1,7 @@
 //! Runs [serial chunks](meshwork_protocol::store::chunks): the chunks of a batch handler whose jobs
 //! share a serial key.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::store::jobs::serial_chunks::{
     CommitSerialChunk, Committed, ReadSerialChunk, may_follow,
@@ -59,7 +60,7 @@ impl ExclusiveKeys {
 /// Returns `handlers`, with each batch handler in `rules` wrapped so that it runs serial chunks.
 pub(crate) fn lead(
     handlers: Arc<Handlers>,
-    rules: &BTreeMap<HandlerName, ChunkRule>,
+    rules: &SortedMap<HandlerName, ChunkRule>,
     hooks: Hooks,
     sharing: Sharing,
 ) -> Arc<Handlers> {

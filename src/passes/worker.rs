@@ -12,6 +12,7 @@ use std::time::Duration;
 use actix_rt::signal::unix::{SignalKind, signal};
 use lexopt::{Arg, ValueExt};
 use meshwork_protocol::passes::layout::Layout;
+use meshwork_protocol::sorted::OrderBy;
 
 use super::{ClosureId, Geometry, PassRegistry, Passes, PassesBuilder, Registered};
 
@@ -136,7 +137,7 @@ fn startup_message(arguments: &WorkerArguments, registry: &PassRegistry) -> Stri
         name => name.to_owned(),
     };
     let mut closures: Vec<_> = registry.all().into_iter().map(name_of).collect();
-    closures.sort_unstable();
+    closures.order_by(Ord::cmp);
     let more = closures.len().saturating_sub(NAMES_MAX);
     closures.truncate(NAMES_MAX);
     let closures = match (closures.is_empty(), more) {

@@ -1,6 +1,5 @@
 //! Claims, runs and finishes the jobs of a `TestMesh`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,6 +13,7 @@ use meshwork_protocol::durable::Host;
 use meshwork_protocol::fair::ClaimFilter;
 use meshwork_protocol::id::{HandlerName, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
+use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::{
     ClaimDue, Finish, FinishedAttempt, JobFilter, JobSummary, ListJobs, ReadJob, Start,
 };
@@ -35,7 +35,7 @@ const POLL_EVERY: Duration = Duration::from_millis(2);
 /// The outcome of each attempt that has run.
 type Dispositions = Vec<Disposition>;
 /// Handlers whose jobs are not claimed.
-type ExcludedHandlers = BTreeSet<HandlerName>;
+type ExcludedHandlers = SortedSet<HandlerName>;
 
 pub(super) struct TestDriver {
     pub(super) mesh: Mesh,

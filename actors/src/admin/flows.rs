@@ -1,9 +1,8 @@
 //! Signals flows, and presents their steps to operators.
 
-use std::collections::BTreeMap;
-
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::flows::runs::{ReadFlow, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
 use meshwork_protocol::store::inspect::waits::{WaitReason, awaits_event};
@@ -56,7 +55,7 @@ impl Admin<'_> {
     }
 
     /// Counts the halted flows of each handler.
-    pub async fn halted(self) -> StoreResult<BTreeMap<HandlerName, u64>> {
+    pub async fn halted(self) -> StoreResult<SortedMap<HandlerName, u64>> {
         count_halted(self.store).await
     }
 
@@ -69,8 +68,8 @@ impl Admin<'_> {
     pub(super) async fn awaiting_events(
         self,
         jobs: Vec<JobId>,
-    ) -> StoreResult<BTreeMap<JobId, WaitReason>> {
-        let mut awaiting = BTreeMap::new();
+    ) -> StoreResult<SortedMap<JobId, WaitReason>> {
+        let mut awaiting = SortedMap::new();
         for (job, waits) in self.store.call(ReadWaits { jobs }).await? {
             if let Some(wait) = waits.iter().find(|wait| wait.event().is_some())
                 && awaits_event(&waits, &self.flow(job).await?.steps)

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use meshwork_protocol::flow::notes::rewind_point;
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::limits::rules::excerpt;
 use meshwork_protocol::store::{Describe, FoundJob, StoreError, StoreResult};
@@ -89,7 +90,7 @@ impl Admin<'_> {
         were_listed: bool,
         mut each: impl FnMut(Result<JobId, RewindError>),
     ) -> StoreResult<()> {
-        jobs.sort_unstable();
+        jobs.order_by(Ord::cmp);
         jobs.dedup();
         let mut seen = HashSet::new();
         for job in jobs {

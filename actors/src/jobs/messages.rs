@@ -5,7 +5,6 @@
 //! The capacity of the deque (the node's local run queue) is counted in units of space, one per
 //! job. An actor that looks for work reserves space, and releases any that it did not use.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -24,6 +23,7 @@ use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::obstacle::Exclusion;
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::{StoreResult, UnservedHandler};
 use meshwork_protocol::survey::JobScope;
 use meshwork_protocol::wire::stream::Offer;
@@ -441,7 +441,7 @@ pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
 /// tenant's current queueing delay.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct ShedMessages(pub BTreeMap<Tenant, Duration>);
+pub struct ShedMessages(pub SortedMap<Tenant, Duration>);
 
 /// Asks `DequeOwner` which handlers have waiting jobs and no present node that runs them.
 #[derive(Clone, Copy, Debug, Message)]

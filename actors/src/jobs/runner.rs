@@ -1,7 +1,7 @@
 //! The type-erased interface through which the executor looks up and runs job handlers.
 
 use std::any::{Any, TypeId};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
 use meshwork_protocol::jobs::executor::{ChunkPosition, ChunkRule};
+use meshwork_protocol::sorted::SortedMap;
 use tokio::sync::watch;
 
 use crate::jobs::steps::Steps;
@@ -100,4 +101,4 @@ pub trait HandlerRunner: Send + Sync {
 }
 
 /// The handlers of a node, by name.
-pub type Handlers = BTreeMap<HandlerName, Arc<dyn HandlerRunner>>;
+pub type Handlers = SortedMap<HandlerName, Arc<dyn HandlerRunner>>;

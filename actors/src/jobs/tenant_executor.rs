@@ -18,7 +18,7 @@
 //! - [`Reports`] to the deque owner;
 //! - [`JobEvents`] to the result collector.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,6 +28,7 @@ use futures_util::future::AbortHandle;
 use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
+use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
 
@@ -112,7 +113,7 @@ pub struct TenantExecutor {
     setup: Setup,
     running: HashMap<Serial, HandlerControl>,
     /// The attempts that were recalled after their start was counted. They may return through the store.
-    recalled: BTreeSet<(JobId, u32)>,
+    recalled: SortedSet<(JobId, u32)>,
     alive: DropTracker,
     /// The task that awaits the newest `Start`. Each such task waits for the one before it, because
     /// replies from one commit could otherwise be delivered, and their jobs run, out of order.
@@ -139,7 +140,7 @@ impl TenantExecutor {
             driver: Driver::new(Executor::new(config)),
             setup,
             running: HashMap::new(),
-            recalled: BTreeSet::new(),
+            recalled: SortedSet::new(),
             alive: DropTracker::default(),
             last_start: None,
             is_check_scheduled: false,

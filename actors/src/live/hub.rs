@@ -4,7 +4,7 @@
 //! [`Parcels`], [`Unsent`] and [`LinkLost`] from the courier and the relay. It sends [`Dispatch`] to the
 //! courier, and reads the states of watched actors. If it dies, the node stops.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -15,6 +15,7 @@ use meshwork_protocol::live::effect::Effect;
 use meshwork_protocol::live::frame::{HubFrame, LivePayload};
 use meshwork_protocol::live::hub::{Hub, Input};
 use meshwork_protocol::live::subject::Subject;
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::inspect::actors::ReadActors;
 use meshwork_protocol::wire::codec;
 use meshwork_protocol::wire::parcel::ParcelService;
@@ -29,7 +30,7 @@ use crate::store::messages::{AskStore, Call};
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent};
 
 /// Lists the other live nodes.
-pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, BTreeMap<NodeId, Generation>>>;
+pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, SortedMap<NodeId, Generation>>>;
 
 /// The recipients of the hub's messages.
 pub struct Recipients {
@@ -50,7 +51,7 @@ pub struct LiveHub {
     /// The caller of [`Live::close`].
     closer: Option<oneshot::Sender<()>>,
     /// The outgoing frames, batched until the current dispatch ends.
-    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
+    payloads: SortedMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
     recipients: Recipients,
 }
@@ -66,7 +67,7 @@ impl LiveHub {
             forwards: HashMap::new(),
             last_forward: 0,
             closer: None,
-            payloads: BTreeMap::new(),
+            payloads: SortedMap::new(),
             find_peers,
             recipients,
         }
@@ -146,7 +147,7 @@ impl Actor for LiveHub {
 
 impl StreamHandler<CommandBatch> for LiveHub {
     fn handle(&mut self, CommandBatch(commands): CommandBatch, ctx: &mut Self::Context) {
-        let mut messages = BTreeMap::<Subject, Vec<LivePayload>>::new();
+        let mut messages = SortedMap::<Subject, Vec<LivePayload>>::new();
         let mut close = None;
         for command in commands {
             match command {

@@ -2,6 +2,7 @@
 
 use meshwork_protocol::fair::{Ledger, Usage};
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::time::micros;
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +73,7 @@ impl TenantMetrics {
             ..Self::new(Some(tenant.clone()), usage)
         };
         let mut rows: Vec<Self> = ledger.rows().map(row).collect();
-        rows.sort_by_key(|row| std::cmp::Reverse((row.busy_us, row.attempts)));
+        rows.order_by_key(|row| std::cmp::Reverse((row.busy_us, row.attempts)));
         let others = ledger.others();
         rows.extend((*others != Usage::default()).then(|| Self::new(None, others)));
         rows

@@ -1,8 +1,8 @@
 //! A bounded table of statistics, keyed by tenant or handler name.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+
+use crate::sorted::SortedMap;
 
 /// The maximum number of tenants, and of handlers, with their own label in a node's metrics. A
 /// tenant has about 30 series and a handler about 25, so a node has fewer than 4,000.
@@ -19,7 +19,7 @@ pub const OTHER: &str = "other";
 /// the life of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct ByName<V>(BTreeMap<String, V>);
+pub struct ByName<V>(SortedMap<String, V>);
 
 impl<V: Default> ByName<V> {
     /// Returns the label under which `name` is counted. This is `name` itself, or `other` if `name`

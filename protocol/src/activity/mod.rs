@@ -5,7 +5,6 @@
 mod by_name;
 mod histogram;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ pub use self::by_name::{ByName, OTHER};
 pub use self::histogram::Histogram;
 use crate::bounds::MEMBERS_MAX;
 use crate::id::NodeId;
+use crate::sorted::SortedMap;
 
 /// Job counters and timings of one node, for one tenant or summed over several.
 #[doc(alias = "throughput")]
@@ -81,7 +81,7 @@ pub struct Runs {
 /// maximum size of a mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct ByPeer(BTreeMap<NodeId, u64>);
+pub struct ByPeer(SortedMap<NodeId, u64>);
 
 impl ByPeer {
     /// Adds `n` to the counter of `peer`.

@@ -3,7 +3,6 @@
 //!
 //! The jobs can be on several nodes, so each job adds its call to a per-limit record in the store.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{JobId, Tenant};
 use crate::job::{JobSpec, JobState};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::JobRow;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget};
@@ -67,7 +67,7 @@ pub struct WaitingCall {
 /// limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct WaitingCalls {
-    calls: BTreeSet<WaitingCall>,
+    calls: SortedSet<WaitingCall>,
 }
 
 impl WaitingCalls {
@@ -109,7 +109,8 @@ impl WaitingCalls {
     pub fn confirm(&mut self, rows: &[JobRow]) {
         use JobState::{Failed, Queued, Running, Scheduled};
 
-        let jobs: BTreeMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
+        let jobs: SortedMap<_, _> =
+            rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
         self.calls.retain(|it| {
             // `<=`, because a step can reset the attempt count during an attempt.
             matches!(jobs.get(&it.caller), Some((Running, attempts)) if *attempts <= it.attempt)

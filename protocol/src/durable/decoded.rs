@@ -4,7 +4,6 @@
 mod tests;
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::bounds::{PROBED_FIELDS_MAX, STATE_BYTES_MAX};
 use super::fields::{self, ShelvedFields, StateField};
 use super::record::{StoredActor, Timers};
+use crate::sorted::SortedSet;
 
 /// How long shelved fields are kept while no node knows them. It is long enough for a rollback that
 /// is fixed after a weekend.
@@ -219,6 +219,6 @@ fn restore(
     Ok(restored)
 }
 
-fn names(fields: &[StateField]) -> BTreeSet<&str> {
+fn names(fields: &[StateField]) -> SortedSet<&str> {
     fields.iter().map(|field| &*field.name).collect()
 }

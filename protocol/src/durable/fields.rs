@@ -9,7 +9,6 @@
 //! alias, or be skipped when empty. Restoring such a field would resurrect an old value. A field
 //! therefore counts as unknown only if the type also accepts a nonsense value for it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{MapAccess, Visitor};
@@ -17,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::bounds::PROBED_FIELDS_MAX;
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
 /// The maximum size of the shelved fields with their paths, chosen so that a record still fits into
 /// a parcel.
@@ -59,7 +59,7 @@ impl StateField {
 #[derive(Clone)]
 enum JsonTree<'a> {
     /// Each value is paired with its original position in the object.
-    Object(BTreeMap<String, (usize, JsonTree<'a>)>),
+    Object(SortedMap<String, (usize, JsonTree<'a>)>),
     Array(Vec<JsonTree<'a>>),
     Leaf(&'a RawValue),
 }
@@ -82,7 +82,7 @@ impl Serialize for JsonTree<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Object(fields) => {
-                let by_position: BTreeMap<_, _> =
+                let by_position: SortedMap<_, _> =
                     fields.iter().map(|(name, (at, value))| ((at, name), (name, value))).collect();
                 serializer.collect_map(by_position.into_values())
             }
@@ -114,7 +114,7 @@ impl<'a> JsonTree<'a> {
         serde_json::value::to_raw_value(self).expect("all keys are strings")
     }
 
-    fn object_at(&mut self, path: &[String]) -> Option<&mut BTreeMap<String, (usize, Self)>> {
+    fn object_at(&mut self, path: &[String]) -> Option<&mut SortedMap<String, (usize, Self)>> {
         match (self, path) {
             (Self::Object(fields), []) => Some(fields),
             (Self::Object(fields), [name, rest @ ..]) => fields.get_mut(name)?.1.object_at(rest),
@@ -254,8 +254,8 @@ fn is_key(name: &str) -> bool {
 }
 
 /// Maps each identity to the index of its item, or to `None` if several items share it.
-fn identities(items: &[JsonTree<'_>], with_texts: bool) -> BTreeMap<String, Option<usize>> {
-    let mut found = BTreeMap::<String, Option<usize>>::new();
+fn identities(items: &[JsonTree<'_>], with_texts: bool) -> SortedMap<String, Option<usize>> {
+    let mut found = SortedMap::<String, Option<usize>>::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(identity) = item.identity(with_texts) {
             found.entry(identity).and_modify(|it| *it = None).or_insert(Some(at));
@@ -268,7 +268,7 @@ fn identities(items: &[JsonTree<'_>], with_texts: bool) -> BTreeMap<String, Opti
 /// with the same identity.
 fn new_positions(old: &[JsonTree<'_>], new: &[JsonTree<'_>]) -> Vec<Option<usize>> {
     let (mut new_positions, mut is_taken, mut next) = (Vec::new(), vec![false; new.len()], 0);
-    let mut gone = BTreeSet::<String>::new();
+    let mut gone = SortedSet::<String>::new();
     for item in old {
         let position =
             (next..new.len()).chain(0..next).find(|at| !is_taken[*at] && item.is_within(&new[*at]));
@@ -340,7 +340,7 @@ pub(super) fn unknown(
     if missing.is_empty() || are_ignored(&mut missing.iter()) {
         return missing;
     }
-    let mut verdicts = BTreeMap::new();
+    let mut verdicts = SortedMap::new();
     let mut is_ignored = |field: &StateField| {
         let may_probe = verdicts.len() < PROBED_FIELDS_MAX;
         let is_alike =
@@ -363,10 +363,10 @@ pub(super) fn renamed(
     if ignored.is_empty() {
         return None;
     }
-    let (mut defaults, mut probed) = (Vec::new(), BTreeSet::new());
+    let (mut defaults, mut probed) = (Vec::new(), SortedSet::new());
     let parsed = JsonTree::parse(stored, FIELD_DEPTH_MAX);
     JsonTree::parse(recoded, FIELD_DEPTH_MAX).missing_in(&parsed, &mut Vec::new(), &mut defaults);
-    defaults.sort_by(|a, b| a.path.cmp(&b.path));
+    defaults.order_by(|a, b| a.path.cmp(&b.path));
     let nonsense: &RawValue = serde_json::from_str(NONSENSE).expect("it is JSON");
     let with = |field: &StateField, value: &RawValue| {
         recode(restore(stored, &[StateField { value: value.to_owned(), ..field.clone() }]).get())

@@ -17,7 +17,7 @@ mod effect;
 mod state_mismatch;
 mod turns;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,7 @@ use crate::jobs::placement::KnownHandlers;
 use crate::jobs::polling::PollConfig;
 use crate::machine::Machine;
 use crate::queue::HandlerQueue;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, NextDue, Start};
@@ -68,9 +69,9 @@ pub struct HostConfig {
     /// The handlers that callers on this node may name.
     pub known: KnownHandlers,
     /// The handlers of messages, each with the name of its actors' type.
-    pub types: BTreeMap<HandlerName, Arc<str>>,
+    pub types: SortedMap<HandlerName, Arc<str>>,
     /// The retry policy of each message handler.
-    pub policies: BTreeMap<HandlerName, RetryPolicy>,
+    pub policies: SortedMap<HandlerName, RetryPolicy>,
     /// The node's own limits.
     pub sharing: Sharing,
     /// The settings of polling.
@@ -96,7 +97,7 @@ pub struct Host {
     config: HostConfig,
     /// The message handlers that this node runs, and the names of their actor types.
     accepts: HandlerSet,
-    kinds: BTreeSet<Arc<str>>,
+    kinds: SortedSet<Arc<str>>,
     owner: Owner,
     is_leased: bool,
     is_draining: bool,
@@ -111,7 +112,7 @@ pub struct Host {
     next_number: u64,
 
     // The actors.
-    busy: BTreeMap<StateKey, Box<Actor>>,
+    busy: SortedMap<StateKey, Box<Actor>>,
     idle: Cache<CachedActor>,
     /// The busy actors that may be able to make progress. They advance once all inputs of a batch
     /// are handled.
@@ -120,7 +121,7 @@ pub struct Host {
     /// because the receiver may be the sender, which is still being updated.
     to_wake: Vec<StateKey>,
     turn_slots: TurnSlots,
-    tasks: BTreeMap<u64, StateKey>,
+    tasks: SortedMap<u64, StateKey>,
     /// The crash suspects that wait to start, with the time they were queued, and the last one
     /// started, with its start time.
     suspects: VecDeque<(StateKey, Instant)>,
@@ -132,21 +133,21 @@ pub struct Host {
 
     // The calls.
     /// The callers that are handlers or singletons, each with whether it awaits a stored message.
-    handlers: BTreeMap<u64, bool>,
-    call_units: (usize, BTreeMap<Tenant, usize>),
+    handlers: SortedMap<u64, bool>,
+    call_units: (usize, SortedMap<Tenant, usize>),
     /// The forwarded calls, oldest first, each with its destination node.
-    relayed: BTreeMap<u64, (NodeId, ActorCall)>,
+    relayed: SortedMap<u64, (NodeId, ActorCall)>,
     /// The batches of calls being stored. The flag is set if the batch came from an actor's
     /// mailbox.
-    storing: BTreeMap<u64, (Vec<ActorCall>, bool)>,
+    storing: SortedMap<u64, (Vec<ActorCall>, bool)>,
     /// Caches whether each kind of message is free of pauses and mesh-wide limits, with the entry's
     /// expiry time.
-    clearances: BTreeMap<(Tenant, HandlerQueue), (bool, Instant)>,
+    clearances: SortedMap<(Tenant, HandlerQueue), (bool, Instant)>,
 
     // The other nodes.
     mesh: MeshView,
     /// The peers in backoff, which are sent no frames until the given time.
-    unlinked: BTreeMap<NodeId, Instant>,
+    unlinked: SortedMap<NodeId, Instant>,
     /// Until this time, a repeated call is treated as a possible cause of a recent crash.
     suspects_repeats_until: Instant,
     readers: Readers,
@@ -182,24 +183,24 @@ impl Host {
             unix_ms: 0,
             next_number: rng.u64(1..1 << 62),
             rng,
-            busy: BTreeMap::new(),
+            busy: SortedMap::new(),
             idle: Cache::new(1),
             ready: VecDeque::new(),
             to_wake: Vec::new(),
             turn_slots: TurnSlots::new(config.sharing.clone()),
-            tasks: BTreeMap::new(),
+            tasks: SortedMap::new(),
             suspects: VecDeque::new(),
             last_suspect: None,
             sweep_at: None,
             overload: Overload::new(config.sharing.tenants.clone()),
             is_shedding: false,
-            handlers: BTreeMap::new(),
+            handlers: SortedMap::new(),
             call_units: Default::default(),
-            relayed: BTreeMap::new(),
-            storing: BTreeMap::new(),
-            clearances: BTreeMap::new(),
+            relayed: SortedMap::new(),
+            storing: SortedMap::new(),
+            clearances: SortedMap::new(),
             mesh: MeshView::alone(&owner.node, &config.here),
-            unlinked: BTreeMap::new(),
+            unlinked: SortedMap::new(),
             suspects_repeats_until: Instant::ZERO,
             readers: Readers::default(),
             intake: Intake::new(
@@ -416,7 +417,7 @@ impl Host {
             let waited = self.overload.refuses(self.now, &it.key.tenant, || true, || true)?;
             Some((it.key.tenant.clone(), waited))
         });
-        let late: BTreeMap<_, _> = late.collect();
+        let late: SortedMap<_, _> = late.collect();
         let was_shedding = std::mem::replace(&mut self.is_shedding, !late.is_empty());
         if was_shedding || self.is_shedding {
             self.effects.push_back(Effect::Shed(late));

@@ -4,7 +4,6 @@
 //! dispatcher. Its claims skip the handlers of ordinary jobs, so a backlog of jobs cannot delay
 //! messages.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use crate::jobs::deque::permits::PermitTracker;
 use crate::jobs::host_event::MeshView;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, Fill, PollConfig};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
@@ -39,7 +39,7 @@ pub(super) enum IntakeEffect {
 #[derive(Debug)]
 pub(super) struct Intake {
     /// The handlers of ordinary jobs.
-    others: BTreeSet<HandlerName>,
+    others: SortedSet<HandlerName>,
     weights: Arc<TenantOptionsMap>,
     poller: ClaimPoller,
     affinity: ReservedJobs,
@@ -49,7 +49,7 @@ pub(super) struct Intake {
     /// The kinds of message that the last claim skipped for lack of turn slots.
     skipped: Option<ClaimFilter>,
     /// The recently nudged key owners, each with the time of the nudge.
-    nudged: BTreeMap<NodeId, Instant>,
+    nudged: SortedMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
     pub(super) effects: Vec<IntakeEffect>,
@@ -58,7 +58,7 @@ pub(super) struct Intake {
 impl Intake {
     pub(super) fn new(
         node: &NodeId,
-        others: BTreeSet<HandlerName>,
+        others: SortedSet<HandlerName>,
         weights: Arc<TenantOptionsMap>,
         (polling, affinity_wait): (PollConfig, Duration),
     ) -> Self {
@@ -75,7 +75,7 @@ impl Intake {
             permits: PermitTracker::default(),
             claim: None,
             skipped: None,
-            nudged: BTreeMap::new(),
+            nudged: SortedMap::new(),
             busy_until: Instant::ZERO,
             paused_until: None,
             effects: Vec::new(),

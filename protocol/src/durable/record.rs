@@ -1,6 +1,5 @@
 //! The stored form of an actor, its address and its timers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use serde_json::value::RawValue;
 use super::fields::ShelvedFields;
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::NewJob;
 use crate::store::actors::bounds::LISTED_TIMERS_MAX;
 
@@ -110,7 +110,7 @@ impl TimerEntry {
 /// An actor's timers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Timers(pub BTreeMap<String, TimerEntry>);
+pub struct Timers(pub SortedMap<String, TimerEntry>);
 
 impl Timers {
     /// Returns `true` if there is no timer.
@@ -128,7 +128,7 @@ impl Timers {
     /// Keeps the timers whose jobs the store [has listed](crate::store::actors::turns::Opened::timers).
     pub fn keep_live(&mut self, jobs: &[JobId]) {
         if jobs.len() < LISTED_TIMERS_MAX {
-            let live: BTreeSet<_> =
+            let live: SortedSet<_> =
                 jobs.iter().flat_map(|id| [*id, message_of_timer(*id)]).collect();
             self.0.retain(|_, timer| live.contains(&timer.message()));
         }
@@ -144,7 +144,8 @@ impl Timers {
         late: Duration,
         node: &NodeId,
     ) -> Option<NewJob> {
-        let (name, timer) = self.0.extract_if(.., |_, it| it.message() == message.id).next()?;
+        let name = self.0.iter().find(|(_, it)| it.message() == message.id)?.0.clone();
+        let timer = self.0.remove(&name)?;
         let TimerEntry::Repeating { every_ms, previous, delays, .. } = timer else { return None };
         let ms = every_ms - (late.as_millis() % u128::from(every_ms.max(1))) as u64;
         let job = next_job(message, ms, node);

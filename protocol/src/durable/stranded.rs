@@ -4,17 +4,18 @@
 //! Once two audits have found such a claim untracked, the attempt may be interrupted at any time,
 //! so the host must no longer run it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::job::Claim;
 use crate::jobs::bounds::ORPHANS_MAX;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Stranded {
     /// The claims that the last audit found untracked, each with the time when that was first
     /// noticed.
-    missed: BTreeMap<Claim, Instant>,
+    missed: SortedMap<Claim, Instant>,
     /// The most recently abandoned claims. A late reply can still name one after the store has
     /// ended it.
     given_up: VecDeque<Claim>,

@@ -10,7 +10,6 @@
 //!
 //! The deque can also *defer* a tenant in favour of others, which has the effect of a closed gate.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,19 +19,20 @@ use crate::id::{HandlerName, QueueName, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::obstacle::{ExcludedJobs, Exclusion, Obstacle};
 use crate::queue::{HandlerQueue, QueueSet};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 
 /// The pairs of tenant and handler whose jobs may not start for now.
-pub type BlockedKinds = BTreeSet<(Tenant, HandlerName)>;
+pub type BlockedKinds = SortedSet<(Tenant, HandlerName)>;
 
 /// The conditions of a node's claim: which jobs to skip, for example because of a per-node limit,
 /// and how to weight tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimFilter {
     /// The tenants to skip.
-    pub tenants: BTreeSet<Tenant>,
+    pub tenants: SortedSet<Tenant>,
     /// The handlers to skip.
-    pub handlers: BTreeSet<HandlerName>,
+    pub handlers: SortedSet<HandlerName>,
     /// The queues to skip.
     pub queues: QueueSet,
     /// The pairs of tenant and handler to skip.
@@ -46,9 +46,9 @@ pub struct ClaimFilter {
     pub by_age: bool,
     /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs in lanes that
     /// it cannot take from. It does not yield to the lanes in this set.
-    pub yields_except: Option<BTreeSet<HandlerQueue>>,
+    pub yields_except: Option<SortedSet<HandlerQueue>>,
     /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
-    pub chunked: BTreeSet<HandlerName>,
+    pub chunked: SortedSet<HandlerName>,
     /// The tenant options that supply the weights. Left at the default if every weight is 1.
     pub options: Arc<TenantOptionsMap>,
 }
@@ -78,7 +78,7 @@ pub struct NodeGates {
     handlers: GatesOf<HandlerName>,
     queues: GatesOf<Option<QueueName>>,
     /// The deferred tenants, each with the highest priority that may wait in the store.
-    deferred: BTreeMap<Tenant, Option<i16>>,
+    deferred: SortedMap<Tenant, Option<i16>>,
     /// The highest waiting priority among the tenants whose deferral has ended.
     resumed: Option<i16>,
 }
@@ -349,12 +349,12 @@ fn time_of(at: u128, rate: Option<Rate>) -> Instant {
 /// The gates of all tenants, or of all handlers.
 #[derive(Clone, Debug)]
 struct GatesOf<K> {
-    gates: BTreeMap<K, Gate>,
-    closed: BTreeSet<K>,
+    gates: SortedMap<K, Gate>,
+    closed: SortedSet<K>,
     /// The gates with an empty bucket, ordered by the time of their next token.
-    opening: BTreeSet<(Instant, K)>,
+    opening: SortedSet<(Instant, K)>,
     /// The open, idle gates, ordered by when their bucket is full and they can be dropped.
-    filling: BTreeSet<(Instant, K)>,
+    filling: SortedSet<(Instant, K)>,
     /// The gates that have opened or closed.
     toggled: Vec<K>,
     /// The gates that have opened while jobs waited for them.
@@ -364,10 +364,10 @@ struct GatesOf<K> {
 impl<K> Default for GatesOf<K> {
     fn default() -> Self {
         Self {
-            gates: BTreeMap::new(),
-            closed: BTreeSet::new(),
-            opening: BTreeSet::new(),
-            filling: BTreeSet::new(),
+            gates: SortedMap::new(),
+            closed: SortedSet::new(),
+            opening: SortedSet::new(),
+            filling: SortedSet::new(),
             toggled: Vec::new(),
             opened: Vec::new(),
         }

@@ -12,12 +12,13 @@
 //!
 //! Source: Goyal, Vin, Cheng, *Start-time fair queueing* (SIGCOMM 1996).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use super::bounds::{BATCH_SERVICE_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 use crate::ewma::ewma;
 use crate::id::{JobId, Tenant};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// The most slot time that a tenant is charged in advance for one job. The rest is charged while
@@ -41,7 +42,7 @@ const KEPT_ONE_IN: usize = 8;
 /// The accounts of the tenants that are active on a node.
 #[derive(Clone, Debug, Default)]
 pub struct Shares {
-    accounts: BTreeMap<Tenant, SlotAccount>,
+    accounts: SortedMap<Tenant, SlotAccount>,
     index: AccountIndex,
     runs: HashMap<JobId, ChargedJob>,
     /// The position of the tenant that was served last.
@@ -131,9 +132,9 @@ impl SlotAccount {
 /// Sums and orderings of the accounts, so that no start has to visit them all.
 #[derive(Clone, Debug, Default)]
 struct AccountIndex {
-    stored: BTreeSet<Tenant>,
-    awaited: BTreeSet<(u128, Tenant)>,
-    idle: BTreeSet<(Instant, Tenant)>,
+    stored: SortedSet<Tenant>,
+    awaited: SortedSet<(u128, Tenant)>,
+    idle: SortedSet<(Instant, Tenant)>,
     long_jobs: usize,
     needing_room: usize,
     not_short: usize,
@@ -141,7 +142,11 @@ struct AccountIndex {
 
 impl AccountIndex {
     fn replace(&mut self, tenant: &Tenant, old: Option<&SlotAccount>, new: Option<&SlotAccount>) {
-        fn rekey<K: Ord>(set: &mut BTreeSet<(K, Tenant)>, of: &Tenant, [old, new]: [Option<K>; 2]) {
+        fn rekey<K: Ord>(
+            set: &mut SortedSet<(K, Tenant)>,
+            of: &Tenant,
+            [old, new]: [Option<K>; 2],
+        ) {
             if old != new {
                 if let Some(key) = old {
                     set.remove(&(key, of.clone()));
@@ -337,7 +342,7 @@ impl Shares {
     }
 
     fn charge_running(&mut self) {
-        let mut due = BTreeMap::<Tenant, Duration>::new();
+        let mut due = SortedMap::<Tenant, Duration>::new();
         for run in self.runs.values_mut() {
             let elapsed = self.now.saturating_since(run.since);
             if elapsed > TENANT_ADVANCE_MAX {

@@ -3,12 +3,12 @@
 //! A signal answers only one wait. Waits for the same signals therefore form a *line*, in the order
 //! in which the handler reached them. Only the first wait, the *head*, polls for a new signal.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
@@ -90,7 +90,7 @@ pub(super) struct Branch {
 }
 
 /// The head of each line, by its sources.
-type Heads<'a> = BTreeMap<&'a [MailSource], &'a Branch>;
+type Heads<'a> = SortedMap<&'a [MailSource], &'a Branch>;
 
 impl Branch {
     fn is_in_line(&self) -> bool {
@@ -137,7 +137,7 @@ impl Branch {
 /// A handler's active steps. Times are relative to the start of the attempt's first step.
 #[derive(Debug)]
 pub struct Branches {
-    pub(super) all: BTreeMap<Arc<str>, Branch>,
+    pub(super) all: SortedMap<Arc<str>, Branch>,
     /// When the handler last reached or left a step.
     moved_at: Instant,
     moves: u64,
@@ -150,7 +150,7 @@ pub struct Branches {
 impl Branches {
     pub(super) fn new() -> Self {
         Self {
-            all: BTreeMap::new(),
+            all: SortedMap::new(),
             moved_at: Instant::ZERO,
             moves: 0,
             has_advanced: false,
@@ -405,7 +405,7 @@ impl Branches {
     /// Returns `true` if the handler has active steps and none is working. A step that encloses
     /// another active step does not count as working.
     pub fn is_idle(&self) -> bool {
-        let enclosing: BTreeSet<_> = self.all.values().flat_map(|it| &it.within).collect();
+        let enclosing: SortedSet<_> = self.all.values().flat_map(|it| &it.within).collect();
         let works = |(name, it): (_, &Branch)| match it.state {
             BranchState::Working => !enclosing.contains(name),
             BranchState::Waiting => {

@@ -5,7 +5,7 @@
 
 pub(super) mod failures;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use super::notes::{Note, NoteHistory, StepFailure, StoredFailure, UnsentNotes, i
 use super::observed_failures::{FailureCause, ObservedFailure, ObservedFailures};
 use super::undecodable::is_deadline;
 use crate::job::Claim;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::{Arrival, CHILDREN_MAX, MailSource};
 use crate::store::flows::resume::FlowEventTimes;
 use crate::store::flows::runs::StoredFlow;
@@ -135,15 +136,15 @@ pub struct Journal {
     pub has_renewed: bool,
     /// Tracks the step at which the attempt fails, for operators.
     pub failed_steps: FailedStepTracker,
-    steps: BTreeMap<Arc<str>, JournalEntry>,
+    steps: SortedMap<Arc<str>, JournalEntry>,
     history: NoteHistory,
     /// The ranks of the results and failures that have not been replayed.
-    unreplayed: BTreeSet<u64>,
+    unreplayed: SortedSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
     frontier: Option<usize>,
     /// The steps that an earlier attempt started after an observed failure. Each is removed when
     /// the handler reaches it again.
-    unreached: BTreeSet<Arc<str>>,
+    unreached: SortedSet<Arc<str>>,
     /// The wait's name and the error, if a signal fails to decode although an earlier attempt may
     /// have accepted it.
     doubt: Option<(Arc<str>, String)>,
@@ -152,7 +153,7 @@ pub struct Journal {
     unsent: UnsentNotes,
     observed_failures: ObservedFailures,
     /// How many failures of each step are in the notes, sent or not.
-    failures: BTreeMap<Arc<str>, usize>,
+    failures: SortedMap<Arc<str>, usize>,
     stop: Option<FlowStop>,
     /// Whether the flow may have missed an event before this attempt. Later waits may then have
     /// missed theirs too.
@@ -179,7 +180,7 @@ impl Journal {
             deadline_ms: None,
             has_renewed: false,
             failed_steps: FailedStepTracker::default(),
-            steps: BTreeMap::new(),
+            steps: SortedMap::new(),
             unreplayed: failures()
                 .map(|it| it.rank)
                 .chain(history.ranks.values().copied())

@@ -4,12 +4,13 @@
 //! Notes are stored in batches. Each batch is a step with a reserved name, whose result is a JSON array.
 //! A flow whose steps succeed one after another stores none.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::job::Claim;
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::{SaveStep, StepRecord, StepValue};
 
 /// A handler cannot use this name, because of its control character.
@@ -116,18 +117,18 @@ pub(super) struct StoredFailure {
 #[derive(Debug, Default)]
 pub(super) struct NoteHistory {
     /// The position of each result in the replay order.
-    pub(super) ranks: BTreeMap<Arc<str>, u64>,
-    pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
-    pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
+    pub(super) ranks: SortedMap<Arc<str>, u64>,
+    pub(super) failures: SortedMap<Arc<str>, VecDeque<StoredFailure>>,
+    pub(super) malformed: SortedMap<Arc<str>, Arc<str>>,
     /// For each step whose failure the handler observed, the step that it started next.
-    pub(super) followers: BTreeMap<Arc<str>, Arc<str>>,
+    pub(super) followers: SortedMap<Arc<str>, Arc<str>>,
     /// For each enclosing step, the first position at which its nested steps are stored.
-    pub(super) enclosures: BTreeMap<Arc<str>, usize>,
-    pub(super) rejected: BTreeSet<Arc<str>>,
+    pub(super) enclosures: SortedMap<Arc<str>, usize>,
+    pub(super) rejected: SortedSet<Arc<str>>,
     /// The position of the last `Unhandled` note of each wait.
-    pub(super) unhandled: BTreeMap<Arc<str>, usize>,
+    pub(super) unhandled: SortedMap<Arc<str>, usize>,
     /// For each step without a result, the positions at which it began and did not return.
-    pub(super) unfinished: BTreeMap<Arc<str>, Vec<usize>>,
+    pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
     /// Whether a batch has a form that this release does not know.
     pub(super) is_unreadable: bool,
 }
@@ -313,6 +314,6 @@ fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord, Option<WorkTime>)
     all.extend(
         unfinished.iter().map(|(name, positions)| failed(name, positions[0], UNFINISHED, None)),
     );
-    all.sort_by_key(|(position, ..)| *position);
+    all.order_by_key(|(position, ..)| *position);
     all
 }

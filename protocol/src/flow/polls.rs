@@ -5,11 +5,11 @@
 //!   stores and answers it. Until then the store does not know the wait. If the flow is suspended
 //!   meanwhile, it wakes by itself when the poll is due.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::cache::KnownFlow;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StepRecord;
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
@@ -26,15 +26,15 @@ pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 #[derive(Debug, Default)]
 pub struct WaitPolls {
     /// The open waits that the handler has not reached, quiet or not.
-    open: BTreeMap<Arc<str>, StepRecord>,
+    open: SortedMap<Arc<str>, StepRecord>,
     /// The quiet waits that the handler has not reached.
-    quiet: BTreeMap<Arc<str>, StepRecord>,
+    quiet: SortedMap<Arc<str>, StepRecord>,
     /// The sources of the quiet waits, except those that have been hinted since.
-    unready: BTreeSet<u32>,
+    unready: SortedSet<u32>,
     /// When the first poll is due for the children that this attempt has started.
-    children: BTreeMap<u32, Instant>,
+    children: SortedMap<u32, Instant>,
     /// One source of each postponed wait.
-    postponed: BTreeMap<Arc<str>, u32>,
+    postponed: SortedMap<Arc<str>, u32>,
     needs_hold: bool,
 }
 

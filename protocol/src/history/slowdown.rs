@@ -1,11 +1,10 @@
 //! Finds the handlers that have become much slower on a node, and when that began.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 
 use super::rollup::{Rollup, RunTotals};
 use crate::activity::OTHER;
+use crate::sorted::{OrderBy, SortedMap};
 
 /// The smallest slowdown factor that is reported. Load alone can double a run time.
 const FACTOR_MIN: f64 = 3.0;
@@ -31,7 +30,7 @@ pub(super) struct Slowdown {
 
 /// Lists the slowdowns of the handlers that are `wanted`, worst first.
 pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Vec<Slowdown> {
-    let (mut of_nodes, mut of_handlers) = (BTreeMap::new(), BTreeMap::new());
+    let (mut of_nodes, mut of_handlers) = (SortedMap::new(), SortedMap::new());
     let idle = || vec![RunTotals::default(); rollups.len()];
     for (nth, rollup) in rollups.iter().enumerate() {
         for (handler, node, work) in rollup.nodes.iter().filter(|it| it.0 != OTHER && wanted(it.0))
@@ -51,7 +50,7 @@ pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Ve
         })
     });
     let mut found: Vec<_> = found.collect();
-    found.sort_by(|a, b| (b.after_ms / b.before_ms).total_cmp(&(a.after_ms / a.before_ms)));
+    found.order_by(|a, b| (b.after_ms / b.before_ms).total_cmp(&(a.after_ms / a.before_ms)));
     found.truncate(LISTED_MAX);
     found
 }

@@ -1,7 +1,5 @@
 //! Turns the rollups of a period into the series of charts.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::Serialize;
 
 use super::handlers::{HandlerFigures, by_handler};
@@ -9,6 +7,7 @@ use super::period::Period;
 use super::rollup::{Mark, MarkKind, Rollup, RunTotals};
 use super::selection::{HistoryFilter, HistoryPoint};
 use super::slowdown::{Slowdown, slowdowns};
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
 /// The maximum number of nodes in a chart. More lines would be hard to distinguish.
 const NODES_MAX: usize = 6;
@@ -22,8 +21,8 @@ pub struct History {
     nodes: Vec<NodeLine>,
     marks: Vec<Mark>,
     slowdowns: Vec<Slowdown>,
-    queues: BTreeSet<String>,
-    handlers: BTreeSet<String>,
+    queues: SortedSet<String>,
+    handlers: SortedSet<String>,
     by_handler: Vec<HandlerFigures>,
 }
 
@@ -37,10 +36,10 @@ impl History {
     /// Builds the history from `rollups`, one for each of the period's [starts](Period::starts).
     pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &HistoryFilter) -> Self {
         let all = || rollups.iter().flat_map(Rollup::names);
-        let selected: BTreeSet<_> =
+        let selected: SortedSet<_> =
             all().filter(|it| selection.admits(*it)).map(|it| it.0).collect();
         let mut marks: Vec<_> = rollups.iter().flat_map(|it| it.marks.clone()).collect();
-        marks.sort_by_key(|mark| mark.at_ms);
+        marks.order_by_key(|mark| mark.at_ms);
         for mark in marks.iter_mut().filter(|it| it.kind == MarkKind::Job) {
             mark.kind = MarkKind::Action;
         }
@@ -59,8 +58,8 @@ impl History {
 }
 
 /// Returns the nodes with the highest latest mean run time, sorted by name.
-fn slowest_nodes(rollups: &[Rollup], handlers: &BTreeSet<&str>) -> Vec<NodeLine> {
-    let mut nodes = BTreeMap::new();
+fn slowest_nodes(rollups: &[Rollup], handlers: &SortedSet<&str>) -> Vec<NodeLine> {
+    let mut nodes = SortedMap::new();
     for (nth, rollup) in rollups.iter().enumerate() {
         for (_, node, work) in rollup.nodes.iter().filter(|it| handlers.contains(it.0)) {
             nodes.entry(node).or_insert_with(|| vec![RunTotals::default(); rollups.len()])[nth]
@@ -73,8 +72,8 @@ fn slowest_nodes(rollups: &[Rollup], handlers: &BTreeSet<&str>) -> Vec<NodeLine>
     };
     let mut lines: Vec<_> = nodes.into_iter().map(line).collect();
     let latest = |line: &NodeLine| line.run_mean_ms.iter().rev().find_map(|ms| *ms).unwrap_or(0.0);
-    lines.sort_by(|a, b| latest(b).total_cmp(&latest(a)));
+    lines.order_by(|a, b| latest(b).total_cmp(&latest(a)));
     lines.truncate(NODES_MAX);
-    lines.sort_by(|a, b| a.node.cmp(&b.node));
+    lines.order_by(|a, b| a.node.cmp(&b.node));
     lines
 }

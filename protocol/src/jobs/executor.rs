@@ -38,7 +38,7 @@ mod shards;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +63,7 @@ use crate::id::{Generation, HandlerName, JobId, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::machine::{Machine, take_batch};
 use crate::peers::Peers;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
 
@@ -78,7 +79,7 @@ pub struct ExecutorConfig {
     /// The number of arbiters that run handlers. At least 1.
     pub shards: usize,
     /// The retry policy of each handler that can run on this node.
-    pub policies: BTreeMap<HandlerName, RetryPolicy>,
+    pub policies: SortedMap<HandlerName, RetryPolicy>,
 }
 
 #[derive(Debug)]
@@ -142,7 +143,7 @@ enum JobPhase {
 #[derive(Debug)]
 pub struct Executor {
     config: ExecutorConfig,
-    jobs: BTreeMap<Serial, TrackedJob>,
+    jobs: SortedMap<Serial, TrackedJob>,
     next_serial: u64,
     /// The unstarted jobs, oldest first. The first one is a crash suspect, waits for a suspect, or
     /// is on its last attempt. A chunk is represented by its first job.
@@ -189,7 +190,7 @@ impl Executor {
             shards: Shards::new(config.shards),
             held_up: BlockedKinds::new(),
             config,
-            jobs: BTreeMap::new(),
+            jobs: SortedMap::new(),
             next_serial: 0,
             waiting: VecDeque::new(),
             deferred_until: None,
@@ -271,7 +272,7 @@ impl Executor {
     /// Removes the claims that this executor holds from an audit, and adds those of running handlers
     /// that the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
-        let held: BTreeSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
+        let held: SortedSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
         audit.confirm(&held, None);
         let runs =
             |held: &&TrackedJob| matches!(held.phase, JobPhase::Running { is_disowned: false, .. });
@@ -616,8 +617,11 @@ impl Executor {
     fn leave_chunk(&mut self, serial: Serial) -> Option<()> {
         let chunk = self.jobs.get_mut(&serial)?.chunk.take()?;
         let heir = self.chunks.remove(chunk, serial)?;
-        let mut both = self.jobs.range_mut(heir..=serial).map(|(_, held)| held);
-        both.next()?.inherit(both.next_back()?);
+        let mut leaving = self.jobs.remove(&serial)?;
+        if let Some(heir) = self.jobs.get_mut(&heir) {
+            heir.inherit(&mut leaving);
+        }
+        self.jobs.insert(serial, leaving);
         Some(())
     }
 
@@ -857,7 +861,7 @@ impl Executor {
     fn unblocked(&mut self, now: Instant, shard: usize) {
         self.shards.unblock(shard);
         self.report_blocked_kinds();
-        for (serial, held) in &mut self.jobs {
+        for (serial, held) in self.jobs.iter_mut() {
             if let JobPhase::Running { shard: of, has_slot, .. } = &mut held.phase
                 && held.chunk.is_none_or(|chunk| self.chunks.bearer(chunk) == Some(*serial))
                 && *of == shard
@@ -1009,7 +1013,7 @@ impl Executor {
 
     /// Cancels handlers but not their jobs, which may have other owners.
     fn disown(&mut self, claims: &[Claim]) {
-        for (&serial, held) in &mut self.jobs {
+        for (&serial, held) in self.jobs.iter_mut() {
             if let JobPhase::Running { is_disowned: is_disowned @ false, .. } = &mut held.phase
                 && claims.contains(&held.job.claim())
             {
@@ -1117,7 +1121,7 @@ impl Executor {
         self.review_outbox(now);
         self.is_flush_requested = false;
         let (starts, ends) = self.outbox.take(now);
-        let mut by_generation = BTreeMap::<Generation, (Vec<Serial>, Vec<Claim>)>::new();
+        let mut by_generation = SortedMap::<Generation, (Vec<Serial>, Vec<Claim>)>::new();
         for serial in starts {
             let Some(held) = self.jobs.get(&serial) else { continue };
             let (serials, claims) = by_generation.entry(held.generation).or_default();

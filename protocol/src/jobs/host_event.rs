@@ -1,7 +1,6 @@
 //! The events that the dispatcher forwards to the host of durable actors, which claims and runs
 //! their messages itself.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::nudge::{Notice, Nudge};
@@ -12,6 +11,7 @@ use crate::job::JobSpec;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::peers::Peers;
 use crate::router::Router;
+use crate::sorted::SortedMap;
 
 /// A node's view of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl MeshView {
     pub fn alone(me: &NodeId, here: &HandlerSet) -> Self {
         let peers = Peers::new(me.clone(), here.clone(), []);
         let router = Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), Arc::new(peers)));
-        Self { router, roles: Roles::new(me.clone(), here, &BTreeMap::new()) }
+        Self { router, roles: Roles::new(me.clone(), here, &SortedMap::new()) }
     }
 }
 

@@ -3,11 +3,11 @@
 //! A job moves between the store and the node while the two are read one after the other. The node
 //! is therefore idle only after several quiet readings between which it started and finished nothing.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::Owner;
+use crate::sorted::SortedMap;
 use crate::store::Upcoming;
 
 /// The pause between two readings.
@@ -19,7 +19,7 @@ const QUIET_READINGS: u32 = 3;
 #[derive(Clone, Debug, Default)]
 pub struct IdleReading {
     /// The leases of other nodes, with their renewals.
-    pub leases: BTreeMap<Owner, u64>,
+    pub leases: SortedMap<Owner, u64>,
     /// The jobs that wait in the store for this node.
     pub upcoming: Upcoming,
     /// Whether the store shows jobs as claimed by this node.
@@ -34,7 +34,7 @@ pub struct IdleWatch {
     horizon: Duration,
     /// The leases of the first reading that have neither been renewed nor ended. They may belong to
     /// crashed workers, whose jobs nobody would recover if every later worker exited within a term.
-    doubted: Option<BTreeMap<Owner, u64>>,
+    doubted: Option<SortedMap<Owner, u64>>,
     activity: u64,
     /// The number of quiet readings that are still needed.
     missing: u32,

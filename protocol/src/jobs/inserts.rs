@@ -13,10 +13,9 @@
 //! Source: Choudhury, Hahne, *Dynamic queue length thresholds for shared-memory packet switches*
 //! (IEEE/ACM Transactions on Networking, 1998).
 
-use std::collections::BTreeMap;
-
 use super::bounds::{INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
 use crate::id::Tenant;
+use crate::sorted::SortedMap;
 
 /// The insert capacity that large batches cannot use, which is the minimum share of 16 tenants.
 pub(super) const INSERTS_KEPT: usize = 16 * INSERTS_SHARE_MIN;
@@ -31,7 +30,7 @@ pub(super) struct Inserts {
     total: usize,
     /// The total size of the jobs' arguments.
     bytes: usize,
-    by_tenant: BTreeMap<Tenant, usize>,
+    by_tenant: SortedMap<Tenant, usize>,
 }
 
 impl Inserts {

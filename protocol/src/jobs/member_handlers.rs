@@ -5,13 +5,13 @@
 //! having no handlers, so a job is never placed on, offered to or hinted to a node that might be
 //! unable to run it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::peers::Peers;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::HandlerQueue;
 use crate::time::Instant;
 
@@ -23,10 +23,10 @@ const READ_HANDLERS_AGAIN: Duration = Duration::from_secs(1);
 pub struct MemberHandlers {
     me: NodeId,
     here: HandlerSet,
-    others: BTreeMap<NodeId, HandlersDigest>,
-    sets: BTreeMap<HandlersDigest, HandlerSet>,
+    others: SortedMap<NodeId, HandlersDigest>,
+    sets: SortedMap<HandlersDigest, HandlerSet>,
     /// When to read each unknown set, or `None` while its read is in flight.
-    reads: BTreeMap<HandlersDigest, Option<Instant>>,
+    reads: SortedMap<HandlersDigest, Option<Instant>>,
 }
 
 impl MemberHandlers {
@@ -34,14 +34,14 @@ impl MemberHandlers {
     pub fn new(me: NodeId, here: HandlerSet) -> Self {
         let sets = [HandlerSet::default(), here.clone()];
         let sets = sets.into_iter().map(|set| (set.digest(), set)).collect();
-        Self { me, here, others: BTreeMap::new(), sets, reads: BTreeMap::new() }
+        Self { me, here, others: SortedMap::new(), sets, reads: SortedMap::new() }
     }
 
     /// Replaces the present peers and their handler digests, and drops unused sets. Returns `true`
     /// if anything changed.
-    pub fn set_others(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) -> bool {
+    pub fn set_others(&mut self, now: Instant, others: SortedMap<NodeId, HandlersDigest>) -> bool {
         let changed = self.others != others;
-        let present: BTreeSet<HandlersDigest> = others.values().copied().collect();
+        let present: SortedSet<HandlersDigest> = others.values().copied().collect();
         let here = self.here.digest();
         self.sets
             .retain(|digest, set| set.is_empty() || *digest == here || present.contains(digest));
@@ -79,7 +79,7 @@ impl MemberHandlers {
     }
 
     /// Returns the digests of all present members, including this node.
-    pub fn digests(&self) -> BTreeSet<HandlersDigest> {
+    pub fn digests(&self) -> SortedSet<HandlersDigest> {
         self.others.values().copied().chain([self.here.digest()]).collect()
     }
 
@@ -135,10 +135,10 @@ mod tests {
         assert!(it.runs(&node("a"), &job("x")) && !it.runs(&node("b"), &job("x")));
         let (xy, y) = (handlers(&["x", "y"]), handlers(&["y"]));
         let digests = [("b", &xy), ("c", &y), ("d", &xy), ("e", &handlers(&[]))];
-        let digests: BTreeMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
+        let digests: SortedMap<_, _> = digests.map(|(name, set)| (node(name), set.digest())).into();
         assert!(it.set_others(at_ms(0), digests.clone()) && !it.set_others(at_ms(0), digests));
         let reads = [it.next_read(at_ms(0)), it.next_read(at_ms(0)), it.next_read(at_ms(0))];
-        let unknown: BTreeSet<_> = reads.into_iter().flatten().collect();
+        let unknown: SortedSet<_> = reads.into_iter().flatten().collect();
         assert_eq!(unknown, [xy.digest(), y.digest()].into(), "each once");
         assert_eq!(it.others(&job("y")).count(), 0);
         it.read(at_ms(1), xy.digest(), Some(xy.clone()));

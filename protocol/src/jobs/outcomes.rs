@@ -23,7 +23,7 @@ mod recent;
 mod tests;
 mod watches;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use self::early::EarlyLookups;
@@ -37,6 +37,7 @@ use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
 use crate::machine::Machine;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 
@@ -171,7 +172,7 @@ pub struct Outcomes {
     is_lookup_in_flight: bool,
     /// The callers that came after the lookup in flight was sent.
     late: HashSet<WaiterId>,
-    to_notify: BTreeMap<NodeId, Vec<JobId>>,
+    to_notify: SortedMap<NodeId, Vec<JobId>>,
     notify_at: Option<Instant>,
     effects: VecDeque<Effect>,
 }
@@ -214,7 +215,7 @@ impl Outcomes {
             unawaited: VecDeque::new(),
             is_lookup_in_flight: false,
             late: HashSet::new(),
-            to_notify: BTreeMap::new(),
+            to_notify: SortedMap::new(),
             notify_at: None,
             effects: VecDeque::new(),
         }
@@ -356,7 +357,7 @@ impl Outcomes {
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
-        let nodes: BTreeSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
+        let nodes: SortedSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
         let tell = nodes.into_iter().map(|node| Effect::NotifyCancelled { node });
         self.effects.extend(tell);
     }

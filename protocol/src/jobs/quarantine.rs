@@ -20,7 +20,7 @@
 //! Invariant: a node diverts a scope only while a peer that runs the handler answers. A node that
 //! is alone or partitioned therefore keeps running all jobs.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::backoff::backoff;
@@ -28,6 +28,7 @@ use crate::id::{HandlerName, NodeId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::obstacle::ExcludedJobs;
 use crate::peers::Peers;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::survey::{AttemptTally, JobScope, Survey};
 use crate::time::Instant;
 
@@ -122,7 +123,7 @@ struct Trial {
     own: AttemptTally,
     last_failure: Instant,
     consecutive_successes: u32,
-    reports: BTreeMap<NodeId, (Instant, AttemptTally)>,
+    reports: SortedMap<NodeId, (Instant, AttemptTally)>,
     asks: u32,
     ask_at: Instant,
     diversion: Option<Diversion>,
@@ -142,10 +143,10 @@ struct Diversion {
 #[derive(Debug, Default)]
 pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
-    history: BTreeMap<HandlerName, VecDeque<AttemptSample>>,
-    trials: BTreeMap<JobScope, Trial>,
+    history: SortedMap<HandlerName, VecDeque<AttemptSample>>,
+    trials: SortedMap<JobScope, Trial>,
     /// Until when a scope that failed comparably on the peers is not tried again.
-    cooldowns: BTreeMap<JobScope, Instant>,
+    cooldowns: SortedMap<JobScope, Instant>,
     effects: VecDeque<Effect>,
 }
 
@@ -247,7 +248,7 @@ impl Quarantine {
     /// Surveys the peers and allows probes when due, and ends the trials without recent failures.
     pub fn handle_timeout(&mut self, now: Instant, peers: &Peers) {
         let mut due = Vec::new();
-        for (scope, trial) in &mut self.trials {
+        for (scope, trial) in self.trials.iter_mut() {
             let closed_until =
                 trial.diversion.as_mut().map(|diversion| &mut diversion.closed_until);
             if closed_until.and_then(|until| until.take_if(|until| *until <= now)).is_some() {
@@ -311,7 +312,7 @@ impl Quarantine {
             window.filter(|it| it.has_failed && !it.is_settled).collect();
         let count = match scope.tenant {
             Some(_) => failures.len(),
-            None => failures.iter().map(|it| &it.tenant).collect::<BTreeSet<_>>().len(),
+            None => failures.iter().map(|it| &it.tenant).collect::<SortedSet<_>>().len(),
         };
         let Some(first) = failures.last().filter(|_| count >= TRIAL_FAILURES) else { return };
         let trial = Trial {
@@ -319,7 +320,7 @@ impl Quarantine {
             own: self.tally(&scope, first.at),
             last_failure: now,
             consecutive_successes: 0,
-            reports: BTreeMap::new(),
+            reports: SortedMap::new(),
             asks: 0,
             ask_at: now,
             diversion: None,

@@ -14,12 +14,11 @@
 //! [Unlinked](crate::links) nodes count as members. The first two roles are never left to one, because
 //! its crash would go unnoticed for most of a lease term.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
 use crate::links::Links;
 use crate::member::{Member, MemberState};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,14 +37,14 @@ impl PeerProfile {
         me: &NodeId,
         members: impl IntoIterator<Item = &'a Member>,
         links: &Links,
-    ) -> BTreeMap<NodeId, Self> {
+    ) -> SortedMap<NodeId, Self> {
         let others = members.into_iter().filter(|it| it.id != *me && it.is_present());
         let peer = |it: &Member| Self {
             handlers: it.handlers,
             is_suspect: it.state == MemberState::Suspect,
             is_linked: true,
         };
-        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect();
+        let mut all: SortedMap<_, _> = others.map(|it| (it.id.clone(), peer(it))).collect();
         for (node, it) in links.unlinked() {
             all.insert(
                 node.clone(),
@@ -64,16 +63,16 @@ pub struct Roles {
     has_handlers: bool,
     mesh_peers: usize,
     /// The other members of each group, in the order of their names.
-    groups: BTreeMap<HandlersDigest, Vec<NodeId>>,
-    unlinked: BTreeSet<NodeId>,
+    groups: SortedMap<HandlersDigest, Vec<NodeId>>,
+    unlinked: SortedSet<NodeId>,
     is_poller: bool,
     is_first: bool,
 }
 
 impl Roles {
     /// Returns the roles of the node `me`, which runs the handlers `here`.
-    pub fn new(me: NodeId, here: &HandlerSet, others: &BTreeMap<NodeId, PeerProfile>) -> Self {
-        let mut groups = BTreeMap::<_, Vec<NodeId>>::new();
+    pub fn new(me: NodeId, here: &HandlerSet, others: &SortedMap<NodeId, PeerProfile>) -> Self {
+        let mut groups = SortedMap::<_, Vec<NodeId>>::new();
         for (node, peer) in others {
             groups.entry(peer.handlers).or_default().push(node.clone());
         }
@@ -103,7 +102,7 @@ impl Roles {
     }
 
     /// Returns the members that this node reaches only through the store.
-    pub fn unlinked(&self) -> &BTreeSet<NodeId> {
+    pub fn unlinked(&self) -> &SortedSet<NodeId> {
         &self.unlinked
     }
 

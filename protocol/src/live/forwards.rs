@@ -1,13 +1,13 @@
 //! Forwards a client's messages to a node for publishing, because subscribers register only with
 //! nodes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How long a client waits for a node to publish its message. By then an unread parcel has been
@@ -17,7 +17,7 @@ pub(super) const FORWARD_WAIT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
     unsent: Vec<(u64, Subject, LivePayload)>,
-    deadlines: BTreeMap<u64, Instant>,
+    deadlines: SortedMap<u64, Instant>,
     /// The node that gets all messages until it fails. Using one node keeps the messages in order.
     via: Option<NodeId>,
     choices: usize,
@@ -39,7 +39,7 @@ impl Forwards {
     pub(super) fn send(
         &mut self,
         now: Instant,
-        live: &BTreeMap<NodeId, Generation>,
+        live: &SortedMap<NodeId, Generation>,
         effects: &mut Effects,
     ) {
         let is_overdue = self.deadlines.values().next().is_some_and(|at| *at <= now);

@@ -1,7 +1,5 @@
 //! [`Hub`], the state machine for all subscriptions of one process.
 
-use std::collections::BTreeMap;
-
 use super::bounds::{FRAME_ITEMS_MAX, TICK};
 use super::effect::{Effect, Effects};
 use super::forwards::Forwards;
@@ -12,6 +10,7 @@ use super::states::WatchedActors;
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::machine::Machine;
+use crate::sorted::SortedMap;
 use crate::store::actors::state::State;
 use crate::time::Instant;
 
@@ -34,7 +33,7 @@ pub enum Input {
     /// Frames to or from that process may be lost.
     Lost(NodeId),
     /// The answer to [`Effect::FindPeers`].
-    Peers(BTreeMap<NodeId, Generation>),
+    Peers(SortedMap<NodeId, Generation>),
     /// The answer to [`Effect::Read`]. It is empty if the store has failed.
     Read(Vec<State>),
     /// This node is stopping, and no longer publishes on any topic.

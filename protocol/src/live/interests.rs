@@ -1,6 +1,6 @@
 //! The subscriber's side: registers subjects with every node, renews them and detects gaps.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::bounds::{FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
@@ -8,6 +8,7 @@ use super::effect::{Effect, Effects, SubjectUpdate};
 use super::frame::{HubFrame, LivePayload, MessagePosition};
 use super::subject::Subject;
 use crate::id::{Generation, NodeId};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// How long a new subscription waits for a silent node. It covers two polls for parcels.
@@ -27,15 +28,15 @@ struct ReceiveState {
 struct Starting {
     until: Instant,
     /// The nodes that have not confirmed the subscription, or `None` until it is sent.
-    awaited: Option<BTreeSet<NodeId>>,
+    awaited: Option<SortedSet<NodeId>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Interests {
-    subjects: BTreeMap<Subject, BTreeMap<NodeId, ReceiveState>>,
-    starting: BTreeMap<Subject, Starting>,
+    subjects: SortedMap<Subject, SortedMap<NodeId, ReceiveState>>,
+    starting: SortedMap<Subject, Starting>,
     /// The generation of each live node, and when to renew the subscriptions with it.
-    peers: BTreeMap<NodeId, (Generation, Instant)>,
+    peers: SortedMap<NodeId, (Generation, Instant)>,
     pub(super) updates: VecDeque<(Subject, SubjectUpdate)>,
 }
 
@@ -61,7 +62,7 @@ impl Interests {
     pub(super) fn add(&mut self, now: Instant, subject: Subject) {
         self.starting
             .insert(subject.clone(), Starting { until: now + CONFIRM_WAIT, awaited: None });
-        self.subjects.insert(subject, BTreeMap::new());
+        self.subjects.insert(subject, SortedMap::new());
     }
 
     pub(super) fn remove(&mut self, subject: &Subject, effects: &mut Effects) {
@@ -78,7 +79,7 @@ impl Interests {
     pub(super) fn set_peers(
         &mut self,
         now: Instant,
-        live: &BTreeMap<NodeId, Generation>,
+        live: &SortedMap<NodeId, Generation>,
         effects: &mut Effects,
     ) {
         let ended = self.peers.iter().filter(|(node, it)| live.get(*node) != Some(&it.0));
@@ -113,7 +114,7 @@ impl Interests {
 
     /// Reports a gap for a node that has left or restarted, unless its last position has arrived.
     fn end_generation(&mut self, node: &NodeId, is_gone: bool) {
-        for (subject, nodes) in &mut self.subjects {
+        for (subject, nodes) in self.subjects.iter_mut() {
             let is_whole = nodes.get_mut(node).is_some_and(|it| std::mem::take(&mut it.is_last));
             // After a restart, the position may already be that of the new process.
             if is_gone {
@@ -142,7 +143,7 @@ impl Interests {
     /// Forgets the positions of a node that has been silent for too long, and reports a gap,
     /// because its last messages may be lost.
     fn forget_if_silent(&mut self, now: Instant, node: &NodeId) {
-        for (subject, nodes) in &mut self.subjects {
+        for (subject, nodes) in self.subjects.iter_mut() {
             if nodes.get(node).is_some_and(|it| it.heard_at + TERM <= now) {
                 nodes.remove(node);
                 if !self.starting.contains_key(subject) {

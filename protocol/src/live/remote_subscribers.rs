@@ -1,6 +1,6 @@
 //! The publisher's side: tracks the peers' subscriptions and each peer's flow-control window.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use super::bounds::{
     FRAME_ITEMS_MAX, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
@@ -9,6 +9,7 @@ use super::effect::{Effect, Effects};
 use super::frame::{HubFrame, LivePayload, MessagePosition};
 use super::subject::Subject;
 use crate::id::{NodeId, Tenant};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::codec;
 
@@ -31,7 +32,7 @@ struct PeerWindow {
     is_behind: bool,
     /// For each unconfirmed frame: `sent_bytes` after it, its tenant and its size.
     frames: VecDeque<(u64, Option<Tenant>, u64)>,
-    unconfirmed_bytes: BTreeMap<Option<Tenant>, u64>,
+    unconfirmed_bytes: SortedMap<Option<Tenant>, u64>,
 }
 
 impl PeerWindow {
@@ -60,25 +61,25 @@ impl PeerWindow {
 
 #[derive(Debug)]
 pub(super) struct RemoteSubscribers {
-    subjects: BTreeMap<Subject, BTreeMap<NodeId, PeerSubscription>>,
-    peers: BTreeMap<NodeId, PeerWindow>,
+    subjects: SortedMap<Subject, SortedMap<NodeId, PeerSubscription>>,
+    peers: SortedMap<NodeId, PeerWindow>,
     last_registration: u64,
     sweep_at: Instant,
     /// The hashes of the topics on which this process has published.
-    used: BTreeSet<u16>,
+    used: SortedSet<u16>,
     /// Set once the node is stopping: the byte count that each remaining peer has yet to confirm.
-    closing: Option<BTreeMap<NodeId, u64>>,
+    closing: Option<SortedMap<NodeId, u64>>,
     pub(super) dropped: usize,
 }
 
 impl RemoteSubscribers {
     pub(super) fn new(random: u64) -> Self {
         Self {
-            subjects: BTreeMap::new(),
-            peers: BTreeMap::new(),
+            subjects: SortedMap::new(),
+            peers: SortedMap::new(),
             last_registration: random,
             sweep_at: Instant::ZERO,
-            used: BTreeSet::new(),
+            used: SortedSet::new(),
             closing: None,
             dropped: 0,
         }
@@ -139,8 +140,8 @@ impl RemoteSubscribers {
     /// read the store.
     pub(super) fn close(&mut self, effects: &mut Effects) {
         let topics = self.subjects.iter().filter(|(it, _)| matches!(it, Subject::Topic(..)));
-        let nodes: BTreeSet<NodeId> = topics.flat_map(|(_, it)| it.keys().cloned()).collect();
-        let mut awaited = BTreeMap::new();
+        let nodes: SortedSet<NodeId> = topics.flat_map(|(_, it)| it.keys().cloned()).collect();
+        let mut awaited = SortedMap::new();
         for (node, peer) in self.peers.iter_mut().filter(|(it, _)| nodes.contains(*it)) {
             // The extra byte distinguishes the last echo from earlier ones.
             peer.sent_bytes += 1;
@@ -192,7 +193,7 @@ impl RemoteSubscribers {
         let Some(registrations) = self.subjects.get_mut(subject) else { return };
         let bytes =
             codec::encoded_len(subject) + messages.iter().map(LivePayload::weight).sum::<usize>();
-        for (node, registration) in registrations {
+        for (node, registration) in registrations.iter_mut() {
             let Some(peer) = self.peers.get_mut(node) else { continue };
             let first = registration.next;
             registration.next.count += messages.len() as u64;

@@ -1,7 +1,6 @@
 //! Tracks the actors that one process watches. Their reads are batched, with one in flight at a
 //! time.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use super::effect::{Effect, Effects, SubjectUpdate};
 use super::follower::Follower;
 use super::frame::ActorStateChange;
 use super::subject::Subject;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::actors::state::{State, StateKey};
 use crate::time::Instant;
 
@@ -21,11 +21,11 @@ const STATE_READ_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct WatchedActors {
-    followers: BTreeMap<StateKey, Follower>,
+    followers: SortedMap<StateKey, Follower>,
     /// The actors that need a read.
-    due: BTreeSet<StateKey>,
+    due: SortedSet<StateKey>,
     /// The actors that wait for a read or for announcements.
-    waiting: BTreeSet<StateKey>,
+    waiting: SortedSet<StateKey>,
     reading: Vec<StateKey>,
     /// Whether reads pause until the next poll, because one has failed.
     is_paused: bool,

@@ -19,7 +19,7 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -42,6 +42,7 @@ use crate::membership::records::Records;
 use crate::membership::round_trip::RoundTrips;
 use crate::membership::suspicion::{self, Suspicions, Timing};
 use crate::membership::{ChangedRecords, ProbeVerdict, ReceivedGossip, SwimConfig};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
 
@@ -99,9 +100,9 @@ pub struct Detector {
     relays: IndirectProbes,
     suspicions: Suspicions,
     /// The current suspects that failed this node's own probes.
-    accused: BTreeSet<NodeId>,
+    accused: SortedSet<NodeId>,
     /// The members that relayed an accusation which this node has not refuted yet.
-    informants: BTreeMap<NodeId, SocketAddr>,
+    informants: SortedMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
     silence: MissedPings,
@@ -132,8 +133,8 @@ impl Detector {
             round_trips: RoundTrips::default(),
             relays: IndirectProbes::default(),
             suspicions: Suspicions::default(),
-            accused: BTreeSet::new(),
-            informants: BTreeMap::new(),
+            accused: SortedSet::new(),
+            informants: SortedMap::new(),
             health: Health::default(),
             isolation: Isolation::default(),
             silence: MissedPings::default(),
@@ -201,7 +202,7 @@ impl Detector {
     }
 
     /// Returns the members that leave pings unanswered, if they have changed since the last call.
-    pub fn take_silent(&mut self) -> Option<BTreeSet<Owner>> {
+    pub fn take_silent(&mut self) -> Option<SortedSet<Owner>> {
         self.silence.take_change()
     }
 

@@ -2,13 +2,13 @@
 //!
 //! One state exchange merges two meshes, so a few dials for each listing are enough.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::backoff::backoff;
 use crate::bounds::LEASES_MAX;
 use crate::id::Owner;
 use crate::membership::SwimConfig;
+use crate::sorted::{OrderBy, SortedMap};
 use crate::time::Instant;
 
 /// The most unknown nodes that are dialled for one listing of the leases. More than one, because some
@@ -18,7 +18,7 @@ const DISCOVERY_DIALS_MAX: usize = 3;
 /// The unknown peers in the latest listing, each with the time of its next dial and its number of
 /// dials.
 #[derive(Debug, Default)]
-pub(crate) struct Discovery(BTreeMap<Owner, (Instant, u32)>);
+pub(crate) struct Discovery(SortedMap<Owner, (Instant, u32)>);
 
 impl Discovery {
     /// Returns the addresses that the node at `own` dials now, those with the fewest dials first.
@@ -37,7 +37,7 @@ impl Discovery {
         unknown_peers.truncate(LEASES_MAX);
         let before = std::mem::take(&mut self.0);
         let state = |owner: &Owner| before.get(owner).copied().unwrap_or((now, 0));
-        unknown_peers.sort_by_key(|(owner, _)| state(owner).1);
+        unknown_peers.order_by_key(|(owner, _)| state(owner).1);
         let mut due = Vec::new();
         for (owner, address) in unknown_peers {
             let (mut at, mut dials) = state(&owner);

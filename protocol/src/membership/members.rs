@@ -18,7 +18,7 @@ mod effect;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -37,6 +37,7 @@ use crate::membership::table::RecordTable;
 use crate::membership::{
     ChangedRecords, MembershipSnapshot, ProbeVerdict, ReceivedGossip, SwimConfig,
 };
+use crate::sorted::SortedMap;
 use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
@@ -88,7 +89,7 @@ pub struct Members {
     /// The member that admitted this node, kept until the first state exchange.
     admitted_by: Option<NodeId>,
     redials: Redials,
-    dials: BTreeMap<u64, PendingDial>,
+    dials: SortedMap<u64, PendingDial>,
     next_dial: u64,
     changed: ChangedRecords,
     counters: MemberCounters,
@@ -164,7 +165,7 @@ impl Members {
             syncs: Syncs::new(&config),
             admitted_by: None,
             redials: Redials::new(&config),
-            dials: BTreeMap::new(),
+            dials: SortedMap::new(),
             next_dial: 0,
             changed: ChangedRecords::default(),
             counters: MemberCounters::default(),

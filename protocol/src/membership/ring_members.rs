@@ -1,18 +1,18 @@
 //! Keeps the present members and the unlinked nodes on the hash ring, so that all live nodes agree
 //! on the owner of a key.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::hash_ring::HashRing;
 use crate::id::NodeId;
 use crate::links::Links;
 use crate::membership::MembershipEvent;
+use crate::sorted::SortedSet;
 
 /// The nodes that belong on the ring: present members and unlinked nodes.
 #[derive(Debug, Default)]
 pub struct RingMembers {
-    present: BTreeSet<NodeId>,
+    present: SortedSet<NodeId>,
     links: Arc<Links>,
 }
 

@@ -4,10 +4,10 @@
 //! is *idle*, and is polled only if a *check* finds a new [revision](ReadRevisions). Checks need no help from
 //! the writer, so they find every change.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::JobId;
+use crate::sorted::SortedMap;
 use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
@@ -33,10 +33,10 @@ struct LastCheck {
 /// The followed jobs of one process.
 #[derive(Debug, Default)]
 pub struct PollSchedule {
-    active_until: BTreeMap<JobId, Instant>,
+    active_until: SortedMap<JobId, Instant>,
     polled_at: Instant,
     pause: Duration,
-    idle: BTreeMap<JobId, LastCheck>,
+    idle: SortedMap<JobId, LastCheck>,
     checked_at: Instant,
 }
 
@@ -146,7 +146,7 @@ mod tests {
     struct World {
         schedule: PollSchedule,
         now: Instant,
-        revisions: BTreeMap<JobId, i64>,
+        revisions: SortedMap<JobId, i64>,
         writes: i64,
     }
 

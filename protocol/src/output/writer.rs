@@ -4,7 +4,7 @@
 //! runs again whenever a flow resumes, so loose items are compared with the stored ones, and only
 //! differences are written.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
@@ -14,6 +14,7 @@ use super::bounds::OUTPUT_BYTES_MAX;
 use super::entry::{ChunkBody, OutputEntry, OutputItem, Reset};
 use crate::flow::Journal;
 use crate::id::JobId;
+use crate::sorted::SortedMap;
 use crate::store::StoreResult;
 use crate::store::jobs::output::{ChunkSelection, OutputChunk, ReadOutput};
 
@@ -61,7 +62,7 @@ pub struct OutputWriter {
     /// The run that wrote the last chunk of earlier attempts.
     last_run: u32,
     /// The offset of the first current item of each step.
-    steps: BTreeMap<Arc<str>, u64>,
+    steps: SortedMap<Arc<str>, u64>,
     /// The offsets and digests of the stored loose items that this attempt has not repeated.
     unrepeated: VecDeque<(u64, u64)>,
     unsent: VecDeque<UnsentEntry>,

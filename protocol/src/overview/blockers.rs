@@ -1,13 +1,13 @@
 //! Finds the waiting jobs that are halted, that no node can run, or that a mesh-wide limit holds back.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 use super::attention::{Attention, AttentionKind, HALT_REMEDY, ITEMS_MAX, Urgency};
 use super::format::{counted, number, period};
 use super::sum::{Evidence, JobEstimate};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, QueueName};
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusPart, JobTally};
 use crate::store::jobs::queues::{HandlerQueue, unless_default};
@@ -48,12 +48,12 @@ impl GateBacklog {
 pub(super) struct Blockers<'a> {
     rules: Rules,
     sets: &'a [HandlerSet],
-    paused: BTreeSet<&'a QueueName>,
-    is_served: BTreeMap<(&'a HandlerName, &'a QueueName), bool>,
+    paused: SortedSet<&'a QueueName>,
+    is_served: SortedMap<(&'a HandlerName, &'a QueueName), bool>,
     /// The waiting jobs, and whether any is due.
-    unserved: BTreeMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
-    halted: BTreeMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
-    gates: BTreeMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
+    unserved: SortedMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
+    halted: SortedMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
+    gates: SortedMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
 }
 
 impl<'a> Blockers<'a> {
@@ -110,7 +110,7 @@ impl<'a> Blockers<'a> {
     /// Returns the findings of each kind, with the most jobs first.
     pub(super) fn attention(&self) -> Vec<Attention> {
         let largest = |mut items: Vec<(u64, Attention)>| {
-            items.sort_by_key(|(jobs, _)| Reverse(*jobs));
+            items.order_by_key(|(jobs, _)| Reverse(*jobs));
             items.into_iter().take(ITEMS_MAX).map(|(_, item)| item)
         };
         [self.halted(), self.unserved(), self.limits()].into_iter().flat_map(largest).collect()
@@ -156,7 +156,7 @@ impl<'a> Blockers<'a> {
     }
 
     fn limits(&self) -> Vec<(u64, Attention)> {
-        let mut reached = BTreeMap::<&LimitTarget, Vec<_>>::new();
+        let mut reached = SortedMap::<&LimitTarget, Vec<_>>::new();
         for (&(scope, name), (limit, gate)) in &self.gates {
             if let (Some(what), Some(target)) =
                 (gate.reached(*limit), self.rules.target(scope, name))

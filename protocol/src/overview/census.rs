@@ -1,7 +1,6 @@
 //! The census that the nodes share, and the rules for which node counts and when.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +10,7 @@ use super::count::CensusFindings;
 use super::figures::{QueueOverview, Workload};
 use crate::history::{HandlerTable, Rollup};
 use crate::id::{JobId, QueueName};
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::inspect::census::{CensusRow, ClaimCensus};
 
 /// The most queues in a census. This keeps the shared row to about 200 KB.
@@ -82,13 +82,13 @@ pub struct Census {
     pub unreadable_actors: u64,
     /// The singletons without a node, each with its fencing token and the time when that was first seen.
     #[serde(default)]
-    pub absent: BTreeMap<String, (u64, u64)>,
+    pub absent: SortedMap<String, (u64, u64)>,
     /// The jobs that hold up their serial keys, each with the time when that was first seen.
     #[serde(default)]
     pub blockers: Vec<(JobId, u64)>,
     /// For each queue, when its unexplained backlog of due jobs was first seen. `None` if the
     /// counting node is of an older version, which does not check for stuck work.
-    pub backlogs: Option<BTreeMap<QueueName, u64>>,
+    pub backlogs: Option<SortedMap<QueueName, u64>>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -98,7 +98,7 @@ pub struct Census {
     /// When each attention item was first seen. Each census inherits these times from the previous
     /// one.
     #[serde(default)]
-    pub onsets: BTreeMap<String, u64>,
+    pub onsets: SortedMap<String, u64>,
 }
 
 /// Orders queues by their interest to an operator, the most interesting first.
@@ -122,7 +122,7 @@ fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
         (!is_held, is_idle(row), !previous.contains(&row.queue))
     });
     let labels = rows.into_iter().take(LABELS_MAX).map(|row| row.queue.clone());
-    labels.collect::<BTreeSet<_>>().into_iter().collect()
+    labels.collect::<SortedSet<_>>().into_iter().collect()
 }
 
 impl Census {
@@ -137,12 +137,12 @@ impl Census {
             LIFETIME_PROMPT.max(cost * LIFETIME_PER_COST_MIN)
         };
         let lifetime = (cost * LIFETIME_PER_COST).min(prompt).clamp(LIFETIME_MIN, LIFETIME_MAX);
-        queues.sort_by_key(rank);
+        queues.order_by_key(rank);
         let labels = labels(&queues, previous_labels);
         queues.sort_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
         let queues_omitted = queues.len().saturating_sub(QUEUES_MAX);
         queues.truncate(QUEUES_MAX);
-        queues.sort_by(|a, b| a.queue.cmp(&b.queue));
+        queues.order_by(|a, b| a.queue.cmp(&b.queue));
         Self {
             counted_ms,
             expires_ms: counted_ms.saturating_add((took + lifetime).as_millis() as u64),
@@ -154,11 +154,11 @@ impl Census {
             unreadable_actors: findings.unreadable_actors,
             absent: findings.absent,
             blockers: Vec::new(),
-            backlogs: Some(BTreeMap::new()),
+            backlogs: Some(SortedMap::new()),
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
             due: Some(findings.due),
-            onsets: BTreeMap::new(),
+            onsets: SortedMap::new(),
         }
     }
 

@@ -1,6 +1,5 @@
 //! Combines a census with paused queues, node reports and gossip into an [`Overview`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -13,6 +12,7 @@ use super::stalls::stalled_queues;
 use crate::history::Rollup;
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
+use crate::sorted::{OrderBy, SortedMap};
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// The work of the whole mesh, and what needs attention.
@@ -85,7 +85,7 @@ pub struct Viewpoint {
     pub node: Option<NodeId>,
     /// The state of each known member, with its generation if available. Unlinked nodes are
     /// omitted, because gossip is wrong about them.
-    pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
+    pub members: SortedMap<NodeId, (MemberState, Option<Generation>)>,
     /// How long the node's lease renewals have gone unanswered. This dates an outage that began
     /// while no overview was requested.
     pub unanswered_ms: u64,
@@ -113,7 +113,7 @@ pub struct Facts {
     /// Why the latest request failed.
     pub error: Option<String>,
     /// The [`onsets`] of the previous overview.
-    pub onsets: BTreeMap<String, u64>,
+    pub onsets: SortedMap<String, u64>,
 }
 
 fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
@@ -156,7 +156,7 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         links: None,
         unlinked: Vec::new(),
     });
-    let by_name: BTreeMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
+    let by_name: SortedMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
     by_name.into_values().collect()
 }
 
@@ -168,7 +168,7 @@ pub fn queues(
     adds_queues: bool,
 ) -> Vec<QueueOverview> {
     let unpaused = |row: &QueueOverview| QueueOverview { paused_ms: None, ..row.clone() };
-    let mut rows: BTreeMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
+    let mut rows: SortedMap<_, _> = counted.iter().map(|row| (&row.queue, unpaused(row))).collect();
     let rates = || reports.iter().flat_map(|node| &node.queues);
     let named = paused.iter().map(|(queue, _)| queue).chain(rates().map(|it| &it.queue));
     for queue in named.filter(|_| adds_queues) {
@@ -217,8 +217,8 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     items.extend(queues.iter().filter_map(|row| attention::paused_queue(row, facts.now_ms)));
     items.extend(census.attention.iter().cloned());
     items.extend(stalled_queues(census, reports, &items));
-    items.sort_by_key(|item| (item.severity, item.kind));
-    let mut listed = BTreeMap::new();
+    items.order_by_key(|item| (item.severity, item.kind));
+    let mut listed = SortedMap::new();
     items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);
     for item in &mut items {
         let subject = item.subject();
@@ -247,6 +247,6 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
 }
 
 /// Returns when each item of `overview` began, by its subject.
-pub fn onsets(overview: &Overview) -> BTreeMap<String, u64> {
+pub fn onsets(overview: &Overview) -> SortedMap<String, u64> {
     overview.attention.iter().filter_map(|item| Some((item.subject(), item.since_ms?))).collect()
 }

@@ -1,13 +1,12 @@
 //! Reports the queues whose due jobs do not start, if no other item explains that.
 
-use std::collections::BTreeMap;
-
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::census::Census;
 use super::figures::QueueOverview;
 use super::format::{counted, span};
 use crate::id::QueueName;
 use crate::report::MOVING_WINDOW;
+use crate::sorted::SortedMap;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
 /// How long a job must be stalled to count as stuck. The next census then reports it within a
@@ -35,7 +34,7 @@ pub fn backlogs(
     items: &[Attention],
     counted_ms: u64,
     previous: &Census,
-) -> BTreeMap<QueueName, u64> {
+) -> SortedMap<QueueName, u64> {
     let backlog = |row: &QueueOverview| {
         let since_ms = seen_since(previous, row).unwrap_or(counted_ms).min(counted_ms);
         (row.queue.clone(), since_ms)

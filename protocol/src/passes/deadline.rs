@@ -5,11 +5,11 @@
 //! worker. The process checks its workers at a fixed interval, and treats a long gap between two
 //! checks as a pause: it was stopped or frozen, or the machine was suspended.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::bounds::PASS_WATCH_EVERY;
 use super::ids::WorkerIndex;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The longest gap between two deadline checks that still counts as running time. The checks are
@@ -68,13 +68,13 @@ pub struct RunClock {
     /// The part of the time between `previous` and `now` that does not count.
     paused: Duration,
     /// The deadline of each worker after its last check.
-    checked: BTreeMap<WorkerIndex, Deadline>,
+    checked: SortedMap<WorkerIndex, Deadline>,
 }
 
 impl RunClock {
     /// Creates a clock for a process whose workers start after `now`.
     pub fn new(now: Instant) -> Self {
-        Self { previous: now, now, paused: Duration::ZERO, checked: BTreeMap::new() }
+        Self { previous: now, now, paused: Duration::ZERO, checked: SortedMap::new() }
     }
 
     /// Starts a round of checks. Call this every [`PASS_WATCH_EVERY`].

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::ids::{ClosureId, PassId};
+use crate::sorted::OrderBy;
 use crate::time::Instant;
 
 /// The factor by which the wait for a worker is extended for a pass that needs an exclusive run.
@@ -64,7 +65,7 @@ impl PassTimers {
                 expired.push(pass);
             }
         }
-        expired.sort_unstable();
+        expired.order_by(Ord::cmp);
         expired
     }
 }

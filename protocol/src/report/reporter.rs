@@ -1,7 +1,7 @@
 //! Sums a node's attempts over the last minute, and decides when its report is written.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{
@@ -12,6 +12,7 @@ use super::{
 use crate::id::{Generation, NodeId, QueueName};
 use crate::obstacle::Exclusion;
 use crate::queue::queue_name;
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::survey::JobScope;
 use crate::time::{Instant, micros};
 
@@ -136,7 +137,7 @@ impl Reporter {
 
     fn moving_queues(&self, now: Instant) -> Option<Vec<QueueName>> {
         let recent = self.periods.iter().filter(|it| now.saturating_since(it.0) <= MOVING_WINDOW);
-        let queues: BTreeSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
+        let queues: SortedSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
         (queues.len() <= REPORT_QUEUES_MAX).then(|| {
             queues
                 .into_iter()
@@ -146,14 +147,14 @@ impl Reporter {
     }
 
     fn busiest_queues(&self) -> Vec<(QueueName, AttemptCounts)> {
-        let mut sums = BTreeMap::<&str, AttemptCounts>::new();
+        let mut sums = SortedMap::<&str, AttemptCounts>::new();
         for (queue, counts) in self.periods.iter().flat_map(|(_, attempts)| &attempts.queues) {
             sums.entry(queue_name(queue.as_ref())).or_default().add(*counts);
         }
         let mut sums: Vec<_> = sums.into_iter().filter(|(_, counts)| counts.sum() > 0).collect();
-        sums.sort_by_key(|(_, counts)| Reverse(counts.sum()));
+        sums.order_by_key(|(_, counts)| Reverse(counts.sum()));
         sums.truncate(REPORT_QUEUES_MAX);
-        sums.sort_by_key(|(queue, _)| *queue);
+        sums.order_by_key(|(queue, _)| *queue);
         let named = |(queue, counts)| Some((QueueName::new(queue).ok()?, counts));
         sums.into_iter().filter_map(named).collect()
     }

@@ -1,6 +1,5 @@
 //! The inputs and effects of the scheduler, and the trait through which it evaluates definitions.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::record::ScheduleDefinition;
@@ -8,6 +7,7 @@ use super::ticks::{CatchUp, Timetable};
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::membership::hash_ring::HashRing;
+use crate::sorted::SortedSet;
 use crate::store::{
     LeaseRow, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
@@ -30,7 +30,7 @@ pub trait ScheduleEvaluator {
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The present members, and their hash ring.
-    Members(BTreeSet<NodeId>, Arc<HashRing>),
+    Members(SortedSet<NodeId>, Arc<HashRing>),
     /// Replaces the declarations that came from the settings. The next sweep applies them.
     Reload(Vec<ScheduleDefinition>),
     /// Starts a sweep, unless one is in progress.

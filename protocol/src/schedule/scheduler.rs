@@ -5,7 +5,7 @@
 //! swaps each due schedule. A swap from a stale cache fails, so a pause or a removal takes effect
 //! on all nodes as soon as it commits.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{
     NewJob, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
@@ -89,13 +90,13 @@ pub struct Scheduler<P: ScheduleEvaluator> {
     me: NodeId,
     program: P,
     rng: fastrand::Rng,
-    members: BTreeSet<NodeId>,
+    members: SortedSet<NodeId>,
     ring: Arc<HashRing>,
-    declared: BTreeMap<String, OwnDeclaration>,
+    declared: SortedMap<String, OwnDeclaration>,
     edition: Option<i64>,
     /// The version of each row, including unreadable ones, which a declaration may overwrite.
-    versions: BTreeMap<String, i64>,
-    cached: BTreeMap<String, Cached<P::Timetable>>,
+    versions: SortedMap<String, i64>,
+    cached: SortedMap<String, Cached<P::Timetable>>,
     /// The store's time at the last read, and when that read returned.
     clock: (u64, Instant),
     sweep: Sweep,
@@ -111,12 +112,12 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
             me,
             program,
             rng: fastrand::Rng::with_seed(seed),
-            members: BTreeSet::new(),
+            members: SortedSet::new(),
             ring: Arc::new(HashRing::new(1)),
-            declared: BTreeMap::new(),
+            declared: SortedMap::new(),
             edition: None,
-            versions: BTreeMap::new(),
-            cached: BTreeMap::new(),
+            versions: SortedMap::new(),
+            cached: SortedMap::new(),
             clock: (0, Instant::ZERO),
             sweep: Sweep::default(),
             wake: Some(Instant::ZERO),
@@ -204,7 +205,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
     fn on_read(&mut self, now: Instant, read: Schedules) {
         self.clock = (read.now_ms, now);
         if self.edition.replace(read.edition) != Some(read.edition) {
-            let keys: BTreeSet<&String> = read.rows.iter().map(|row| &row.key).collect();
+            let keys: SortedSet<&String> = read.rows.iter().map(|row| &row.key).collect();
             self.versions.retain(|key, _| keys.contains(key));
             self.cached.retain(|key, _| keys.contains(key));
         }
@@ -221,7 +222,7 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
         if declarers.any(|node| *node != self.me && !self.members.contains(node)) {
             self.call(ScheduleCall::Leases);
         } else {
-            self.declare(&BTreeSet::new());
+            self.declare(&SortedSet::new());
             self.proceed(now);
         }
     }
@@ -244,10 +245,10 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
 
     /// Queues edits to store this node's declarations if they take precedence, and to withdraw its
     /// former declarations. The nodes in `leased` count as live even if gossip does not know them.
-    fn declare(&mut self, leased: &BTreeSet<NodeId>) {
+    fn declare(&mut self, leased: &SortedSet<NodeId>) {
         let (me, now_ms) = (&self.me, self.clock.0);
         let is_live = |it: &NodeId| it == me || self.members.contains(it) || leased.contains(it);
-        for (key, own) in &mut self.declared {
+        for (key, own) in self.declared.iter_mut() {
             let stored = self.cached.get(key).map(|it| &it.record);
             let record =
                 ScheduleRecord::declare(stored, &own.definition, me, own.is_new, is_live, now_ms);

@@ -4,11 +4,12 @@
 //! receiver's [`ParcelInbox`] puts them together again. Nothing is sent twice. [`Progress`] detects a stalled
 //! stream from the receipts that travel back, and [`Backoffs`] spaces the attempts to connect.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::bounds::{PARCEL_BYTES_MAX, PARCEL_QUEUE_BYTES_MAX, RESPONSE_TIMEOUT};
 use crate::id::{Generation, NodeId};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::bounds::PARCEL_PIECES_MAX;
 use crate::wire::parcel::{ParcelPiece, ParcelService};
@@ -65,8 +66,8 @@ impl ParcelOutbox {
     }
 
     /// Returns the payloads whose last piece was not taken, so that the peer cannot have received them.
-    pub fn into_unsent(self) -> BTreeMap<ParcelService, Vec<Vec<u8>>> {
-        let mut unsent = BTreeMap::<ParcelService, Vec<Vec<u8>>>::new();
+    pub fn into_unsent(self) -> SortedMap<ParcelService, Vec<Vec<u8>>> {
+        let mut unsent = SortedMap::<ParcelService, Vec<Vec<u8>>>::new();
         for (service, payload) in self.queue {
             unsent.entry(service).or_default().push(payload);
         }
@@ -210,7 +211,7 @@ pub enum StreamFailure {
 
 /// The peers whose streams have failed recently.
 #[derive(Debug, Default)]
-pub struct Backoffs(BTreeMap<NodeId, Backoff>);
+pub struct Backoffs(SortedMap<NodeId, Backoff>);
 
 #[derive(Debug)]
 struct Backoff {

@@ -1,9 +1,8 @@
 //! Validates the queues that a node is restricted to, and their caps.
 
-use std::collections::BTreeMap;
-
 use meshwork_protocol::id::QueueName;
 use meshwork_protocol::queue::NODE_QUEUES_MAX;
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::{QueueSet, unless_default};
 
 use crate::node::config::{Config, ConfigError, redacted};
@@ -20,7 +19,7 @@ pub(super) fn served(names: &[String]) -> Result<QueueSet, ConfigError> {
 /// Returns the cap of each queue. If a queue is listed twice, the last cap wins.
 pub(super) fn caps(
     caps: &[(String, usize)],
-) -> Result<BTreeMap<Option<QueueName>, u32>, ConfigError> {
+) -> Result<SortedMap<Option<QueueName>, u32>, ConfigError> {
     check_number("the number of queue_slots", caps.len())?;
     let cap = |(name, slots): &(String, usize)| {
         let queue = queue("queue_slots", name)?;

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::sorted::OrderBy;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;
@@ -92,7 +93,7 @@ pub(crate) fn apply_env(config: &mut Config) -> Result<(), SettingError> {
         name.starts_with(PREFIX).then_some((name, value))
     });
     let mut variables: Vec<_> = named.collect();
-    variables.sort();
+    variables.order_by(Ord::cmp);
     for (name, value) in variables {
         let Some(setting) = Setting::all().iter().find(|it| it.variable() == name) else {
             if name == FILE_VARIABLE || name.contains("_SERVICE_") || name.contains("_PORT") {
@@ -254,7 +255,7 @@ fn read_file(
     }
     let mut entries = Vec::new();
     collect(table.get_ref(), "", &mut entries);
-    entries.sort_by_key(|entry| entry.at.start);
+    entries.order_by_key(|entry| entry.at.start);
     for FileEntry { key, text, at } in entries {
         let taken = match text {
             Some(text) if key == RUN || key == RUN_TIMEOUT => take_run(&key, &text),

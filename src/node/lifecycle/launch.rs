@@ -2,7 +2,7 @@
 //! what the earlier steps acquired.
 
 use std::any::{Any, TypeId};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,6 +30,7 @@ use meshwork_protocol::id::Owner;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::jobs::retention::Pruner;
 use meshwork_protocol::store::jobs::retention::policy::NodeRetention;
 use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
@@ -74,11 +75,11 @@ pub(crate) struct AppParts {
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
     pub(crate) hooks: Vec<Box<dyn Hook>>,
-    pub(crate) singletons: BTreeMap<String, SingletonDefinition>,
+    pub(crate) singletons: SortedMap<String, SingletonDefinition>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
     pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> HandlerRegistration + Send>>,
     /// The defaults of mesh-wide limits.
-    pub(crate) limits: BTreeMap<LimitTarget, Limit>,
+    pub(crate) limits: SortedMap<LimitTarget, Limit>,
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassesBuilder>,
     #[cfg(target_os = "linux")]
@@ -95,9 +96,9 @@ impl Default for AppParts {
             data: HashMap::new(),
             handlers: Registrations::default(),
             hooks: Vec::new(),
-            singletons: BTreeMap::new(),
+            singletons: SortedMap::new(),
             blocking: Vec::new(),
-            limits: BTreeMap::new(),
+            limits: SortedMap::new(),
             #[cfg(target_os = "linux")]
             passes: None,
             #[cfg(target_os = "linux")]

@@ -1,6 +1,5 @@
 //! Builds the protocol state machines that a node's actors drive, from the node's configuration.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +18,7 @@ use meshwork_protocol::jobs::steal::{RateLimit, StealConfig, Thief};
 use meshwork_protocol::member::{Member, MemberState};
 use meshwork_protocol::membership::detector::Detector;
 use meshwork_protocol::membership::members::Members;
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::tags::Tags;
 
 use crate::node::config::Config;
@@ -55,7 +55,7 @@ pub(crate) fn membership(
 pub(crate) fn host(
     config: &Config,
     (here, known): (HandlerSet, KnownHandlers),
-    (handlers, types): (&Handlers, BTreeMap<HandlerName, Arc<str>>),
+    (handlers, types): (&Handlers, SortedMap<HandlerName, Arc<str>>),
     sharing: Sharing,
 ) -> HostConfig {
     // Timers fire at half of the wait, so a wait below 2 ms would make them spin.

@@ -1,7 +1,8 @@
 //! Collects the handlers that were registered with the builder, and validates them at startup.
 
 use std::any::{Any, TypeId};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::jobs::bounds::CHUNK_JOBS_MAX;
 use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
+use meshwork_protocol::sorted::{SortedMap, SortedSet};
 use meshwork_protocol::store::jobs::defaults::HandlerDefaults;
 
 use crate::handler::DataType;
@@ -51,10 +53,10 @@ pub(crate) struct RegisteredHandlers {
     pub(crate) known: KnownHandlers,
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
     /// The limits of the handlers that have any.
-    pub(crate) limits: BTreeMap<HandlerName, Limits>,
-    pub(crate) chunks: BTreeMap<HandlerName, ChunkRule>,
+    pub(crate) limits: SortedMap<HandlerName, Limits>,
+    pub(crate) chunks: SortedMap<HandlerName, ChunkRule>,
     /// The name of the actor type that handles each message.
-    pub(crate) types: BTreeMap<HandlerName, Arc<str>>,
+    pub(crate) types: SortedMap<HandlerName, Arc<str>>,
     pub(crate) codecs: Arc<Codecs>,
 }
 
@@ -63,13 +65,13 @@ pub(crate) struct RegisteredHandlers {
 pub(crate) struct Registrations {
     pub(crate) here: Vec<HandlerRegistration>,
     /// The names of the handlers that only other nodes run.
-    pub(crate) elsewhere: BTreeSet<String>,
+    pub(crate) elsewhere: SortedSet<String>,
     /// The types of the values that are provided after the start.
-    pub(crate) later: BTreeSet<TypeId>,
+    pub(crate) later: SortedSet<TypeId>,
     /// The middleware, outermost first.
     pub(crate) layers: Vec<Layer>,
     /// The batch handlers and the messages of actors.
-    groups: BTreeMap<String, HandlerGroup>,
+    groups: SortedMap<String, HandlerGroup>,
 }
 
 impl Registrations {
@@ -102,9 +104,10 @@ impl Registrations {
     ) -> Result<RegisteredHandlers, StartError> {
         let mut handlers = Handlers::new();
         let mut max_attempts = BTreeMap::new();
-        let mut defaults = BTreeMap::new();
-        let mut limits = BTreeMap::new();
-        let (mut chunks, mut types, mut codecs) = (BTreeMap::new(), BTreeMap::new(), Codecs::new());
+        let mut defaults = SortedMap::new();
+        let mut limits = SortedMap::new();
+        let (mut chunks, mut types, mut codecs) =
+            (SortedMap::new(), SortedMap::new(), Codecs::new());
         for mut job in std::mem::take(&mut self.here) {
             let name = || job.name.clone();
             let handler = HandlerName::new(&job.name)
@@ -181,7 +184,7 @@ impl Registrations {
 fn check_group(
     job: &HandlerRegistration,
     group: &HandlerGroup,
-    all: &BTreeMap<String, HandlerGroup>,
+    all: &SortedMap<String, HandlerGroup>,
 ) -> Result<(), StartError> {
     let namesake = |name: &str, of: &DataType| {
         all.values().find_map(|it| match it {

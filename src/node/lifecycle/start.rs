@@ -25,6 +25,7 @@ use meshwork_actors::transport::listener::listen;
 use meshwork_protocol::bounds::RESPONSE_TIMEOUT;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId};
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::{Identify, LeaseOf, Reaped, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::Port;
@@ -284,7 +285,7 @@ async fn is_id_in_use_at(
 /// Removes duplicate seeds, and seeds that resolve only to this node's address `me`, since a node
 /// cannot join through itself.
 pub(crate) async fn remove_own_seeds(seeds: &mut Vec<String>, me: SocketAddr) {
-    seeds.sort();
+    seeds.order_by(Ord::cmp);
     seeds.dedup();
     let are_itself = seeds.iter().map(|seed| async move {
         let found = actix_rt::time::timeout(RESOLVE_LIMIT, tokio::net::lookup_host(seed)).await;

@@ -1,6 +1,5 @@
 //! Lists and changes schedules directly in the store, so that no node has to be running.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use meshwork_protocol::schedule::record::{TickOutcome, edit};
 use meshwork_protocol::schedule::{
     ScheduleDefinition, ScheduleRecord, ScheduleRun, ScheduleSource, Timetable,
 };
+use meshwork_protocol::sorted::{OrderBy, SortedSet};
 use meshwork_protocol::store::{
     Leases, NewJob, ReadOptions, ReadSchedules, ScheduleRow, StoreError, StoreResult, Swapped,
 };
@@ -93,7 +93,7 @@ impl ScheduleAdmin<'_> {
             })
         };
         let mut all: Vec<_> = read.rows.iter().filter_map(status).collect();
-        all.sort_by(|a, b| (&a.name, &a.handler).cmp(&(&b.name, &b.handler)));
+        all.order_by(|a, b| (&a.name, &a.handler).cmp(&(&b.name, &b.handler)));
         Ok(all)
     }
 
@@ -241,7 +241,7 @@ impl ScheduleAdmin<'_> {
     }
 
     /// Returns those of `jobs` that are in the store.
-    async fn stored_jobs(self, jobs: Vec<JobId>) -> StoreResult<BTreeSet<JobId>> {
+    async fn stored_jobs(self, jobs: Vec<JobId>) -> StoreResult<SortedSet<JobId>> {
         Ok(self
             .0
             .call(ReadOptions { jobs, after_max: 0 })
@@ -251,7 +251,7 @@ impl ScheduleAdmin<'_> {
             .collect())
     }
 
-    async fn live_nodes(self) -> StoreResult<BTreeSet<NodeId>> {
+    async fn live_nodes(self) -> StoreResult<SortedSet<NodeId>> {
         Ok(self.0.call(Leases).await?.into_iter().map(|lease| lease.owner.node).collect())
     }
 

@@ -19,6 +19,7 @@ use meshwork_protocol::passes::layout::{Geometry, Layout};
 use meshwork_protocol::passes::recovery::PASS_SCAN_EVERY;
 use meshwork_protocol::passes::succession::{Occupant, RangeChoice};
 use meshwork_protocol::passes::{ClientIndex, WorkerIndex, losses};
+use meshwork_protocol::sorted::OrderBy;
 
 use super::local_workers::LocalWorkers;
 use super::process::ProcessIdentity;
@@ -379,7 +380,7 @@ impl PassHost {
             return false;
         }
         let mut busy: Vec<WorkerIndex> = self.ring.board().claimants().collect();
-        busy.sort_unstable();
+        busy.order_by(Ord::cmp);
         busy.dedup();
         let siblings: Vec<(&WorkerRow, u64)> = busy
             .into_iter()

@@ -11,6 +11,7 @@ use meshwork_protocol::passes::layout::Geometry;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, WorkerIndex};
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::time::Instant;
 use serde::Serialize;
 
@@ -277,7 +278,7 @@ fn worker_rows(
                 bits &= bits - 1;
             }
         }
-        runs.sort();
+        runs.order_by(Ord::cmp);
         rows.push(WorkerSnapshot {
             worker,
             epoch,

@@ -8,7 +8,6 @@
 //! recreated while in use would make live processes look dead, so a mismatch is rejected. So is a
 //! file that belongs to another user, and a pass file from another boot whose locks are still held.
 
-use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -19,13 +18,15 @@ use super::error::{OpenError, io_error};
 use super::map::{LocalFile, LockCommand, ProcessMark, lock_bytes};
 use super::trust::check_owner;
 
+use meshwork_protocol::sorted::SortedSet;
+
 /// The lock file: a byte for each row.
 #[derive(Debug)]
 pub struct LockFile {
     file: OpenLocks,
     /// The bytes locked through this open file. The kernel would grant those locks again, which
     /// would not prove that their holder is dead.
-    held: Mutex<BTreeSet<u64>>,
+    held: Mutex<SortedSet<u64>>,
     mark: ProcessMark,
 }
 

@@ -14,6 +14,7 @@ use meshwork_protocol::passes::layout::WORD_SLOTS;
 use meshwork_protocol::passes::ring::PassSlots as _;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::time::Instant;
 
 use super::bytes::{self, Collected, FoundSlots, FreeSlot, OwnedSlots, WrittenSlot};
@@ -432,7 +433,7 @@ impl SlotRange {
             }
         }
         // The keys form a few sorted runs, which a stable sort merges.
-        order.sort();
+        order.order_by(Ord::cmp);
     }
 
     #[inline(always)]

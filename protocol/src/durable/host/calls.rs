@@ -213,7 +213,7 @@ impl Host {
             // The nudge replaces any announcements that the peer has missed.
             self.effects.push_back(Effect::Nudge(node.clone(), Nudge::now(0)));
         }
-        let calls: Vec<_> = self.relayed.extract_if(.., |_, (to, _)| to == node).collect();
+        let calls = self.relayed.take_if(|_, (to, _)| to == node);
         calls.into_iter().for_each(|(_, (_, call))| self.take_back(call));
         self.readers.invalidate_peer(self.now, node);
         self.resume_settled();

@@ -1,6 +1,5 @@
 //! The inputs and effects of a host.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::host_event::HostEvent;
 use crate::jobs::nudge::Nudge;
+use crate::sorted::SortedMap;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};
 use crate::store::flows::signals::PostSignal;
@@ -133,7 +133,7 @@ pub enum Effect {
     Nudge(NodeId, Nudge),
     /// Make the dispatcher reject new messages of exactly these tenants. Each value is the waiting
     /// time of the tenant's stored messages.
-    Shed(BTreeMap<Tenant, Duration>),
+    Shed(SortedMap<Tenant, Duration>),
     /// Answer a caller on this node.
     Reply(u64, Reply),
     /// Report an event.

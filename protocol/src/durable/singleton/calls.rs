@@ -4,13 +4,14 @@
 //! most once. The location of a singleton is cached until it proves wrong, and all waiting calls share
 //! one read of the store.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::record::Holder;
 use super::wire::{Reply, Request};
 use crate::id::NodeId;
 use crate::machine::Machine;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StoreError;
 use crate::time::Instant;
 
@@ -168,10 +169,10 @@ struct LocationSearch {
 #[derive(Debug)]
 pub struct SingletonCalls<C> {
     next: u64,
-    calls: BTreeMap<u64, SingletonCall<C>>,
-    deadlines: BTreeSet<(Instant, u64)>,
-    nodes: BTreeMap<String, NodeId>,
-    searches: BTreeMap<String, LocationSearch>,
+    calls: SortedMap<u64, SingletonCall<C>>,
+    deadlines: SortedSet<(Instant, u64)>,
+    nodes: SortedMap<String, NodeId>,
+    searches: SortedMap<String, LocationSearch>,
     effects: VecDeque<Effect<C>>,
 }
 
@@ -303,7 +304,7 @@ impl<C> Machine for SingletonCalls<C> {
             self.nodes.remove(&request.singleton);
             self.answer(id, Err(error));
         }
-        for (name, search) in &mut self.searches {
+        for (name, search) in self.searches.iter_mut() {
             if search.read_at.take_if(|at| *at <= now).is_some() {
                 self.effects.push_back(Effect::Locate(name.clone()));
             }

@@ -1,6 +1,5 @@
 //! The parts of a trace, and their redaction.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
@@ -10,6 +9,7 @@ use crate::classify;
 use crate::id::{HandlerName, JobId};
 use crate::job::JobState;
 use crate::redaction::{ChildHandlers, Redact, Redactor};
+use crate::sorted::SortedMap;
 use crate::store::flows::mailbox::{Arrival, MailSource};
 
 /// The current run of a flow. A job without steps and signals has no bars.
@@ -27,7 +27,7 @@ pub struct Trace {
     pub cut_short: bool,
     /// The state of each child, by its id.
     #[serde(skip)]
-    pub child_states: BTreeMap<String, JobState>,
+    pub child_states: SortedMap<String, JobState>,
 }
 
 classify! { Trace:
@@ -146,8 +146,8 @@ pub struct Bar {
     /// The child or compensation, while it is in the store.
     pub job: Option<JobId>,
     /// The number of children with each status.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub counts: BTreeMap<BarStatus, usize>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub counts: SortedMap<BarStatus, usize>,
     /// The consequences of a rewind to this step, if the flow allows one.
     pub rewind: Option<Rewinding>,
     /// The result of a step or a child, or the payload that a wait has received.
@@ -174,7 +174,7 @@ impl Bar {
             end_ms: Some(at_ms),
             due_ms: None,
             job: None,
-            counts: BTreeMap::new(),
+            counts: SortedMap::new(),
             rewind: None,
             value: None,
             error: None,

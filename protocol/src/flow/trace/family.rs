@@ -1,12 +1,11 @@
 //! The bars of a flow's children and compensations.
 
-use std::collections::BTreeMap;
-
 use serde_json::value::RawValue;
 
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
+use crate::sorted::{OrderBy, SortedMap};
 use crate::store::flows::mailbox::{Arrival, ChildKind, MailSource, outcome_json, read_outcome};
 use crate::store::inspect::trace::ChildEntry;
 use crate::store::{FoundJob, StepRecord};
@@ -20,8 +19,8 @@ const TRACED_CHILDREN_MAX: usize = 20;
 #[derive(Debug)]
 pub struct FamilyBars<'a> {
     parent: &'a HandlerName,
-    entries: BTreeMap<&'a MailSource, Vec<&'a ChildEntry>>,
-    outcomes: BTreeMap<MailSource, Vec<&'a RawValue>>,
+    entries: SortedMap<&'a MailSource, Vec<&'a ChildEntry>>,
+    outcomes: SortedMap<MailSource, Vec<&'a RawValue>>,
 }
 
 fn status(child: &ChildEntry) -> BarStatus {
@@ -40,7 +39,7 @@ impl<'a> FamilyBars<'a> {
         mailbox: &'a [ChildEntry],
         steps: &'a [StepRecord],
     ) -> Self {
-        let mut entries = BTreeMap::<&MailSource, Vec<&ChildEntry>>::new();
+        let mut entries = SortedMap::<&MailSource, Vec<&ChildEntry>>::new();
         for entry in mailbox {
             entries.entry(&entry.source).or_default().push(entry);
         }
@@ -108,7 +107,7 @@ impl<'a> FamilyBars<'a> {
             }
         }
         children.retain(|(_, child)| only.is_none_or(|only| only == status(child)));
-        children.sort_by_key(|(_, child)| status(child));
+        children.order_by_key(|(_, child)| status(child));
         let page = children.iter().skip(offset).take(TRACED_CHILDREN_MAX);
         let (total, end) = (children.len(), offset.saturating_add(TRACED_CHILDREN_MAX));
         ChildPage {
@@ -122,7 +121,7 @@ impl<'a> FamilyBars<'a> {
 
     /// Fills in `bars` with the details of those jobs that are still in the store.
     pub fn complete(bars: &mut [Bar], jobs: &[FoundJob]) {
-        let jobs: BTreeMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
+        let jobs: SortedMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
         for bar in bars {
             let Some(job) = bar.job.take().and_then(|id| jobs.get(&id)) else { continue };
             (bar.job, bar.subject) = (Some(job.id), Some(job.handler.to_string()));

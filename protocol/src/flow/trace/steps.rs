@@ -1,6 +1,5 @@
 //! Turns the steps, the mailbox and the attempts of a flow into its trace.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use crate::flow::failed_step::FailedStep;
 use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
 use crate::job::JobState;
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::flows::mailbox::{ChildKind, MailSource};
 use crate::store::inspect::bounds::TRACED_MAIL_MAX;
 use crate::store::inspect::trace::{ChildEntry, StepTimes};
@@ -26,7 +26,7 @@ pub struct Recording<'a> {
     /// The stored steps, with the batches of notes.
     pub steps: &'a [StepRecord],
     /// The times of the steps, by name.
-    pub times: &'a BTreeMap<Arc<str>, StepTimes>,
+    pub times: &'a SortedMap<Arc<str>, StepTimes>,
     /// The mailbox.
     pub mailbox: &'a [ChildEntry],
     /// The last unsuccessful attempts.
@@ -36,7 +36,7 @@ pub struct Recording<'a> {
     /// The step at which the last attempt has failed, unless the flow has resumed since.
     pub failed_step: Option<FailedStep>,
     /// The sources of children whose families prevent a rewind.
-    pub busy: &'a BTreeSet<MailSource>,
+    pub busy: &'a SortedSet<MailSource>,
     /// Whether the store would refuse to retry the job.
     pub is_retry_refused: bool,
 }
@@ -47,7 +47,7 @@ impl Recording<'_> {
         let (family, steps) =
             (FamilyBars::new(&self.job.handler, self.mailbox, self.steps), located(self.steps));
         let rewinds = self.rewinds(&steps, &family);
-        let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
+        let (mut bars, mut names, mut at_ms) = (Vec::new(), SortedSet::new(), 0);
         for LocatedStep { step, rewinds_from, work, .. } in &steps {
             // Steps keep their order even if the clock was set back.
             at_ms = step.at_ms.max(at_ms);
@@ -73,7 +73,7 @@ impl Recording<'_> {
             bars.push((failure.at_ms.max(at_ms), bar));
         }
         bars.extend(self.errors.iter().map(|it| (it.at_ms, self.attempt(it))));
-        bars.sort_by_key(|(at_ms, _)| *at_ms);
+        bars.order_by_key(|(at_ms, _)| *at_ms);
         let compensations = self.mailbox.iter().rev().filter_map(compensation);
         let is_registered =
             |it: &&ChildEntry| it.source.0.starts_with("undo ") && it.ready_ms.is_none();
@@ -184,7 +184,7 @@ impl Recording<'_> {
     /// that were read.
     fn signals(&self) -> Vec<Bar> {
         let began_ms = self.steps.first().map_or(u64::MAX, |step| step.at_ms);
-        let mut answers = BTreeMap::<MailSource, usize>::new();
+        let mut answers = SortedMap::<MailSource, usize>::new();
         for answer in self.steps.iter().filter_map(arrival) {
             *answers.entry(answer.source).or_default() += 1;
         }
@@ -317,12 +317,12 @@ mod tests {
             job: &job,
             run,
             steps,
-            times: &BTreeMap::new(),
+            times: &SortedMap::new(),
             mailbox,
             errors: &[],
             attempts: &[],
             failed_step: None,
-            busy: &BTreeSet::new(),
+            busy: &SortedSet::new(),
             is_retry_refused: false,
         };
         recording.trace()

@@ -6,10 +6,9 @@
 //! An *urgent* job does not wait behind the jobs that the executor has started ahead. If there is no
 //! credit for it, it goes without one, and the executor grants one fewer later.
 
-use std::collections::BTreeMap;
-
 use crate::job::ClaimedJob;
 use crate::jobs::executor::DepartedJob;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The share of the budget that one store request holds while it may be starting jobs.
@@ -26,7 +25,7 @@ pub(super) struct CreditReservation {
 pub(super) struct StartBudget {
     credits: usize,
     /// The number of reservations, by the time at which they were made.
-    reservations: BTreeMap<Instant, usize>,
+    reservations: SortedMap<Instant, usize>,
     /// The credits that the reservations hold.
     reserved: usize,
     in_executor: usize,

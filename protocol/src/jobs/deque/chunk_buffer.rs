@@ -3,7 +3,7 @@
 //! A chunk is *due* once it is full or has waited long enough. It accepts further jobs until it is full
 //! or taken. While the chunks together have reached [`CHUNK_BUFFERED_MAX`], all of them are due.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::id::{HandlerName, JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::bounds::CHUNK_JOBS_MAX;
 use crate::jobs::executor::ChunkRule;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::serial_chunks::CHUNK_BYTES_MAX;
 use crate::time::Instant;
 
@@ -45,12 +46,12 @@ impl PendingChunk {
 /// The chunks that have not gone to the executor, each with a number.
 #[derive(Debug, Default)]
 pub(super) struct ChunkBuffer {
-    rules: BTreeMap<HandlerName, ChunkRule>,
-    chunks: BTreeMap<u64, PendingChunk>,
+    rules: SortedMap<HandlerName, ChunkRule>,
+    chunks: SortedMap<u64, PendingChunk>,
     last_number: u64,
     /// The chunk of each kind that is not full.
-    open: BTreeMap<ChunkKey, u64>,
-    by_due: BTreeSet<(Instant, u64)>,
+    open: SortedMap<ChunkKey, u64>,
+    by_due: SortedSet<(Instant, u64)>,
     by_job: HashMap<JobId, u64>,
     bytes: usize,
     now: Instant,
@@ -59,11 +60,11 @@ pub(super) struct ChunkBuffer {
 }
 
 impl ChunkBuffer {
-    pub(super) fn new(rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
+    pub(super) fn new(rules: SortedMap<HandlerName, ChunkRule>) -> Self {
         Self { rules, ..Self::default() }
     }
 
-    pub(super) fn handlers(&self) -> BTreeSet<HandlerName> {
+    pub(super) fn handlers(&self) -> SortedSet<HandlerName> {
         self.rules.keys().cloned().collect()
     }
 
@@ -144,8 +145,8 @@ impl ChunkBuffer {
 
     /// Returns the earliest time at which each job with permits may have to release them. A chunk
     /// that is not yet due is assumed to become due at `now`.
-    pub(super) fn permit_deadlines(&self, now: Instant) -> BTreeMap<JobId, Instant> {
-        let mut deadlines = BTreeMap::new();
+    pub(super) fn permit_deadlines(&self, now: Instant) -> SortedMap<JobId, Instant> {
+        let mut deadlines = SortedMap::new();
         for chunk in self.chunks.values() {
             let due_at = if chunk.due_at <= self.now { chunk.due_at } else { now };
             deadlines.extend(chunk.jobs.iter().filter_map(|it| {

@@ -30,7 +30,7 @@ mod steals;
 mod tests;
 mod unlinked;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,7 @@ use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 use crate::peers::Peers;
 use crate::router::Router;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Retake;
 use crate::survey::JobScope;
 use crate::time::Instant;
@@ -168,7 +169,7 @@ pub struct Dispatcher {
     /// Whether a job was accepted that no member was known to run.
     unplaced: bool,
     /// The handlers whose jobs the host of durable actors runs, if the node has a host.
-    hosted: Option<BTreeSet<HandlerName>>,
+    hosted: Option<SortedSet<HandlerName>>,
 
     // The jobs that the node holds.
     deque: Deque,
@@ -244,7 +245,7 @@ impl Dispatcher {
             closed: false,
             config,
             router: Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), peers)),
-            roles: Roles::new(owner.node.clone(), &here, &BTreeMap::new()),
+            roles: Roles::new(owner.node.clone(), &here, &SortedMap::new()),
             placement: JobPlacement::new(owner.node.clone(), here, handlers, seed),
             nudges: Nudges::default(),
             unserved: UnservedWatch::default(),
@@ -449,7 +450,7 @@ impl Dispatcher {
         self.placement.runners().here().runs(job)
     }
 
-    fn members(&mut self, now: Instant, others: BTreeMap<NodeId, PeerProfile>) {
+    fn members(&mut self, now: Instant, others: SortedMap<NodeId, PeerProfile>) {
         self.roles = Roles::new(self.owner.node.clone(), self.placement.runners().here(), &others);
         self.unserved.set_poller(now, self.roles.watches_unserved());
         let digests = others.into_iter().map(|(node, other)| (node, other.handlers)).collect();

@@ -4,7 +4,6 @@
 //! may take the job once it has been queued for half of `affinity_wait`, and any thief after the
 //! full `affinity_wait`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
@@ -12,6 +11,7 @@ use crate::id::NodeId;
 use crate::jobs::bounds::WORK_AHEAD;
 use crate::load::Load;
 use crate::router::{KEY_NODES, Router, rank};
+use crate::sorted::SortedMap;
 use crate::store::HandlerQueue;
 use crate::time::{Instant, micros};
 
@@ -77,8 +77,8 @@ impl KeyedSteals<'_> {
 
     /// For each ring successor, counts the jobs that became available to it within the last half of
     /// `wait`. These nodes need not be lifelines.
-    pub(super) fn newly_available(&self, deque: &Deque) -> BTreeMap<NodeId, u32> {
-        let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), BTreeMap::new());
+    pub(super) fn newly_available(&self, deque: &Deque) -> SortedMap<NodeId, u32> {
+        let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), SortedMap::new());
         for entry @ DequeEntry { job, .. } in deque.stealable_entries() {
             let Some(key) = job.spec.key.as_deref() else { continue };
             let of = HandlerQueue::of(&job.spec);

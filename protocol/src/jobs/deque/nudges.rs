@@ -1,11 +1,12 @@
 //! Batches nudges, which notify a peer that the store has jobs for it. Jobs that arrive close
 //! together share one nudge.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::id::NodeId;
 use crate::jobs::bounds::NUDGE_PAUSE;
 use crate::jobs::nudge::Nudge;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The peers that were nudged less than [`NUDGE_PAUSE`] ago. The first nudge to a peer is sent at
@@ -14,7 +15,7 @@ use crate::time::Instant;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Nudges {
     /// The pending nudges for due jobs and for delayed jobs. Merging them would lose the due time.
-    pausing: BTreeMap<NodeId, [Option<Nudge>; 2]>,
+    pausing: SortedMap<NodeId, [Option<Nudge>; 2]>,
     /// The end of each pause. The queue is sorted, because all pauses are equally long.
     ends: VecDeque<(Instant, NodeId)>,
 }

@@ -4,7 +4,7 @@
 //! retake has advanced its token. An offer is first open, then being retaken, and then removed. A
 //! settlement counts only while the offer is open.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use super::order::DequeEntry;
@@ -13,6 +13,7 @@ use crate::id::{FencingToken, JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
 use crate::jobs::bounds::{INLINE_ARGUMENT_BYTES_MAX, OFFER_INLINE_BYTES_MAX};
 use crate::load::LoadReport;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::stream::{Offer, OfferedJob};
 
@@ -38,8 +39,8 @@ struct PendingOffer {
 #[derive(Clone, Debug, Default)]
 pub struct InTransit {
     last_offer: u64,
-    offers: BTreeMap<u64, PendingOffer>,
-    deadlines: BTreeSet<(Instant, u64)>,
+    offers: SortedMap<u64, PendingOffer>,
+    deadlines: SortedSet<(Instant, u64)>,
     /// The number of offers that contain each job. It exceeds 1 if the node lost the claim and
     /// claimed the job again.
     offered: HashMap<JobId, usize>,

@@ -31,7 +31,7 @@
 //! thief cannot run.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use super::pause::DequePause;
@@ -41,6 +41,7 @@ use super::tenants::{
 use crate::fair::{ClaimFilter, NodeGates, Shares, Sharing};
 use crate::id::{JobId, Tenant};
 use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
@@ -79,10 +80,10 @@ fn class_of(entry: &DequeEntry) -> usize {
 pub struct Deque {
     front_every: u32,
     front_age_max: Duration,
-    classes: [BTreeMap<DequeSortKey, DequeEntry>; CLASSES],
+    classes: [SortedMap<DequeSortKey, DequeEntry>; CLASSES],
     by_id: HashMap<JobId, DequeLocation>,
     /// The number of stealable jobs by handler and queue. Entries are removed at 0.
-    stealable: BTreeMap<HandlerQueue, usize>,
+    stealable: SortedMap<HandlerQueue, usize>,
     /// The number of stealable jobs that have a key.
     keyed: usize,
     /// The number of jobs whose permits are scarce.
@@ -94,7 +95,7 @@ pub struct Deque {
     shares: Shares,
     pause: DequePause,
     /// The tenants that are deferred to leave room for others.
-    crowding: BTreeSet<Tenant>,
+    crowding: SortedSet<Tenant>,
     /// Pops in a row that overtook the oldest job.
     overtaking: u32,
 }
@@ -109,7 +110,7 @@ impl Deque {
             front_age_max,
             classes: Default::default(),
             by_id: HashMap::new(),
-            stealable: BTreeMap::new(),
+            stealable: SortedMap::new(),
             keyed: 0,
             scarce: 0,
             popped: HashSet::new(),
@@ -117,7 +118,7 @@ impl Deque {
             gates: NodeGates::new(sharing),
             shares: Shares::default(),
             pause: DequePause::default(),
-            crowding: BTreeSet::new(),
+            crowding: SortedSet::new(),
             overtaking: 0,
         }
     }
@@ -155,7 +156,7 @@ impl Deque {
 
     /// Iterates over all jobs.
     pub fn entries(&self) -> impl Iterator<Item = &DequeEntry> {
-        self.classes.iter().flat_map(BTreeMap::values)
+        self.classes.iter().flat_map(SortedMap::values)
     }
 
     /// Iterates over the stealable jobs.
@@ -348,7 +349,7 @@ impl Deque {
             self.tenants.set_position(&tenant, self.shares.position(&tenant));
         }
         let has_room = |tenant: &Tenant| !self.shares.must_leave_room(tenant);
-        let resumed: Vec<Tenant> = self.crowding.extract_if(.., has_room).collect();
+        let resumed = self.crowding.take_if(has_room);
         self.follow_deferrals(&resumed);
         while let Some((tenant, _)) = self.tenants.next(&self.gates)
             && self.must_leave_room(tenant)
@@ -413,7 +414,7 @@ impl Deque {
         if jobs.is_empty() {
             return;
         }
-        let mut counts = BTreeMap::<&Tenant, (u32, i16)>::new();
+        let mut counts = SortedMap::<&Tenant, (u32, i16)>::new();
         for spec in jobs.iter().map(|job| &job.spec) {
             let (count, priority) = counts.entry(&spec.tenant).or_default();
             (*count, *priority) = (*count + 1, spec.priority);
@@ -507,11 +508,11 @@ impl Deque {
             jobs.map(move |(&sort_key, _)| DequeLocation { class, sort_key })
         });
         let mut jobs: Vec<DequeLocation> = jobs.collect();
-        jobs.sort_unstable_by_key(|job| Reverse(job.sort_key.1));
+        jobs.order_by_key(|job| Reverse(job.sort_key.1));
         if self.is_paused() {
             // The store's claim rotation has already passed these tenants, so each keeps its oldest
             // job.
-            let mut kept = BTreeSet::new();
+            let mut kept = SortedSet::new();
             jobs.reverse();
             jobs.retain(|job| {
                 let tenant = &self.classes[job.class][&job.sort_key].job.spec.tenant;
@@ -570,7 +571,7 @@ impl Deque {
     /// Removes all jobs, oldest first.
     pub fn drain(&mut self) -> Vec<DequeEntry> {
         let mut slots: Vec<DequeLocation> = self.by_id.values().copied().collect();
-        slots.sort_unstable_by_key(|location| location.sort_key.1);
+        slots.order_by_key(|location| location.sort_key.1);
         slots.into_iter().map(|location| self.remove(location)).collect()
     }
 
@@ -642,7 +643,7 @@ impl Deque {
             self.classes[at.class][&at.sort_key].job.spec.handler == job.handler
         };
         let limited = self.limited(job);
-        let sort_keys: BTreeSet<DequeSortKey> = self
+        let sort_keys: SortedSet<DequeSortKey> = self
             .tenants
             .jobs(&job.tenant, &limited)
             .filter(has_handler)
@@ -991,7 +992,7 @@ mod tests {
         fn steal(&mut self, max: usize) -> Vec<DequeEntry> {
             let mut jobs: Vec<_> = self.jobs.iter().filter(|e| !e.job.spec.pinned).collect();
             jobs.sort_by_key(|e| (e.queued_at, e.job.spec.id));
-            let mut before = BTreeMap::<_, usize>::new();
+            let mut before = SortedMap::<_, usize>::new();
             let mut interleaved = Vec::new();
             for e in jobs {
                 let level = (e.owned, Reverse(e.job.spec.priority));

@@ -11,7 +11,6 @@
 //! A node that skips a tenant cannot tell whether that tenant's jobs are next, so it regularly
 //! offers a freed permit to its peers before it claims again.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::order::DequeEntry;
@@ -20,6 +19,7 @@ use crate::job::{ClaimedJob, Permit};
 use crate::jobs::credit::ExecutorPace;
 use crate::jobs::executor::DepartedJob;
 use crate::queue::HandlerQueue;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// How long a node limits its deque after claiming a job under a mesh-wide limit. The time spans
@@ -100,7 +100,7 @@ pub(crate) struct PermitTracker {
     /// A lower bound on the [`deadline`] of every queued job.
     check_at: Option<Instant>,
     /// The rivals by lane and job. A lane that uses its permits has a new rival each time.
-    rivals: BTreeMap<(HandlerQueue, u64), Yield>,
+    rivals: SortedMap<(HandlerQueue, u64), Yield>,
 }
 
 impl PermitTracker {
@@ -184,7 +184,7 @@ impl PermitTracker {
     }
 
     /// Returns the lanes to which a claim leaves no permits.
-    pub(crate) fn overtaken(&mut self, now: Instant) -> BTreeSet<HandlerQueue> {
+    pub(crate) fn overtaken(&mut self, now: Instant) -> SortedSet<HandlerQueue> {
         // A claim that reports no rival proves nothing, because it may not have reached the limit.
         let kept = |lane: &Yield| if lane.is_overtaken() { Duration::ZERO } else { RIVAL_MEMORY };
         self.rivals.retain(|_, lane| now < lane.until + kept(lane));

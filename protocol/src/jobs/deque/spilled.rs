@@ -1,9 +1,8 @@
 //! Remembers which tenants have jobs left in the store because the deque was full, so that their
 //! later jobs do not overtake those.
 
-use std::collections::BTreeMap;
-
 use crate::id::Tenant;
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The maximum number of tenants for which a node individually remembers that jobs were left in the
@@ -14,7 +13,7 @@ const SPILLED_TENANTS_MAX: usize = 1_024;
 /// later jobs of at most that priority also go to the store. Other tenants are unaffected.
 #[derive(Debug, Default)]
 pub(super) struct Spilled {
-    by_tenant: BTreeMap<Tenant, i16>,
+    by_tenant: SortedMap<Tenant, i16>,
     /// The highest priority of all tenants that did not fit into `by_tenant`.
     of_others: Option<i16>,
     /// When an insert last left a job in the store.

@@ -1,11 +1,11 @@
 //! Finds the queued jobs that a node will not start soon, and that its unlinked peers cannot steal.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::order::{Deque, DequeEntry};
 use crate::id::JobId;
+use crate::sorted::{OrderBy, SortedSet};
 use crate::time::Instant;
 
 /// How often a node with unlinked peers checks that its deque is making progress. The interval
@@ -40,12 +40,12 @@ impl Surplus {
         now: Instant,
         started: u64,
         deque: &Deque,
-    ) -> Option<BTreeSet<JobId>> {
+    ) -> Option<SortedSet<JobId>> {
         let (since, before) = self.since.take_if(|(at, _)| *at + SURPLUS_CHECK_EVERY <= now)?;
         let (held_up, mut ready): (Vec<&DequeEntry>, Vec<&DequeEntry>) = deque
             .stealable_entries()
             .partition(|it| deque.gates().obstacle(&it.job.spec).is_some());
-        ready.sort_by_key(|it| (Reverse(it.job.spec.priority), it.queued_at));
+        ready.order_by_key(|it| (Reverse(it.job.spec.priority), it.queued_at));
         let kept = usize::try_from(started - before).unwrap_or(usize::MAX).min(ready.len());
         let sets = [held_up, ready.split_off(kept)].into_iter();
         let overdue = sets.filter(|set| set.iter().any(|it| it.queued_at <= since));

@@ -7,11 +7,12 @@
 //! capped queue has its own rotation, so that it can also be skipped as a whole.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::fair::NodeGates;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
 /// A job's arrival time, then its id, which sorts by creation time. A job that returns from an
@@ -54,8 +55,8 @@ fn may_begin(gates: &NodeGates, of: &Limited) -> bool {
 /// A tenant's jobs that are under the same handler and queue limits. Never empty.
 #[derive(Clone, Debug, Default)]
 struct TenantSubqueue {
-    classes: [BTreeSet<DequeSortKey>; CLASSES],
-    by_age: BTreeMap<Age, DequeLocation>,
+    classes: [SortedSet<DequeSortKey>; CLASSES],
+    by_age: SortedMap<Age, DequeLocation>,
 }
 
 impl TenantSubqueue {
@@ -85,7 +86,7 @@ impl TenantSubqueue {
 /// The jobs of one tenant. Never empty.
 #[derive(Clone, Debug)]
 pub(super) struct TenantJobs {
-    queues: BTreeMap<Limited, TenantSubqueue>,
+    queues: SortedMap<Limited, TenantSubqueue>,
     len: usize,
     rank: TenantRank,
     /// Whether the tenant is below its limits.
@@ -121,7 +122,7 @@ impl TenantJobs {
     /// Returns the newest job of the lowest priority.
     fn coldest(&self) -> Option<DequeLocation> {
         let classes = self.queues.values().flat_map(|queue| queue.classes.iter().enumerate());
-        let last = |(class, sort_keys): (usize, &BTreeSet<DequeSortKey>)| {
+        let last = |(class, sort_keys): (usize, &SortedSet<DequeSortKey>)| {
             Some((class, *sort_keys.last()?))
         };
         let coldest = classes.filter_map(last).max_by_key(|(_, sort_key)| *sort_key);
@@ -142,17 +143,17 @@ impl TenantJobs {
 #[derive(Clone, Debug, Default)]
 struct Rotation {
     /// The tenants in serving order: by highest priority, then by position.
-    by_rank: BTreeSet<(Reverse<i16>, TenantRank, Tenant)>,
+    by_rank: SortedSet<(Reverse<i16>, TenantRank, Tenant)>,
     /// The tenants, ordered by their oldest jobs.
-    oldest: BTreeSet<(Age, Tenant)>,
+    oldest: SortedSet<(Age, Tenant)>,
     jobs: usize,
 }
 
 /// The queued jobs by tenant, and the tenants' rotations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TenantIndex {
-    by_tenant: BTreeMap<Tenant, TenantJobs>,
-    rotations: BTreeMap<Limited, Rotation>,
+    by_tenant: SortedMap<Tenant, TenantJobs>,
+    rotations: SortedMap<Limited, Rotation>,
     /// The last sequence number used to break ties.
     count: u64,
 }
@@ -182,7 +183,7 @@ impl TenantIndex {
     }
 
     /// Returns the tenants whose highest startable priority is at most `priority`.
-    pub(super) fn up_to(&self, priority: i16, gates: &NodeGates) -> BTreeSet<Tenant> {
+    pub(super) fn up_to(&self, priority: i16, gates: &NodeGates) -> SortedSet<Tenant> {
         let is_below = |of_tenant: &TenantJobs| {
             of_tenant.level(gates).is_some_and(|level| level.0 <= priority)
         };
@@ -222,7 +223,7 @@ impl TenantIndex {
     ) {
         let mut of_tenant = self.by_tenant.remove(tenant).unwrap_or_else(|| {
             let (rank, is_open) = (self.rank_at(join()), gates.is_open_to(tenant));
-            TenantJobs { queues: BTreeMap::new(), len: 0, rank, is_open }
+            TenantJobs { queues: SortedMap::new(), len: 0, rank, is_open }
         });
         self.leave_rotation(tenant, &of_tenant, of);
         let queue = of_tenant.queues.entry(of.clone()).or_default();

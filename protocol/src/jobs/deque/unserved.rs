@@ -6,10 +6,10 @@
 //! [`UNSERVED_EVERY`], and so does a node that has reported a handler, to notice when its jobs are
 //! cancelled. All other nodes poll a tenth as often. Each result is compared with the previous one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::HandlerName;
+use crate::sorted::SortedMap;
 use crate::store::UnservedHandler;
 use crate::time::Instant;
 
@@ -36,7 +36,7 @@ pub enum ServiceChange {
 /// Schedules the queries for unserved handlers, and keeps the last result.
 #[derive(Debug, Default)]
 pub struct UnservedWatch {
-    known: BTreeMap<HandlerName, u64>,
+    known: SortedMap<HandlerName, u64>,
     wanted: bool,
     asked: bool,
     not_before: Instant,

@@ -3,11 +3,11 @@
 //! The dispatcher fills a chunk, and assigns it for one credit. The last of its remaining jobs *bears*
 //! that credit and the slot, and passes them on when it leaves.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::report::Serial;
 use crate::job::Claim;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The limits at which a batch handler's chunk is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct ChunkPosition {
 
 /// The jobs that have not left each chunk. A chunk is named by the serial of its first job.
 #[derive(Debug, Default)]
-pub(super) struct Chunks(BTreeMap<Serial, BTreeSet<Serial>>);
+pub(super) struct Chunks(SortedMap<Serial, SortedSet<Serial>>);
 
 impl Chunks {
     pub(super) fn add(&mut self, chunk: Serial, job: Serial) {

@@ -4,10 +4,11 @@
 //! left. To go on, it queues for a slot with the jobs that are ready. A flow that may not stay is
 //! suspended, so residence only saves time.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use super::report::Serial;
 use crate::job::{ClaimedJob, Permit};
+use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// The maximum number of flows that wait in a node's memory, for each of its slots.
@@ -15,7 +16,7 @@ const RESIDENTS_PER_SLOT: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Residents {
-    all: BTreeSet<Serial>,
+    all: SortedSet<Serial>,
     /// The resident flows that wait for a slot, and since when, oldest first.
     resuming: VecDeque<(Instant, Serial)>,
 }

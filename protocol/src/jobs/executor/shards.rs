@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::fair::BlockedKinds;
 use crate::id::Tenant;
 use crate::job::JobSpec;
+use crate::sorted::OrderBy;
 
 #[derive(Debug)]
 pub(super) struct Shards(Vec<ShardStatus>);
@@ -38,7 +39,7 @@ impl Shards {
     pub(super) fn of(&self, tenant: &Tenant) -> Vec<usize> {
         let name = tenant.as_str().as_bytes();
         let mut shards: Vec<usize> = (0..self.0.len()).collect();
-        shards.sort_by_key(|shard| xxh3_64_with_seed(name, *shard as u64));
+        shards.order_by_key(|shard| xxh3_64_with_seed(name, *shard as u64));
         shards.truncate((self.0.len() / 2).max(1));
         shards
     }
@@ -104,10 +105,10 @@ impl Shards {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
     use super::*;
     use crate::jobs::deque::fixtures::{handler, spec};
+    use crate::sorted::SortedMap;
 
     fn tenant(n: usize) -> Tenant {
         Tenant::new(format!("t{n}")).unwrap()
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn tenants_get_stable_and_evenly_spread_shard_subsets() {
         let shards = Shards::new(8);
-        let mut choices = BTreeMap::<Vec<usize>, usize>::new();
+        let mut choices = SortedMap::<Vec<usize>, usize>::new();
         for n in 0..7_000 {
             let mut own = shards.of(&tenant(n));
             assert_eq!(own, shards.of(&tenant(n)));

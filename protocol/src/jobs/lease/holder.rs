@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use crate::jobs::nudge::Nudge;
 use crate::links::{LinkObservation, LinkReport, Links};
 use crate::machine::Machine;
 use crate::member::MemberState;
+use crate::sorted::SortedSet;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
 use crate::time::Instant;
 
@@ -380,7 +381,7 @@ impl LeaseHolder {
     /// Notifies every member of requeued jobs, because their handlers are not known here.
     fn nudge_all(&mut self, nudge: Nudge) {
         let unlinked = self.link_watch.links().unlinked().map(|(node, _)| node);
-        let others: BTreeSet<&NodeId> = self.observer.present().chain(unlinked).collect();
+        let others: SortedSet<&NodeId> = self.observer.present().chain(unlinked).collect();
         let members = others.into_iter().chain([&self.me.node]);
         self.effects.extend(members.map(|node| Effect::Nudge(node.clone(), nudge)));
     }

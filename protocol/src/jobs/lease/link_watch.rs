@@ -10,7 +10,7 @@
 //! both nodes are running. A node that has missed two renewals no longer counts as live. Only the
 //! speed of jobs depends on these decisions, so a wrong one is harmless.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::handlers::HandlersDigest;
 use crate::id::{NodeId, Owner};
 use crate::links::{LinkObservation, LinkReport, Links, UnlinkCause, Unlinked};
 use crate::member::MemberState;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::LeaseRow;
 use crate::time::Instant;
 
@@ -74,14 +75,14 @@ struct Streams {
 pub(super) struct LinkWatch {
     me: NodeId,
     config: LeaseConfig,
-    leases: BTreeMap<Owner, PeerLease>,
+    leases: SortedMap<Owner, PeerLease>,
     /// Whether each member is present. An absent one is kept while it has a lease.
-    members: BTreeMap<NodeId, bool>,
-    silent: BTreeSet<Owner>,
+    members: SortedMap<NodeId, bool>,
+    silent: SortedSet<Owner>,
     /// The nodes that have reported through the store. Each is kept while it has a lease.
-    reporters: BTreeSet<NodeId>,
+    reporters: SortedSet<NodeId>,
     /// The connection failures of present members.
-    streams: BTreeMap<NodeId, Streams>,
+    streams: SortedMap<NodeId, Streams>,
     links: Arc<Links>,
     review_at: Option<Instant>,
     effects: VecDeque<LinkEffect>,
@@ -92,11 +93,11 @@ impl LinkWatch {
         Self {
             me,
             config,
-            leases: BTreeMap::new(),
-            members: BTreeMap::new(),
-            silent: BTreeSet::new(),
-            reporters: BTreeSet::new(),
-            streams: BTreeMap::new(),
+            leases: SortedMap::new(),
+            members: SortedMap::new(),
+            silent: SortedSet::new(),
+            reporters: SortedSet::new(),
+            streams: SortedMap::new(),
             links: Arc::default(),
             review_at: None,
             effects: VecDeque::new(),
@@ -128,7 +129,7 @@ impl LinkWatch {
             lease.renewals_when_lost.get_or_insert(lease.renewals);
             self.leases.insert(row.owner.clone(), lease);
         }
-        let leased: BTreeSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
+        let leased: SortedSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
         self.members.retain(|node, is_present| *is_present || leased.contains(node));
         self.reporters.retain(|node| leased.contains(node));
         self.review(now);
@@ -196,7 +197,7 @@ impl LinkWatch {
         let (mut unlinked, mut deadlines) = (Vec::new(), Vec::new());
         let is_alone =
             !self.members.iter().any(|(node, is_present)| *is_present && *node != self.me);
-        for (owner, lease) in &mut self.leases {
+        for (owner, lease) in self.leases.iter_mut() {
             let has_renewed = lease.renewals_when_lost.is_some_and(|it| it < lease.renewals);
             let (cause, is_certain) = match self.members.get(&owner.node) {
                 None => {

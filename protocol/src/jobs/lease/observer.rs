@@ -12,13 +12,14 @@
 //! lease is reaped at once if its process is known to have exited. That requires gossip to doubt the
 //! member too, because cloned virtual machines can share the identifiers that name a process.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::bounds::LEASES_MAX;
 use crate::id::{NodeId, Owner};
 use crate::member::MemberState;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 
 /// The number of members that scan the leases every period. With two, one can fail without delaying
@@ -77,13 +78,13 @@ pub struct Observer {
     config: LeaseConfig,
     me: Owner,
     rng: fastrand::Rng,
-    seen: BTreeMap<Owner, ObservedLease>,
+    seen: SortedMap<Owner, ObservedLease>,
     /// The present members, each with whether it is alive and not just suspected.
-    present: BTreeMap<NodeId, bool>,
+    present: SortedMap<NodeId, bool>,
     /// The members that gossip has declared dead and that may still have a lease.
-    dead: BTreeSet<NodeId>,
+    dead: SortedSet<NodeId>,
     /// The dead members whose unstarted claims are to be released once their lease is listed.
-    unreleased: BTreeSet<NodeId>,
+    unreleased: SortedSet<NodeId>,
     /// Until when this node counts as running jobs.
     busy_until: Instant,
     /// When a watcher scans next.
@@ -117,10 +118,10 @@ impl Observer {
             config,
             me,
             rng: fastrand::Rng::with_seed(seed),
-            seen: BTreeMap::new(),
-            present: BTreeMap::new(),
-            dead: BTreeSet::new(),
-            unreleased: BTreeSet::new(),
+            seen: SortedMap::new(),
+            present: SortedMap::new(),
+            dead: SortedSet::new(),
+            unreleased: SortedSet::new(),
             busy_until: Instant::ZERO,
             next_scan: now,
             is_answered: false,
@@ -139,7 +140,7 @@ impl Observer {
         now: Instant,
         leases: impl IntoIterator<Item = (Owner, u64, Option<Duration>)>,
     ) {
-        let mut listed: BTreeMap<Owner, ObservedLease> = BTreeMap::new();
+        let mut listed: SortedMap<Owner, ObservedLease> = SortedMap::new();
         for (owner, renewals, term) in leases {
             if owner == self.me {
                 continue;
@@ -159,7 +160,7 @@ impl Observer {
             }
         }
         let again = self.config.period();
-        for (owner, seen) in &mut listed {
+        for (owner, seen) in listed.iter_mut() {
             if now >= seen.since + seen.unchanged && now >= seen.reap_floor {
                 seen.reap_floor = now + again;
                 let renewals = seen.renewals;

@@ -4,11 +4,11 @@
 //! until the regular poll is as frequent. All times are multiples of 25 ms, so that jobs share their
 //! lookups however they arrive.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::id::JobId;
 use crate::jobs::bounds::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
+use crate::sorted::SortedMap;
 use crate::time::{Instant, micros};
 
 /// The ticks between lookups that are unlikely to find an outcome. A lookup at every tick would add
@@ -18,7 +18,7 @@ const UNLIKELY_TICKS: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct EarlyLookups {
     /// The jobs to look up at each time, each with the delay before that lookup.
-    due: BTreeMap<Instant, Vec<(JobId, Duration)>>,
+    due: SortedMap<Instant, Vec<(JobId, Duration)>>,
 }
 
 impl EarlyLookups {
@@ -36,8 +36,10 @@ impl EarlyLookups {
     /// Returns the jobs to look up now, and schedules their next lookups.
     pub(super) fn take(&mut self, now: Instant, is_awaited: impl Fn(&JobId) -> bool) -> Vec<JobId> {
         let mut jobs = Vec::new();
-        while let Some(first) = self.due.first_entry().filter(|first| *first.key() <= now) {
-            for (job, delay) in first.remove().into_iter().filter(|(job, _)| is_awaited(job)) {
+        while self.due.first_key_value().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, due)) = self.due.pop_first()
+        {
+            for (job, delay) in due.into_iter().filter(|(job, _)| is_awaited(job)) {
                 jobs.push(job);
                 if delay * 2 < OUTCOME_POLL {
                     self.schedule(now, job, delay * 2);

@@ -5,11 +5,12 @@
 //! lookups follow closely, but only while they have recently helped. A slow job therefore costs one lookup
 //! here, after which it gets the [ordinary ones](super::early).
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::id::JobId;
 use crate::jobs::bounds::EARLY_LOOKUP_TICK;
+use crate::sorted::SortedSet;
 use crate::time::Instant;
 
 /// The initial delay, which is roughly the latency of a no-op job.
@@ -50,7 +51,7 @@ pub(super) struct LookupPacer {
     /// constants.
     estimates: HashMap<&'static str, Estimate>,
     jobs: HashMap<JobId, PacedJob>,
-    due: BTreeSet<(Instant, JobId)>,
+    due: SortedSet<(Instant, JobId)>,
 }
 
 impl LookupPacer {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::id::{JobId, NodeId};
 use crate::jobs::bounds::{LOOKUP_ROTATION_MAX, WATCH_TERM};
+use crate::sorted::OrderBy;
 use crate::time::Instant;
 
 /// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
@@ -51,7 +52,7 @@ impl OwnWatches {
         }
         let mut jobs = take(&mut self.jobs);
         jobs.retain(|job| awaited.contains_key(job));
-        jobs.sort_unstable();
+        jobs.order_by(Ord::cmp);
         jobs.split_off(jobs.len().saturating_sub(LOOKUP_ROTATION_MAX))
     }
 
@@ -87,7 +88,7 @@ impl Watchers {
     pub(super) fn take(&mut self, job: JobId) -> Vec<NodeId> {
         let terms = [&mut self.current, &mut self.previous].into_iter().filter(|it| !it.is_empty());
         let mut watchers: Vec<NodeId> = terms.filter_map(|it| it.remove(&job)).flatten().collect();
-        watchers.sort_unstable();
+        watchers.order_by(Ord::cmp);
         watchers.dedup();
         watchers
     }

@@ -1,7 +1,6 @@
 //! The thief's view of the other members: which are alive, how much work they could give, and their
 //! round-trip times.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::victim::Prospect;
@@ -15,6 +14,7 @@ use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
 use crate::membership::round_trip::RoundTrips;
+use crate::sorted::SortedMap;
 use crate::time::{Instant, micros};
 
 /// The shortest timeout for a steal request, however close the victim is. This is the lower bound
@@ -51,8 +51,8 @@ struct Avoided {
 #[derive(Clone, Debug)]
 pub(super) struct KnownPeers {
     me: NodeId,
-    known: BTreeMap<NodeId, StealPeer>,
-    avoided: BTreeMap<NodeId, Avoided>,
+    known: SortedMap<NodeId, StealPeer>,
+    avoided: SortedMap<NodeId, Avoided>,
     /// The round-trip times of the peers that answered their last request.
     answers: RoundTrips,
     lifelines: Vec<NodeId>,
@@ -66,8 +66,8 @@ impl KnownPeers {
     pub(super) fn new(me: NodeId) -> Self {
         Self {
             me,
-            known: BTreeMap::new(),
-            avoided: BTreeMap::new(),
+            known: SortedMap::new(),
+            avoided: SortedMap::new(),
             answers: RoundTrips::default(),
             lifelines: Vec::new(),
             transfer_time: Duration::ZERO,

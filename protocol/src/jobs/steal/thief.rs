@@ -31,7 +31,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::effect::Effect;
@@ -45,6 +45,7 @@ use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::load::{Load, LoadReport};
 use crate::machine::Machine;
 use crate::membership::MembershipEvent;
+use crate::sorted::SortedMap;
 use crate::store::Transferred;
 use crate::time::{Instant, micros};
 use crate::wire::stream::Offer;
@@ -167,7 +168,7 @@ pub struct Thief {
     /// When victims were last considered. Backoffs that end later still need a timer.
     now: Instant,
     peers: KnownPeers,
-    asks: BTreeMap<NodeId, RequestInFlight>,
+    asks: SortedMap<NodeId, RequestInFlight>,
     transfers: Transfers,
     last_seq: u32,
     own: Load,
@@ -196,7 +197,7 @@ impl Thief {
             rng: fastrand::Rng::with_seed(seed),
             now: Instant::ZERO,
             peers: KnownPeers::new(me),
-            asks: BTreeMap::new(),
+            asks: SortedMap::new(),
             transfers: Transfers::default(),
             last_seq: 0,
             own: Load::default(),
@@ -352,7 +353,7 @@ impl Thief {
         let has_load = offer
             .load
             .is_some_and(|load| load.node == *victim && self.peers.observe(self.now, &load));
-        let mut jobs = BTreeMap::new();
+        let mut jobs = SortedMap::new();
         for job in offer.jobs {
             if jobs.len() < ask.max {
                 jobs.entry(job.claim().job).or_insert(job);

@@ -1,13 +1,13 @@
 //! Takes a steal from offer to settlement: transfers the claims in the store, and reads them back
 //! if the store's response is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::effect::Effect;
 use crate::bounds::RESPONSE_TIMEOUT;
 use crate::id::{JobId, Owner};
 use crate::job::{Claim, ClaimedJob};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Transferred;
 use crate::time::Instant;
 use crate::wire::stream::OfferedJob;
@@ -38,7 +38,7 @@ pub(super) type OfferKey = (Owner, u64);
 
 #[derive(Clone, Debug)]
 struct PendingTransfer {
-    jobs: BTreeMap<JobId, OfferedJob>,
+    jobs: SortedMap<JobId, OfferedJob>,
     sent: Instant,
     /// When the store's answer is overdue.
     deadline: Instant,
@@ -72,7 +72,7 @@ pub(super) struct Concluded {
 /// The transfers in flight. The acquired deque space bounds their number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transfers {
-    in_flight: BTreeMap<OfferKey, PendingTransfer>,
+    in_flight: SortedMap<OfferKey, PendingTransfer>,
 }
 
 impl Transfers {
@@ -93,7 +93,7 @@ impl Transfers {
         &mut self,
         now: Instant,
         key: OfferKey,
-        jobs: BTreeMap<JobId, OfferedJob>,
+        jobs: SortedMap<JobId, OfferedJob>,
     ) -> Effect {
         let named = |offered: &&OfferedJob| !matches!(offered, OfferedJob::Whole(_));
         let effect = Effect::Transfer {
@@ -131,7 +131,7 @@ impl Transfers {
     /// A token can grow by more than one, for example after a failover. The victim has then lost the
     /// job too, but the job may have run since the offer, so the offered copy is not used. The audit
     /// of this node's claims reads the job from the store.
-    pub(super) fn read(&mut self, key: &OfferKey, held: &BTreeSet<Claim>) -> Option<Concluded> {
+    pub(super) fn read(&mut self, key: &OfferKey, held: &SortedSet<Claim>) -> Option<Concluded> {
         let transfer = self.in_flight.get_mut(key).filter(|transfer| transfer.tries > 0)?;
         let mut moved = Vec::new();
         for &claim in held {

@@ -1,10 +1,10 @@
 //! The requests that read when the parts of a flow began and ended. Only operators send them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::store::request::Request;
 
@@ -21,7 +21,7 @@ pub struct ReadStepTimes {
 
 impl Request for ReadStepTimes {
     /// The times, by step name.
-    type Response = BTreeMap<Arc<str>, StepTimes>;
+    type Response = SortedMap<Arc<str>, StepTimes>;
 }
 
 /// The times of a step, on the wall clock.
@@ -60,7 +60,7 @@ pub struct FindBusySteps {
 
 impl Request for FindBusySteps {
     /// The sources of those steps' children, which may be adopted.
-    type Response = BTreeSet<MailSource>;
+    type Response = SortedSet<MailSource>;
 }
 
 /// Finds the flow that a job compensates.

@@ -1,6 +1,5 @@
 //! Explains why a job is not running.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use super::jobs::JobSummary;
 use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::obstacle::Obstacle;
+use crate::sorted::SortedMap;
 use crate::store::flows::steps::StepRecord;
 use crate::store::limits::rules::LimitScope;
 use crate::store::nodes::reports::NodeStatus;
@@ -106,7 +106,7 @@ impl WaitReason {
             JobState::Claimed => job.owner.as_ref() == Some(&status.node),
             _ => false,
         };
-        let mut obstacles = BTreeMap::new();
+        let mut obstacles = SortedMap::new();
         for NodeStatus { node, exclusions, .. } in nodes.iter().filter(matters) {
             for (jobs, obstacle) in exclusions {
                 if jobs.includes(&job.tenant, &job.handler, queue) {

@@ -5,7 +5,6 @@
 //! last resort, and reports them as [`ReservedRange`]. The node then nudges their owners, or sends a
 //! [`Route`] to give them a better affinity.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ pub use crate::fair::Reserve;
 use crate::id::{NodeId, Tenant};
 use crate::job::ClaimedJob;
 use crate::router::{KEY_NODES, Router, rank};
+use crate::sorted::{OrderBy, SortedMap};
 use crate::store::request::Request;
 
 /// The maximum number of reserved jobs that a claim skips per tenant.
@@ -52,7 +52,7 @@ pub struct Claimed {
     pub left: Vec<ReservedRange>,
     /// The lanes for which the claim has left permits of a mesh-wide limit unused, each with its
     /// first waiting job.
-    pub rivals: BTreeMap<HandlerQueue, Rival>,
+    pub rivals: SortedMap<HandlerQueue, Rival>,
 }
 
 /// Another node's job, for which a claim has left a permit unused.
@@ -83,7 +83,7 @@ impl Request for Route {
 }
 
 /// The nodes that a [`Route`] gave jobs to, each with the highest priority of those jobs.
-pub type Routed = BTreeMap<NodeId, i16>;
+pub type Routed = SortedMap<NodeId, i16>;
 
 /// A queued job with a key, which a store identifies by a `J`.
 #[derive(Clone, Debug)]
@@ -125,7 +125,7 @@ impl Route {
             }
         }
         overflow.retain(|(rank, _)| *rank < KEY_NODES);
-        overflow.sort_by_key(|(rank, _)| *rank);
+        overflow.order_by_key(|(rank, _)| *rank);
         moves.extend(overflow.into_iter().take(self.overflow).map(|(_, job)| (job, self.node())));
         moves
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::id::JobId;
+use crate::sorted::OrderBy;
 use crate::store::inspect::status::JobStatus;
 use crate::store::request::Request;
 
@@ -62,7 +63,7 @@ impl BulkAction {
     /// retry handles the oldest jobs first and other actions the newest first, as when they select
     /// jobs by a query.
     pub fn steps(self, mut jobs: Vec<JobId>) -> Vec<Vec<JobId>> {
-        jobs.sort_unstable();
+        jobs.order_by(Ord::cmp);
         jobs.dedup();
         let mut steps: Vec<_> = jobs.chunks(BULK_STEP_MAX).map(<[JobId]>::to_vec).collect();
         if self != Self::Retry {

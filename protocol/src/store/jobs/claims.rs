@@ -18,7 +18,7 @@
 //! This module skips the tenants that the claiming node reports as being at a limit. The store
 //! skips the handlers that are at a limit.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -30,6 +30,7 @@ use super::queues::HandlerQueue;
 use crate::fair::{BlockedKinds, ClaimFilter};
 use crate::id::{NodeId, Owner, Tenant};
 use crate::job::ClaimedJob;
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::error::StoreResult;
 use crate::store::request::Request;
 
@@ -131,7 +132,7 @@ pub struct ClaimRotation {
     /// Whether the current claim has selected jobs. Under mesh-wide limits, it may do so several times.
     has_selected: bool,
     /// The unfinished round of each priority.
-    rounds: BTreeMap<i16, UnfinishedRound>,
+    rounds: SortedMap<i16, UnfinishedRound>,
     /// The reserved jobs that the last claim met.
     left: Vec<ReservedRange>,
 }
@@ -166,7 +167,7 @@ impl ClaimRotation {
         now_ms: u64,
     ) -> Result<Vec<u64>, D::Error> {
         let is_first = !std::mem::replace(&mut self.has_selected, true);
-        let (taken, known, reserved) = (Vec::new(), BTreeMap::new(), Reserved::default());
+        let (taken, known, reserved) = (Vec::new(), SortedMap::new(), Reserved::default());
         let mut claim = ClaimSelection { due, tenants, now_ms, taken, known, reserved };
         if max > 0 && is_first && (self.claims + 1).is_multiple_of(REVERSE_EVERY) {
             self.take_last_in_order(&mut claim, &handlers)?;
@@ -295,7 +296,7 @@ struct Level<H> {
 }
 
 /// Tenants, each with the handlers of its due jobs.
-type WaitingTenants<H> = BTreeMap<Tenant, Vec<H>>;
+type WaitingTenants<H> = SortedMap<Tenant, Vec<H>>;
 
 /// A claim in progress.
 struct ClaimSelection<'a, D> {
@@ -305,7 +306,7 @@ struct ClaimSelection<'a, D> {
     now_ms: u64,
     taken: Vec<u64>,
     /// The taken jobs by tenant. The store still lists them as due.
-    known: BTreeMap<Tenant, HashSet<u64>>,
+    known: SortedMap<Tenant, HashSet<u64>>,
     reserved: Reserved,
 }
 
@@ -313,11 +314,11 @@ struct ClaimSelection<'a, D> {
 #[derive(Default)]
 struct Reserved {
     /// The due time of each reserved job, by sequence number.
-    due_ms: BTreeMap<u64, u64>,
+    due_ms: SortedMap<u64, u64>,
     /// The earliest due time, by affinity, priority and tenant.
-    oldest_ms: BTreeMap<(NodeId, i16, Tenant), u64>,
+    oldest_ms: SortedMap<(NodeId, i16, Tenant), u64>,
     /// The tenants that were skipped because the claim could take none of their jobs.
-    skipped: BTreeSet<Tenant>,
+    skipped: SortedSet<Tenant>,
     /// Whether the claim has ended because the node needs no more reserved jobs.
     has_enough: bool,
 }
@@ -392,7 +393,7 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
             rotation
                 .extend(seqs.into_iter().enumerate().map(|(nth, seq)| (nth / weight, tenant, seq)));
         }
-        rotation.sort_by_key(|(round, ..)| *round);
+        rotation.order_by_key(|(round, ..)| *round);
         rotation.truncate(room);
         if let Some(reserve) = self.tenants.reserve.filter(|_| is_alone) {
             while self.taken.len() + rotation.len() > reserve.need
@@ -478,7 +479,7 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
             jobs.extend(self.due.jobs(affinity, handler, level.priority, tenant, asked)?);
         }
         jobs.retain(|job| known.is_none_or(|known| !known.contains(&job.seq)));
-        jobs.sort_unstable();
+        jobs.order_by(Ord::cmp);
         jobs.truncate(max);
         Ok(jobs)
     }
@@ -487,15 +488,15 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
 /// An in-memory view of one node's due jobs, for [`ClaimRotation::take`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InMemory<'a> {
-    pub(crate) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
-    pub(crate) any: &'a BTreeMap<HandlerQueue, DueSet>,
+    pub(crate) own: &'a SortedMap<(NodeId, HandlerQueue), DueSet>,
+    pub(crate) any: &'a SortedMap<HandlerQueue, DueSet>,
     /// The affinity of each job that has a key.
-    pub(crate) keyed: &'a BTreeMap<u64, NodeId>,
+    pub(crate) keyed: &'a SortedMap<u64, NodeId>,
     pub(crate) node: &'a NodeId,
     /// The tenant and handler pairs whose jobs are excluded.
     pub(crate) except: &'a BlockedKinds,
     /// The sequence numbers of individually excluded jobs.
-    pub(crate) skipped: &'a BTreeSet<u64>,
+    pub(crate) skipped: &'a SortedSet<u64>,
 }
 
 impl<'a> InMemory<'a> {
@@ -558,7 +559,7 @@ impl<'a> DueJobs for InMemory<'a> {
 /// The due jobs of one lane, ordered by priority, then tenant, then age.
 #[derive(Clone, Debug, Default)]
 pub struct DueSet {
-    levels: BTreeMap<i16, BTreeMap<Tenant, BTreeSet<(u64, u64)>>>,
+    levels: SortedMap<i16, SortedMap<Tenant, SortedSet<(u64, u64)>>>,
     len: usize,
 }
 
@@ -609,8 +610,8 @@ impl DueSet {
     }
 
     /// Iterates over the `(due time, seq)` sets of each priority and tenant, lowest priority first.
-    pub fn lines(&self) -> impl Iterator<Item = &BTreeSet<(u64, u64)>> {
-        self.levels.values().flat_map(BTreeMap::values)
+    pub fn lines(&self) -> impl Iterator<Item = &SortedSet<(u64, u64)>> {
+        self.levels.values().flat_map(SortedMap::values)
     }
 
     /// Iterates over the oldest job of each tenant after `after`, by name.
@@ -629,7 +630,7 @@ impl DueSet {
         level: i16,
         tenant: &Tenant,
         max: usize,
-        skipped: &BTreeSet<u64>,
+        skipped: &SortedSet<u64>,
     ) -> Vec<DueJob> {
         let jobs = self.levels.get(&level).and_then(|tenants| tenants.get(tenant));
         let job = |&(due_ms, seq): &(u64, u64)| DueJob { due_ms, seq, tenant: tenant.clone() };
@@ -703,8 +704,8 @@ mod tests {
 
     /// The due jobs of one handler, with affinity to node "a" or to other nodes.
     struct Due {
-        own: BTreeMap<(NodeId, HandlerQueue), DueSet>,
-        any: BTreeMap<HandlerQueue, DueSet>,
+        own: SortedMap<(NodeId, HandlerQueue), DueSet>,
+        any: SortedMap<HandlerQueue, DueSet>,
         node: NodeId,
         handler: HandlerQueue,
         now_ms: u64,
@@ -714,7 +715,7 @@ mod tests {
         fn new(jobs: &[(u64, &str, i16, bool)]) -> Self {
             let node = NodeId::new("a").unwrap();
             let handler = HandlerQueue { handler: HandlerName::new("h").unwrap(), queue: None };
-            let (own, any) = (BTreeMap::new(), BTreeMap::new());
+            let (own, any) = (SortedMap::new(), SortedMap::new());
             let mut due = Self { own, any, node, handler, now_ms: u64::MAX };
             for &(seq, name, priority, is_own) in jobs {
                 let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
@@ -741,7 +742,7 @@ mod tests {
             let except = ClaimFilter { tenants, ..ClaimFilter::default() };
             let none = BlockedKinds::new();
             let (own, any, node) = (&self.own, &self.any, &self.node);
-            let (keyed, skipped) = (&BTreeMap::new(), &BTreeSet::new());
+            let (keyed, skipped) = (&SortedMap::new(), &SortedSet::new());
             let mut due = InMemory { own, any, keyed, node, except: &none, skipped };
             let highest = self.any.get(&self.handler).and_then(DueSet::highest);
             let handlers = highest.map(|highest| (&self.handler, highest));
@@ -804,7 +805,7 @@ mod tests {
         let jobs: Vec<_> = jobs.zip(1u64..).map(|((of, at), seq)| (seq, of, at, true)).collect();
         let (due, mut rotation) = (Due::new(&jobs), ClaimRotation::default());
         let claims = 8 * quiet.len() * quiet.len();
-        let served: BTreeSet<&str> = (0..claims)
+        let served: SortedSet<&str> = (0..claims)
             .flat_map(|_| due.take(&mut rotation, max))
             .map(|seq| jobs[seq as usize - 1])
             .filter(|(_, _, priority, _)| *priority == 0)
@@ -828,9 +829,9 @@ mod tests {
     /// to be served.
     fn check_waits(names: &[String], backlog: usize, max: usize) {
         let (mut due, mut rotation) = (Due::new(&[]), ClaimRotation::default());
-        let mut queued = BTreeMap::<u64, DueJob>::new();
+        let mut queued = SortedMap::<u64, DueJob>::new();
         // For each waiting tenant, the other tenants that were served since it was last served.
-        let mut passed = BTreeMap::<Tenant, Vec<Tenant>>::new();
+        let mut passed = SortedMap::<Tenant, Vec<Tenant>>::new();
         for (name, seq) in names.iter().zip(1u64..) {
             let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
             due.any.entry(due.handler.clone()).or_default().insert(0, job.clone());
@@ -844,7 +845,7 @@ mod tests {
                 let job = queued.remove(&seq).unwrap();
                 due.any.get_mut(&due.handler).unwrap().remove(0, &job);
                 passed.remove(&job.tenant);
-                for (waiting, others) in &mut passed {
+                for (waiting, others) in passed.iter_mut() {
                     others.push(job.tenant.clone());
                     // Another tenant can be served once in the rest of this round, and once earlier
                     // in the next round.
@@ -866,8 +867,8 @@ mod tests {
         let jobs: Vec<(u64, &str, i16, bool)> = jobs.collect();
         let Due { own, any, node, handler, .. } = &Due::new(&jobs);
         let owner = NodeId::new("b").unwrap();
-        let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
-        let (except, skipped) = (&BlockedKinds::new(), &BTreeSet::new());
+        let keyed: &SortedMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
+        let (except, skipped) = (&BlockedKinds::new(), &SortedSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });
         let limits = ClaimFilter { reserve, ..ClaimFilter::default() };
@@ -932,7 +933,7 @@ mod tests {
             let taken = Due::new(&jobs).take_except(&mut rotation, &except, max);
             let jobs: Vec<_> = jobs.into_iter().filter(|(_, of, ..)| !except.contains(of)).collect();
             prop_assert_eq!(taken.len(), max.min(jobs.len()));
-            let known: BTreeSet<u64> = taken.iter().copied().collect();
+            let known: SortedSet<u64> = taken.iter().copied().collect();
             prop_assert_eq!(known.len(), taken.len());
             let around = u64::from((claims + 1).is_multiple_of(REVERSE_EVERY));
             for priority in -1..2 {

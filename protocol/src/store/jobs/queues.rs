@@ -1,9 +1,8 @@
 //! Named queues, and the store requests that pause, resume and list them.
 
-use std::collections::BTreeMap;
-
 use crate::id::{HandlerName, QueueName};
 pub use crate::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
+use crate::sorted::SortedMap;
 use crate::store::request::Request;
 
 /// Pauses or resumes a queue, which need not have had a job yet.
@@ -60,7 +59,7 @@ pub struct QueueStatus {
 
 /// Iterates over the entries of `map` for `handler`, one per queue.
 pub(crate) fn of_handler<'a, T>(
-    map: &'a BTreeMap<HandlerQueue, T>,
+    map: &'a SortedMap<HandlerQueue, T>,
     handler: &HandlerName,
 ) -> impl Iterator<Item = (&'a HandlerQueue, &'a T)> {
     let handler = handler.clone();

@@ -7,6 +7,7 @@ use std::fmt;
 
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::OrderBy;
 use crate::store::request::Request;
 
 /// Requeues dead and cancelled jobs, unless a [`RetryRefusal`] applies.
@@ -202,7 +203,7 @@ impl RetryPlan {
 pub fn plan(mut candidates: Vec<RetryCandidate>) -> RetryPlan {
     // A prerequisite is older than its dependants, so it is decided first.
     let mut oldest_first = candidates.clone();
-    oldest_first.sort_by_key(|job| job.seq);
+    oldest_first.order_by_key(|job| job.seq);
     oldest_first.dedup_by_key(|job| job.seq);
     let mut plan = decide(&oldest_first);
 

@@ -13,7 +13,7 @@ mod nodes;
 mod simulated;
 mod tables;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use self::tables::bursts::Bursts;
 use self::tables::compensation::Unwindings;
@@ -34,6 +34,7 @@ use crate::defaults::HandlerDefaults;
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, QueueName, StoreId};
 use crate::job::{Claim, JobSpec, JobState};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of finished jobs that the in-memory store keeps. The oldest are dropped
 /// first.
@@ -55,71 +56,71 @@ pub struct JobTable {
     id: StoreId,
     /// The name of the mesh that the store belongs to.
     mesh: Option<String>,
-    nodes: BTreeMap<NodeId, LeaseRow>,
+    nodes: SortedMap<NodeId, LeaseRow>,
     /// Boxed, because rows are large and every change takes one out and puts it back.
     rows: HashMap<u64, Box<TableRow>>,
     seqs: HashMap<JobId, u64>,
     next_seq: u64,
     counts: Counts,
     /// The sets of handlers that were registered.
-    sets: BTreeMap<HandlersDigest, HandlerSet>,
+    sets: SortedMap<HandlersDigest, HandlerSet>,
     /// The registrations of each handler, oldest first.
-    defaults: BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
+    defaults: SortedMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
     /// The handlers of each node's newest generation.
-    handlers: BTreeMap<NodeId, HandlerSet>,
+    handlers: SortedMap<NodeId, HandlerSet>,
     /// The number of slots of each node's newest generation.
-    slots: BTreeMap<NodeId, u32>,
+    slots: SortedMap<NodeId, u32>,
     /// The lease ends that nodes have declared in advance.
-    declared_ends: BTreeMap<NodeId, LeaseEnd>,
+    declared_ends: SortedMap<NodeId, LeaseEnd>,
     /// One entry for each lease that has not ended.
-    notes: BTreeMap<NodeId, tables::nodes::NodeNotes>,
+    notes: SortedMap<NodeId, tables::nodes::NodeNotes>,
     /// The last renewal of each lease that has ended, and how it ended.
-    departed: BTreeMap<NodeId, (u64, LeaseEnd)>,
+    departed: SortedMap<NodeId, (u64, LeaseEnd)>,
     schedules: tables::schedules::ScheduleTable,
-    states: BTreeMap<super::actors::state::StateKey, super::actors::state::State>,
+    states: SortedMap<super::actors::state::StateKey, super::actors::state::State>,
     /// Each parcel with the time at which it was stored, by sender and number.
-    parcels: BTreeMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
+    parcels: SortedMap<(NodeId, i64), (u64, super::nodes::relay::StoredParcel)>,
     /// The number of starts so far.
     starts: u64,
     /// The wall-clock time at which each paused queue was paused.
-    paused: BTreeMap<QueueName, u64>,
+    paused: SortedMap<QueueName, u64>,
     /// The queued jobs, by affinity and lane.
-    due_of: BTreeMap<(NodeId, HandlerQueue), DueSet>,
+    due_of: SortedMap<(NodeId, HandlerQueue), DueSet>,
     /// The queued jobs, by lane.
-    due: BTreeMap<HandlerQueue, DueSet>,
+    due: SortedMap<HandlerQueue, DueSet>,
     /// The queued crash suspects.
-    suspects: BTreeSet<u64>,
+    suspects: SortedSet<u64>,
     /// The affinity of each queued job that has a key.
-    keyed: BTreeMap<u64, NodeId>,
+    keyed: SortedMap<u64, NodeId>,
     /// The rotation that decides which tenant a claim serves next.
     rotation: ClaimRotation,
     /// The scheduled and failed jobs, by lane and due time.
-    later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
+    later: SortedMap<HandlerQueue, SortedSet<(DueTime, u64)>>,
     /// The claimed and running jobs, by owner.
-    held: BTreeMap<NodeId, BTreeSet<u64>>,
+    held: SortedMap<NodeId, SortedSet<u64>>,
     /// The finished jobs that no dependant needs, by completion time.
-    finished: BTreeSet<(u64, u64)>,
+    finished: SortedSet<(u64, u64)>,
     /// The dead jobs by completion time, including those that a dependant still needs.
-    dead: BTreeSet<(u64, u64)>,
+    dead: SortedSet<(u64, u64)>,
     /// The shared row of the overview.
     census: super::inspect::census::CensusRow,
     /// The unstarted jobs that can expire, by expiry time.
-    expiring: BTreeSet<(DueTime, u64)>,
+    expiring: SortedSet<(DueTime, u64)>,
     /// The unfinished job that holds each unique key.
     unique: HashMap<UniqueKey, u64>,
     /// The unfinished jobs of each serial key: the front job, then the others in insertion order.
-    serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
+    serial: SortedMap<SerialKey, SortedSet<(bool, u64)>>,
     /// The unfinished timers of each actor.
-    timers: BTreeMap<SerialKey, BTreeSet<u64>>,
+    timers: SortedMap<SerialKey, SortedSet<u64>>,
     /// The jobs that wait for other jobs or are parked, by lane.
-    behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
+    behind: SortedMap<HandlerQueue, SortedSet<u64>>,
     /// The dependency edges between jobs.
     edges: DependencyGraph,
     /// The mesh-wide limits, and the jobs that they have parked.
     gates: LimitState,
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
-    unsettled_mail: BTreeSet<u64>,
+    unsettled_mail: SortedSet<u64>,
     /// The receiver and entry number of each signal sent to a unique key. Entries of deleted
     /// signals are removed before the map grows.
     keyed_signals: HashMap<String, (u64, u64)>,
@@ -130,7 +131,7 @@ pub struct JobTable {
     token_floor: u64,
     /// The nodes that have registered since the last loss of commits, or `None` if no commit was
     /// ever lost. After a loss, the leases of all other nodes are void.
-    registered_since_loss: Option<BTreeSet<NodeId>>,
+    registered_since_loss: Option<SortedSet<NodeId>>,
     /// The jobs whose rows have been written, if the simulator has asked for them.
     written: Option<Vec<JobId>>,
 }
@@ -180,7 +181,7 @@ impl JobTable {
     pub fn fail_over(&mut self, token_floor: u64, has_lost_commits: bool) {
         self.token_floor = token_floor;
         if has_lost_commits {
-            self.registered_since_loss = Some(BTreeSet::new());
+            self.registered_since_loss = Some(SortedSet::new());
         }
     }
 
@@ -406,7 +407,7 @@ impl JobTable {
     }
 }
 
-fn remove_due<K: Ord>(sets: &mut BTreeMap<K, DueSet>, key: &K, priority: i16, job: &DueJob) {
+fn remove_due<K: Ord>(sets: &mut SortedMap<K, DueSet>, key: &K, priority: i16, job: &DueJob) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(priority, job);
         if set.is_empty() {

@@ -7,6 +7,7 @@ use super::JobTable;
 use super::tables::jobs::TableRow;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, JobSpec, JobState};
+use crate::sorted::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::limits::gates::{Bucket, Gate, GateRows, Names, Rules, closed_gate};
 use crate::store::limits::rules::LimitScope;
@@ -79,7 +80,7 @@ impl JobTable {
         };
         let mut due: Vec<_> =
             self.rows.iter().filter(|(_, row)| is_due(row) && is_free(row)).collect();
-        due.sort_unstable_by_key(|(seq, _)| **seq);
+        due.order_by_key(|(seq, _)| **seq);
         let mut closed = closed_gate(&self.gates.rules, &rows, now.monotonic_ms);
         let mut with_scopes = |row: &'a TableRow| {
             let is_closed = |scope: &LimitScope| {

@@ -2,6 +2,7 @@
 
 use crate::id::Generation;
 use crate::job::{FinalCause, JobState};
+use crate::sorted::OrderBy;
 use crate::store::bounds::NUMBER_MAX;
 use crate::store::error::{StoreError, StoreResult};
 
@@ -159,7 +160,7 @@ impl CrashRule {
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
         let jobs = held.iter().filter(|job| !job.is_message);
         let mut starts: Vec<u64> = jobs.filter_map(|job| job.started).collect();
-        starts.sort_unstable();
+        starts.order_by(Ord::cmp);
         let ahead = starts.get(slots as usize).copied().unwrap_or(u64::MAX);
         let started = || held.iter().filter(|job| job.started.is_some());
         let was_alone = started().count() == 1;

@@ -1,12 +1,13 @@
 //! Builds the call of `meshwork.exchange` for a batch of requests.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, Disposition, JobState};
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::FinishedAttempt;
 use meshwork_protocol::store::jobs::attempts::AttemptDetails;
 use uuid::Uuid;
@@ -94,7 +95,7 @@ impl<'a> CompletionColumns<'a> {
     }
 
     /// Appends the times of all attempts to the delays, as `finish_jobs` expects, and returns their logs.
-    fn close(&mut self) -> BTreeMap<usize, &'a str> {
+    fn close(&mut self) -> SortedMap<usize, &'a str> {
         let runs = || self.runs.iter().copied();
         self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ahead_ms))));
         self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ran_ms))));

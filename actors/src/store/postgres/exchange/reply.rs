@@ -1,11 +1,12 @@
 //! Decodes the reply to an exchange, and answers its requests.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use meshwork_protocol::id::{FencingToken, NodeId, Owner, QueueName};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::sorted::{OrderBy, SortedMap};
 use meshwork_protocol::store::jobs::affinity::{Claimed, ReservedRange, Rival};
 use meshwork_protocol::store::limits::rules::LimitScope;
 use meshwork_protocol::store::{
@@ -38,9 +39,9 @@ pub(super) struct ExchangeReply {
     /// The claimed jobs whose rows cannot be decoded, with the reasons.
     pub(super) unreadable: Vec<(Uuid, String)>,
     /// The other nodes that have jobs waiting, with the highest priority of each.
-    others: BTreeMap<NodeId, i16>,
+    others: SortedMap<NodeId, i16>,
     left: Vec<ReservedRange>,
-    rivals: BTreeMap<HandlerQueue, Rival>,
+    rivals: SortedMap<HandlerQueue, Rival>,
     /// The hints for this node's own flows.
     mail: Vec<Notice>,
     is_untidy: bool,
@@ -124,7 +125,7 @@ impl ExchangeReply {
             let job = job.map(|job| ClaimedJob { permit: permits.kept(&job.spec), ..job });
             taken.insert(position, (FencingToken(unsigned(token)?), job));
         }
-        let (mut others, mut left, mut rivals) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        let (mut others, mut left, mut rivals) = (SortedMap::new(), Vec::new(), SortedMap::new());
         let entries = list::<&str>(row, "others")?;
         for &other in &entries {
             if let Some(rival) = other.strip_prefix("> ") {
@@ -280,7 +281,7 @@ impl ExchangeReply {
 
 /// Merges the reports of different lanes and rounds, keeping the oldest of each range.
 fn distinct(mut left: Vec<ReservedRange>) -> Vec<ReservedRange> {
-    left.sort_unstable_by(|a, b| b.cmp(a));
+    left.order_by(|a, b| b.cmp(a));
     left.dedup_by(|a, b| (&a.node, a.priority, &a.tenant) == (&b.node, b.priority, &b.tenant));
     left
 }
@@ -323,7 +324,7 @@ impl GateLabels {
             job.permit = if is_scarce { Permit::Scarce } else { self.kept(&job.spec) };
         }
         if jobs.iter().any(|job| job.permit == Permit::Scarce) {
-            jobs.sort_by_key(|job| (Reverse(job.spec.priority), job.permit != Permit::Scarce));
+            jobs.order_by_key(|job| (Reverse(job.spec.priority), job.permit != Permit::Scarce));
         }
     }
 }

@@ -8,6 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::keywords::ConnectionParameters;
 use crate::platform::network::HAS_UNIX_SOCKETS;
 
+use meshwork_protocol::sorted::OrderBy;
+
 const PORT_DEFAULT: u16 = 5432;
 
 /// The maximum number of remembered outcomes. A host name may keep resolving to new addresses.
@@ -114,7 +116,7 @@ impl Hosts {
                 failure => (failure, at),
             },
         };
-        hosts.sort_by_key(rank);
+        hosts.order_by_key(rank);
         hosts
     }
 

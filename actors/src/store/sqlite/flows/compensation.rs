@@ -1,9 +1,8 @@
 //! Cancels the descendants of flows, and unblocks compensations in order.
 //! [`meshwork_protocol::store::flows::compensation`] has the rules.
 
-use std::collections::BTreeSet;
-
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::sorted::SortedSet;
 use rusqlite::{OptionalExtension, Row};
 
 use super::holds;
@@ -66,8 +65,8 @@ pub(crate) fn attached_children(tx: &Tx<'_>, parent: i64) -> rusqlite::Result<Ve
 pub(crate) fn members(
     tx: &Tx<'_>,
     mut children: Vec<Descendant>,
-) -> rusqlite::Result<BTreeSet<Descendant>> {
-    let mut members = BTreeSet::new();
+) -> rusqlite::Result<SortedSet<Descendant>> {
+    let mut members = SortedSet::new();
     while let Some(member) = children.pop() {
         if let (true, Some(seq)) = (members.insert(member), member.0) {
             children.extend(attached_children(tx, seq)?);
@@ -100,7 +99,7 @@ pub(crate) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::
 /// Jobs that have been cancelled together. The lists are oldest first.
 #[derive(Default)]
 pub(crate) struct CancelledFamily {
-    members: BTreeSet<Descendant>,
+    members: SortedSet<Descendant>,
     pub(crate) running: Vec<JobId>,
     /// The members that the cancellation has finished. The caller has to settle them.
     pub(crate) ended: Vec<i64>,
@@ -163,7 +162,8 @@ pub(crate) fn queue_compensation(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqli
 /// releases its hold and advances the flows that wait for it.
 pub(crate) fn advance(tx: &Tx<'_>, seq: i64, job: JobId) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(REMOVE_UNDOER)?.execute([seq])?;
-    let (mut first, mut flows) = (tx.connection.prepare_cached(FIRST_WAIT)?, BTreeSet::from([job]));
+    let (mut first, mut flows) =
+        (tx.connection.prepare_cached(FIRST_WAIT)?, SortedSet::from([job]));
     while let Some(flow) = flows.pop_first() {
         match first.query_row([flow.as_bytes()], |row| row.try_into()).optional()? {
             Some((job, true)) => admit_undoer(tx, JobId::from_bytes(job))?,
@@ -187,7 +187,7 @@ pub(crate) fn is_undoer(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
 /// Makes an unfinished job an undoer, and its unfinished children likewise.
 pub(crate) fn admit_undoer(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<()> {
     let (mut add, mut jobs) =
-        (tx.connection.prepare_cached(ADD_UNDOER)?, BTreeSet::from([(None, job)]));
+        (tx.connection.prepare_cached(ADD_UNDOER)?, SortedSet::from([(None, job)]));
     while let Some((_, job)) = jobs.pop_first() {
         let Some(seq) = add.query_row([job.as_bytes()], |row| row.get(0)).optional()? else {
             continue;

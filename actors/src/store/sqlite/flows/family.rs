@@ -1,10 +1,9 @@
 //! Starts children, reports their outcomes, and handles the children and compensations of a
 //! finished parent.
 
-use std::collections::BTreeMap;
-
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::sorted::{OrderBy, SortedMap};
 use meshwork_protocol::store::flows::family::{Ancestry, CloseAction, ReadAncestry, chain};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, outcome_json};
 use meshwork_protocol::store::{Insert, Inserted, NewJob, SaveStep};
@@ -141,7 +140,7 @@ pub(crate) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
         generation.extend(has_family.then_some(seq));
     }
     while !generation.is_empty() {
-        generation.sort_unstable();
+        generation.order_by(Ord::cmp);
         for seq in std::mem::take(&mut generation) {
             generation.extend(settle_one(tx, seq)?);
         }
@@ -179,7 +178,7 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
 fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
     let mut take = tx.connection.prepare_cached(TAKE_COMPENSATIONS)?;
     let taken = take.query_map((seq, number(tx.now.monotonic_ms)), compensation)?;
-    let compensations: BTreeMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
+    let compensations: SortedMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
     let has_compensations = !compensations.is_empty();
     let family = CancelledFamily::cancel(tx, attached_children(tx, seq)?, has_compensations)?;
     family.add_waits(tx, flow, has_compensations)?;

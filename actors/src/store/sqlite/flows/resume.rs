@@ -1,5 +1,6 @@
 //! Reads when the events of a flow happened.
 
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::flows::resume::{
     FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow,
@@ -39,7 +40,7 @@ impl Operation for ReadEvents {
                 arrivals.push((unsigned(row, 0)?, unsigned(row, 1)?, source));
             }
         }
-        arrivals.sort_unstable();
+        arrivals.order_by(Ord::cmp);
         let arrivals = arrivals.into_iter().map(|(ms, _, it)| (it.clone(), wall_ms(ms))).collect();
         let mut read = tx.connection.prepare_cached(DEADLINE)?;
         for name in &self.steps {

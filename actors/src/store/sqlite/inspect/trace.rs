@@ -1,9 +1,9 @@
 //! Reads the times of a flow's steps, and the states of its children.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::flows::mailbox::MailSource;
@@ -103,7 +103,7 @@ impl Operation for FindBusySteps {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(DESCENDANTS)?;
         let mut rows = read.query((self.job.as_bytes(), TRACED_DESCENDANTS_MAX as i64))?;
-        let mut busy = BTreeSet::new();
+        let mut busy = SortedSet::new();
         while let Some(row) = rows.next()? {
             if is_busy(tx, &member(row)?)? {
                 busy.insert(MailSource(row.get(2)?));

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::jobs::debounce::{BurstLeader, yields};
 use meshwork_protocol::store::limits::bounds::SHARE_MAX;
 use rusqlite::OptionalExtension;
@@ -92,7 +93,7 @@ fn bursts(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Vec<BurstRow>> {
         Ok(BurstRow { seq: row.get(0)?, number: row.get(1)?, leader, is_behind: row.get(5)? })
     })?;
     let mut bursts = bursts.collect::<rusqlite::Result<Vec<_>>>()?;
-    bursts.sort_by_key(|burst| burst.is_behind);
+    bursts.order_by_key(|burst| burst.is_behind);
     Ok(bursts)
 }
 
@@ -116,7 +117,7 @@ pub(crate) fn retried(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite:
     for seq in seqs {
         jobs.extend(key_of(tx, seq)?.map(|(key, was_replaced, _)| (was_replaced, seq, key)));
     }
-    jobs.sort_unstable();
+    jobs.order_by(Ord::cmp);
     for (was_replaced, seq, key) in jobs {
         arrive(tx, &key, seq, None, |leader| was_replaced || seq < leader)?;
     }

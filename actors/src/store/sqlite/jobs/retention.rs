@@ -2,6 +2,7 @@
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::bounds::PRUNE_MAX;
 use meshwork_protocol::store::jobs::bulk::Delete;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
@@ -123,7 +124,7 @@ impl Operation for Prune {
                 }
             }
         }
-        old.sort_unstable();
+        old.order_by(Ord::cmp);
         let mut old: Vec<i64> = old.into_iter().take(max).map(|(_, seq)| seq).collect();
         remove(tx, &mut old, self.state)?;
         Ok(Ok(old.len()))

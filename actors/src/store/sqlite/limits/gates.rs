@@ -1,12 +1,12 @@
 //! Provides the rows that the rules in `protocol` need to enforce mesh-wide limits.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_protocol::fair::{BlockedKinds, ClaimFilter};
 use meshwork_protocol::id::{HandlerName, JobId, QueueName, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec};
+use meshwork_protocol::sorted::SortedSet;
 use meshwork_protocol::store::jobs::affinity::Claimed;
 use meshwork_protocol::store::limits::bounds::BUCKETS_FORGOTTEN_MAX;
 use meshwork_protocol::store::limits::gates::{
@@ -312,14 +312,14 @@ impl GatedJobs for ClaimTx<'_> {
 
     fn lanes(&self) -> rusqlite::Result<Vec<HandlerQueue>> {
         let due = DueRows::new(self.tx, self.owner, &self.request.except.kinds)?;
-        let lanes = due.handlers(self.set, &BTreeSet::new())?;
+        let lanes = due.handlers(self.set, &SortedSet::new())?;
         lanes.iter().map(|(of, _)| self.lane(of.seq)).collect()
     }
 
     fn select(
         &mut self,
         except: &ClaimFilter,
-        closed: &BTreeSet<HandlerQueue>,
+        closed: &SortedSet<HandlerQueue>,
         max: usize,
     ) -> rusqlite::Result<Vec<u64>> {
         let closed = closed.iter().map(|lane| self.seq(lane)).collect::<Result<_, _>>()?;

@@ -8,7 +8,6 @@
 //! The node is not notified when a claimed job is cancelled, expires or is paused. The store refuses its
 //! start, and the chunk runs without it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Dispatcher;
@@ -17,13 +16,14 @@ use crate::job::JobSpec;
 use crate::jobs::deque::chunk_buffer::{ChunkBuffer, PendingChunk};
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, ChunkRule};
+use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 impl Dispatcher {
     /// Sets the batch handlers of a new dispatcher.
     #[must_use]
-    pub fn with_chunks(mut self, mut rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
-        for (handler, rule) in &mut rules {
+    pub fn with_chunks(mut self, mut rules: SortedMap<HandlerName, ChunkRule>) -> Self {
+        for (handler, rule) in rules.iter_mut() {
             // A larger chunk could never fill.
             let limit = self.deque.gates().concurrency_of(handler).unwrap_or(u32::MAX);
             rule.max_jobs = rule.max_jobs.min(limit as usize);

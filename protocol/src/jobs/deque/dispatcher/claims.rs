@@ -10,7 +10,6 @@
 //!
 //! If the deque is low and the store is empty, the free space goes to the thief.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ClaimInFlight, Dispatcher, Effect};
@@ -24,6 +23,7 @@ use crate::jobs::nudge::Nudge;
 use crate::jobs::polling::{ClaimTrigger, Fill};
 use crate::obstacle::ExcludedJobs;
 use crate::queue::HandlerQueue;
+use crate::sorted::SortedMap;
 use crate::store::jobs::affinity::{Claimed, Rival, Routed};
 use crate::store::{ClaimDue, NextDue, Release, Upcoming};
 use crate::time::Instant;
@@ -314,7 +314,7 @@ impl Dispatcher {
 
     /// Nudges the nodes that serve the rivals to which a claim left permits, and schedules a check
     /// that the permits get used.
-    fn yield_to(&mut self, now: Instant, rivals: BTreeMap<HandlerQueue, Rival>) {
+    fn yield_to(&mut self, now: Instant, rivals: SortedMap<HandlerQueue, Rival>) {
         let router = self.router.clone();
         for (lane, Rival { priority, seq }) in rivals {
             let serves = |node: &NodeId, _| router.peers().runs(node, &lane);

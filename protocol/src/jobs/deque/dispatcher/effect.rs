@@ -1,6 +1,5 @@
 //! The inputs and effects of the dispatcher.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::PeerProfile;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
+use crate::sorted::SortedMap;
 use crate::store::jobs::affinity::{Claimed, Route, Routed};
 use crate::store::{ClaimDue, Inserted, NextDue, Release, Retake, UnservedHandler, Upcoming};
 use crate::survey::Survey;
@@ -85,7 +85,7 @@ pub enum Input {
     /// The hash ring has changed.
     Ring(Arc<HashRing>),
     /// The other members that are present now.
-    Members(BTreeMap<NodeId, PeerProfile>),
+    Members(SortedMap<NodeId, PeerProfile>),
     /// The generation that holds the node's claims from now on.
     Generation(Generation),
     /// A peer reports that the store has jobs for this node, or will have.

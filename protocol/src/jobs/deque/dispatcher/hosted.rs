@@ -1,7 +1,6 @@
 //! Leaves the messages of durable actors to their host, and forwards the events that the host
 //! needs.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Dispatcher, Effect, Input, InsertPlan};
@@ -9,17 +8,18 @@ use crate::id::{HandlerName, Tenant};
 use crate::jobs::executor::ExecutorReport;
 use crate::jobs::host_event::{HostEvent, MeshView};
 use crate::jobs::nudge::{Notice, Nudge};
+use crate::sorted::{SortedMap, SortedSet};
 
 impl Dispatcher {
     /// Tells the dispatcher that its node has a host, which runs the messages of `handlers`.
     #[must_use]
-    pub fn with_host(mut self, handlers: BTreeSet<HandlerName>) -> Self {
+    pub fn with_host(mut self, handlers: SortedSet<HandlerName>) -> Self {
         self.placement.set_hosted(handlers.clone());
         Self { hosted: Some(handlers), ..self }
     }
 
     /// Sets the tenants whose messages to actors are rejected, each with how long its messages wait.
-    pub fn shed_messages(&mut self, late: BTreeMap<Tenant, Duration>) {
+    pub fn shed_messages(&mut self, late: SortedMap<Tenant, Duration>) {
         self.placement.shed_messages(late);
     }
 

@@ -1,6 +1,5 @@
 //! Accepts new jobs, plans their inserts and processes the results.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::placement::EnqueueRefusal;
 use crate::obstacle::Obstacle;
+use crate::sorted::SortedMap;
 use crate::store::{Inserted, SaveStep};
 use crate::time::Instant;
 
@@ -168,7 +168,7 @@ impl Dispatcher {
         }
         let mut entries = Vec::new();
         // Delayed jobs get a nudge of their own, so that the node learns their due time.
-        let mut nudges = BTreeMap::<(NodeId, bool), Nudge>::new();
+        let mut nudges = SortedMap::<(NodeId, bool), Nudge>::new();
         for (plan, outcome) in plans.into_iter().zip(outcomes) {
             let is_placed_here = plan.affinity == self.owner.node;
             let permit = if matches!(outcome, Inserted::Gated { .. }) {

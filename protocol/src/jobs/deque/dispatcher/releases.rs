@@ -1,6 +1,5 @@
 //! Answers whether a job may start here, and returns the jobs that may not to the store.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Dispatcher, Effect};
@@ -12,6 +11,7 @@ use crate::jobs::deque::permits;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::quarantine;
 use crate::obstacle::{Exclusion, Obstacle};
+use crate::sorted::{OrderBy, SortedMap};
 use crate::store::Release;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
@@ -60,7 +60,7 @@ impl Dispatcher {
     pub(super) fn admit(&mut self, now: Instant, mut entries: Vec<DequeEntry>) -> Vec<DequeEntry> {
         if self.exclusions.quarantine.is_diverting() {
             // The job with the most attempts left is the best probe.
-            entries.sort_by_key(|entry| entry.job.attempt);
+            entries.order_by_key(|entry| entry.job.attempt);
         }
         let mut refused = Vec::<(DequeEntry, ReleaseReason)>::new();
         let mut admitted = Vec::with_capacity(entries.len());
@@ -168,7 +168,7 @@ impl Dispatcher {
             return;
         }
         // Release the newer jobs too, or they would overtake the oldest.
-        let jobs: BTreeMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
+        let jobs: SortedMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
         let entries = self.deque.take_where(|entry| jobs.contains_key(&entry.job.spec.id));
         let priority = entries.iter().map(|it| it.job.spec.priority).fold(i16::MIN, i16::max);
         let with_reason = |entry: DequeEntry| {

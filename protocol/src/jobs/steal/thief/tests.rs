@@ -601,7 +601,7 @@ fn low_water_covers_the_longest_likely_round_trip() {
 #[test]
 fn many_thieves_do_not_herd() {
     let loads = [load("v", 1, 90), load("w", 1, 100), load("x", 1, 80)];
-    let mut asks = BTreeMap::new();
+    let mut asks = SortedMap::new();
     for n in 0..20 {
         let config = StealConfig { asks_max: 1, ..StealConfig::default() };
         let mut it = with_config(&["v", "w", "x"], config, n);

@@ -7,6 +7,7 @@ use super::requests::{CloseOutcome, CloseTurn, CloseTurns, MessageOutcome};
 use super::rows::{ActorRows, StoredMessage, StoredTimer};
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::OrderBy;
 use crate::store::flows::signals::{PostSignal, Posted, UNREAD_SIGNALS_MAX};
 use crate::store::jobs::insert::NewJob;
 
@@ -76,7 +77,7 @@ fn is_declined<R: ActorRows>(rows: &R, turn: &CloseTurn) -> Result<bool, R::Erro
         }
     }
     let mut ids: Vec<JobId> = turn.calls.iter().map(|(call, _)| call.id).collect();
-    ids.sort_unstable();
+    ids.order_by(Ord::cmp);
     Ok(ids.windows(2).any(|pair| pair[0] == pair[1]))
 }
 

@@ -6,6 +6,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::id::{HandlerName, JobId};
+use crate::sorted::OrderBy;
 use crate::store::inspect::jobs::JobSummary;
 
 /// The maximum number of groups of errors in an answer. With the longest errors, they are 400 KiB.
@@ -112,7 +113,7 @@ impl Grouper {
     /// Returns all groups, largest first.
     pub fn all(self) -> Vec<ErrorGroup> {
         let mut groups: Vec<ErrorGroup> = self.groups.into_values().collect();
-        groups.sort_by(|a, b| {
+        groups.order_by(|a, b| {
             (b.count, &a.handler, &a.example_error).cmp(&(a.count, &b.handler, &b.example_error))
         });
         groups

@@ -1,5 +1,7 @@
 //! Matches text regardless of case, in the same way on every store and in every locale.
 
+use crate::sorted::OrderBy;
+
 /// PostgreSQL cannot store NUL, and keeps this symbol in its place.
 const NUL_SYMBOL: char = '\u{2400}';
 
@@ -22,7 +24,7 @@ impl Needle {
             let spaced = compact.replace("\":", "\": ").replace(",\"", ", \"");
             spellings.extend([given, compact, spaced]);
         }
-        spellings.sort_unstable();
+        spellings.order_by(Ord::cmp);
         spellings.dedup();
         Some(Self(spellings))
     }

@@ -8,7 +8,6 @@ pub mod policy;
 pub mod requests;
 pub mod sweeps;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::periods::{DAY, Retention};
@@ -16,6 +15,7 @@ use self::requests::{ListEnded, Prune, PruneListed};
 use self::sweeps::{PruneCandidate, RetentionRule, message_age, rule_for};
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::{OrderBy, SortedSet};
 use crate::store::bounds::PRUNE_MAX;
 use crate::time::Instant;
 
@@ -84,7 +84,7 @@ impl Pruner {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
-            let mut ages: BTreeSet<_> = ages.chain([default]).collect();
+            let mut ages: SortedSet<_> = ages.chain([default]).collect();
             // A sweep visits each job once, so messages that were too young need another sweep at a
             // greater age.
             if ages.len() > 1 {
@@ -226,7 +226,7 @@ impl Pruner {
         let Some(state) = self.states.first_mut() else { return };
         state.next_step = at;
         self.states.rotate_left(1);
-        self.states.sort_by_key(|it| it.next_step);
+        self.states.order_by_key(|it| it.next_step);
     }
 
     /// Returns how long the current round of deletions for `state` has been due.

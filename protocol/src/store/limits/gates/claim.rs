@@ -7,7 +7,6 @@
 //! unpark some of them.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::matching::{Names, Rules};
@@ -17,6 +16,7 @@ use crate::bounds::RIVAL_CHECK;
 use crate::fair::ClaimFilter;
 use crate::id::QueueName;
 use crate::job::{ClaimedJob, JobSpec, Permit};
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::bounds::{CLAIM_MAX, NUMBER_MAX};
 use crate::store::jobs::affinity::Claimed;
 use crate::store::jobs::claims::ClaimDue;
@@ -84,7 +84,7 @@ pub trait GatedJobs: WaitingJobs {
     fn select(
         &mut self,
         except: &ClaimFilter,
-        closed: &BTreeSet<HandlerQueue>,
+        closed: &SortedSet<HandlerQueue>,
         max: usize,
     ) -> Result<Vec<u64>, Self::Error>;
 
@@ -117,8 +117,8 @@ pub fn claim<S: GatedJobs>(
         now_ms,
         max: request.max.min(CLAIM_MAX),
         except: ClaimFilter::clone(&request.except),
-        closed: BTreeSet::new(),
-        wakes: BTreeMap::new(),
+        closed: SortedSet::new(),
+        wakes: SortedMap::new(),
         rivals: Rivals::default(),
         taken: Vec::new(),
     };
@@ -140,9 +140,9 @@ struct GatedClaim<'a, S> {
     now_ms: u64,
     max: usize,
     except: ClaimFilter,
-    closed: BTreeSet<HandlerQueue>,
+    closed: SortedSet<HandlerQueue>,
     /// The wakes to write, by lane and key.
-    wakes: BTreeMap<(HandlerQueue, Arc<str>), u64>,
+    wakes: SortedMap<(HandlerQueue, Arc<str>), u64>,
     rivals: Rivals,
     taken: Vec<TakenJob>,
 }
@@ -346,7 +346,7 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         for ((lane, key), at_ms) in wakes {
             store.set_wake(&Wake { lane, key, at_ms })?;
         }
-        let used: BTreeSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
+        let used: SortedSet<usize> = taken.iter().flat_map(|it| &it.gates).copied().collect();
         let mut scarce = rivals.contested;
         for at in used {
             let reading = &meter.readings[at];
@@ -365,8 +365,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
             job.permit = if is_scarce { Permit::Scarce } else { Permit::Spare };
         }
         if !scarce.is_empty() {
-            taken
-                .sort_by_key(|it| (Reverse(it.job.spec.priority), it.job.permit != Permit::Scarce));
+            taken.order_by_key(|it| {
+                (Reverse(it.job.spec.priority), it.job.permit != Permit::Scarce)
+            });
         }
         for TakenJob { seq, job, .. } in taken.iter_mut().take(request.start) {
             if request.except.may_start(job) {

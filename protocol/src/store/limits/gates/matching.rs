@@ -1,10 +1,10 @@
 //! The stored limits, and the matching of names against their patterns.
 
-use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use crate::job::{JobSpec, Permit};
+use crate::sorted::{OrderBy, SortedMap};
 use crate::store::limits::rules::{Limit, LimitScope, LimitStatus, LimitTarget, SetLimit};
 
 /// Identifies a gate: a limit key, tenant, queue or handler.
@@ -35,8 +35,8 @@ pub struct Rules {
 /// The rules of one scope.
 #[derive(Clone, Debug, Default)]
 struct Patterns {
-    exact: BTreeMap<Box<str>, LimitRule>,
-    prefixes: BTreeMap<Box<str>, LimitRule>,
+    exact: SortedMap<Box<str>, LimitRule>,
+    prefixes: SortedMap<Box<str>, LimitRule>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,7 +148,7 @@ impl Rules {
         let status =
             |rule: &LimitRule| LimitStatus::new(rule.target.clone(), rule.limit, rule.is_default);
         let mut statuses: Vec<LimitStatus> = rules.map(status).collect();
-        statuses.sort_unstable_by(|a, b| a.target.cmp(&b.target));
+        statuses.order_by(|a, b| a.target.cmp(&b.target));
         statuses
     }
 

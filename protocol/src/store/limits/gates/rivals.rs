@@ -5,13 +5,12 @@
 //! rival's lane, so that the node can notify the nodes of that lane.
 
 use std::cmp::Reverse;
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 
 use super::meter::{GateRows, GateUsage};
 use crate::fair::ClaimFilter;
 use crate::id::Tenant;
 use crate::queue::{HandlerQueue, queue_name};
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::jobs::affinity::Rival;
 use crate::store::jobs::claims::{AffinityFilter, DueJobs};
 use crate::store::limits::bounds::RIVALS_MAX;
@@ -75,11 +74,11 @@ pub fn first_queued<D: DueJobs>(
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// The sorted rivals at each gate checked so far.
-    at_gate: BTreeMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
+    at_gate: SortedMap<usize, Vec<(JobSortKey, HandlerQueue)>>,
     /// The gates at which the claim has left a permit for a rival.
-    pub(super) contested: BTreeSet<usize>,
+    pub(super) contested: SortedSet<usize>,
     /// The lanes for which the claim has left permits, each with its first job.
-    pub(super) lanes: BTreeMap<HandlerQueue, Rival>,
+    pub(super) lanes: SortedMap<HandlerQueue, Rival>,
 }
 
 impl Rivals {
@@ -95,9 +94,11 @@ impl Rivals {
         let Some(overtaken) = except.yields_except.as_ref().filter(|_| room <= RIVALS_MAX) else {
             return Ok(false);
         };
-        let rivals = match self.at_gate.entry(gate) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(entry) => entry.insert(find(store, except, overtaken, reading, room)?),
+        let rivals = match self.at_gate.get(&gate) {
+            Some(known) => known,
+            None => {
+                self.at_gate.entry(gate).or_insert(find(store, except, overtaken, reading, room)?)
+            }
         };
         let is_filled = rivals.partition_point(|(rival, _)| *rival < sort_key) >= room;
         for &((Reverse(priority), _, seq), ref lane) in
@@ -113,7 +114,7 @@ impl Rivals {
 fn find<S: WaitingJobs>(
     store: &S,
     except: &ClaimFilter,
-    overtaken: &BTreeSet<HandlerQueue>,
+    overtaken: &SortedSet<HandlerQueue>,
     GateUsage { gate: (scope, name), .. }: &GateUsage,
     max: usize,
 ) -> Result<Vec<(JobSortKey, HandlerQueue)>, S::Error> {
@@ -131,6 +132,6 @@ fn find<S: WaitingJobs>(
         };
         rivals.extend(sort_keys.into_iter().map(|sort_key| (sort_key, lane.clone())));
     }
-    rivals.sort_unstable();
+    rivals.order_by(Ord::cmp);
     Ok(rivals)
 }

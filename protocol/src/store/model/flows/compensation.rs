@@ -1,9 +1,8 @@
 //! [Undoes](crate::store::flows::compensation) families in the in-memory table.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::StoreTime;
 use crate::store::flows::family::chain;
 use crate::store::jobs::insert::{Insert, NewJob};
@@ -12,8 +11,8 @@ use crate::store::model::tables::mailbox::MailEntry;
 
 impl JobTable {
     /// Returns `children` and their attached descendants, deleted or not, by seq.
-    pub(crate) fn family(&self, mut children: Vec<(u64, JobId)>) -> BTreeMap<u64, JobId> {
-        let mut family = BTreeMap::new();
+    pub(crate) fn family(&self, mut children: Vec<(u64, JobId)>) -> SortedMap<u64, JobId> {
+        let mut family = SortedMap::new();
         while let Some((seq, id)) = children.pop() {
             if family.insert(seq, id).is_none()
                 && let Some(row) = self.rows.get(&seq)
@@ -55,7 +54,7 @@ impl JobTable {
         now: StoreTime,
         children: Vec<(u64, JobId)>,
         is_undone: bool,
-    ) -> BTreeMap<u64, JobId> {
+    ) -> SortedMap<u64, JobId> {
         let family = self.family(children);
         for (seq, id) in &family {
             let Some(row) = self.rows.get_mut(seq) else { continue };
@@ -113,7 +112,7 @@ impl JobTable {
         {
             self.unwindings.died.insert(seq);
         }
-        let mut flows = BTreeSet::from([job]);
+        let mut flows = SortedSet::from([job]);
         while let Some(flow) = flows.pop_first() {
             if let Some(compensation) = self.unwindings.next_compensation(&flow) {
                 self.admit_undoer(now, &compensation);
@@ -129,7 +128,7 @@ impl JobTable {
 
     /// Makes an unfinished job an undoer, and its unfinished children likewise.
     pub(crate) fn admit_undoer(&mut self, now: StoreTime, job: &JobId) {
-        let mut jobs: BTreeSet<u64> = self.seqs.get(job).copied().into_iter().collect();
+        let mut jobs: SortedSet<u64> = self.seqs.get(job).copied().into_iter().collect();
         while let Some(seq) = jobs.pop_first() {
             let row = self.rows.get(&seq).filter(|row| !row.state.is_final());
             let Some(row) = row.filter(|_| !self.unwindings.is_undoer(seq)) else { continue };

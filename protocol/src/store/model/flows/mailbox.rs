@@ -2,6 +2,7 @@
 
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::OrderBy;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::flows::mailbox::{
@@ -84,7 +85,7 @@ impl Apply<ReadMailbox> for JobTable {
         };
         let entries = row.mail.iter().filter(|entry| !entry.source.is_adopted());
         let mut records: Vec<_> = entries.map(record).collect();
-        records.sort_by_key(|record| !record.pending);
+        records.order_by_key(|record| !record.pending);
         records.truncate(LISTED_MAIL_MAX);
         Ok(records)
     }

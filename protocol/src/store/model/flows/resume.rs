@@ -1,6 +1,7 @@
 //! Executes the requests that read what changed while a flow was suspended.
 
 use crate::job::JobState;
+use crate::sorted::OrderBy;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::flows::resume::{FlowChanges, FlowEventTimes, ReadEvents, ResumeFlow};
@@ -16,7 +17,7 @@ impl Apply<ReadEvents> for JobTable {
         for source in &m.sources {
             arrivals.extend(row.mail.arrivals(source).into_iter().map(|it| (it, source)));
         }
-        arrivals.sort_unstable();
+        arrivals.order_by(Ord::cmp);
         let wall_ms = |ms| now.wall_ms(DueTime { clock: ClockKind::Monotonic, ms });
         let arrivals = arrivals.into_iter().map(|((ms, _), it)| (it.clone(), wall_ms(ms)));
         let deadlines = m.steps.iter().filter_map(|name| {

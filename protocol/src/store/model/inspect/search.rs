@@ -1,10 +1,10 @@
 //! Searches the in-memory table.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::id::{NodeId, QueueName};
 use crate::job::JobState;
+use crate::sorted::{OrderBy, SortedSet};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::inspect::search::list::{JobPage, ListJobs};
@@ -109,7 +109,7 @@ impl Apply<Scan> for JobTable {
             entries.select_nth_unstable_by_key(rows, order);
             entries.truncate(rows + 1);
         }
-        entries.sort_unstable_by_key(order);
+        entries.order_by_key(order);
         let mut scanner = Scanner::new(m, now);
         for (seq, row) in entries {
             if scanner.is_spent() {
@@ -154,7 +154,7 @@ impl Apply<Describe> for JobTable {
             Describe::Dependants { of, max } => {
                 let dependants = self.seqs.get(of).and_then(|seq| self.edges.awaited_by.get(seq));
                 let seqs = dependants.into_iter().flatten().map(|(seq, _)| *seq).take(*max);
-                seqs.collect::<BTreeSet<_>>().into_iter().collect()
+                seqs.collect::<SortedSet<_>>().into_iter().collect()
             }
         };
         let rows = seqs.iter().filter_map(|seq| self.rows.get(seq));

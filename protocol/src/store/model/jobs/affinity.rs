@@ -1,7 +1,6 @@
 //! Implements the requests about affinity for the in-memory table.
 
-use std::collections::BTreeSet;
-
+use crate::sorted::SortedSet;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::affinity::{KeyedJob, Route, Routed, routed};
@@ -10,7 +9,7 @@ use crate::store::model::{Apply, JobTable};
 impl Apply<Route> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &Route) -> StoreResult<Routed> {
         let lanes = self.handlers.get(m.node()).map(|set| self.levels(set)).unwrap_or_default();
-        let (mut jobs, none) = (Vec::new(), BTreeSet::new());
+        let (mut jobs, none) = (Vec::new(), SortedSet::new());
         for range in &m.ranges {
             for (of, _) in &lanes {
                 let Some(due) = self.due_of.get(&(range.node.clone(), (*of).clone())) else {

@@ -1,10 +1,10 @@
 //! Records and applies the [defaults of handlers](crate::store::jobs::defaults) in the in-memory table.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, Owner};
+use crate::sorted::SortedMap;
 use crate::store::jobs::defaults::{HandlerDefaults, Inherits};
 use crate::store::jobs::insert::NewJob;
 use crate::store::model::JobTable;
@@ -34,7 +34,7 @@ impl JobTable {
 
     /// Records the defaults of a new lease, and applies them to the jobs that waited for them.
     pub(crate) fn record_defaults(&mut self, owner: &Owner, handlers: &HandlerSet) {
-        let mut first = BTreeMap::new();
+        let mut first = SortedMap::new();
         for (name, defaults) in handlers.defaults() {
             let mut all = self.defaults.remove(name).unwrap_or_default();
             if all.is_empty() {

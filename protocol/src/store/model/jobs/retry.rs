@@ -1,9 +1,8 @@
 //! Requeues dead and cancelled jobs in the in-memory table.
 
-use std::collections::BTreeMap;
-
 use crate::id::JobId;
 use crate::job::{FinalCause, JobState};
+use crate::sorted::{OrderBy, SortedMap};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::jobs::retry::{
@@ -93,7 +92,7 @@ impl Apply<RetryJobs> for JobTable {
         plan.covered.iter().for_each(|&(job, by)| self.cover(job, by));
         plan.requeued.iter().for_each(|job| self.requeue(now, job));
         let mut seqs: Vec<u64> = plan.requeued.iter().map(|job| job.seq).collect();
-        seqs.sort_by_key(|seq| self.rows[seq].replaced_by.is_some());
+        seqs.order_by_key(|seq| self.rows[seq].replaced_by.is_some());
         seqs.into_iter().for_each(|seq| self.debounce(now, seq, true));
         self.edges.released = self.edges.released.max(plan.requeued.first().map(|_| i16::MIN));
         Ok(plan.response(m))
@@ -116,7 +115,7 @@ impl Apply<CancelledDependants> for JobTable {
             let has_failed = edge.must_succeed && row.cause == Some(FinalCause::DependencyFailed);
             has_failed.then_some((*seq, row.spec.id))
         });
-        Ok(cancelled.collect::<BTreeMap<_, _>>().into_iter().take(m.max).collect())
+        Ok(cancelled.collect::<SortedMap<_, _>>().into_iter().take(m.max).collect())
     }
 }
 

@@ -26,7 +26,8 @@ impl Apply<SwapParcels> for JobTable {
         };
         let count =
             batch_len(self.parcels.values().filter(|it| is_taken(it)).map(|it| it.1.payload.len()));
-        let taken = self.parcels.extract_if(.., |_, it| is_taken(it)).take(count);
-        Ok(taken.map(|(_, (_, parcel))| parcel).collect())
+        let mut room = 0..count;
+        let taken = self.parcels.take_if(|_, it| is_taken(it) && room.next().is_some());
+        Ok(taken.into_iter().map(|(_, (_, parcel))| parcel).collect())
     }
 }

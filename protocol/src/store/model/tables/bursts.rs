@@ -1,11 +1,12 @@
 //! The table's index of debounced jobs.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use super::jobs::{TableRow, UniqueKey};
 use super::sets::remove_from;
 use crate::id::JobId;
 use crate::job::JobState;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The jobs that have a debounce key.
 #[derive(Clone, Debug, Default)]
@@ -13,9 +14,9 @@ pub(crate) struct Bursts {
     /// The one or two bursts of each key, the front one first.
     pub(crate) of: HashMap<UniqueKey, Vec<Burst>>,
     /// The dead leaders of each key that no newer job has replaced.
-    pub(crate) dead: BTreeMap<UniqueKey, BTreeSet<u64>>,
+    pub(crate) dead: SortedMap<UniqueKey, SortedSet<u64>>,
     /// The finished jobs that each job has replaced.
-    pub(crate) finished: BTreeMap<JobId, BTreeSet<u64>>,
+    pub(crate) finished: SortedMap<JobId, SortedSet<u64>>,
     /// The jobs that have finished or stopped running since the table was last settled.
     pub(crate) changed: Vec<u64>,
 }
@@ -24,7 +25,7 @@ pub(crate) struct Bursts {
 pub(crate) struct Burst {
     pub(crate) leader: u64,
     pub(crate) deadline_ms: Option<u64>,
-    pub(crate) replaced: BTreeSet<u64>,
+    pub(crate) replaced: SortedSet<u64>,
 }
 
 pub(crate) fn key_of(row: &TableRow) -> Option<UniqueKey> {

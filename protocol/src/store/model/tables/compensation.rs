@@ -1,26 +1,25 @@
 //! The holds, undo waits and undoers of the in-memory table. [`crate::store::flows::compensation`] has the rules.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::jobs::SerialKey;
 use super::sets::remove_from;
 use crate::id::JobId;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The position of descendants among the undo waits of a flow. Compensations count from 1.
 const DESCENDANT: u32 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unwindings {
-    holds: BTreeMap<JobId, SerialKey>,
-    holders: BTreeMap<SerialKey, BTreeSet<JobId>>,
+    holds: SortedMap<JobId, SerialKey>,
+    holders: SortedMap<SerialKey, SortedSet<JobId>>,
     /// The jobs that each flow waits for, with their positions.
-    waits: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
+    waits: SortedMap<JobId, SortedSet<(u32, JobId)>>,
     /// The reverse of `waits`: the flows that wait for each job, with the job's position.
-    awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
-    undoers: BTreeMap<u64, Option<SerialKey>>,
-    undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
+    awaited: SortedMap<JobId, SortedSet<(u32, JobId)>>,
+    undoers: SortedMap<u64, Option<SerialKey>>,
+    undoers_by_key: SortedMap<SerialKey, SortedSet<u64>>,
     /// The seqs of the stored compensations that have ever died.
-    pub(crate) died: BTreeSet<u64>,
+    pub(crate) died: SortedSet<u64>,
 }
 
 impl Unwindings {
@@ -59,7 +58,7 @@ impl Unwindings {
     }
 
     pub(crate) fn await_compensation(&mut self, flow: JobId, job: JobId) {
-        let last = self.waits.get(&flow).and_then(BTreeSet::last);
+        let last = self.waits.get(&flow).and_then(SortedSet::last);
         self.add_wait(flow, last.map_or(DESCENDANT, |(nth, _)| *nth) + 1, job);
     }
 
@@ -80,7 +79,7 @@ impl Unwindings {
 
     /// Returns `true` if `job` is a compensation that stays blocked until it is next.
     pub(crate) fn is_queued_compensation(&self, job: &JobId) -> bool {
-        self.awaited.get(job).and_then(BTreeSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
+        self.awaited.get(job).and_then(SortedSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
     }
 
     /// Removes the waits for `job`, and returns their flows.

@@ -1,10 +1,10 @@
 //! The entries of one job's mailbox in the in-memory table, with their indexes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::sets::remove_from;
 use crate::id::JobId;
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::flows::mailbox::{ChildKind, MailSource};
 use crate::store::jobs::insert::NewJob;
 
@@ -60,14 +60,14 @@ impl MailEntry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MailEntries {
     /// The entries, numbered in order of arrival. No number is reused.
-    entries: BTreeMap<u64, MailEntry>,
+    entries: SortedMap<u64, MailEntry>,
     next: u64,
     /// The entries of each source except received signals, ordered by the time at which they became
     /// ready.
-    unread: BTreeMap<MailSource, BTreeSet<(Option<u64>, u64)>>,
-    signals: BTreeMap<(MailSource, Arc<str>), u64>,
+    unread: SortedMap<MailSource, SortedSet<(Option<u64>, u64)>>,
+    signals: SortedMap<(MailSource, Arc<str>), u64>,
     unread_signals: usize,
-    compensations: BTreeSet<u64>,
+    compensations: SortedSet<u64>,
 }
 
 impl MailEntries {
@@ -133,7 +133,7 @@ impl MailEntries {
         let count = if source.signal_name().is_some() { 1 } else { usize::MAX };
         let unread = self.unread.get(source).into_iter().flatten();
         let mut numbers: Vec<u64> = unread.take(count).map(|(_, nth)| *nth).collect();
-        numbers.sort_unstable();
+        numbers.order_by(Ord::cmp);
         numbers
     }
 

@@ -93,7 +93,7 @@ fn rival_is_nudged_then_overtaken_if_its_permit_stays_unused() {
     }
     answer(&mut it, now, []);
     it.handle(now + RIVAL_OVERTAKEN, Input::Nudged(Nudge::now(0)));
-    assert_eq!(claim_conditions(&mut it).yields_except, Some(BTreeSet::new()));
+    assert_eq!(claim_conditions(&mut it).yields_except, Some(SortedSet::new()));
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn rival_checks_accumulate_per_job_across_other_claims() {
         let (mut it, mut now, mut overtaken) = (claiming(4), at_ms(0), None);
         for check in 1..=u64::from(RIVAL_CHECKS) {
             let rival = Rival { priority: 5, seq: if is_same_job { 1 } else { check } };
-            for rivals in [BTreeMap::new(), [(lane.clone(), rival)].into()] {
+            for rivals in [SortedMap::new(), [(lane.clone(), rival)].into()] {
                 it.handle(now, Input::Claimed(Some(Claimed { rivals, ..Claimed::default() })));
                 for effect in effects(&mut it) {
                     if let Effect::FindWork { space: permits } = effect {
