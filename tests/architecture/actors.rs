@@ -1,4 +1,5 @@
-//! Checks the actor tables of docs/internals/runtime.md and ARCHITECTURE.md against the wiring's record.
+//! Checks the actor tables of docs/internals/runtime.md and ARCHITECTURE.md against the actors and
+//! connections that a node records when it starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use meshwork::{Mesh, WiringRecord};
 
 use crate::sources::workspace;
 
-/// The receiver name for store requests, regardless of the store's type.
+/// The name that the tables use for the receiver of store requests, whichever kind of store it is.
 const STORE: &str = "Store";
 
 /// The page with the full tables of messages and shared state.

@@ -3,8 +3,9 @@
 //! The check runs on each folder. Its parts are the folder's `mod.rs`, its other files and its
 //! subfolders, and the imports among those parts must be acyclic.
 //!
-//! The feature folders of a store are not layers: finishing a job updates its flow, and a flow
-//! inserts jobs. The contents of these folders are therefore checked together, as parts of the store.
+//! A store's feature folders, such as `jobs` and `flows`, depend on each other: finishing a job
+//! updates its flow, and a flow inserts jobs. The check therefore treats the contents of these
+//! folders as if they were directly in the store's folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::report;
 use crate::sources::{Crate, SourceFile, crates};
 use crate::store_layout::topic;
 
-/// Returns the module path of a file, with a store's feature and topic joined into one segment.
+/// Returns the module path of a file. In a store, a feature folder and its child count as one
+/// segment, such as `flows/signals`.
 fn part_path(file: &SourceFile) -> Vec<String> {
     let mut path = file.module.clone();
     if let Some(topic) = topic(&file.path)

@@ -1,4 +1,5 @@
-//! Checks the manual: its links, its size, and the references of routes and log messages.
+//! Checks the manual: its links, the size of its pages, and the reference pages for HTTP routes and
+//! log messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -77,7 +78,7 @@ fn each_page_with_rust_is_compiled() {
     }
 }
 
-/// Returns the code blocks of a page or of doc comments that rustdoc ignores, without indentation.
+/// Returns the code blocks marked `ignore` in a page or in doc comments, without their indentation.
 fn ignored_examples(text: &str) -> Vec<Vec<&str>> {
     let mut lines =
         text.lines().map(|it| it.trim().trim_start_matches("///").trim_start_matches("//!").trim());

@@ -1,10 +1,11 @@
-//! Checks that the manual states what bounds each table of the stores.
+//! Checks that the manual states what limits the growth of each table in the stores.
 
 use std::collections::BTreeSet;
 
 use crate::sources::texts;
 
-/// Returns the permanent tables that `source` creates, without their prefix.
+/// Returns the names of the permanent tables that the SQL in `source` creates, without the
+/// `meshwork` prefix.
 fn tables(source: &str) -> Vec<String> {
     let source = source.split_whitespace().collect::<Vec<_>>().join(" ");
     let source = source.replace("UNLOGGED ", "").replace("IF NOT EXISTS ", "");

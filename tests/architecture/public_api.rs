@@ -205,7 +205,7 @@ fn list(libraries: &Libraries, module: Module<'_>, at: &str, api: &mut BTreeMap<
     }
 }
 
-/// Returns the listing of the sources: one paragraph for each public name.
+/// Returns the listing of the current public API, with one paragraph for each public name.
 fn listing() -> String {
     let libraries = Libraries::read();
     let root = libraries.module("crate", &[]).unwrap();
@@ -308,8 +308,8 @@ fn bracketed<'a>(tokens: &'a [&'a str], [open, close]: [&str; 2]) -> Option<Brac
     Some((&tokens[..start], parts, &tokens[end + 1..]))
 }
 
-/// Returns the API facts of a function. Parameter names are omitted, because callers cannot depend
-/// on them.
+/// Returns the facts about a function that callers can depend on. These do not include parameter
+/// names.
 fn function_facts(tokens: &[&str]) -> Vec<String> {
     let (head, parameters, tail) =
         bracketed(tokens, ["(", ")"]).expect("a function has parameters");
@@ -327,7 +327,8 @@ fn function_facts(tokens: &[&str]) -> Vec<String> {
     facts
 }
 
-/// Splits one line of a listing into API facts, so that extending the line never removes a fact.
+/// Splits one line of a listing into separate facts about the API, so that adding a field or trait
+/// to the line keeps all earlier facts.
 fn line_facts(line: &str) -> Vec<String> {
     let tokens = tokens(line);
     let (mut facts, mut rest, mut is_exhaustive) = (Vec::new(), tokens.as_slice(), true);

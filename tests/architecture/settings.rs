@@ -67,7 +67,8 @@ fn method(setting: &Setting) -> &'static str {
 
 fn row(setting: &Setting) -> String {
     let key = setting.key();
-    // The page states these two rules instead of listing each variable and flag.
+    // The settings page explains how environment variables and flags are derived from a setting's
+    // key, instead of listing them. Check that both rules hold.
     assert_eq!(setting.variable(), format!("MESHWORK_{}", key.replace('.', "_").to_uppercase()));
     assert_eq!(setting.flag(), key.replace(['.', '_'], "-"));
     let flag = match setting.alias() {

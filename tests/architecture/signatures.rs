@@ -1,4 +1,5 @@
-//! Checks that each of our types in a documented signature has a path in `meshwork`.
+//! Checks that users can import from `meshwork` each of our types that appears in a documented
+//! signature.
 //!
 //! The lint `unnameable_types` cannot check this, because the lower crates export everything.
 //! Types are compared by name, so one that shares its name with an exported type is missed.
@@ -28,7 +29,8 @@ fn is_documented(item: &Item) -> bool {
     }
 }
 
-/// A documented item's original name, and the module that defines it unless a macro does.
+/// A documented item's original name and its defining module. The module is `None` if a macro
+/// defines the item.
 type Page<'a> = (String, Option<Module<'a>>);
 
 fn documented<'a>(libraries: &'a Libraries, module: Module<'a>, items: &[Item]) -> Vec<Page<'a>> {
@@ -97,7 +99,8 @@ fn definition<'a>(file: &'a SourceFile, name: &str) -> Option<&'a Item> {
     file.syntax.items.iter().find(|item| name_of(item).is_some_and(|it| it == name))
 }
 
-/// Returns the original name of a type, unless it is foreign or an alias. Rustdoc expands unexported aliases.
+/// Returns the original name of a type, or `None` if it is an alias or comes from outside the
+/// workspace. Aliases need no export, because rustdoc expands unexported ones.
 fn our_type(libraries: &Libraries, module: Module<'_>, path: &[String]) -> Option<String> {
     let imports = uses(&module.file.syntax.items, |_| true);
     let import = imports.iter().find(|(name, _)| *name == path[0]);
@@ -154,7 +157,7 @@ fn types_in_documented_signatures_can_be_named() {
         }
     }
     assert!(used.len() > 300, "only {} uses: this test looks in the wrong place", used.len());
-    // The root also exports superseded types, without a page.
+    // The crate root also exports superseded types, which have no rustdoc page.
     let in_root = exports(root.file).into_iter().map(|(name, _)| name);
     let names: BTreeSet<_> = pages.into_iter().map(|(name, _)| name).chain(in_root).collect();
     used.retain(|(name, _)| !names.contains(name));

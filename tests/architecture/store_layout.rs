@@ -1,4 +1,5 @@
-//! Checks that each store implements a request under the same path as the request's definition.
+//! Checks that each store implements a request at the same relative file path at which the request
+//! is defined.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ pub(crate) fn topic(path: &str) -> Option<String> {
     FEATURES.contains(&feature).then(|| format!("{feature}/{topic}"))
 }
 
-/// Finds the lines under `root` that start with `header`. Returns each type that follows, with its file.
+/// Finds the lines that start with `header` in the files under `root`. Returns the type name that
+/// follows each `header`, with its file.
 fn implementations(root: &str, header: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for (path, text) in texts(&["rs"]).iter().filter(|(path, _)| path.starts_with(root)) {

@@ -34,8 +34,8 @@ impl Script {
     }
 }
 
-/// A shell command that succeeds once the process named in the file `pid` has exited. It checks
-/// both `/proc` and `ps`, because a system may lack either.
+/// A shell command that succeeds once the process whose id is in the file `pid` has exited. It
+/// checks both `/proc` and `ps`, because a system may lack either.
 const GONE: &str = "test -s pid && ! grep -s 'State:.[^Z]' /proc/$(cat pid)/status \
                     && ! ps -o stat= -p $(cat pid) | grep -v Z";
 const HANGS: &str = "#!/bin/sh\ntrap '' TERM\nsleep 100 & echo $! >pid\nwait";

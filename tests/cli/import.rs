@@ -385,7 +385,8 @@ fn interrupted_import_reports_deferred_jobs_and_resume_line() {
     import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut import = import.spawn().unwrap();
     let mut stdin = import.stdin.take().unwrap();
-    // A pretty-printed job in UTF-16 is stored as soon as it has arrived, too.
+    // A job is stored as soon as it has arrived, even if it is pretty-printed and encoded in
+    // UTF-16.
     let text = format!("{{}}\n{}\n{{\n}}\n{{\n", job(1, &[2]));
     stdin.write_all(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     while ids(temp.path(), &[]).len() < 2 {}

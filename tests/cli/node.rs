@@ -30,7 +30,8 @@ fn meshwork(temp: &Path, args: &[&str]) -> Command {
 /// Returns a command that runs `program`, which is the binary or a wrapper that starts it.
 fn command(program: &str, temp: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(program);
-    // The tests' own `MESHWORK_*` variables are not node settings.
+    // Remove the test suite's own `MESHWORK_*` variables, which the node would mistake for
+    // settings.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("MESHWORK_") {
             command.env_remove(name);

@@ -4,9 +4,11 @@ use meshwork::Setting;
 use meshwork_test_support::manual::assert_generated;
 use meshwork_test_support::released::Sandbox;
 
-/// Returns the options that a help text lists, such as `--db <DB>`, without those of settings.
+/// Returns the options that a help text lists, such as `--db <DB>`. Omits the flags for node
+/// settings.
 fn options(help: &str) -> Vec<&str> {
-    // Descriptions are indented further, and may also start with a flag.
+    // Match the exact indentation, because a description is indented further and can also start
+    // with a flag.
     let lines = help.lines().filter(|line| line.starts_with("  -") || line.starts_with("      --"));
     let options = lines.map(|line| line.trim_start().split("  ").next().unwrap());
     let takes_settings = help.contains("--lease-term");

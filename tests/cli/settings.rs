@@ -113,7 +113,7 @@ fn file_with_all_settings_starts_node_and_round_trips() {
     fs::write(temp.path().join("node.toml"), ALL).expect("a file");
     assert_eq!(print_config(temp.path(), &["--config", "node.toml"], &[]).as_deref(), Ok(ALL));
 
-    // The file turns `auto_migrate` off.
+    // The file turns `auto_migrate` off, so create the tables first.
     let migrate = program::meshwork().args(["migrate", "--db=jobs.db"]).current_dir(&temp).output();
     assert!(migrate.expect("the binary runs").status.success());
     // The seeds are unreachable, so the node waits for them and then starts alone.

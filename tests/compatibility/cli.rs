@@ -1,11 +1,13 @@
 //! Checks the compatibility of the binary's commands, their flags, and the values that the flags
 //! accept.
 //!
-//! The facts come from the Bash completion script, which lists hidden flags too and contains no help text.
+//! The test reads these from the Bash completion script, which lists hidden flags too and contains
+//! no help text. Each becomes a *fact*: one line that is compared with the lists of past releases.
 
 use meshwork_test_support::released::{Facts, Sandbox, assert_none_missing};
 
-/// The suffix of a fact that describes a flag with a value.
+/// The suffix that marks a flag as taking a value, in the lines that are compared with past
+/// releases.
 const VALUE: &str = "<value>";
 
 fn completed(script: &str) -> Facts {
@@ -13,10 +15,12 @@ fn completed(script: &str) -> Facts {
     let (mut command, mut label) = (String::new(), "");
     for line in script.lines().map(str::trim) {
         if let Some(words) = line.strip_prefix("opts=\"") {
-            // The label of the case is the command, such as `meshwork__subcmd__jobs`.
+            // The label of this branch of the script's `case` statement names the command, such as
+            // `meshwork__subcmd__jobs`.
             command = label.replace("__subcmd__", " ").replace("__", " ");
             let words = words.trim_end_matches('"').split_whitespace();
-            // Some versions of clap list placeholders, which are help text.
+            // Some versions of clap also list the placeholders of arguments. Skip them, because
+            // they are only help text.
             let words = words.filter(|word| !word.starts_with(['<', '[']));
             facts.extend(words.map(|word| format!("{command} {word}")));
         } else if let Some(reply) = line.strip_prefix("COMPREPLY=") {
@@ -40,7 +44,8 @@ fn completed(script: &str) -> Facts {
 /// aliases, which the completion script omits.
 fn is_accepted(sandbox: &Sandbox, fact: &str) -> bool {
     let mut args: Vec<_> = fact.split(' ').skip(1).filter(|word| *word != VALUE).collect();
-    // The command never runs, even if a flag takes the first `--help` as its value.
+    // Pass `--help` twice, so that the command never runs even if a flag takes the first one as its
+    // value.
     args.extend(["--help", "--help"]);
     let output = sandbox.run(&args);
     if fact.ends_with(VALUE) {

@@ -42,7 +42,8 @@ fn released_json_of_job_commands_exists() {
     record("prune", &["prune", "--older-than", "1d"]);
     record("enqueue", &["enqueue", "echo", "1"]);
 
-    // `enqueue --from` rejects unknown keys, so these lines are stored only if it knows every key.
+    // `enqueue --from` rejects unknown JSON keys, so these lines are stored only if it still
+    // supports all of theirs.
     let lines = [
         json!({
             "handler": "echo", "arguments": 1, "id": job(100), "key": "k", "tenant": "acme",
@@ -66,7 +67,8 @@ fn released_json_of_tools_exists() {
     let sim = ["sim", "--nodes=4", "--runs=1", "--periods=1", "--partition=0.25", "--json"];
     add_keys(&mut facts, "sim", &sandbox.json(&sim)[0]);
 
-    // The findings and the exit status depend on the machine. Every finding has the same keys.
+    // The findings and the exit status depend on the machine. Checking one finding is enough,
+    // because all have the same JSON keys.
     let doctor = sandbox.run(&["doctor", "--bind=127.0.0.1:0", "--json"]);
     add_keys(&mut facts, "doctor", &json_lines(&String::from_utf8_lossy(&doctor.stdout))[0]);
 

@@ -11,7 +11,8 @@ use crate::commands::job;
 use crate::json::{add_keys, add_value};
 use crate::running::{Control, Running};
 
-/// Adds the keys of a line from the control socket, under the line's tag.
+/// Adds the JSON keys of a line from the control socket to `facts`, labelled with the line's type
+/// (its `say` field).
 fn add_line(facts: &mut Facts, line: &Value) {
     let mut line = line.clone();
     if let Some(Value::Array(events)) = line.get_mut("events").map(Value::take) {
@@ -24,7 +25,8 @@ fn add_line(facts: &mut Facts, line: &Value) {
     add_keys(facts, &format!("socket, line {}", line["say"]), &line);
 }
 
-/// Adds the lines that only a race or a failure produces, by decoding and encoding a sample of each.
+/// Adds to `facts` the control socket lines that only a race or a failure produces. It gets them by
+/// decoding and re-encoding a sample of each.
 fn add_rare_lines(facts: &mut Facts) {
     let failure = json!({ "error": "e", "attempts": 1 });
     let mut events = vec![
@@ -78,7 +80,8 @@ fn released_json_of_a_node_exists() {
     add_line(&mut facts, &Control::connect(&mesh.sandbox).ask(&json!({ "request": "status" })));
     let status = &mesh.sandbox.json(&["status", "--socket=a.sock", "--json"])[0];
     add_keys(&mut facts, "status", status);
-    // This key is the name of a member, and appears only after a probe.
+    // Ignore this JSON key: it is the name of a member, and appears only after that member has been
+    // probed.
     facts.retain(|fact| !fact.ends_with(".round_trips_us.b"));
 
     // Only the fields that every log line has are listed.

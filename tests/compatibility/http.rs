@@ -11,7 +11,8 @@ use crate::commands::job;
 use crate::json::{add_keys, add_value};
 use crate::running::{Page, Running};
 
-/// Requests a route, with `{id}` replaced by `id`. Adds the status code and the keys of a JSON body.
+/// Requests a route, with `{id}` replaced by `id`. Adds the response's status code and JSON keys to
+/// `facts`.
 ///
 /// Repeats the request while the server is busy (503), or the demo is not ready for the action (409).
 fn add_route(facts: &mut Facts, page: &Page, route: &str, id: &str) -> Value {
@@ -44,7 +45,7 @@ fn released_routes_of_a_node_exist() {
     let parts =
         ["/state/log/0", "/state/members/b/load", "/state/flow/tenant:acme", "/state/passes"];
     add_keys(&mut facts, "event snapshot", &snapshot_with(&mut mesh.a, page, &parts));
-    // A patch contains whichever parts of the state have changed.
+    // Ignore the contents of the patch, which depend on which parts of the state have changed.
     let mut change = page.event("change");
     change.get_mut("patch").map(Value::take);
     add_keys(&mut facts, "event change", &change);
@@ -69,7 +70,8 @@ fn released_routes_of_a_node_exist() {
     ] {
         add_route(&mut facts, page, route, "");
     }
-    // These routes reject unknown parameters. No job has the key `none`.
+    // These routes reject unknown parameters, so a success shows that all of these exist. The
+    // filter matches nothing, because no job has the routing key `none`.
     let filter = "state=dead&handler=h&tenant=t&key=none&newer_than_s=9&older_than_s=1&before=9";
     add_route(&mut facts, page, &format!("GET /api/jobs?{filter}"), "");
     add_route(&mut facts, page, &format!("POST /api/replay?{filter}"), "");

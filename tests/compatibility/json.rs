@@ -1,4 +1,5 @@
-//! Turns JSON values into facts: the path of every key, and the values of the keys that hold an enum.
+//! Turns JSON values into facts, the lines that are compared with past releases. There is one for
+//! the path of every JSON key, and one for each enum value.
 
 use meshwork_test_support::released::Facts;
 use serde_json::Value;

@@ -33,7 +33,7 @@ fn released_metrics_exist() {
     assert_nothing_removed("metrics.txt", &facts);
 }
 
-/// Returns the labels that the series of a family have, as a cell of the manual's table.
+/// Returns the label names of a metric family, formatted as a cell of the manual's table.
 fn labels(scrape: &str, family: &str) -> String {
     let series = scrape.lines().filter_map(|line| line.strip_prefix(family)?.split_once('{'));
     let series = series.filter(|(suffix, _)| ["", "_total", "_count"].contains(suffix));
@@ -48,7 +48,8 @@ fn labels(scrape: &str, family: &str) -> String {
 fn reference_of_metrics_matches_a_scrape() {
     let mut mesh = Running::start();
     let mut scrape = String::new();
-    // A family is exported only once it has a series, and these are the last to get one.
+    // A metric family is exported only once it has a series. Wait for the families that get theirs
+    // last.
     let late = [
         "meshwork_handler_run_seconds",
         "meshwork_queue_jobs",

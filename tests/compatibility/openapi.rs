@@ -7,7 +7,8 @@ use meshwork_test_support::released::Facts;
 use meshwork_test_support::workspace;
 use serde_json::Value;
 
-/// Adds the path of every key and list item below `value`, apart from prose and restrictions.
+/// Adds the path of every JSON key and list item below `value` to `facts`. Skips descriptive text,
+/// examples and the `required` keyword.
 fn collect(path: &str, value: &Value, facts: &mut Facts) {
     const FREE: [&str; 6] = ["description", "summary", "example", "examples", "required", "info"];
     facts.insert(path.into());

@@ -19,8 +19,8 @@ use crate::commands::job;
 /// A read timeout that turns a hang into a failure. It is far longer than any response takes.
 const READ_LIMIT: Duration = Duration::from_secs(120);
 
-/// Node `a` serves HTTP, and has run job 1, which succeeded, and job 2, which is dead.
-/// Node `b` is only a member.
+/// Two running nodes. Node `a` serves HTTP and has run two jobs: job 1 succeeded, and job 2 is
+/// dead. Node `b` has only joined the mesh.
 pub(crate) struct Running {
     pub(crate) a: Process,
     _b: Process,

@@ -1,5 +1,5 @@
-//! Opens a copy of each released SQLite store, compares its jobs with the listing, and runs the
-//! unfinished ones.
+//! Opens a copy of each released SQLite store, compares its jobs with the listing that was saved
+//! with it, and runs the unfinished jobs.
 //!
 //! The PostgreSQL store gets the same checks in `tests/system`.
 
@@ -47,7 +47,8 @@ fn released_sqlite_9_store_opens_and_runs() {
     check_sqlite("sqlite-9", &["yearly"]);
 }
 
-/// The released file has no actor, so this adds the rows of one as version 0.1.2 writes them.
+/// Adds the rows of a durable actor as version 0.1.2 writes them, because the released store file
+/// contains no actor.
 fn add_actor(file: &rusqlite::Connection) {
     let job = "
         INSERT INTO jobs (id, handler, arguments, key, tenant, priority, run_at_ms, max_attempts, pinned, origin, enqueued_ms)

@@ -30,7 +30,8 @@ fn word(text: &str) -> Enqueue<Word> {
     Enqueue::new(&Word(text.into())).max_attempts(1)
 }
 
-/// Logs each call, and echoes each word that does not name a fault.
+/// Logs each call, and returns each job's word as its result. Some words, such as `panic` and
+/// `hang`, cause a fault instead.
 async fn echo(jobs: Chunk<Word>, log: Data<Log>) -> ChunkResult<Word> {
     log.add(&jobs.iter().map(|(word, _)| word.0.trim()).collect::<Vec<_>>().join(" "));
     let mut results = Vec::new();

@@ -137,7 +137,8 @@ async fn a_timer_fires_once_blocks_nothing_and_is_void_once_replaced() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["timer", "timer", "a"], HOUR).await.unwrap(), "a");
     assert_eq!(after(&test, &[], 99 * HOUR).await.unwrap(), "a!");
-    // The timer becomes due after each of these messages is stored, but before the message runs.
+    // Each of these messages cancels or replaces the timer. The timer becomes due after the message
+    // is stored, but before the message runs.
     for (void, expected) in [("clear", Some("a!")), ("timer", Some("a!")), ("delete", None)] {
         after(&test, &["timer"], Duration::ZERO).await;
         assert_eq!(after(&test, &[void], HOUR).await.as_deref(), expected);
@@ -305,7 +306,8 @@ async fn old_state_is_upgraded_and_unreadable_state_blocks_messages() {
         assert!(matches!(state, Err(StateError::NotDecoded(_))));
         mesh.shutdown(HOUR).await;
     }
-    // In one of these rounds, the old node owns the key.
+    // The nodes swap names between the rounds, so that the old node owns the actor key in one of
+    // them.
     for (old, new, job, reply) in [("a", "b", held, "Aab"), ("b", "a", edit("k", "c"), "Aabc")] {
         let old = start(node::<0>(old)).await;
         old.enqueue(job.clone()).await.unwrap();

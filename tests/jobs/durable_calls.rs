@@ -59,7 +59,8 @@ impl Job for Pay {
     type Output = Receipt;
 }
 
-/// Holds its slot until the gate opens, or calls an actor.
+/// A job that calls an actor if `calls` is set, and otherwise holds its slot until the test opens
+/// the gate.
 #[derive(Serialize, Deserialize)]
 struct Export {
     calls: bool,
@@ -152,8 +153,9 @@ impl Shop {
     }
 }
 
-/// Waits until calls from `from` reach `to_node` without being stored, and returns a key that
-/// `to_node` owns. If the nodes are unlinked, only waits until they have discovered each other.
+/// Waits until calls from `from` reach `to_node` without being stored, and returns an actor key
+/// that `to_node` owns. If the nodes are unlinked, only waits until they have discovered each
+/// other.
 async fn link(from: &Mesh, to_node: &Mesh) -> String {
     let mut key = String::new();
     eventually("the nodes are linked", async || {
@@ -426,7 +428,7 @@ async fn call_reports_deadlock_only_if_callers_hold_all_permits() {
         shop.log.add("export");
         drop(shop.gate.acquire().await);
         if !it.calls {
-            // The other job checks for a deadlock meanwhile.
+            // Keep running while the other job checks whether its call is deadlocked.
             tokio::time::sleep(Duration::from_secs(2)).await;
         } else if let Err(error) = cx.mesh()?.call(to("k", &Pay::Now)).await {
             assert!(matches!(error, CallError::Deadlock(_)), "{error}");

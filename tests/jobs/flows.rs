@@ -1,5 +1,5 @@
-//! Tests mistakes, dropped branches, runs, versions and deadlines in flows. The `generated` module
-//! tests their combinations.
+//! Tests flows that halt on a mistake, drop branches, continue in a new run, change their version
+//! or miss a deadline. The `generated` module tests combinations of these.
 
 use std::future::pending;
 use std::time::Duration;
@@ -607,9 +607,9 @@ impl actix::Handler<Call<ReadAncestry>> for FlakyAncestry {
     }
 }
 
-/// Starts a node whose store returns `errors` when a result is checked. The node's flow returns the
-/// outcome of a child that has `attempts` attempts, and whose result does not survive a JSON round
-/// trip.
+/// Starts a node whose store returns `errors` when the node checks whether a job's result goes to a
+/// parent. The node's flow returns the outcome of a child. That child has `attempts` attempts, and
+/// its result does not survive a JSON round trip.
 async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
     store.kin = actix::Actor::start(FlakyAncestry(store.clone(), errors)).recipient();
@@ -656,8 +656,8 @@ async fn continue_with_error_uses_phrase_that_all_versions_redact() {
     assert!(end.contains("cannot be read back from its own JSON: "), "{end}");
 }
 
-/// The root flow has the serial key `s`. After its grandchild fails, the root needs the serial key
-/// `other`.
+/// The root flow has the serial key `s`. Its grandchild registers a compensation with that key, and
+/// fails. The root then awaits a child with the serial key `other`.
 #[actix::test]
 async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadlocks() {
     for other in ["nobody", "child", "grandchild", "compensation"] {
@@ -698,8 +698,8 @@ async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadl
     }
 }
 
-/// The root flow has the serial key `s`. Its child registers a compensation with the key `other`,
-/// after a descendant has registered one with `s`.
+/// The root flow has the serial key `s`. A deeper descendant registers a compensation with that
+/// key. The root's child then registers a compensation with the serial key `other`.
 #[actix::test]
 async fn second_serial_key_is_rejected_if_descendant_compensation_uses_ancestor_key() {
     for (case, depth, is_refused) in [

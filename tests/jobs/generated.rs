@@ -1,5 +1,5 @@
-//! Runs generated flows through `JobContext`, and compares their effects with those of a reference that
-//! never suspends.
+//! Runs generated flows through `JobContext`, and compares their side effects with those of a
+//! reference implementation that never suspends.
 //!
 //! `MESHWORK_FLOWS=FIRST..END` chooses the seeds.
 
@@ -24,7 +24,8 @@ enum History {
     Pruned,
 }
 
-/// Runs families on a simulated clock. The operator acts after each hour.
+/// Runs one generated flow family per seed on a simulated clock. A simulated operator acts after
+/// each hour.
 async fn simulate(seeds: Range<u64>, mix: Mix, history: History) -> World {
     let world = World::new(HOUR);
     let test = TestMesh::start(node(&world)).await.unwrap();
@@ -120,7 +121,8 @@ async fn operate_randomly(world: &World, mesh: &Mesh, seeds: Range<u64>) {
     for seed in seeds.filter(|_| hour < 20) {
         let mut rng = fastrand::Rng::with_seed(seed << 8 | hour);
         for (path, job) in world.family(seed, |it| it.jobs.clone()) {
-            // Never retry a root, because it would lose its position in its serial key's order.
+            // Never retry a root flow, because it would lose its position among the jobs with the
+            // same serial key.
             match rng.u8(..16) {
                 0 => mesh.cancel_all(vec![job]).await,
                 1 => mesh.run_now(vec![job]).await,

@@ -29,7 +29,8 @@ enum Event {
     Child,
 }
 
-/// The events of three branches, each with its hour, and the hour after which a branch fails.
+/// The events that each of three branches awaits, with the hour at which each occurs. The second
+/// field is the hour whose event makes its branch fail.
 #[derive(Clone, Debug)]
 struct Plan([Vec<(u32, Event)>; 3], u32);
 

@@ -166,7 +166,8 @@ async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
             ids.take();
             rig.store.call(Cancel { jobs: vec![child.parse().unwrap()] }).await.unwrap();
         }
-        // Each child costs one step, three polls and up to two batches of journal notes.
+        // Each child costs one write for its step, three for polling its outcome, and up to two for
+        // the notes that the journal keeps for replay.
         let counts = rig.finish().await;
         assert!(counts.writes.load(SeqCst) <= 6 * width, "{counts:?}");
         assert!(counts.steps_read.load(SeqCst) <= 7 * width, "{counts:?}");
@@ -192,8 +193,9 @@ async fn reads_and_writes_grow_linearly_with_the_waits_for_one_signal() {
             rig.suspended_after(n).await;
             rig.mesh.signal(SendSignal::new(&rig.ticket, &Paid(n as u64))).await.unwrap();
         }
-        // Each wait costs three polls and up to two batches of journal notes. The margin covers
-        // extra polls when the first waiter stalls.
+        // Each wait costs three writes for polling the mailbox, and up to two for the notes that
+        // the journal keeps for replay. The margin covers the extra polls that occur when the first
+        // wait in line stalls.
         let counts = rig.finish().await;
         assert!(counts.writes.load(SeqCst) <= 10 * width, "{counts:?}");
         assert!(counts.steps_read.load(SeqCst) <= 12 * width, "{counts:?}");
@@ -235,7 +237,8 @@ async fn reads_and_writes_grow_linearly_with_the_children_that_race_one_signal()
             rig.suspended_after(n + 1).await;
         }
         rig.mesh.signal(SendSignal::new(&rig.ticket, &Paid(0))).await.unwrap();
-        // Polling every open wait at each wake would take 37 writes for each of 100 branches.
+        // If the flow polled every unfinished wait each time it woke up, each of 100 branches would
+        // cost 37 writes.
         let counts = rig.finish().await;
         assert!(counts.writes.load(SeqCst) <= 8 * width, "{counts:?}");
         assert!(counts.steps_read.load(SeqCst) <= 10 * width, "{counts:?}");

@@ -69,7 +69,8 @@ async fn next<E, S>(subscription: &mut Subscription<E, S>) -> Delivery<E, S> {
     tokio::time::timeout(LIMIT, subscription.recv()).await.unwrap().unwrap()
 }
 
-/// Returns the next event. Skips gaps of unknown size, which a slow startup or shutdown can cause.
+/// Returns the next event. Skips `Missed(0)`, which reports an unknown number of missed events, and
+/// which a slow startup or shutdown can cause.
 async fn next_event<E>(subscription: &mut Subscription<E>) -> E {
     loop {
         match next(subscription).await {

@@ -41,9 +41,11 @@ async fn words(output: OutputStream<usize, String>) -> String {
     output.map(word).collect::<Vec<_>>().await.join(" ")
 }
 
-/// A store proxy that logs the name of each output request, and drops the reply to the first
-/// request of each type. It also drops all replies to polls while the log contains `deaf`, and to
-/// writes while it contains `mute`.
+/// A store proxy that logs the name of each request for job output, and drops the reply to the
+/// first request of each type.
+///
+/// While the log contains `deaf`, it also drops all replies to polls for new output. While the log
+/// contains `mute`, it drops all replies to writes.
 struct Meter(StoreHandle, Log);
 
 impl Actor for Meter {
@@ -351,8 +353,8 @@ async fn another_node_gets_each_tenants_items_and_resets_without_polls() {
                 .unwrap();
             let mut output = b.output::<usize, _>(&ticket, 0);
             assert_eq!(word(output.next().await.unwrap()), format!("plan:{key}"));
-            // Wait for the shared subscription's snapshot, which only arrives once the subscription
-            // is confirmed.
+            // Wait until the reader's subscription is confirmed. A second subscriber shares that
+            // subscription, and receives its snapshot only after the confirmation.
             let subject = Subject::output(ticket.id());
             eventually("the registration", async || a.live().is_wanted(&subject)).await;
             b.live().subscribe(subject).unwrap().next().await;

@@ -287,7 +287,7 @@ async fn singleton_leaves_a_node_on_which_it_keeps_failing() {
 #[actix::test]
 async fn calls_fail_during_a_partition_and_work_after_it() {
     if meshwork_test_support::is_unlinked() {
-        // There is no link to cut.
+        // Unlinked nodes have no link that the test could cut.
         return;
     }
     let (log, links) = (Log::default(), LinkTable::default());

@@ -245,7 +245,8 @@ async fn race_has_same_winner_on_replay() {
     for (length, winner) in [(HOUR / 2, (1, 1)), (2 * HOUR, (0, 0))] {
         let cx = testing::context().build();
         assert_eq!(testing::run(racing, &Order(length), &cx).await, Ok(winner));
-        // Both branches would now be ready at once.
+        // On this replay both branches could finish immediately, so only the stored result can
+        // decide the winner.
         assert_eq!(testing::run(racing, &Order(Duration::ZERO), &cx).await, Ok(winner));
     }
 }

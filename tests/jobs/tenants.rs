@@ -99,7 +99,8 @@ async fn tenant_concurrency_limit_applies_without_delaying_others() {
         .buffer(8)
         .tenant("one", TenantOptions::new().concurrency(1));
     let mesh = mesh.job(held).job(brief).start().await.unwrap();
-    // These jobs exceed the buffer, and have a higher priority than the other tenant's.
+    // These jobs do not all fit in the deque, and have a higher priority than the other tenant's
+    // jobs.
     let flood = (0..40).map(|_| Enqueue::new(&Held).tenant("one").priority(5));
     let flood = mesh.enqueue_all(flood).await.unwrap();
     let others = (0..40).map(|_| Enqueue::new(&Brief).tenant("other"));

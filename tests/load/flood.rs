@@ -32,8 +32,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The flood's concurrency, both when it enqueues jobs and when it awaits their outcomes.
 const CALLERS: usize = 512;
 
-/// Returns the size of the flood. It is many times [`CALLERS`], because each commit of a quiet
-/// tenant's job can wait behind that many enqueues.
+/// Returns the number of jobs in the flood. It must be many times [`CALLERS`], because even with
+/// fair scheduling, each commit for a quiet tenant can wait behind one enqueue from every caller.
 fn flood_jobs() -> usize {
     let default = if cfg!(debug_assertions) { sized(20_000, 40_000) } else { 200_000 };
     std::env::var("MESHWORK_FLOOD_JOBS").map_or(default, |jobs| jobs.parse().unwrap())
@@ -83,14 +83,14 @@ enum Response {
     /// The node sees all members, and its quiet tenant has run the baseline jobs.
     Measured,
     Flooded(Flooded),
-    /// The enqueue time and the wait of each of the quiet tenant's jobs.
+    /// When each of the quiet tenant's jobs was enqueued, and how long it waited to start.
     Rested {
         waits_us: Vec<(u64, u64)>,
     },
     Report(Box<Report>),
 }
 
-/// The timestamps of the flood, and the waits of its jobs.
+/// The timestamps of the flood, and how long each of its jobs waited to start.
 #[derive(Debug, Serialize, Deserialize)]
 struct Flooded {
     began_us: u64,
@@ -325,7 +325,8 @@ async fn watch_members(mesh: Mesh, changes: Rc<RefCell<Vec<String>>>, all_here: 
     }
 }
 
-/// Runs one job at a time until `over` is set. Returns the enqueue time and the wait of each job.
+/// Runs one job at a time until `over` is set. Returns when each job was enqueued, and how long it
+/// waited to start.
 async fn run_quiet_tenant(mesh: Mesh, tenant: String, over: Rc<Cell<bool>>) -> Vec<(u64, u64)> {
     let mut waits_us = Vec::new();
     while !over.get() {

@@ -221,8 +221,8 @@ async fn note_events(mesh: Mesh, events: Rc<RefCell<Vec<MembershipEvent>>>, chan
     }
 }
 
-/// Returns the length of a phase in which the test only observes. A quick run limits it to 6
-/// periods.
+/// Returns the number of protocol periods for a phase in which the test only observes. A quick test
+/// run limits it to 6.
 fn shortened(periods: u32) -> u32 {
     sized(periods.min(6), periods)
 }
@@ -286,8 +286,8 @@ async fn steal_over(name: &str) {
     let [begun, succeeded, jobs] =
         [sum(|m| m.steals_initiated), sum(|m| m.steals_succeeded), sum(|m| m.jobs_stolen_in)];
     println!("{name}: {succeeded} of {begun} steals brought work, {jobs} jobs in all");
-    // Without stealing, the busy node would run every job. Some steals return nothing, once it has
-    // few jobs left.
+    // Without stealing, the busy node would run every job. Count the jobs instead of the steals,
+    // because some steals return nothing once that node has few jobs left.
     assert!(jobs >= 20, "{jobs} jobs were stolen, by {succeeded} of {begun} steals");
 }
 
@@ -306,7 +306,8 @@ fn run_concurrently(names: &[&'static str], run: fn(&'static str)) -> Vec<&'stat
 /// Runs at most 30 nodes at a time. All scenarios together saturate two CPUs, and a node that is starved for longer
 /// than a suspicion timeout is rightly declared dead.
 ///
-/// A quick run has one small mesh for each kind of fault, and leaves the others to the simulator.
+/// A quick test run uses one small mesh for each kind of fault, and leaves the other scenarios to
+/// the simulator.
 #[test]
 fn faults_on_some_nodes_cause_no_false_deaths() {
     let _processors = lock_cpus();
@@ -329,8 +330,8 @@ fn faults_on_some_nodes_cause_no_false_deaths() {
     assert_eq!(failed, [""; 0], "what went wrong is told above");
 }
 
-/// A quick run kills only 2 of 8 nodes, because detection takes longer in a larger mesh. It runs
-/// concurrently with the other tests.
+/// A quick test run kills only 2 of 8 nodes, because detection takes longer in a larger mesh. In
+/// that mode, this test runs concurrently with the others.
 #[test]
 fn survivors_agree_on_killed_nodes_under_cpu_saturation() {
     let _processors = sized(false, true).then(lock_cpus);

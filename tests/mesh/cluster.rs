@@ -144,8 +144,8 @@ async fn meet(_: Meet, seen: Data<Seen>, cx: JobContext) -> Result<String, JobEr
 
 #[actix::test]
 async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
-    // The first node is the seed and the victim. One of the other two uses the current wire
-    // version, and one the next.
+    // The other two nodes join through the first node, and steal from it. One of them uses the
+    // current wire version, and the other uses the next version.
     for (first, key) in [(0, None), (1, None), (0, Some(key(1))), (1, Some(key(1)))] {
         let store = shared_store();
         let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
@@ -200,7 +200,8 @@ async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     let nodes = start_each(["a", "b", "c"].map(builder).into_iter(), 3).await;
     let busy = &nodes[0];
     let mut events: Vec<_> = nodes.iter().map(|n| n.job_events(10_000)).collect();
-    // All jobs fit in the buffer, so none stay queued in the store and the other nodes must steal.
+    // All jobs fit in the busy node's deque, so none stay queued in the store and the other nodes
+    // must steal.
     let tickets = busy.enqueue_all((0..60).map(|_| Enqueue::new(&Meet))).await.unwrap();
     let mut ran: BTreeMap<String, usize> = BTreeMap::new();
     for ticket in &tickets {
@@ -287,7 +288,7 @@ async fn failing_node_is_quarantined_until_it_is_repaired() {
 #[actix::test]
 async fn keyed_jobs_go_to_the_owner_of_their_key() {
     let store = shared_store();
-    // The nodes only claim jobs when nudged, so the key alone decides where a job runs.
+    // The nodes only claim jobs when nudged, so the routing key alone decides where a job runs.
     let mut nodes: Vec<Mesh> = Vec::new();
     for id in ["a", "b", "c"] {
         let seeds = nodes.first().map(|seed| seed.gossip_addr().to_string());
@@ -641,7 +642,8 @@ async fn only_one_of_two_racing_nodes_with_same_id_starts() {
 #[actix::test]
 async fn superseded_node_stops_without_reregistering() {
     let handle = memory_store();
-    // The node learns of its replacement at its next renewal.
+    // Use a short lease, because the node only learns of its replacement when it next renews the
+    // lease.
     let mesh = node("frozen", &Store::shared(handle.clone())).lease_term(Duration::from_secs(2));
     let mesh = mesh.start().await.unwrap();
     // Register a replacement, as if the node had been frozen.

@@ -166,7 +166,8 @@ async fn an_idle_node_writes_only_its_first_report() {
     let mesh = node("a", &folder).start().await.unwrap();
     eventually("a report", async || status(&mesh, &mesh).await.reported_ms.is_some()).await;
     let first = status(&mesh, &mesh).await;
-    // A newly started node samples its rates several times during three renewals.
+    // Wait for three lease renewals. In that time, a newly started node samples its rates several
+    // times.
     let file = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
     let renewed = "SELECT renewals >= 3 FROM nodes WHERE id = 'a'";
     eventually("a renews", async || file.query_row(renewed, [], |row| row.get(0)).unwrap()).await;

@@ -118,8 +118,8 @@ async fn reads_stop_when_nobody_watches_and_resume_with_the_next_viewer() {
     node.get().await;
     node.unwatch().await;
     let before = reads();
-    // Use a second, watched node as a timer. Its reads show when the first node would have read
-    // again.
+    // Use a second node, whose overview still has a viewer, as a timer. Its reads show when the
+    // first node would have read the census again.
     let mut store = other.store.clone();
     let ticks = spy(&mut store.read_census);
     let watched = overviews(&store);

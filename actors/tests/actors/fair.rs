@@ -165,8 +165,8 @@ async fn extreme_budgets_make_progress_and_then_idle() {
         assert_idles(&what, || fair.turns().spent).await;
         assert_eq!(count.get(), 10, "{what}");
         if budget.steps <= 1 || budget.time.is_zero() {
-            // Each time slice takes one message from the actix mailbox. The first one also handles
-            // the notification.
+            // Each time slice takes one message from the actix mailbox. The first slice also
+            // handles the message from `ctx.notify`.
             assert_eq!(fair.turns().messages_max, 2, "{what}");
         }
 
@@ -233,7 +233,8 @@ impl Handler<Again> for Fair {
             EndlessWork::Notifications => ctx.notify(Again(work)),
             EndlessWork::Stream => drop(ctx.add_stream(stream::repeat(()))),
             EndlessWork::Future => {
-                // This future is always woken, and uses up the whole cooperative budget.
+                // This future uses up tokio's whole cooperative budget in each poll, so it is
+                // always woken again.
                 let greedy = poll_fn(|cx| {
                     while let Poll::Ready(unit) = tokio::task::coop::poll_proceed(cx) {
                         unit.made_progress();

@@ -18,7 +18,7 @@ fn stepwise() -> ExecutorOptions<&'static str> {
     ExecutorOptions { turn, quantum: Duration::from_micros(1), ..ExecutorOptions::default() }
 }
 
-/// Spins briefly, increments `of` and yields, `polls` times.
+/// Repeats `polls` times: spin briefly, increment the counter `of`, and yield.
 async fn busy(polls: usize, of: Rc<Cell<usize>>) {
     for _ in 0..polls {
         let began = std::time::Instant::now();
@@ -47,8 +47,9 @@ async fn a_tenant_gains_nothing_by_more_futures_or_by_waking_itself() {
     let before = loud.get();
     executor.spawn("quiet", busy(100, quiet.clone())).unwrap();
     yield_until(|| quiet.get() == 100).await;
-    // Polling in wake-up order would give 100,000. Sharing by time gives about 100, or more if the
-    // OS preempts the thread during a poll of the quiet tenant.
+    // If futures were polled in wake-up order, the loud tenant would get 100,000 polls. With a fair
+    // share of time it gets about 100, or more if the OS preempts the thread during a poll of the
+    // quiet tenant.
     let meanwhile = loud.get() - before;
     assert!(meanwhile < 20_000, "{meanwhile} polls of loud beside 100 of quiet");
 }

@@ -1,4 +1,4 @@
-//! Tests passes over a ring in private heap memory.
+//! Tests passes with the pass ring in private heap memory instead of a mapped file.
 //!
 //! On its own, this checks the replies. Under a memory checker (`tests/release` uses valgrind; Miri
 //! needs a nightly toolchain), it also detects out-of-bounds accesses and reads of uninitialized
@@ -21,7 +21,8 @@ use proptest::test_runner::TestRunner;
 
 const PAYLOAD: usize = 4_096;
 
-/// Lengths around both boundaries: the slot's inline capacity and the buffer's size.
+/// Payload lengths around two boundaries: a pass slot's inline capacity, and the size of its
+/// buffer.
 const LENGTHS: [usize; 9] = [0, 1, 47, 48, 49, 50, 2_000, PAYLOAD - 1, PAYLOAD];
 
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +86,8 @@ impl Bench {
         let directory = tempfile::tempdir().unwrap();
         let locks = LockFile::open(&directory.path().join("locks")).unwrap();
         let host = PassHost::on_heap(Layout::new(geometry).unwrap(), locks);
-        // Use the last range, so that an access past its end is also outside the allocation.
+        // Give the client the last range of pass slots, so that an access past the end of the range
+        // is also outside the allocation.
         let first = PassClient::join(&host, ClientOptions::default()).unwrap();
         let client = PassClient::join(&host, ClientOptions::default()).unwrap();
         assert_eq!(client.index(), ClientIndex(1));
@@ -140,8 +142,8 @@ impl Bench {
                 if let Some(mut call) = seat.claim(|_| true) {
                     call.parts().1.write(&[0xdd; PAYLOAD]);
                 }
-                // This releases the worker's lock. The next worker to take the row recovers the
-                // claimed pass.
+                // This releases the worker's lock. The next worker to take over its row in the
+                // worker table recovers the claimed pass.
                 drop(seat);
             }
             Step::Collect => self.collect(),

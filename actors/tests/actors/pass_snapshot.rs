@@ -193,7 +193,7 @@ fn snapshot_takes_no_lock_and_creates_no_file() {
 
     let host = open(directory.path());
     PassHost::look(directory.path()).unwrap();
-    // Every worker row is still available.
+    // The snapshot has locked no row of the worker table, so 64 workers can still join.
     let seats: Vec<_> = (0..64).map(|_| host.join_worker("").unwrap()).collect();
     PassHost::look(directory.path()).unwrap();
     drop(seats);

@@ -377,7 +377,7 @@ fn passes_can_be_cancelled_by_tag() {
     assert_eq!(ends, [(7, true), (7, true), (8, false)]);
 }
 
-/// Leaves two uncollected replies in the range of a client called `name`.
+/// Leaves two uncollected replies in the pass slots of a client called `name`.
 fn leave(host: &Arc<PassHost>, name: &str) {
     let client = PassClient::join(host, named(name)).unwrap();
     let _worker = WorkerThread::spawn(host, registry(), &WorkerOptions::default()).unwrap();
@@ -437,8 +437,8 @@ fn infrequent_poller_receives_no_worker_outcome() {
     let client = PassClient::join(&host, options).unwrap();
     client.submit(&Pass::named("nobody's", vec![])).unwrap();
     let mut outcome = None;
-    // Limit the polls instead of the time: a busy machine delays each poll, so it needs fewer of
-    // them.
+    // Bound the number of polls instead of the time. A busy machine delays each poll, so the
+    // timeout passes after fewer polls.
     for _ in 0..250 {
         std::thread::sleep(Duration::from_millis(20));
         if client.poll(|end| outcome = Some(end.into_owned().outcome)) > 0 {

@@ -8,8 +8,8 @@ use meshwork_test_support::stores::start_sqlite;
 use meshwork_test_support::stores::{ask, claim_due, id, insert, register, spec, unclaimed};
 use rusqlite::Connection;
 
-/// An application's migration that uses the same names and header fields as a store in a dedicated
-/// file.
+/// An application's migration. It uses the table names and SQLite header fields that a store would
+/// use if it had the file to itself.
 const MIGRATION: &str = "
     PRAGMA application_id = 77; PRAGMA user_version = 99; PRAGMA foreign_keys = ON;
     CREATE TABLE store (id, readings); CREATE TABLE nodes (x PRIMARY KEY); CREATE TABLE handlers (x);

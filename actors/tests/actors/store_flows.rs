@@ -1,4 +1,5 @@
-//! Tests mail notices, and the migration of unfinished flows in a SQLite store.
+//! Tests the notices about new mailbox entries, and the migration of unfinished flows in a SQLite
+//! store.
 
 use std::path::Path;
 
@@ -112,8 +113,8 @@ async fn migration_undoes_the_stragglers_of_a_compensated_family() {
     finish(&store, vec![succeeded(2, 1)]).await;
     die(&store, 4).await;
     die(&store, 1).await;
-    // Version 8 left the children of a finished child alone, as if they were detached. It also kept the
-    // seq of a deleted child, which here is that of job 20.
+    // Schema version 8 treated the children of a finished child as if they were detached. It also
+    // kept the `seq` of a deleted child in the mailbox. Here, job 20 has that same `seq`.
     let changes = format!(
         "UPDATE meshwork_mail SET is_attached = 1 WHERE child IS NOT NULL;
         INSERT INTO meshwork_mail (job, source, id, child, is_attached, at_ms, ready_ms, payload)

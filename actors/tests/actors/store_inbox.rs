@@ -1,4 +1,5 @@
-//! Tests the JSON form, and the inbox through which applications enqueue in a SQLite file.
+//! Tests the JSON form of a job, and the inbox table through which applications enqueue jobs in a
+//! SQLite file.
 
 use std::time::{Duration, SystemTime};
 
@@ -241,7 +242,8 @@ async fn debounced_inbox_backlog_runs_once_and_gets_outcome_in_batches() {
     finish(&t.store, vec![FinishedAttempt { claim: claim(last, 1), disposition }]).await;
     assert_eq!(count(&file, "meshwork_job WHERE state = 'dead'"), 1 + SHARE_MAX as i64);
 
-    // The leader is kept until the last two jobs have its outcome.
+    // The job that ran for the burst is not pruned until the last two replaced jobs have received
+    // its outcome.
     t.clock.advance(Duration::from_secs(9));
     let prune = Prune { state: JobState::Dead, age: Duration::from_secs(1), max: usize::MAX };
     while ask(&t.store, prune).await.unwrap() > 0 {}
@@ -254,7 +256,8 @@ async fn debounced_inbox_backlog_runs_once_and_gets_outcome_in_batches() {
 async fn expired_job_frees_unique_key_before_next_row_is_admitted() {
     let t = Subject::sqlite_shared();
     t.clock.advance(Duration::from_secs(2));
-    // Both statements ran before the first job expired, and no node has admitted them since.
+    // Both inbox rows were inserted before the first job expired, and no node has turned them into
+    // jobs yet.
     let insert = "INSERT INTO meshwork_inbox (job, inserted_ms) VALUES (?1, ?3), (?2, ?3)";
     let [old, new] = [job(1, r#","unique":"k","expires_in":"1s""#), job(2, r#","unique":"k""#)];
     assert_eq!(connect(&t).execute(insert, (old, new, START_MS as i64)), Ok(2));

@@ -23,7 +23,7 @@ use rusqlite::Connection;
 
 use meshwork_test_support::stores::*;
 
-/// The number of concurrent callers in each saturated process.
+/// The number of concurrent callers in each process that inserts at full speed.
 const CALLERS: usize = 32;
 
 /// A child process that reads commands from stdin, and replies in lines that start with `> `.
@@ -211,8 +211,8 @@ fn two_saturated_processes_share_evenly() {
 }
 
 /// Runs `count` processes that insert at full speed until each has inserted `jobs` jobs. Asserts
-/// that each got at least `share` times an equal share of the inserts, and that none was starved
-/// for long.
+/// that each process made at least the fraction `share` of the average number of inserts, and that
+/// none was starved for long.
 fn share_a_file(count: usize, jobs: u64, share: f64) {
     let folder = folder_in_memory();
     let path = folder.path().join("jobs.db");
@@ -407,7 +407,7 @@ fn missing_header_is_reported_and_repaired_without_making_file_shared() {
             Connection::open(&path).unwrap().query_row(sql, [], |row| row.get(0)).unwrap()
         };
         let jobs = ask("SELECT count(*) FROM jobs");
-        // This is all that `sqlite3 .dump` loses.
+        // Simulate a restore from `sqlite3 .dump`, which loses only these three settings.
         let dump =
             "PRAGMA application_id = 0; PRAGMA user_version = 0; PRAGMA journal_mode = DELETE";
         Connection::open(&path).unwrap().execute_batch(dump).unwrap();

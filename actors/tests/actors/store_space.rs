@@ -28,7 +28,8 @@ async fn fill(store: &StoreHandle, jobs: u64) {
     }
 }
 
-/// Deletes the cancelled jobs, and returns how many requests it took to return their space.
+/// Deletes the cancelled jobs, and returns the number of `Shrink` requests needed to free their
+/// disk space.
 async fn prune(store: &StoreHandle) -> usize {
     let prune = Prune { state: JobState::Cancelled, age: Duration::ZERO, max: 99 };
     while ask(store, prune).await.unwrap() > 0 {}
@@ -100,7 +101,7 @@ async fn a_file_that_cannot_shrink_is_rewritten_only_while_nobody_has_it_open() 
 async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
     let folder = tempfile::tempdir().unwrap();
     let (path, log) = (folder.path().join("jobs.db"), folder.path().join("jobs.db-wal"));
-    // A store that waited for the reader would hang.
+    // With this timeout, the test would hang if the store waited for the reader.
     let patient = SqliteOptions { busy_wait: Duration::from_secs(86_400), ..options() };
     let store = start_here(&path, &patient);
     let [a] = register(&store, ["a"]).await;

@@ -243,7 +243,7 @@ fn a_database_that_another_program_keeps_locked_is_reported() {
     assert_eq!(refused(&path), OpenError::Locked { path, waited });
 }
 
-/// Part of a batch fails, so the other requests succeed on the second attempt.
+/// One request makes the batch fail. The other requests succeed when the store retries them.
 #[actix::test]
 async fn failed_request_does_not_fail_rest_of_batch() {
     let t = Subject::sqlite();
@@ -345,8 +345,8 @@ async fn full_queue_rejects_inserts_but_accepts_lease_operations() {
     let (answers, renewed) = join(inserts, renew).await;
     assert_eq!(renewed, Ok(Renewal::default()));
     let (inserted, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-    // Each insert costs 1,025 units, so 64 fill the queue. A batch of 4 is then committed
-    // immediately, which makes room for 4 more.
+    // Each insert takes 1,025 units of the request queue's capacity, so 64 inserts fill it. A batch
+    // of 4 is then committed immediately, which makes room for 4 more.
     assert_eq!((inserted.len(), refused.len()), (68, 132));
     assert_eq!(refused[0], Err(StoreError::Busy("64 requests are queued".into())));
     let total = ask(&store, CountJobs).await.unwrap().total();

@@ -7,8 +7,8 @@ use meshwork_protocol::durable::inspect::{ActorCursor, ActorListing, ActorQuery}
 use meshwork_protocol::store::actors::state::State;
 use meshwork_protocol::store::inspect::actors::{ActorRow, KeyPosition};
 
-/// Lists all pages of actors whose records are `bytes` long. Returns the actors, and the number of
-/// requests for each page.
+/// Lists the matching actors page by page, as if each actor's record were `bytes` long. Returns the
+/// actors, and the number of requests for each page.
 fn list(
     keys: &BTreeSet<KeyPosition>,
     query: &ActorQuery,

@@ -1,4 +1,5 @@
-//! Tests that a client looks up its own jobs when they are likely to have finished.
+//! Tests that a client times the lookups of the jobs it has enqueued for when they are likely to
+//! have finished.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Recorded};
@@ -79,7 +80,8 @@ fn slow_jobs_cost_no_more_lookups_than_without_pacing() {
             let mut client = Client::new();
             (0..100).map(|_| client.call(handler, takes_ms * 1_000).len()).sum::<usize>()
         });
-        // Both counts also include the periodic poll, whose timing differs.
+        // Allow a small margin, because both counts include the periodic poll, whose timing differs
+        // between the two runs.
         assert!(paced <= plain + plain / 50, "{takes_ms} ms: {paced} instead of {plain}");
     }
 }

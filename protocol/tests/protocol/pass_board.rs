@@ -49,7 +49,7 @@ fn anything(_: ClosureId) -> bool {
     true
 }
 
-/// Claims all hinted passes, and returns their slots in claim order.
+/// Claims all passes that have an entry in a hint ring, and returns their slots in claim order.
 fn claims(
     heap: &Words,
     walker: &mut Walker,
@@ -70,8 +70,8 @@ fn finish(heap: &Words) {
     }
 }
 
-/// Returns the positions of the ring's first hint and first free cell. The stored head and tail may
-/// lag behind these by less than one lap.
+/// Returns the positions of the hint ring's first hint and first free cell. The stored head and
+/// tail may lag behind these positions by less than one lap of the ring.
 fn ends(ring: &Ring<AtomicU64>) -> (u64, u64) {
     let cells = ring.cells.len() as u64;
     let behind = |from: &AtomicU64, stays: fn(bool, bool) -> bool| {
@@ -238,8 +238,8 @@ mod order {
         assert_eq!(claims(&heap, &mut Walker::default(), anything), [2]);
     }
 
-    /// If the head stayed behind all workers, wraparound would eventually make it appear to be
-    /// ahead.
+    /// If the ring's head stayed behind the positions of all workers, it would appear to be ahead
+    /// of them once the lap numbers wrap around.
     #[test]
     fn head_advances_after_workers_have_skipped_it() {
         let heap = heap(2, 4);
@@ -261,7 +261,7 @@ mod order {
     }
 
     proptest! {
-        /// Lap numbers are truncated to 24 bits.
+        /// Lap numbers wrap around because they are truncated to 24 bits.
         #[test]
         fn order_is_preserved_across_wraparound(
             shift in 1u32..4,
@@ -293,8 +293,8 @@ mod order {
 mod recovery {
     use super::*;
 
-    /// Recovers the passes of `dead`. Returns the summary, the poisoned slots and the announced
-    /// slots.
+    /// Recovers the passes of the worker `dead`. Returns the summary, the slots that were poisoned
+    /// (out of attempts), and the slots whose client was notified.
     fn recover(heap: &Words, dead: WorkerIndex) -> (Recovered, Vec<u32>, Vec<u32>) {
         let (mut poisoned, mut announced) = (Vec::new(), Vec::new());
         let recovered = heap.board().recover(
@@ -307,8 +307,8 @@ mod recovery {
     }
 
     /// Returns a board with five passes. The dead worker `FIRST` has three: one with attempts left,
-    /// one on its last attempt, and one that is done but perhaps unannounced. Another worker has
-    /// claimed the fourth, and the fifth is queued.
+    /// one on its last attempt, and one that is done but whose client may not have been notified.
+    /// Another worker has claimed the fourth, and the fifth is queued.
     fn after_a_death() -> Words {
         let heap = heap(5, 16);
         heap.submit(0, low(RED));
@@ -395,7 +395,8 @@ mod recovery {
         assert!(heap.board().complete(again));
     }
 
-    /// Marks a slot ready without writing a hint, as if the client was killed in between.
+    /// Marks a pass slot ready without adding it to a hint ring, as if the client was killed
+    /// between these two steps.
     fn submit_unhinted(heap: &Words, slot: u32, call: CallDescriptor) {
         heap.calls[slot as usize].store(call.to_bits(), Relaxed);
         let ready = heap.state(slot).ready().expect("the slot is free");
@@ -433,7 +434,8 @@ mod recovery {
         assert_eq!(scan(0..u32::MAX), None);
     }
 
-    /// A scan may already be past the first pass's slot when that pass is submitted.
+    /// A scan may already be past the first pass's slot when that pass is submitted. The worker
+    /// must still claim that pass before a later one.
     #[test]
     fn scan_does_not_overtake_hinted_passes() {
         let heap = heap(4, 8);
@@ -636,7 +638,7 @@ struct Worker {
 
 const POISON: u64 = u64::MAX;
 
-/// Simulated processes that share one board, and the outcome of every pass.
+/// Simulated processes that share one board. Also records the outcome of every pass.
 struct World {
     heap: Words,
     replies: Vec<u64>,

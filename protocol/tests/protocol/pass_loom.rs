@@ -1,10 +1,10 @@
-//! Model-checks the pass protocol. It explores every interleaving of a few threads, and kills one
-//! thread before each of its steps in turn.
+//! Model-checks the pass protocol. It explores every interleaving of a few threads, and repeats
+//! this with one thread killed at each of its possible steps.
 //!
-//! A step is one access to an atomic word. A killed thread leaves the words unchanged. Arguments
-//! and replies are cells that the checker tracks, so a data race on one fails the model. Other
-//! threads detect a death by joining the thread, which stands in for the file lock that the kernel
-//! releases when a process dies.
+//! A step is one access to an atomic word. A killed thread does not clean up the words. Arguments
+//! and replies are stored in cells that the checker tracks, so a data race on a cell fails the
+//! test. Other threads detect a death by joining the thread, which stands in for the file lock that
+//! the kernel releases when a process dies.
 
 use std::cell::Cell as StdCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -163,7 +163,7 @@ fn killed_at_every_step(
 
 const FIRST: WorkerIndex = WorkerIndex(1);
 const SECOND: WorkerIndex = WorkerIndex(2);
-/// The worker that runs the remaining passes after all threads of a model have exited.
+/// The worker that runs the remaining passes after all other threads of a test have exited.
 const LAST: WorkerIndex = WorkerIndex(3);
 
 const RED: ClosureId = ClosureId(1);
@@ -238,19 +238,19 @@ impl Host {
         self.board().announce(&self.completions, 1 << slot, &self.sleeping)
     }
 
-    /// Runs the next hinted pass, and returns its argument.
+    /// Runs the next pass in the hint rings, and returns its argument.
     fn work(&self, walker: &mut Walker, worker: WorkerIndex) -> Option<u64> {
         let claim = self.board().claim(walker, worker, anything)?;
         Some(self.run(claim).0)
     }
 
-    /// Runs all hinted passes, and returns their arguments in claim order.
+    /// Runs all passes in the hint rings, and returns their arguments in claim order.
     fn work_off(&self, worker: WorkerIndex) -> Vec<u64> {
         let mut walker = Walker::default();
         std::iter::from_fn(|| self.work(&mut walker, worker)).collect()
     }
 
-    /// Runs all queued passes, including those without a hint.
+    /// Runs all queued passes, including those that are missing from the hint rings.
     fn work_off_unhinted(&self, worker: WorkerIndex) -> Vec<u64> {
         let mut walker = Walker::default();
         std::iter::from_fn(|| {
@@ -271,7 +271,8 @@ impl Host {
         )
     }
 
-    /// Collects the announced passes, and returns the slot and reply of each.
+    /// Collects the passes that workers have announced as done, and returns the slot and reply of
+    /// each.
     fn collect(&self) -> Vec<(u32, u64)> {
         if self.completions.load(SeqCst) == 0 {
             return Vec::new();
@@ -354,7 +355,8 @@ fn submitter_killed_at_any_step_does_not_block_others() {
         end(other);
         ran.extend(host.work_off(SECOND));
         assert!(ran.contains(&6), "the other's pass waits");
-        // A pass that is still ready never got a hint, so the watchdog adds one.
+        // If the killed submitter's pass is still ready, it was never added to a hint ring. Add it
+        // now, as the watchdog would.
         let unhinted = host.heap.state(0).is_ready();
         assert_eq!(host.board().rehint(host.all()), u32::from(unhinted));
         ran.extend(host.work_off(LAST));
@@ -410,8 +412,8 @@ fn recovery_killed_at_any_step_can_be_repeated() {
     killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(3, 4);
         let mut walker = Walker::default();
-        // The worker dies with three passes: one running, one on its last attempt, and one done but
-        // unannounced.
+        // The worker dies with three passes: one running, one on its last attempt, and one that is
+        // done but whose client was not notified.
         host.submit(0, 5);
         host.submit_call(1, 6, CallDescriptor { attempts: 1, ..call(RED) });
         host.submit(2, 7);
@@ -551,8 +553,8 @@ fn client_that_sees_done_slot_sees_reply() {
         if let Some(done) = host.board().done(0) {
             assert_eq!(host.replies[0].get(), 5 + REPLY);
             host.board().collect(0, done).expect("it is done");
-            // The completion bit that the worker sets for the previous pass must not count for this
-            // one.
+            // Reuse the slot. The completion bit that the worker sets for the previous pass must
+            // not make the new pass look done.
             host.submit(0, 6);
             host.collect();
         }
@@ -707,8 +709,8 @@ fn two_cell_ring_wraps_under_concurrent_use() {
     });
 }
 
-/// Two completion words, each covering two slots. The bit of each word's first slot may be left
-/// over from an earlier pass.
+/// A completion bitmap of two words, each covering two pass slots. In each word, the first slot's
+/// bit may be left over from an earlier pass.
 struct TwoWords {
     words: [Word; 2],
     done: [[Word; 2]; 2],

@@ -1,5 +1,5 @@
-//! Tests keys, sealed datagrams and handshakes without a socket. `tests/mesh/hostile` in the root
-//! crate attacks real nodes.
+//! Tests encryption keys, encrypted datagrams and handshakes without a socket. `tests/mesh/hostile`
+//! in the root crate attacks real nodes.
 
 use std::net::SocketAddr;
 
@@ -161,8 +161,8 @@ fn a_key_is_read_from_base64_and_shown_by_its_id_alone() {
     assert_eq!(Keyring::new([1, 2, 1].map(key)).unwrap_err(), KeyringError::Twice(key(1).id()));
 }
 
-/// See serf issue 579. Both keys are identified by the same header byte, which happens for one pair
-/// in 255.
+/// See Serf issue 579. The old and the new encryption key are chosen to have the same identifying
+/// byte in the header, which happens for one pair of keys in 255.
 #[test]
 fn only_adjacent_key_rollout_phases_interoperate() {
     let (old, new) = (key(1), lookalike(&key(1)));
@@ -383,8 +383,9 @@ fn replayed_or_wrong_port_handshake_is_rejected() {
 #[test]
 fn frames_of_any_length_decrypt_only_once_and_in_order() {
     let [a, b] = pair();
-    // These lengths straddle the ends of the first two records. The string's length prefix takes 3
-    // bytes at the first boundary, and 5 at the second.
+    // A long frame is split into encrypted records. These lengths lie around the ends of the first
+    // two records. The string's length prefix takes 3 bytes at the first boundary, and 5 at the
+    // second.
     for length in [0, 1, 65_515, 65_516, 65_517, 131_032, 131_033, 131_034, 1_000_000] {
         let [mut near, mut far] = handshake(&a, &b).unwrap();
         let text = "x".repeat(length);

@@ -246,8 +246,8 @@ fn widest_member(i: usize) -> Member {
         steal: addr,
         handlers: HandlersDigest(u64::MAX),
         accusers: (0..ACCUSERS_MAX).map(widest_name).collect(),
-        // Six bytes are overhead: one for the tag count, two for the key and three for the value's
-        // length.
+        // Six bytes are overhead: one for the number of tags, two for the tag's key and three for
+        // the length of its value.
         tags: Tags::new([("k", "v".repeat(TAGS_BYTES_MAX - 6))]).expect("as long as tags may be"),
     }
 }
@@ -550,15 +550,15 @@ fn oversized_length_prefix_is_rejected() {
     }
 }
 
-/// Each string claims to be a petabyte long, which the limit allows. The test could not finish if
-/// the decoder allocated that much.
+/// Each string's length prefix claims a petabyte, which this test's decoding limit allows. The test
+/// could not finish if the decoder allocated that much.
 #[test]
 fn string_length_prefix_causes_no_allocation() {
     const NO_LIMIT: usize = 1 << 60;
     let text = |announced: u64| [&[0xfd][..], &announced.to_le_bytes(), b"a"].concat();
     let name = codec::decode::<NodeId, NO_LIMIT>(&text(1 << 50)).unwrap_err();
     assert!(name.to_string().contains("UnexpectedEnd"), "{name}");
-    // After the job's id and handler, the huge string is either the arguments or the key.
+    // After the job's id and handler, the huge string is either the arguments or the routing key.
     for after in [&b""[..], &[0, 1]] {
         let job = [&[0xff; 16][..], &[1, b'h'], after, &text(1 << 50)].concat();
         let job = codec::decode::<JobSpec, NO_LIMIT>(&job).unwrap_err();

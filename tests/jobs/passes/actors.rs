@@ -243,7 +243,8 @@ async fn progress_arrives_intact_and_is_cleared_on_completion() {
     let directory = tempfile::tempdir().unwrap();
     let (registry, is_enough) = (PassRegistry::new(), Arc::new(AtomicBool::new(false)));
     let (begun, go) = hold(&registry);
-    // Notes vary in length. Some exceed the limit, and must be truncated at a character boundary.
+    // The progress notes vary in length. Some exceed the limit, and must be truncated at a
+    // character boundary.
     let note = |step: u64| format!("{step}é").repeat(step as usize % 60);
     let stop = Arc::clone(&is_enough);
     let registered = registry.register("count", move |call| {

@@ -1,5 +1,5 @@
-//! A test peer that implements the wire protocol directly. Given the mesh's key, it simulates a
-//! member whose traffic is recorded or modified in transit.
+//! A test peer that implements the wire protocol directly. If it is given the mesh's encryption
+//! key, it simulates a member whose traffic is recorded or modified in transit.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -80,7 +80,8 @@ impl Attacker {
         self.connections += 1;
         let source = Ipv4Addr::new(127, 1, 0, 1).to_bits() + self.connections % self.sources;
         let socket = TcpSocket::new_v4().unwrap();
-        // macOS has only one loopback address, which an unbound socket uses.
+        // Binding fails on macOS, which has only one loopback address. The unbound socket then uses
+        // that address.
         if let Err(error) = socket.bind(SocketAddr::new(Ipv4Addr::from_bits(source).into(), 0)) {
             assert_eq!(error.kind(), std::io::ErrorKind::AddrNotAvailable);
         }

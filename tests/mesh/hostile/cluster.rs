@@ -53,7 +53,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a mesh with these [keys](key), and waits until it has converged.
+    /// Starts a mesh with these encryption [keys](key), and waits until it has converged.
     pub(crate) async fn start(nodes: usize, keys: &[u8]) -> Self {
         let _guard = MESH_LOCK.lock().await;
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
@@ -122,8 +122,8 @@ impl Cluster {
         for (n, ticket) in (0..).zip(&tickets) {
             assert_eq!(node.outcome(ticket).await, Ok(Outcome::Succeeded(n)));
         }
-        // Delete the jobs, because the in-process store would count towards the memory used by a
-        // flood. A slower flood would accumulate more jobs.
+        // Delete the jobs, because the store is in this process, so they would count as memory used
+        // by a flood. The longer a flood took, the more jobs would accumulate.
         let jobs = tickets.iter().map(Ticket::id).collect();
         self.store.call(Delete { jobs }).await.unwrap();
     }

@@ -1,5 +1,5 @@
-//! Tests that floods from outsiders cost an encrypted mesh no members, and only bounded memory,
-//! file descriptors and CPU time.
+//! Tests that an encrypted mesh loses no member when outsiders flood it, and that it spends only
+//! bounded memory, file descriptors and CPU time on the flood.
 
 use std::collections::VecDeque;
 
@@ -120,8 +120,8 @@ async fn flood_with_connections() {
     const HELD: usize = 3 * HANDSHAKES_MAX;
     for (sources, handshakes_max) in [(1, HANDSHAKES_OF_SOURCE_MAX), (1_000, HANDSHAKES_MAX)] {
         let mut cluster = Cluster::start(1, &[1]).await;
-        // Start the newcomer without the key. With it, the node would find the target through the
-        // store before the flood.
+        // Start the newcomer without the encryption key. If it had the key, it would find the
+        // target through the store and join before the flood.
         let newcomer = cluster.builder("n1", &[]).start().await.unwrap();
         let mut attacker = cluster.attacker(Keyring::default());
         attacker.sources = sources;

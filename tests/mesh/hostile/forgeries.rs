@@ -21,8 +21,8 @@ use meshwork_test_support::specimens::{
     bodies, damage, damaged, damages, gossip_frames, key, keyring, lookalike, member, steal_frames,
 };
 
-/// The only reply that an unauthenticated peer receives: a frame length, and a prefix that names no
-/// key.
+/// The only reply that an unauthenticated peer receives: a frame length, and a header that
+/// identifies no encryption key.
 const REFUSAL: &[u8] = b"\0\0\0\x04mw\x06\0";
 
 #[actix::test]
@@ -35,8 +35,8 @@ async fn node_with_wrong_or_missing_key_is_rejected_with_reason() {
         assert!(!joining.joined && joining.unreachable[0].1.starts_with(why), "{joining:?}");
         assert_eq!(node.members().members.len(), 1, "it has learnt of nobody");
         node.shutdown(Duration::ZERO).await;
-        // A rejection is not authenticated, so the id only counts as in use if /proc shows that its
-        // holder is alive.
+        // The live node's refusal of the handshake is not authenticated, so it proves nothing. The
+        // node id only counts as in use if /proc shows that the process which holds it is alive.
         if cfg!(target_os = "linux") {
             let twin = cluster.joiner("n1", keys).start().await;
             assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
@@ -164,8 +164,8 @@ async fn replayed_messages_get_no_reply_from_any_node() {
     cluster.end_unharmed().await;
 }
 
-/// The precedence of member records would not reject the dead member, because the restarted node
-/// has no tombstone for it.
+/// The restarted node has no record that the member died, so its membership rules alone would
+/// accept a replayed update about that member.
 #[actix::test]
 async fn replay_attack_on_restarted_node_revives_no_member() {
     let mut cluster = Cluster::start(1, &[1]).await;

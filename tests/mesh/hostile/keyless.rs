@@ -1,4 +1,5 @@
-//! Tests that a mesh without a key, which anyone can join, still survives invalid traffic.
+//! Tests that a mesh without an encryption key, which anyone can join, still survives invalid
+//! traffic.
 
 use meshwork::Keyring;
 use meshwork_protocol::bounds::FRAME_BYTES_MAX;

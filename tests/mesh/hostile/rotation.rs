@@ -1,4 +1,4 @@
-//! Tests adding the first key to a running mesh, and rotating it (serf 579).
+//! Tests adding the first encryption key to a running mesh, and rotating it. See Serf issue 579.
 
 use std::time::Duration;
 

@@ -181,8 +181,8 @@ async fn jobs_concurrent_with_poison_job_rerun_once_without_crash_charge() {
         type Output = u32;
     }
 
-    /// On the first attempt, waits until all jobs have started before the poison job stops the
-    /// node.
+    /// On its first attempt, each job waits until all jobs have started. The poison job then stops
+    /// the node.
     async fn neighbour(
         job: Neighbour,
         all: Data<Arc<Barrier>>,

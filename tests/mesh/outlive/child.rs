@@ -48,8 +48,9 @@ impl ChildNode {
         Self::spawn(&[folder.to_str().unwrap(), &slots.to_string()]).after_begun(begun)
     }
 
-    /// Starts the node with the default lease term, which does not expire even on a slow machine.
-    /// `seed` detects a kill through gossip, so it need not wait for the lease to expire.
+    /// Starts the node with the default lease term, so that its lease does not expire even on a
+    /// slow machine. The node `seed` detects through gossip that the child was killed, so it need
+    /// not wait for the lease to expire.
     pub(crate) async fn join(seed: &Mesh, folder: &Path, slots: usize, begun: usize) -> Self {
         let address = seed.gossip_addr().to_string();
         let child = Self::spawn(&[folder.to_str().unwrap(), &slots.to_string(), &address]);

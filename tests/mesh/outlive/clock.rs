@@ -69,8 +69,8 @@ async fn delay_is_unaffected_by_wall_clock_changes() {
         let again = mesh.enqueue(again).await.unwrap();
         while mesh.lookup(vec![again.id()]).await.unwrap()[0].last_error.is_none() {}
         shift.set(step_ms);
-        // Polling cannot explain a pass: the node polls every ten minutes, and this wait times out
-        // after one.
+        // Only the node's timers can start these jobs in time: the node polls every ten minutes,
+        // and this wait times out after one minute.
         assert_eq!(values(&mesh, &[delayed, again]).await, [1, 2]);
         assert!(since.elapsed() >= delay, "after {:?}, by {step_ms} ms", since.elapsed());
         shut_down(&mesh).await;

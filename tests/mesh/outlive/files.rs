@@ -33,8 +33,8 @@ async fn stops_after(inject_fault: impl FnOnce(&Path)) -> String {
     stops_in(&folder, &[], inject_fault).await
 }
 
-/// Asserts that after `inject_fault` a node rejects jobs and stops, and returns its reason. The functions
-/// in `before` run first, each followed by a few jobs and a short delay.
+/// Asserts that a node rejects jobs and stops after `inject_fault`, and returns the reason why it
+/// stopped. The functions in `before` run first, each followed by a few jobs and a short delay.
 async fn stops_in(
     folder: &Path,
     before: &[&dyn Fn(&Path)],

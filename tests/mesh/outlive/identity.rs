@@ -109,7 +109,8 @@ async fn nodes_restarting_with_swapped_addresses_do_not_wait_for_each_other() {
     let crashed = "UPDATE nodes SET reaped = 0, process = NULL";
     assert_eq!(database.execute(crashed, []).unwrap(), 2);
     drop(database);
-    // A child that another test is spawning holds copies of the sockets until it calls `exec`.
+    // Wait for the ports, because a process that another test is spawning holds copies of these
+    // sockets until it calls `exec`.
     eventually("the ports are closed", async || {
         [&of_x, &of_y].iter().all(|address| std::net::UdpSocket::bind(address).is_ok())
     })

@@ -38,7 +38,8 @@ async fn register(t: &Subject, id: &str, gossip: Option<std::net::SocketAddr>) -
 #[actix::test]
 async fn an_id_is_taken_over_only_if_its_lease_is_not_renewed() {
     let t = Subject::sqlite();
-    // Identical replicas have the same loopback address.
+    // Cover the case of equal addresses too, because identical replicas on different machines have
+    // the same loopback address.
     for is_same_address in [true, false] {
         let own = ports::reserved();
         let other = if is_same_address { own } else { ports::reserved() };

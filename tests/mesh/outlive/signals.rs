@@ -42,7 +42,7 @@ fn program_with_a_server(arguments: &[&str]) {
         let mesh = node("server", Path::new(folder)).job(slow).start().await.unwrap();
         mesh.enqueue(Enqueue::new(&Slow { ms: ms.parse().unwrap() })).await.unwrap();
         let server = HttpServer::new(App::new).workers(1).bind("127.0.0.1:0").unwrap();
-        // Longer than the test waits for the process to exit.
+        // The drain deadline is longer than the time that the test waits for the process to exit.
         let deadline = 2 * LIMIT;
         if way == "serve" {
             let server = server.disable_signals().run();
@@ -60,8 +60,8 @@ fn program_with_a_server(arguments: &[&str]) {
     });
 }
 
-/// Prints `ready`. If joined with the future that handles signals, this runs after that future's
-/// first poll.
+/// Prints `ready`. Join this with the future that handles signals, so that the line appears only
+/// after that future has been polled once.
 async fn say_ready() {
     println!("ready");
 }

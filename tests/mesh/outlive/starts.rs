@@ -111,7 +111,7 @@ async fn drain_releases_jobs_started_in_advance() {
     let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
-    // Short jobs make the node start later jobs in advance.
+    // After short jobs, the node records the start of further jobs before a slot is free.
     let warm = mesh.enqueue_all(jobs(50, 1)).await.unwrap();
     values(&mesh, &warm).await;
     let tickets = mesh.enqueue_all(jobs(5, 0)).await.unwrap();
@@ -240,7 +240,7 @@ async fn killed_process_counts_as_crash_but_paused_one_does_not() {
     shut_down(&front).await;
 }
 
-/// The simulator checks this with jobs that keep finishing, in
+/// The simulator also checks this while the backlog's jobs keep finishing, in
 /// `an_urgent_job_overtakes_a_backlog_from_any_node`.
 #[actix::test]
 async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {

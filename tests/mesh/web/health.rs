@@ -38,7 +38,7 @@ async fn health_names_blocked_thread_and_stalled_store_fails_only_readiness() {
     }
 }
 
-/// A Kubernetes service may only list its single replica after that node has started. A TCP relay
+/// A Kubernetes service might not list its single replica until that node has started. A TCP relay
 /// simulates the service.
 #[actix::test]
 async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {

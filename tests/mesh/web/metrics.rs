@@ -58,7 +58,8 @@ fn value(text: &str, series: &str) -> f64 {
 #[actix::test]
 async fn every_series_of_an_alert_exists_before_the_first_job() {
     let mesh = Mesh::builder("a").job(script).start().await.unwrap();
-    // A scrape also waits for the first census, but can time out on a stalled machine.
+    // Wait for the first census here. A scrape would wait for it too, but that wait can time out on
+    // a stalled machine.
     eventually("the store is counted", async || mesh.overview().await.counted_ms.is_some()).await;
     let page = serve(&mesh);
     let text = ask(page.address(), "GET /metrics", &[]).await.1;

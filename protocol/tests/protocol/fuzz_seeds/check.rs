@@ -41,8 +41,8 @@ fn local(encryption: Encryption) -> Local {
     Local { port: Port::Gossip, mesh: MeshIdentity::new("mesh", StoreId(1), 150), me, keyring }
 }
 
-/// Checks that a node with a key rejects the raw bytes under any header. If a member seals them and
-/// they are a valid message, the node must accept them exactly once.
+/// Checks that a node with an encryption key rejects the unencrypted bytes under any header. If the
+/// bytes are a valid message and a member encrypts them, the node must accept them exactly once.
 fn sealed_datagram(bytes: &[u8]) {
     let Local { me, keyring, .. } = local(Encryption::Require);
     let to = Addressee { node: me.node.clone(), generation: me.generation };

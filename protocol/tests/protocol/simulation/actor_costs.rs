@@ -31,7 +31,7 @@ fn ask(world: &mut World, host: usize, path: Path, order: JobPlan) -> Duration {
     world.now().saturating_since(since)
 }
 
-/// Returns the hosts' requests since the last call.
+/// Returns the store requests that actor hosts have sent since this function was last called.
 fn requests(world: &mut World) -> Vec<&'static str> {
     let name = |(_, _, call)| match call {
         SimStoreCall::Host(HostRequest::Open(_)) => Some("open"),
@@ -44,7 +44,7 @@ fn requests(world: &mut World) -> Vec<&'static str> {
     world.take_requests().into_iter().filter_map(name).collect()
 }
 
-/// Returns a mesh that records its requests, and does not poll.
+/// Returns a mesh that records its store requests, and does not poll the store.
 fn quiet_mesh(seed: u64) -> World {
     let mut config = small();
     config.polling.poll_interval = ms(3_600_000);
@@ -80,7 +80,8 @@ fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
             }
             requests(world)
         };
-        // With `AttemptAction::Retry`, the calls are stored while the enqueued message waits for its retry.
+        // With `AttemptAction::Retry`, the enqueued message waits for a retry, so the calls behind
+        // it have to be stored too.
         for (act, calls) in [(AttemptAction::Succeed, 30), (AttemptAction::Retry, 300)] {
             let mut order = to(0, 0);
             order.play.attempts.insert(0, (ms(0), act));
@@ -145,9 +146,9 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
 #[test]
 fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
     for_seeds(40, |seed| {
-        // The store cannot count a crash against an unstored call, or against a message that is not
-        // the first of its turn. At most one crash goes uncounted, because a call that is retried
-        // behind other messages starts a new turn.
+        // The store cannot attribute a crash to a call that was not stored, or to a message that is
+        // not the first of its turn. At most one crash goes uncounted, because a retried call
+        // starts a new turn even if other messages are ahead of it.
         for (path, ahead, uncounted) in
             [(Path::Enqueue, 0, 0), (Path::Enqueue, 8, 1), (Path::Call, 0, 1), (Path::Call, 8, 1)]
         {
@@ -198,8 +199,8 @@ fn idle_hosts_only_poll() {
 #[test]
 fn calls_and_timer_run_in_chronological_order() {
     for_seeds(20, |seed| {
-        // The timer is due during the first call. A call of over a second is stored while it runs.
-        // So are the calls that share its turn or wait behind it.
+        // The timer becomes due during the first call. A call that takes over a second is written
+        // to the store while it runs, as are the calls that share its turn or wait behind it.
         for takes_ms in
             [&[800][..], &[800, 0, 0], &[1_500], &[200, 600, 600], &[1_500, 0, 0], &[700; 5]]
         {
@@ -236,8 +237,8 @@ fn stored_calls_stay_ahead_of_a_timer_while_their_read_is_repeated() {
         let slow = world.message(0, Path::Call, to(0, 1_500), LedgerOp::Write);
         world.run_for(ms(50));
         let waiting = world.message(0, Path::Call, to(0, 0), LedgerOp::Write);
-        // The slow call finishes during the outage. The outage lasts longer than the interval
-        // between sending that call and the timer's due time.
+        // The slow call finishes during a store outage. The outage is longer than the time from
+        // sending that call until the timer is due.
         world.run_for(ms(1_400));
         (0..3).for_each(|host| world.set_store_reachable(host, false));
         world.run_for(ms(750));

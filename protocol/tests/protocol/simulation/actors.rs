@@ -161,7 +161,7 @@ impl Scenario {
             16..=18 => {
                 sent.iter().rev().skip(rng.usize(..8)).take(1).for_each(|job| world.cancel(*job));
             }
-            // Long enough for leases to expire and for the ring to change.
+            // This can be long enough for leases to expire and for the hash ring to change.
             19 => world.run_for(ms(rng.u64(..5_000))),
             _ => {}
         }
@@ -290,8 +290,8 @@ fn paths(world: &mut World) -> BTreeSet<&'static str> {
     assert!(of_hosts < allowed, "the hosts have sent {of_hosts} requests");
     let has_succeeded =
         |job| world.status_of(&job).is_some_and(|it| it.state == JobState::Succeeded);
-    // A call that was stored and then ran first in a turn was claimed, so it does not count as
-    // direct.
+    // A call does not count as direct if it was stored, and then claimed as the first message of a
+    // turn.
     let led: BTreeSet<_> =
         world.wanted().filter(|it| it.1.begun.is_some()).map(|it| *it.0).collect();
     let paths = requests.iter().flat_map(|it| it.2.turns()).flat_map(|turn| {

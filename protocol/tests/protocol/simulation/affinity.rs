@@ -1,4 +1,5 @@
-//! Measures how often jobs with a key run on the key's owner, and what that costs in idle slots.
+//! Measures how often jobs with a routing key run on the node that owns the key, and what that
+//! costs in idle slots.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,9 +22,9 @@ const SLOTS: usize = 8;
 #[derive(Clone, Copy, Debug)]
 enum EnqueueSource {
     Node,
-    /// The command line knows the key's owner, but cannot nudge it.
+    /// The command line knows which node owns the routing key, but cannot nudge that node.
     CommandLine,
-    /// A SQL client does not know the key's owner.
+    /// A SQL client does not know which node owns the routing key.
     Sql,
 }
 
@@ -44,12 +45,13 @@ impl Mesh {
             world.start(host);
         }
         world.run_for(ms(3_000));
-        // The simulator's ring has eight points per member.
+        // The simulator's hash ring has eight points per member.
         let ring = HashRing::from_members((0..nodes).map(node), 8);
         Self { world, ring, rng: fastrand::Rng::with_seed(1), announced_at: Instant::ZERO }
     }
 
-    /// Returns a random key. Each node is equally likely to own it, as on a ring with many points.
+    /// Returns a random routing key. Each node is equally likely to own it, as on a hash ring with
+    /// many points.
     fn any_key(&mut self) -> String {
         let owner = node(self.rng.usize(..self.ring.len()));
         self.key_of(&owner)
@@ -97,8 +99,8 @@ impl Mesh {
         settle(&mut self.world);
     }
 
-    /// Returns the fraction of keyed jobs that ran on one of their key's first `nodes` successors
-    /// on the ring.
+    /// Returns the fraction of the jobs with a routing key that ran on one of the first `nodes`
+    /// nodes after that key on the hash ring.
     fn share_on_first(&self, nodes: usize) -> f64 {
         let hits = self.world.wanted().filter_map(|(_, job)| {
             let first = self.ring.successors(job.order.key.as_deref()?, nodes);
@@ -108,7 +110,8 @@ impl Mesh {
         hits.iter().filter(|is_hit| **is_hit).count() as f64 / hits.len() as f64
     }
 
-    /// Returns the fraction of slot time that was used between the first and the last start.
+    /// Returns the fraction of slot time that was used between the starts of the first and the last
+    /// job.
     fn utilisation(&self) -> f64 {
         let starts = || self.world.wanted().filter_map(|(_, job)| job.begun);
         let span = starts().max().zip(starts().min()).map(|(to, from)| to.saturating_since(from));

@@ -43,7 +43,7 @@ pub(crate) fn chaos(seed: u64) -> World {
             6 => world.network.unblock_all(),
             7 if up && !world.is_paused(host) => world.leave(host),
             _ if !up => {
-                // The seed keeps its address, because some nodes have no other way to find the
+                // The seed node keeps its address, because some nodes have no other way to find the
                 // mesh.
                 if host != 0 && rng.u32(0..3) == 0 {
                     world.move_host(host);

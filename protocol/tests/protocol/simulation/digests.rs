@@ -1,6 +1,6 @@
-//! Checks the simulator's golden digests. Each digest covers the content and timing of every
-//! message in one chaotic run. There are 200 seeds, for membership alone and for a whole mesh with
-//! jobs.
+//! Compares the simulator's digests with golden files. Each digest is a hash of the content and
+//! timing of every message in one run with random faults. There are 200 seeds, for membership alone
+//! and for a whole mesh with jobs.
 //!
 //! A pure refactoring changes no digest. If you change the behaviour of the state machines or the
 //! simulator's use of random numbers, regenerate the files and explain why:

@@ -1,4 +1,5 @@
-//! Simulates commits in doubt, and failovers of the store with and without a loss of commits.
+//! Simulates commits whose result the node does not learn, and failovers of the store that do or do
+//! not lose commits.
 
 use std::panic::catch_unwind;
 
@@ -76,7 +77,7 @@ fn failover_scenarios_strand_jobs_without_audit_of_running_jobs() {
     for scenario in [commits_in_doubt, undetected_loss] {
         let strands = |seed| {
             let run = catch_unwind(|| finish(&mut scenario(seed, Some(Sabotage::UnlistedRuns))));
-            // The liveness invariant may notice the job first.
+            // The run panics if the liveness invariant notices the stranded job first.
             let finished = run.unwrap_or_else(|panic| Err(*panic.downcast::<String>().unwrap()));
             finished.is_err_and(|job| job.contains("state: Running"))
         };

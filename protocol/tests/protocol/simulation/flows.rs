@@ -60,7 +60,8 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
     assert_eq!(seen_states.into_inner().count_ones(), 3, "flows succeed, die and are cancelled");
 }
 
-/// The simulator's invariants check the order. `settle_store` checks that nothing deadlocks.
+/// The simulator's invariants check the order of the compensations. `settle_store` checks that
+/// nothing deadlocks.
 #[test]
 fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
     let (retries, nested_compensations) = (AtomicU32::new(0), AtomicU32::new(0));

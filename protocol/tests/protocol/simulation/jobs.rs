@@ -39,10 +39,10 @@ fn no_job_is_lost_or_has_two_owners_under_chaos() {
         not_unique += world.wanted().filter(|(job, wanted)| wanted.awaits != **job).count();
     });
     println!("{seeds} seeds, {:.1} a second", f64::from(seeds) / begun.elapsed().as_secs_f64());
-    // Stealing needs a link.
+    // Unlinked nodes do not steal, so they reach no step of a steal.
     let possible = if meshwork_test_support::is_unlinked() { 0 } else { 10 };
-    // A victim rarely has to retake its offer, so try more seeds until every step of a steal has
-    // occurred.
+    // A victim rarely has to take back the jobs that it has offered, so try more seeds until every
+    // step of a steal has occurred.
     while (200..1_000).contains(&seeds) && steps.len() < possible {
         seeds += 1;
         println!("further seed {seeds}");
@@ -209,7 +209,8 @@ fn job_blocked_by_limit_starts_without_waiting_for_poll() {
         }
         let start = world.now();
         settle(&mut world);
-        // The 40 jobs run sequentially. Each takes 20 ms plus three round trips to the store.
+        // The tenant's limit makes the 40 jobs run sequentially. Each takes 20 ms plus three round
+        // trips to the store.
         let took = world.now().saturating_since(start);
         assert!(took <= ms(2_000), "it took {took:?}");
     });
@@ -218,7 +219,8 @@ fn job_blocked_by_limit_starts_without_waiting_for_poll() {
 /// Runs the chaos scenario on a sabotaged store, and asserts that the invariant named `by` detects
 /// the defect.
 ///
-/// The seed `likely` is tried first. It only saves time, so it may go stale when the simulator changes.
+/// The seed `likely` is tried first, to save time. It does no harm if that seed stops exposing the
+/// defect when the simulator changes.
 fn assert_detected(sabotage: Sabotage, by: &str, likely: u64) {
     let seen = std::iter::once(likely).chain(1..=400).find(|&seed| {
         let run = || settle(&mut chaos(seed, |world| world.sabotage_store(sabotage)));

@@ -55,8 +55,9 @@ pub(crate) fn small() -> JobsConfig {
 
 /// The time limit for all jobs to finish after the last fault.
 ///
-/// A dead node is reaped within two lease terms plus one scan, and a job can lose three nodes in a
-/// row. Delayed jobs are due within 8 s, and clients poll every 2 s.
+/// A dead node is reaped within two lease terms plus one scan of the leases, and three nodes in a
+/// row can die while they own the same job. Delayed jobs are due within 8 s, and clients poll every
+/// 2 s.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 /// Advances time until every job has finished and its client has the outcome.

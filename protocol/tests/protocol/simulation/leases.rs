@@ -40,7 +40,8 @@ fn two_scanners_reap_crashed_node_without_extra_delay() {
         (&[0], true),
         (&[0, 1], true),
     ];
-    // A peer sees the last renewal within one period, and then waits for the lease to expire.
+    // A peer sees the crashed node's last lease renewal within one renewal period, and then waits
+    // for the lease to expire.
     let limit = small().lease.period() + small().lease.unchanged() + ms(200);
     for_seeds(40, |seed| {
         for (crashed, is_partitioned) in cases {
@@ -51,7 +52,8 @@ fn two_scanners_reap_crashed_node_without_extra_delay() {
                 world.run_for(ms(seed * 911 % 6_000));
             }
             crashed.iter().for_each(|host| world.crash(*host));
-            // If both watchers crash, one of them must first be suspected.
+            // If both nodes that scan the leases crash, another node takes over only after it
+            // suspects one of them.
             world.run_for(if crashed.len() == 2 {
                 limit + 4 * swim().protocol_period
             } else {

@@ -1,5 +1,6 @@
-//! Measures the benefit of each Lifeguard component as its paper does, by counting healthy members
-//! that are wrongly declared dead. Some other members process their messages up to 40 periods late.
+//! Measures the benefit of each component of Lifeguard, an extension of SWIM. Like the paper, it
+//! counts the healthy members that are wrongly declared dead while some other members process their
+//! messages up to 40 protocol periods late.
 //!
 //! Source: Dadgar, Phillips, Currey, *Lifeguard* (DSN-W 2018), table IV. Relative to plain SWIM,
 //! false positives fall to 94 % with the buddy system alone, 68 % with the local health aware

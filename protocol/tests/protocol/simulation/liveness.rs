@@ -158,8 +158,8 @@ fn an_urgent_job_overtakes_a_backlog_from_any_node() {
             world.run_for(ms(100 + 37 * seed % 1_000));
             let before = begun(&world);
             wait_of(&mut world, JobPlan { priority: 100, ..order(1) });
-            // Up to six jobs can start first: both slots may be refilled before the urgent job
-            // arrives, and two more jobs per slot are started in advance.
+            // Up to six jobs can start before the urgent one. Both slots may be refilled before it
+            // arrives, and the node records the start of two more jobs per slot in advance.
             let urgent = world.wanted().last().unwrap().1.begun.unwrap();
             let earlier = world.wanted().filter(|(_, job)| job.begun.is_some_and(|at| at < urgent));
             let others = earlier.count() - before;
@@ -296,8 +296,8 @@ fn blocked_job_is_stolen_even_after_short_jobs() {
         flood(&mut world, 20, &JobPlan { pinned: true, ..order(0) });
         world.run_for(SECOND);
         world.submit(0, JobPlan { pinned: true, ..order(60_000) });
-        // Submit more jobs than the node starts in advance, because it would release those without
-        // a steal.
+        // Submit more jobs than the node records as started in advance. It would return those to
+        // the store by itself, so they would need no steal.
         flood(&mut world, 6, &order(0));
         let wait = wait_of(&mut world, order(0));
         assert!(wait <= 2 * SECOND, "{wait:?}");
@@ -366,8 +366,8 @@ fn a_rate_token_is_spent_only_by_a_job_that_runs() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "b", 1);
         world.set_limit("k".into(), Limit::new().rate(1, 600 * SECOND));
-        // Short jobs make the node start further jobs in advance. A long job then occupies the
-        // slot.
+        // After short jobs, the node records the start of further jobs before a slot is free. A
+        // long job then occupies the slot.
         flood(&mut world, 50, &order(1));
         world.submit(0, order(3_000));
         world.run_for(ms(200));

@@ -32,8 +32,8 @@ fn mesh(nodes: usize, round_trip: Duration, faults: Faults) -> World {
     world
 }
 
-/// Statistics of the steady state: the period after the nodes have measured their jobs, and before
-/// the backlog runs out.
+/// Statistics of the steady state: the period after the nodes have measured how long their jobs
+/// take, and before the backlog runs out.
 struct SteadyState {
     jobs: usize,
     /// The fraction of slot time that was spent on jobs.
@@ -136,8 +136,8 @@ fn an_idle_mesh_polls_little_and_all_nodes_claim_from_a_new_backlog_at_once() {
     let polls = requests
         .iter()
         .filter(|(.., call)| matches!(call, SimStoreCall::Claim(_) | SimStoreCall::NextDue(_)));
-    // The polling node claims once per second, and checks twice for the next due job. Each other
-    // node claims twice.
+    // In these 20 s, the one node that polls for the mesh claims once per second, and checks twice
+    // for the next due job. Each other node claims twice.
     assert!(polls.count() <= 20 + 2 * 2 + 7 * 2, "{requests:?}");
     for _ in 0..300 {
         world.submit(3, JobPlan::default());

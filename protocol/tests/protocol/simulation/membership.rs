@@ -50,8 +50,8 @@ fn all_report_state(world: &World, of: &NodeId, state: MemberState) -> bool {
 
 /// Returns the longest time until all members learn of a crash, if there are no other faults.
 ///
-/// It is the sum of up to two rounds until the next probe, one period for the probe, the suspicion
-/// timeout, and one period per transmission of the gossip update.
+/// That time is the sum of up to two probe rounds until the crashed member is probed, one period
+/// for the probe, the suspicion timeout, and one period per transmission of the gossip update.
 fn death_bound(config: &SwimConfig, nodes: usize) -> Duration {
     let period = config.protocol_period;
     let rounds = u32::try_from(2 * (nodes - 1)).expect("few nodes");
@@ -187,8 +187,8 @@ fn a_stalled_node_does_not_accuse_the_healthy() {
     });
 }
 
-/// The node sends its probes on time, but processes the replies after they have timed out (consul
-/// 916).
+/// The node sends its probes on time, but processes the replies after they have timed out. See
+/// Consul issue 916.
 #[test]
 fn lagging_node_causes_no_false_deaths() {
     for_seeds(16, |seed| {
@@ -206,8 +206,8 @@ fn lagging_node_causes_no_false_deaths() {
     });
 }
 
-/// During the partition, the node suspects members that the normal probe order would only reach
-/// again after their suspicion has timed out.
+/// During the partition, the node suspects several members. In the normal probe order, those
+/// suspicions would time out before the node probes the members again.
 #[test]
 fn brief_partition_causes_no_later_false_deaths() {
     for_seeds(4, |seed| {
@@ -420,8 +420,8 @@ fn departure_spreads_quickly_and_id_can_rejoin() {
 fn a_healed_partition_becomes_one_mesh_again_without_help() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 9);
-        // The seed never returns, so the two sides can only reconnect through their records of dead
-        // members.
+        // The seed node never restarts, so the two sides can only reconnect through their records
+        // of dead members.
         world.crash(0);
         let (left, right) = ([1, 2, 3], [4, 5, 6, 7, 8]);
         world.partition(&left, &right);

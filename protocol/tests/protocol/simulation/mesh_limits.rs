@@ -159,10 +159,10 @@ fn saturated_limit_has_90_percent_utilisation() {
         let mut underused = Vec::new();
         for (target, limit, limited, full, unlimited_ms) in cases.clone() {
             let mut world = mesh(seed, target.clone(), limit);
-            // Unlimited jobs first fill the deques, which then claim nothing for a while.
+            // Jobs without a limit first fill the deques, so the nodes claim nothing for a while.
             let warm_up = if unlimited_ms.is_some() { 3 } else { 1 };
-            // With a competing backlog, jobs start in bursts. A short window would include or miss
-            // an entire burst.
+            // With a competing backlog, the limited jobs start in groups. A short measuring window
+            // would include or miss an entire group.
             let window = if unlimited_ms.is_some() && limit.rate.is_some() { 20 } else { 4 };
             flood(&mut world, full as usize * (warm_up + window + 2), &limited);
             world.run_for(ms(50));
@@ -248,7 +248,8 @@ fn the_permits_of_a_crashed_node_are_free_within_a_lease() {
             let holder = world.status_of(&first).and_then(|it| it.owner);
             holder.is_some_and(|node| node != owner) || begins(world, &keyed(10)).len() == 2
         };
-        // A peer sees the last renewal within one period, and then waits for the lease to expire.
+        // A peer sees the crashed node's last lease renewal within one renewal period, and then
+        // waits for the lease to expire.
         let limit = small().lease.period() + small().lease.unchanged() + ms(200);
         assert!(world.run_until(limit, is_used_again).is_some());
     });

@@ -1,4 +1,4 @@
-//! Simulates nodes that are restricted to some queues, or cap their slots.
+//! Simulates nodes that serve only some queues, or that limit the number of slots a queue may use.
 
 use std::time::Duration;
 

@@ -71,7 +71,8 @@ fn recover(world: &mut World) {
     world.run_for(8 * TERM);
 }
 
-/// Asserts that no tick since `from_ms` was skipped, and that the jobs of all but the last few have run.
+/// Asserts that no tick since `from_ms` was skipped, and that the job of each tick has run, except
+/// for the last few ticks.
 #[track_caller]
 fn assert_every_tick_ran(world: &mut World, definition: &ScheduleDefinition, from_ms: u64) {
     let ScheduleRecord { cursor_ms, last_skipped_ms, .. } = record(world, definition);

@@ -36,8 +36,8 @@ fn faults() -> Vec<Fault> {
     for side in [VICTIM, THIEF] {
         faults.extend([
             Fault::Dies(side),
-            // Restart before the peer notices the crash, before the lease is reaped, and after it
-            // is reaped.
+            // The host restarts at three points: before the peer notices the crash, before the
+            // lease is reaped, and after it is reaped.
             Fault::Restarts(side, Duration::ZERO),
             Fault::Restarts(side, ms(700)),
             Fault::Restarts(side, 3 * TERM),

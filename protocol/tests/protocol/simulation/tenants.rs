@@ -216,7 +216,8 @@ fn among_many_tenants_with_long_jobs_a_new_one_starts_within_two_rounds() {
     }
     world.run_for(ms(3_000));
     submit(&mut world, OUTSIDE, "b", 10);
-    // A round of 100 jobs takes 25 s, and the deque may hold 16 s of work.
+    // One round, in which each of the 100 tenants runs one job, takes 25 s. The deque may hold
+    // another 16 s of work.
     world.run_for(ms(2 * 25_000 + 16_000));
     assert_eq!(runs(&world, "b").len(), 1);
 }

@@ -79,8 +79,9 @@ fn directory() -> TempDir {
 
 /// Writes a corrupt copy of the files.
 ///
-/// Each record changes one word. Its first byte selects a section (low nibble) and an operation
-/// (high nibble). The word's index in the section and an eight-byte value follow.
+/// Each record changes one 64-bit word. The record's first byte selects a section of the files (low
+/// nibble) and an operation (high nibble). It is followed by the word's index in that section, and
+/// an eight-byte value.
 fn damage(directory: &Path, records: &[u8]) {
     let at = &INTACT.layout;
     let (mut map, mut lock, mut length) = (INTACT.map.clone(), INTACT.lock.clone(), at.file_bytes);
@@ -166,7 +167,8 @@ fn submit(client: &PassClient) {
         let pass = || Pass::new(CLOSURE, vec![7; bytes]);
         let timed = pass().deadline(Duration::from_secs(3_600));
         for pass in [pass(), timed, pass().low_priority().tag(bytes as u64)] {
-            // A damaged range may have no room.
+            // This can fail, because the corruption may have left the client without a free pass
+            // slot.
             let _ = client.submit(&pass);
         }
     }

@@ -1,4 +1,5 @@
-//! The app under test. It counts the steps that the tenant `loud` has taken.
+//! The web app under test. It counts the steps (small units of blocking work) that the tenant
+//! `loud` has taken.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -47,12 +48,15 @@ pub(super) const WITH_TENANTS: [Setup; 2] = [Setup::Middleware, Setup::Fair];
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The number of steps that `loud` has taken since the worker was last released.
+    /// The number of steps that `loud` has taken since the test last unblocked the server's worker
+    /// thread.
     steps: AtomicUsize,
     is_held: AtomicBool,
-    /// A second handle to the server's end of each connection, if they are being recorded.
+    /// A second handle to the server's end of each connection, or `None` if the test does not
+    /// record connections.
     pub(super) sockets: Mutex<Option<Vec<TcpStream>>>,
-    /// The number of handlers and bodies that wait forever and have not been dropped.
+    /// The number of request handlers and response bodies that wait forever and have not been
+    /// dropped.
     pub(super) waiting: AtomicUsize,
     pub(super) ledger: Arc<Mutex<Ledger<String>>>,
 }
@@ -137,7 +141,8 @@ impl Server {
         Client::new(TcpStream::connect(self.address).unwrap())
     }
 
-    /// Blocks the worker while `send` runs, so that it then finds all of that input at once.
+    /// Blocks the server's worker thread while `send` runs, so that the worker then receives
+    /// everything that was sent at once.
     pub(super) fn hold(&self, send: impl FnOnce()) {
         let mut holder = self.connect();
         holder.send("holder", "/hold");

@@ -1,4 +1,5 @@
-//! Checks that isolation leaves HTTP intact: bodies, pipelining, failures, limits and shutdown.
+//! Checks that tenant isolation does not break HTTP: bodies, pipelining, failures, limits and
+//! shutdown.
 
 use std::net::TcpListener;
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,12 +1,13 @@
-//! Counts how many steps of a flooding tenant run before a quiet tenant's, which arrives last.
+//! Tests how much work of a flooding tenant runs before a quiet tenant's request, which arrives
+//! last.
 
 use super::app::{Server, Setup, WITH_TENANTS};
 use super::client::Client;
 
 /// The number of connections that the flooding tenant opens.
 const FLOOD: usize = 64;
-/// The maximum number of steps before the quiet tenant's step. It allows for the time slices needed
-/// to read that tenant's input.
+/// The most steps that the flooding tenant may take before the quiet tenant is served. It allows
+/// for the time slices needed to read the quiet tenant's request.
 const FEW: usize = 8;
 
 /// Returns a connection that has served one request of `tenant`.
