@@ -47,7 +47,8 @@ fn named<'a>(list: &'a Value, name: &Value) -> &'a Value {
 fn render(flag: &str, path: &str) -> Vec<Value> {
     let unpacked = workspace().join("target/tools/usr/bin/kubectl");
     let mut kubectl = Command::new(if unpacked.exists() { unpacked } else { "kubectl".into() });
-    // This is the way to make kubectl convert to JSON without a cluster.
+    // The annotation is irrelevant: `annotate --local` makes kubectl convert manifests to JSON
+    // without a cluster.
     kubectl.args(["annotate", "--local", "--output=json", "rendered=true", flag]);
     let json = output(kubectl.arg(workspace().join(path)).env("KUBECONFIG", "/dev/null"));
     serde_json::Deserializer::from_str(&json).into_iter().map(Result::unwrap).collect()
@@ -78,7 +79,7 @@ impl Cluster {
         }));
         let folder = tempfile::tempdir().unwrap();
         fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
-        // The pods' user may have no access to the build folder.
+        // Copy the binary, because the pods' user may have no access to the build folder.
         output(Command::new("install").arg(meshwork_path()).arg(folder.path()));
         let (b, c) = (fastrand::u8(1..), fastrand::u8(..));
         Self { objects, addresses: [1, 2].map(|d| Ipv4Addr::new(127, b, c, d)), folder }

@@ -26,7 +26,7 @@ impl Node {
         Self::with(network, n, &store, "")
     }
 
-    /// Starts a node with the mesh key, and with `settings` as its configuration file.
+    /// Starts a node with the mesh's encryption key, and with `settings` as its configuration file.
     fn with(network: &Network, n: usize, store: &str, settings: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("node.toml"), settings).unwrap();

@@ -69,7 +69,8 @@ async fn proxy(Proxy(connections): Proxy) -> Result<(), JobError> {
     Ok(())
 }
 
-/// A sub-executor hides a tenant's many small tasks from the fair scheduler, and stalls its thread for 300 ms.
+/// `join_all` runs a tenant's many small futures in one poll, which the fair scheduler cannot
+/// interrupt. That stalls the thread for 300 ms.
 #[actix::test]
 async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
     let mesh = Mesh::builder("a").job(proxy).start().await.unwrap();
@@ -83,7 +84,7 @@ async fn flood_of_small_messages_raises_an_alert_naming_the_tenant() {
     .await;
     let page = serve(&mesh);
     let text = ask(page.address(), "GET /metrics", &[]).await.1;
-    // The burst repeats every three seconds.
+    // Extrapolate the metrics as if the same load repeated every three seconds.
     let series = text.lines().filter(|it| it.starts_with("meshwork_tenant_")).map(|line| {
         let (series, value) = line.rsplit_once(' ').unwrap();
         json!({ "series": series, "values": format!("0+{}x10", 20.0 * value.parse::<f64>().unwrap()) })

@@ -121,7 +121,8 @@ async fn the_trace_of_a_request_shows_its_jobs_on_another_node_and_in_a_worker()
     let start = |command: std::process::Command| {
         let mut command = Command::from(command);
         command.current_dir(&folder).env("XDG_RUNTIME_DIR", folder.path());
-        // The developer's own exporter settings, or a proxy, would send the spans elsewhere.
+        // Remove the developer's own exporter and proxy settings, which would send the spans
+        // elsewhere.
         for (name, _) in std::env::vars() {
             if name.starts_with("OTEL_") || name.to_lowercase().ends_with("_proxy") {
                 command.env_remove(name);

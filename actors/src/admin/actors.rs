@@ -50,7 +50,7 @@ impl Admin<'_> {
         Ok(Some(actor))
     }
 
-    /// Finds the types of the actors of one tenant, or of all.
+    /// Finds the actor types of one tenant, or of all tenants if `tenant` is `None`.
     pub async fn actor_types(self, tenant: Option<Tenant>) -> StoreResult<ActorTypes> {
         let mut search = TypeSearch::new(tenant);
         while let Some(request) = search.next_keys() {

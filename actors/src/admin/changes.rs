@@ -1,7 +1,7 @@
 //! Retries, cancels, deletes and runs jobs. Bulk changes are split into batches, so that the store
 //! has time for other work.
 //!
-//! The only state of an action is its cursor, so each call can go to another node.
+//! A bulk action keeps no state except its cursor, so successive calls can go to different nodes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub struct Skipped {
     pub is_halted: bool,
     /// The rule that prevents a retry, if there is one.
     pub refusal: Option<RetryRefusal>,
-    /// The reason, as a clause about the job.
+    /// The reason as text, such as "it has succeeded".
     pub reason: String,
 }
 
@@ -101,7 +101,8 @@ impl Admin<'_> {
         Ok(jobs)
     }
 
-    /// Makes jobs due, except for flows that would only return to their wait.
+    /// Makes jobs due now. Skips flows that await a signal or a child, because they would only
+    /// start waiting again.
     async fn run_now(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let found = self.resolve(&jobs).await?.into_iter();
         let found: HashMap<_, _> = found.map(|(id, job)| (id, job.id)).collect();

@@ -76,8 +76,8 @@ impl Admin<'_> {
         Ok(has_changed)
     }
 
-    /// Marks an action on the charts if `has_changed` is set. Errors are ignored, because the
-    /// action has already been applied.
+    /// Adds a marker for an operator's action to the history charts, if `has_changed` is set.
+    /// Errors are ignored, because the action has already been applied.
     pub async fn mark(self, has_changed: bool, text: impl Into<String>) {
         self.add_mark(has_changed, MarkKind::Action, text.into()).await;
     }

@@ -19,8 +19,8 @@ impl Admin<'_> {
         self.post(signal.into_post()?).await
     }
 
-    /// Sends a signal to the holder of `job`'s unique key, and inserts `job` if the key is free.
-    /// Returns the id of the receiving job.
+    /// Sends a signal to the job that holds `job`'s unique key. If no job holds that key, inserts
+    /// `job` and signals it. Returns the id of the receiving job.
     pub async fn signal_or_start(
         self,
         signal: SendSignal,

@@ -37,7 +37,8 @@ pub struct Admin<'a> {
     node: Option<&'a LocalNode>,
 }
 
-/// Handles to the local node, which propagates an operator's change faster than the store does.
+/// Access to the node in this process, which propagates an operator's change faster than the store
+/// does.
 pub struct LocalNode {
     /// Cancels jobs, and notifies the nodes that run them and the callers that await them.
     pub cancel: Recipient<CancelJobs>,

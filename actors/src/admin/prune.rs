@@ -32,9 +32,9 @@ pub struct PruneOptions<'a> {
 /// The counts of [`Admin::prune`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
-    /// The jobs that were deleted, or that a dry run has selected.
+    /// The number of jobs that were deleted, or that a dry run has selected.
     pub removed: usize,
-    /// The jobs that are old enough, but are kept forever.
+    /// The number of jobs that are old enough to delete, but that the retention rules keep forever.
     pub kept: usize,
 }
 

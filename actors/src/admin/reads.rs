@@ -43,7 +43,7 @@ pub struct Inspection {
     /// The first entries of the job's mailbox: signals, children and compensations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mailbox: Vec<MailRecord>,
-    /// The last failed attempts, and the current or final one.
+    /// The most recent failed attempts, and the current or final attempt.
     pub started_attempts: Vec<AttemptRecord>,
     /// The handler names of the children in `mailbox`, used to redact the children's outcomes in
     /// `steps`.
@@ -162,7 +162,7 @@ impl Admin<'_> {
         Ok(handlers)
     }
 
-    /// Reads the last failed attempts of a job, and its current or final one.
+    /// Reads a job's most recent failed attempts, and its current or final attempt.
     pub async fn attempts(self, job: JobId) -> StoreResult<Vec<AttemptRecord>> {
         self.store.call(ReadAttempts { job }).await
     }
@@ -222,7 +222,8 @@ impl Admin<'_> {
         Ok(jobs)
     }
 
-    /// Reads jobs, or the jobs related to one, with their statuses but without their options.
+    /// Reads the given jobs, or the jobs related to a given job. The result includes their statuses
+    /// but not their options.
     pub async fn describe(self, jobs: Describe) -> StoreResult<Vec<FoundJob>> {
         self.store.call(jobs).await
     }
@@ -276,7 +277,7 @@ impl Admin<'_> {
         self.store.call(ListLimits { waiting_max }).await
     }
 
-    /// Lists the nodes, by the reports that they write to the store.
+    /// Lists the nodes, based on the reports that they write to the store.
     pub async fn nodes(self) -> StoreResult<Vec<NodeStatus>> {
         self.store.call(ListNodes).await
     }

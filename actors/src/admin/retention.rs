@@ -21,7 +21,7 @@ impl Admin<'_> {
         Ok(Policy::decode(&self.state(Policy::key()).await?)?.list())
     }
 
-    /// Returns the periods that are in force.
+    /// Returns the retention periods that currently apply.
     pub async fn retention_periods(self) -> StoreResult<Periods> {
         Ok(Policy::decode(&self.state(Policy::key()).await?)?.periods())
     }

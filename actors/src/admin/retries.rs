@@ -23,14 +23,14 @@ pub enum RetrySelection {
     },
     /// Dead jobs.
     Dead {
-        /// Further conditions.
+        /// Further conditions that the dead jobs must match.
         query: JobQuery,
         /// Whether to include the dependants that were cancelled because of the selected jobs.
         with_dependants: bool,
     },
-    /// The halted flows of a query.
+    /// The halted flows that match a query.
     Halted(JobQuery),
-    /// The jobs of a query that were cancelled because of any prerequisite.
+    /// The jobs that match a query and were cancelled because a prerequisite failed.
     Dependants(JobQuery),
     /// The jobs that were cancelled because of one job.
     DependantsOf(JobId),

@@ -33,7 +33,7 @@ pub enum RewindError {
     /// The flow has succeeded.
     #[error("job {0} has succeeded and cannot be rewound; enqueue a new job instead")]
     Succeeded(JobId),
-    /// The flow continued or was rewound during the call.
+    /// The flow began a new run during the call, because it continued or another caller rewound it.
     #[error("job {0} has just begun another run; check its steps before you rewind it again")]
     Changed(JobId),
     /// The flow cannot be retried, for example because it has been compensated.

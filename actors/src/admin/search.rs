@@ -111,8 +111,8 @@ impl<'a> Admin<'a> {
         Ok(scanned)
     }
 
-    /// Binary-searches for the sequence number from which all jobs were accepted too late for
-    /// `during`.
+    /// Binary-searches for the sequence number of the first job that was accepted too late to match
+    /// the period `during`.
     async fn seq_after(self, during: &During, model: &Scan) -> StoreResult<i64> {
         let (mut low, mut high) = (0, self.store.call(ReadHorizon).await?.seq.saturating_add(1));
         while low < high {

@@ -7,8 +7,8 @@ use meshwork_protocol::store::{Leases, StoreError, StoreResult};
 use super::Admin;
 use crate::store::census::read_singletons;
 
-/// The maximum number of tries to resume a singleton. Its nodes write the record at most a few
-/// times per second.
+/// The maximum number of compare-and-set attempts to resume a singleton. Nodes write the
+/// singleton's record at most a few times per second.
 const RESUME_TRIES_MAX: usize = 16;
 
 impl Admin<'_> {
@@ -19,8 +19,8 @@ impl Admin<'_> {
         Ok(holders.map(|(name, holder)| SingletonStatus::of(name, holder, &leases)).collect())
     }
 
-    /// Forgets the crashes and failures of a singleton. Returns whether it had any, or `None` if it has
-    /// never started.
+    /// Clears the recorded crashes and failures of a singleton. Returns whether it had any, or
+    /// `None` if it has never started.
     pub async fn resume_singleton(self, name: &str) -> StoreResult<Option<bool>> {
         if name.contains('\0') {
             return Ok(None);
@@ -30,8 +30,9 @@ impl Admin<'_> {
             let before = Holder::decode(&old)?;
             let mut holder = before.clone();
             holder.resume();
-            // Dismiss the absence only if the singleton was already absent. An operator who ends a
-            // halt expects a start, and must be alerted if none follows.
+            // Dismiss the alert that no node runs the singleton only if that alert already applied.
+            // An operator who resumes a halted singleton expects it to start, and must be alerted
+            // if it does not.
             if before.is_absent(&self.store.call(Leases).await?) {
                 holder.dismissed = holder.token;
             }

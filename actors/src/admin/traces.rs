@@ -15,12 +15,12 @@ use meshwork_protocol::store::{CheckRetry, Describe, StoreResult};
 use super::Admin;
 use super::reads::Inspection;
 
-/// A job's trace, its parent, and the obstacles to changing it.
+/// A job's trace and parent, whether it has been cancelled, and whether it can be retried.
 #[derive(Debug)]
 pub struct TracedJob {
     /// The job's steps, signals, children and compensations.
     pub trace: Trace,
-    /// The flow that has started the job, as a child or a compensation.
+    /// The flow that started this job as its child or compensation.
     pub parent: Option<JobId>,
     /// Whether the job has been cancelled, although it may still be running.
     pub is_cancelled: bool,

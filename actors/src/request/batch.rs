@@ -116,7 +116,7 @@ impl Batch {
         }
     }
 
-    /// Attaches the jobs that have no trace context to `trace`.
+    /// Sets `trace` as the trace context of every job that has none.
     #[must_use]
     pub fn within(mut self, trace: &TraceContext) -> Self {
         for job in self.jobs.iter_mut().flatten() {

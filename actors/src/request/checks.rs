@@ -1,4 +1,4 @@
-//! The checks on requests that reach the store without passing a node's deque.
+//! Validation of enqueue requests that go directly to the store instead of through a node's deque.
 
 use std::time::Duration;
 

@@ -165,8 +165,8 @@ pub struct UntypedEnqueue {
     pub pinned: bool,
     /// The job's other options, such as its queue, unique key, expiry and prerequisites.
     pub terms: Terms,
-    /// Whether the queue was chosen explicitly, so that no queue in `terms` means the default
-    /// queue.
+    /// Whether the queue was chosen explicitly. If `true`, a job that has no queue in `terms` goes
+    /// to the default queue.
     ///
     /// If `false`, a job that has no queue in `terms` and is enqueued without a node gets its
     /// handler's queue.
@@ -175,7 +175,8 @@ pub struct UntypedEnqueue {
     pub limit: Option<Arc<str>>,
     /// The debounce key, 1 to 256 bytes. See [`Enqueue::debounce`].
     pub debounce: Option<Arc<str>>,
-    /// The quiet period, 1 ms to 365 days. It is required with a debounce key.
+    /// The time without a newer enqueue after which a debounced job runs, 1 ms to 365 days. It is
+    /// required with a debounce key.
     pub debounce_for: Option<Duration>,
     /// The longest delay of a debounced job. See [`Enqueue::debounce_max`].
     pub debounce_max: Option<Duration>,
@@ -204,7 +205,8 @@ impl<J: Job> Enqueue<J> {
     /// Sets the routing key, at most 256 bytes, which selects the job's node on the hash ring.
     ///
     /// Jobs with the same key run on the same node as long as that node has capacity for them.
-    /// Otherwise they overflow to the next nodes on the ring, within the setting `affinity_wait`.
+    /// Otherwise they overflow to the next nodes on the ring, after waiting at most as long as the
+    /// setting `affinity_wait`.
     #[doc(alias = "affinity")]
     #[must_use]
     pub fn key(self, key: impl AsRef<str>) -> Self {
@@ -368,9 +370,9 @@ impl<J: Job> Enqueue<J> {
 
     /// Limits how long newer jobs can postpone a [debounced](Self::debounce) job.
     ///
-    /// The run that covers this enqueue is due at most `max` from now, although it still waits for
-    /// an earlier run of its key to finish. `max` is at least the quiet period and at most 365 days.
-    /// There is no limit by default.
+    /// This job, or a newer job that replaces it, is due at most `max` from now. It still waits for
+    /// an earlier run with the same debounce key to finish. `max` is at least the quiet period and
+    /// at most 365 days. There is no limit by default.
     #[must_use]
     pub fn debounce_max(self, max: Duration) -> Self {
         self.set(|request| request.debounce_max = Some(max))
@@ -515,7 +517,7 @@ impl<J: Job> Enqueue<J> {
         }
     }
 
-    /// Sets the job's id, and replaces the default tenant with `tenant`.
+    /// Sets the job's id. Also moves the job to `tenant` if it belongs to the default tenant.
     #[doc(hidden)]
     #[must_use]
     pub fn into_child(self, id: JobId, tenant: &Tenant) -> Self {
@@ -556,13 +558,14 @@ impl<J: Job> Enqueue<J> {
         self.request.as_ref().ok()
     }
 
-    /// Returns `true` if JSON turns a `Some` in the arguments into `None`.
+    /// Returns `true` if a `Some` in the arguments would be read back from JSON as `None`.
     #[doc(hidden)]
     pub fn is_lossy(&self) -> bool {
         self.is_lossy
     }
 
-    /// Returns `true` if other producers can enqueue the same job, by its explicit id or its unique key.
+    /// Returns `true` if the job has an explicit id or a unique key, so that other producers could
+    /// enqueue the same job.
     #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
         self.has_explicit_id || self.request().is_some_and(|it| it.terms.unique.is_some())
@@ -724,8 +727,8 @@ impl UntypedEnqueue {
         }
     }
 
-    /// Converts the request into a job that a program without a node inserts. The store gives it the
-    /// queue and attempts of its handler, unless the request names its own.
+    /// Converts the request into a job to be inserted by a program that runs no node. The store
+    /// fills in the handler's queue and maximum number of attempts, unless the request sets them.
     #[doc(hidden)]
     pub fn into_detached_job(self, origin: &NodeId, now_ms: u64) -> job::JobSpec {
         let inherits = self.inherits();
@@ -805,7 +808,7 @@ pub struct Accepted {
     pub id: JobId,
     /// Whether the job already existed, in which case nothing new was stored.
     pub duplicate: bool,
-    /// The id of the request, used to check that a position belongs to this batch.
+    /// The job id in the request. It is used to check that a `Place` belongs to this job's batch.
     pub(crate) requested: JobId,
 }
 

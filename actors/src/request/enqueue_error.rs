@@ -46,7 +46,8 @@ pub enum EnqueueError {
         /// The length of the key, in bytes.
         bytes: usize,
     },
-    /// A flow has tried to enqueue a job with its own handler, tenant and unique key.
+    /// A flow tried to enqueue a job that has the same handler, tenant and unique key as the flow
+    /// itself.
     #[error(
         "the job would be dropped as a duplicate, because the flow that enqueues it holds its unique \
          key; use JobContext::continue_with to begin a new run under that key"

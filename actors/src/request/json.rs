@@ -231,7 +231,7 @@ fn write(
     serde_json::to_string(&fields).map_err(not_json)
 }
 
-/// Checks the bounds of jobs that are stored together.
+/// Checks that a batch of jobs does not exceed the size limits.
 ///
 /// # Errors
 ///

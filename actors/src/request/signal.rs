@@ -149,7 +149,8 @@ impl SendSignal {
         Self { request, has_own_id: false, has_own_tenant: false }
     }
 
-    /// Sets the tenant of the unique key. This has no effect on a request for a job's id.
+    /// Sets the tenant in which the unique key is looked up. This has no effect if the request
+    /// addresses the job by id.
     pub fn tenant(mut self, name: impl AsRef<str>) -> Self {
         match (Tenant::new(name), &mut self.request) {
             (Err(error), request) => *request = Err(bad_name("tenant")(error)),
@@ -183,7 +184,8 @@ impl SendSignal {
         if self.has_own_id { self } else { self.id(id) }
     }
 
-    /// Like [`into_post`](Self::into_post), for a signal that starts `job` if its key has no holder.
+    /// Like [`into_post`](Self::into_post), for a signal that starts `job` if no other job holds
+    /// `job`'s unique key.
     pub(crate) fn into_start(self, job: NewJob) -> Result<PostSignal, SignalError> {
         let spec = checked_job((*job.spec).clone())?;
         let (post, terms) = (self.or_tenant(&spec.tenant).into_post()?, &spec.terms);
@@ -260,7 +262,8 @@ impl From<SignalJson> for SendSignal {
     }
 }
 
-/// Reads a row of the SQLite inbox, if it has the field `signal`.
+/// Parses a row of the SQLite inbox as a signal. Returns `None` unless the row is a JSON object
+/// with the field `signal`.
 pub fn read_signal(text: &[u8]) -> Option<Result<PostSignal, String>> {
     let fields: std::collections::BTreeMap<String, IgnoredAny> =
         serde_json::from_slice(text).ok()?;

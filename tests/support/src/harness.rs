@@ -30,8 +30,8 @@ pub fn main(tests: &[Named<fn()>], roles: &[Named<Role>]) -> ExitCode {
     main_with_background(tests, roles, &[])
 }
 
-/// Like [`main`], but each test whose name starts with one of `background` runs in a process of its
-/// own, beside the others. That is for tests that mostly wait for a timer.
+/// Like [`main`], but each test whose name starts with a prefix in `background` runs concurrently
+/// in a process of its own. Use this for tests that mostly wait for a timer.
 pub fn main_with_background(
     tests: &[Named<fn()>],
     roles: &[Named<Role>],

@@ -58,7 +58,8 @@ pub fn skip(reason: impl std::fmt::Display) {
     let caller = std::panic::Location::caller();
     let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false");
     assert!(!is_ci, "a test must not be skipped in CI: {reason}");
-    // The test harness hides what `eprintln!` writes in a test that passes.
+    // Write to stderr directly, because the test harness hides the `eprintln!` output of a test
+    // that passes.
     let _ = writeln!(std::io::stderr(), "SKIPPED at {caller}: {reason}");
 }
 
@@ -67,7 +68,7 @@ pub fn sized<T>(quick: T, full: T) -> T {
     if std::env::var_os("MESHWORK_THOROUGH").is_some() { full } else { quick }
 }
 
-/// Returns `true` if the nodes of a test are to share only their store.
+/// Returns `true` if tests should run their nodes unlinked, so that the nodes share only the store.
 pub fn is_unlinked() -> bool {
     std::env::var_os("MESHWORK_UNLINKED").is_some()
 }
@@ -80,7 +81,8 @@ pub fn unless_unlinked<T>(seeds: impl IntoIterator<Item = T>) -> impl Iterator<I
 
 /// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.
 pub fn folder_in_memory() -> tempfile::TempDir {
-    // The prefix and the fallback are short, because the path of a Unix socket has at most 107 bytes.
+    // Keep the folder's prefix and parent short, because the path of a Unix socket has at most 107
+    // bytes.
     let root =
         ["/dev/shm", "/tmp"].map(Path::new).into_iter().find(|it| it.is_absolute() && it.is_dir());
     let root = root.map_or_else(std::env::temp_dir, Path::to_owned);

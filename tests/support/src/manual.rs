@@ -7,7 +7,8 @@ use crate::workspace;
 /// The prefix of the line that opens a generated part of a page.
 pub const GENERATED: &str = "<!-- generated: ";
 
-/// Asserts that the part `name` of `page` is `current`, or rewrites it if `MESHWORK_BLESS` is set.
+/// Asserts that the generated part `name` of `page` equals `current`, or rewrites that part if
+/// `MESHWORK_BLESS` is set.
 ///
 /// The part lies between the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 ///

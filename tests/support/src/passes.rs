@@ -22,7 +22,7 @@ pub fn open_for(directory: &Path, clients: u32) -> Arc<PassHost> {
     PassHost::open(directory, Some(geometry)).expect("a directory of our own")
 }
 
-/// Joins as a client.
+/// Joins the pass directory of `host` as a client called `name`.
 pub fn join(host: &Arc<PassHost>, name: &str) -> PassClient {
     let options = ClientOptions { name: name.into(), ..ClientOptions::default() };
     PassClient::join(host, options).expect("there is a row")

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use tokio::net::TcpSocket;
 
-/// Below the range from which the kernel assigns ports, so no other test's socket gets one by chance.
+/// The ports to reserve from. They are below the range from which the kernel assigns ports, so no
+/// other test's socket gets one by chance.
 const PORTS: Range<u16> = 10_000..14_000;
 
 /// Returns an unused loopback address, which no other test gets until this process exits.
@@ -18,7 +19,8 @@ pub fn reserved() -> SocketAddr {
     for port in PORTS.cycle().skip(first).take(PORTS.len()) {
         // Lock the port by binding the corresponding UDP port in the range above `PORTS`.
         let Ok(lock) = UdpSocket::bind(address(port + PORTS.len() as u16)) else { continue };
-        // The probe does not listen, so a copy of it in a forked child cannot block the server.
+        // Check that the port is free without listening on it. If a forked child inherited a
+        // listening socket, the server could not bind the port.
         let probe = TcpSocket::new_v4().unwrap();
         probe.set_reuseaddr(true).unwrap();
         if probe.bind(address(port)).is_ok() {

@@ -8,7 +8,8 @@ use std::sync::LazyLock;
 ///
 /// Cargo builds them automatically only when it builds all tests.
 static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
-    // ./tests/run has just built everything, possibly with settings that another build would replace.
+    // Skip the build under ./tests/run. It has just built everything, possibly with other settings,
+    // and building here would replace those binaries.
     if std::env::var_os("MESHWORK_TEST_BUILT").is_none() {
         build();
     }
@@ -24,7 +25,8 @@ fn build() {
     if !cfg!(debug_assertions) {
         build.arg("--release");
     }
-    // Build scripts watch some of the variables that cargo sets for a test, and would run again.
+    // Remove the variables that cargo sets for a test. Build scripts watch some of them, so passing
+    // them on would make those scripts run again.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
         {

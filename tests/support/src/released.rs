@@ -19,9 +19,11 @@ use crate::workspace;
 /// Statements about an interface, one line each, such as `meshwork jobs --json`.
 pub type Facts = BTreeSet<String>;
 
-/// Names the release whose listings `tests/released/freeze` is writing.
+/// The environment variable that names the release whose listings `tests/released/freeze` is
+/// writing.
 const FREEZE: &str = "MESHWORK_FREEZE";
-/// A store's listing was taken at most this long after its jobs were accepted.
+/// The maximum time between the acceptance of a released store's jobs and the recording of that
+/// store's listing.
 const LISTED_WITHIN_MS: u64 = 60_000;
 
 /// Asserts that `current` contains every line of the file `listing` of every release.
@@ -199,7 +201,7 @@ pub fn check_store(name: &str, db: &str, schedules: &[&str]) {
     let listing = fs::read_to_string(store_file(&format!("{name}.ndjson")));
     let listed = json_lines(&listing.expect("the store has a listing"));
     let store = Store { sandbox: Sandbox::default(), db, listed: &listed };
-    // Otherwise a schedule would add a job once its next tick has passed.
+    // Pause the schedules, or each would add a job once its next tick has passed.
     for schedule in schedules {
         store.json(&["migrate"]);
         store.json(&["schedules", "pause", schedule]);
@@ -250,7 +252,7 @@ impl Store<'_> {
     fn assert_unchanged(&self, listed: &Value) {
         let (before, actual, after) = (unix_ms(), self.read(listed), unix_ms());
         let mut expected = listed.clone();
-        // `due_in_ms` counts down, so compare the time that it points to.
+        // `due_in_ms` decreases over time, so compare the absolute due time instead.
         if let Some(due) = earliest_due_ms(listed) {
             let latest = due + LISTED_WITHIN_MS;
             if after < due {
@@ -293,7 +295,7 @@ impl Store<'_> {
         let (finished, open): (Vec<_>, Vec<_>) = self.listed.iter().partition(|job| is_final(job));
         let (timed, open): (Vec<_>, Vec<_>) =
             open.into_iter().partition(|job| earliest_due_ms(job).is_some());
-        // The listings do not record pauses. The only paused queue of the fixtures is `reports`.
+        // The listings do not record which queues are paused. In the fixtures, only `reports` is.
         let (paused, ready): (Vec<_>, Vec<_>) =
             open.into_iter().partition(|job| job["queue"] == "reports");
 
@@ -370,7 +372,8 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
     }
 }
 
-/// Returns the earliest Unix time at which a job that was listed with a countdown becomes due.
+/// Returns the earliest Unix time at which a job can become due, if it was listed with a positive
+/// `due_in_ms`.
 fn earliest_due_ms(listed: &Value) -> Option<u64> {
     let due_in = listed["due_in_ms"].as_u64().filter(|ms| *ms > 0)?;
     Some(listed["accepted_ms"].as_u64()? + due_in)

@@ -1,7 +1,8 @@
 //! Child processes for tests under the standard harness.
 //!
-//! A child is the test program again, running only the test that started it. That test begins with [`play`], which
-//! diverts the child into its role. An entry point is therefore never listed or counted as a test of its own.
+//! A child process runs the same test program, filtered to the test that started it. That test
+//! begins with [`play`], which makes the child run its role instead of the test. A role therefore
+//! needs no `#[test]` function of its own, which would be listed and counted as a test.
 
 use std::process::Command;
 
@@ -27,9 +28,11 @@ pub fn play(role: &str, main: fn(&[&str])) {
     let Ok(lines) = std::env::var(ROLE) else { return };
     let lines: Vec<&str> = lines.split('\n').collect();
     if lines[0] == role {
-        // The harness may have left its line unfinished.
+        // Start a new line, because the harness may have printed the test's name without a line
+        // break.
         println!();
-        // On a new thread, because an async test has already entered a runtime on this one.
+        // Run the role on a new thread, because an async test has already entered a runtime on this
+        // one.
         let played = std::thread::scope(|scope| scope.spawn(|| main(&lines[1..])).join());
         std::process::exit(played.is_err().into());
     }
@@ -40,7 +43,8 @@ pub fn play(role: &str, main: fn(&[&str])) {
 /// Use it for a test that measures or changes its whole process: memory, file descriptors, the global subscriber.
 pub fn isolated(test: fn()) {
     const ISOLATED: &str = "isolated";
-    // Distinct from 0, which the harness also returns when its filter matches no test.
+    // The exit status of a passed test. It is not 0, because the harness also returns 0 when its
+    // filter matches no test.
     const PASSED: i32 = 77;
     if std::env::var(ROLE).is_ok_and(|role| role == ISOLATED) {
         test();

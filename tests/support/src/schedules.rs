@@ -28,7 +28,7 @@ impl Job for Report {
     type Output = Option<SystemTime>;
 }
 
-/// Returns the tick.
+/// Returns the schedule tick for which the job was enqueued, if any.
 async fn report(_: Report, cx: JobContext) -> Result<Option<SystemTime>, JobError> {
     Ok(cx.tick())
 }
@@ -79,7 +79,8 @@ async fn stop(nodes: impl IntoIterator<Item = Mesh>) {
     }
 }
 
-/// Restarts all nodes across several ticks, then prunes the jobs and sets the clock back.
+/// Keeps all nodes stopped for several ticks, and checks how each policy catches up. Then prunes
+/// the jobs and sets the clock back.
 pub async fn catch_up_after_a_restart(t: Subject) {
     let all = [("skip", CatchUp::Skip), ("latest", CatchUp::Latest), ("all", CatchUp::All(3))];
     stop([start(&t, "a", &all).await]).await;
@@ -143,7 +144,8 @@ pub async fn change_at_run_time(t: Subject) {
     let record = a.job_details(job_id("report", "added", hour(1))).await.unwrap().unwrap();
     assert_eq!((record.summary.tenant.as_str(), &*record.arguments), ("acme", "\"added\""));
 
-    // Only `a` can create this job, and it has to notice the request by itself.
+    // Only node `a` declares this schedule and can create its job, so `a` has to find `b`'s trigger
+    // request in the store.
     let triggered = b.trigger_schedule("code").await.unwrap();
     assert!(b.job_details(triggered).await.unwrap().is_some());
     assert_eq!(status(&b, "code").await.last_job, Some(triggered));
@@ -166,7 +168,8 @@ pub async fn change_at_run_time(t: Subject) {
     stop([a, b]).await;
 }
 
-/// Returns the tick of a job, after checking that its handler and its record agree.
+/// Returns the schedule tick of a job, after checking that the handler saw the same tick as the
+/// job's record has.
 async fn tick_of(node: &Mesh, job: JobId) -> Option<u64> {
     let details = async || node.job_details(job).await.unwrap().unwrap();
     eventually("the job has run", async || details().await.result.is_some()).await;
@@ -199,7 +202,8 @@ pub async fn jobs_know_their_tick(t: Subject) {
     stop([a]).await;
 }
 
-/// Ticks and triggers schedules whose unique key is held, or whose job cannot be created.
+/// Checks that a schedule reports no run if a tick or trigger stores no job, because the unique key
+/// is held or the job is invalid.
 pub async fn only_stored_jobs_are_reported(t: Subject) {
     let job = |name: &str| Enqueue::new(&Report(name.into())).unique(name).queue("held");
     let node = Mesh::builder("a").store(Store::shared(t.store.clone())).status_socket(None);
@@ -242,7 +246,8 @@ async fn rewrite(t: &Subject, name: &str, from: &str, to: &str) {
     assert_eq!(ask(&t.store, swap).await, Ok(Swapped::Yes));
 }
 
-/// Stores schedules that are flawed, cannot be evaluated, or are unreadable.
+/// Checks how stored schedules are reported if they have a misleading cron expression, cannot be
+/// evaluated, or cannot be read.
 pub async fn faulty_schedules_are_reported(t: Subject) {
     let a = start(&t, "a", &[]).await;
     let job = || Enqueue::new(&Report(String::new()));

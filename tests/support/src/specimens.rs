@@ -16,7 +16,7 @@ pub fn keyring(keys: &[u8]) -> Keyring {
     Keyring::new(keys.iter().copied().map(key)).unwrap()
 }
 
-/// Returns a different key that has the same id byte in headers as `of`.
+/// Returns an encryption key that differs from `of`, but has the same id byte in message headers.
 pub fn lookalike(of: &Key) -> Key {
     let keys = (0..=u16::MAX).map(|n| {
         let mut bytes = [0xee; 32];

@@ -20,7 +20,7 @@ const MARK: &str = "mark";
 
 /// A node under supervision, with the id `a`. Killed when it is dropped.
 pub struct Service {
-    // Dropped first, so that the node is gone before its directory.
+    // This field is declared first, so that the node is killed before its directory is removed.
     process: Process,
     /// The node's working directory.
     pub dir: ShellDir,
@@ -44,7 +44,8 @@ impl Service {
         };
         let (socket, (sender, notifications)) =
             (UnixDatagram::bind_addr(&address).unwrap(), mpsc::channel());
-        // The node would block if the socket's short queue were full.
+        // Read continuously on a separate thread, because the node would block once the socket's
+        // short queue is full.
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(length) = socket.recv(&mut bytes)
@@ -82,7 +83,8 @@ impl Service {
         std::iter::repeat_with(|| self.receive()).take_while(|text| text != MARK).collect()
     }
 
-    /// Asserts that from now on the node only feeds the watchdog, for at least two of its timeouts.
+    /// Asserts that the node sends nothing but watchdog notifications, for at least two watchdog
+    /// timeouts.
     #[track_caller]
     pub fn assert_is_fed(&self) {
         let pending = self.pending();

@@ -1,4 +1,4 @@
-//! Every route with every role, and the checks against forged requests.
+//! Tests every route with every role, and the checks that reject forged requests.
 
 use actix_web::{HttpMessage, HttpRequest, error};
 use meshwork::web::{Access, Role, User, WebError};

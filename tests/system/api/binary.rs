@@ -114,7 +114,8 @@ async fn waiting_requests_and_slow_bodies_leave_room_for_probes_and_pages() {
     api.expect(201, "POST /jobs?wait_s=1", r#"{"handler":"later"}"#).await;
     assert_eq!(api.ok("GET /jobs/count").await["count"], 2);
 
-    // Both the waiters and this body outlast the time that the server allows for a request's head.
+    // The waiting requests and this slow upload both take longer than the server's timeout for a
+    // request's headers.
     let upload = async {
         let body = json!({ "handler": "later", "arguments": "x".repeat(1_000_000) }).to_string();
         let mut stream = api.open("POST /api/v1/jobs", body.len()).await;
@@ -230,7 +231,8 @@ async fn disconnected_clients_stop_counting_against_the_waiter_limit() {
     let (node, api) = start(folder.path(), NODE).await;
     let job = api.enqueue(json!({ "handler": "later" })).await;
     let wait = format!("GET /jobs/{job}/outcome?wait_s=60");
-    // The pause outlasts the time for which the server reads from other connections.
+    // The 4 s pause is longer than the server keeps reading from a connection whose request does
+    // not wait for an outcome.
     for (request, body, pause_s) in
         [(&*wait, "", 4), ("POST /jobs?wait_s=60", r#"{"handler":"later"}"#, 0)]
     {

@@ -69,7 +69,8 @@ impl Api {
         Response::read(self.open(request, 0).await).await
     }
 
-    /// Sends a request such as `GET /jobs`. An event stream becomes the array of its data.
+    /// Sends a request such as `GET /jobs`. If the response is an event stream, the returned body
+    /// is the array of the events' data.
     pub(super) async fn send(&self, request: &str, body: &str) -> Response {
         let mut stream = self.open(&request.replacen(' ', " /api/v1", 1), body.len()).await;
         // An oversized body is refused before all of it is sent.

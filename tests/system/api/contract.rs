@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 pub(super) static CONTRACT: LazyLock<Contract> = LazyLock::new(Contract::read);
 
-/// The statuses that the file describes as `default`.
+/// The HTTP statuses that the OpenAPI file covers with its `default` response.
 const OTHER_STATUSES: [u16; 5] = [405, 408, 421, 429, 501];
 
 pub(super) struct Contract {
@@ -53,8 +53,9 @@ impl Contract {
         Self { routes, schemas, bodies }
     }
 
-    /// Panics unless the file allows the response to `request`, such as `GET /jobs?limit=1`. The body of a
-    /// request that succeeded must be allowed too.
+    /// Panics unless the OpenAPI file allows this response to `request`, such as
+    /// `GET /jobs?limit=1`. If the request succeeded, the file must also allow the body that was
+    /// `sent`.
     pub(super) fn check(&self, request: &str, sent: &str, status: u16, body: &Value) {
         let (route, name) = match self.route_of(request) {
             Some(route) if !OTHER_STATUSES.contains(&status) => (route, status.to_string()),
@@ -97,7 +98,8 @@ fn resolved<'a>(value: &'a Value, file: &'a Value) -> &'a Value {
     value["$ref"].as_str().map_or(value, |target| file.pointer(&target[1..]).unwrap())
 }
 
-/// Forbids undescribed fields. The file allows them, so that clients accept later versions.
+/// Makes every schema reject fields that it does not describe. The published file allows such
+/// fields, so that clients accept later versions.
 fn close(value: &mut Value, file: &Value) {
     if let Some(parts) = value["allOf"].as_array() {
         let (mut properties, mut required) = (Map::new(), Vec::new());

@@ -65,7 +65,8 @@ pub(crate) fn node() -> MeshBuilder {
     )
 }
 
-/// `execute` sends a signal in a transaction that ends with the given command.
+/// Runs the test on one store. `execute` must send a signal in a transaction, and end the
+/// transaction with the SQL command that it is given.
 async fn check(dir: ShellDir, db: &str, store: Store, execute: impl Fn(SendSignal, &str)) {
     let shop =
         Shop::serve(node().store(store).start().await.unwrap(), |it| it.redact_fields(["pin"]));

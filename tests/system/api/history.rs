@@ -1,4 +1,5 @@
-//! Tests attempt records and their logs, the history, and the start times of problems.
+//! Tests attempt records and their logs, the history charts, and the times at which the overview
+//! says that problems began.
 
 use std::time::Duration;
 
@@ -24,10 +25,12 @@ impl<const IS_BLOCKING: bool> Job for Noisy<IS_BLOCKING> {
     type Output = ();
 }
 
-/// Logs more than is kept, and fails its first attempt as a command would.
+/// Logs more than an attempt's log can hold, and fails its first attempt with an error like that of
+/// a shell command.
 #[allow(clippy::needless_pass_by_value, reason = "it is a handler")]
 fn noisy<const IS_BLOCKING: bool>(job: Noisy<IS_BLOCKING>, cx: JobContext) -> Result<(), JobError> {
-    // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+    // Register a second subscriber. With only one, `tracing` lets another test's thread disable a
+    // callsite for all threads.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let _default = tracing::subscriber::set_default(
         tracing_subscriber::registry().with(meshwork::logs::layer()),

@@ -143,6 +143,7 @@ async fn closing_the_dashboard_completes_waiting_requests() {
         shop.dashboard.close();
     };
     let started = shop.api.run(json!({ "handler": "echo", "delay": "30s" }));
-    // Without the close, the job would finish within the wait.
+    // If closing the dashboard did not end the request, the job would have finished before the
+    // request timed out.
     assert_eq!(tokio::join!(started, close).0["status"], "scheduled");
 }

@@ -1,5 +1,8 @@
-//! Plants a marker wherever users can put data, provokes the errors that quote it, and requests every
-//! route of the OpenAPI file. A dashboard without redaction shows that each marker could have been found.
+//! Tests that redaction leaks no user data.
+//!
+//! The test puts a marker string wherever users can put data, provokes the errors that quote it,
+//! and requests every route of the OpenAPI file. As a control, a dashboard without redaction must
+//! show every marker.
 
 use std::time::Duration;
 
@@ -16,7 +19,8 @@ use super::client::{Api, text};
 use super::contract::CONTRACT;
 use super::shop::{Echo, Shop, echo};
 
-/// The start of every marker. It has no digit, because groups of errors mask those.
+/// The prefix of every marker. It has no digits, because error grouping replaces digits with a
+/// placeholder.
 const MARK: &str = "zqxmark";
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -125,7 +129,8 @@ fn stderr(location: &str) -> String {
 }
 
 fn log() {
-    // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+    // Register a second subscriber. With only one, `tracing` lets another test's thread disable a
+    // callsite for all threads.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let subscriber = tracing_subscriber::registry().with(meshwork::logs::layer());
     tracing::subscriber::with_default(subscriber, || {
@@ -163,7 +168,8 @@ async fn fail(Fail(how): Fail, cx: JobContext) -> Result<Unwritable, JobError> {
     Ok(Unwritable(marker(&how)))
 }
 
-/// Has no secret of its own, but keeps the outcomes of its children.
+/// A flow whose own arguments have no marker, but whose steps store its children's outcomes, which
+/// do.
 async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
     let jobs = [0, 1].map(|_| Enqueue::new(&Echo(secret("child"))));
     let children = cx.start_children("echo", jobs).await?;
@@ -281,7 +287,8 @@ async fn read_all(api: &Api, jobs: &[String], finished: &[String]) -> Vec<String
     let mut shown = Vec::new();
     for route in routes("GET").chain(others.map(|path| format!("GET /{path}"))) {
         let mut has_answered = !route.contains("/api/");
-        // The stream of an unfinished job does not end.
+        // Request event streams only for finished jobs, because the stream of an unfinished job
+        // does not end.
         for request in requests(&route, if route.ends_with("/events") { finished } else { jobs }) {
             let response = api.released(&request).await;
             has_answered |= response.status == 200;

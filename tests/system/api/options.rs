@@ -40,7 +40,7 @@ fn examples(name: &str, prerequisite: JobId) -> [Options; 3] {
     examples.map(|example| example.as_object().unwrap().clone())
 }
 
-/// Returns the rows of the table that `options` sets, each with its value.
+/// Returns the entries of `OPTIONS` that `options` sets, each with its value.
 fn rows(options: &Options) -> impl Iterator<Item = (&'static JobOption, &Value)> {
     OPTIONS.iter().filter_map(|option| Some((option, options.get(option.name)?)))
 }
@@ -88,7 +88,7 @@ fn built(options: &Options) -> Enqueue<Echo> {
         "debounce_max" => job.debounce_max(duration(value)),
         "after" => job.after(text(&value[0]).parse::<JobId>().unwrap()),
         "traceparent" => job.trace_context(text(value), text(&options["tracestate"])),
-        // These are second arguments of the methods above.
+        // These options were already passed as the second argument of a method above.
         "backoff_max" | "debounce_for" | "tracestate" => job,
         name => panic!("`Enqueue` needs a method for the option `{name}`"),
     })
@@ -279,7 +279,8 @@ impl Site {
         let shown = cli(format!("jobs {id} --json"));
         let detail = api.ok(&format!("GET /jobs/{id}")).await;
         let mut in_detail = detail["options"].as_object().unwrap().clone();
-        // This route also has older keys, and shows some options that are not set.
+        // Ignore this route's legacy JSON fields, and the unset options that it shows as null or
+        // false.
         in_detail.retain(|name, value| {
             OPTIONS.iter().any(|it| it.name == name) && !value.is_null() && *value != false
         });
@@ -293,7 +294,7 @@ impl Site {
         let line = cli(format!("jobs --tenant {tenant} --json"));
         for job in [&line, &shown, &old_list["jobs"][0], &listed["jobs"][0]] {
             assert_eq!(job["queue"], "mail", "{job}");
-            // A schedule's job has no delay, so its status changes.
+            // A schedule's job has no delay, so it may no longer be `scheduled`.
             assert!(matches!(way, FrontEnd::Schedule) || job["status"] == "scheduled", "{job}");
         }
         for (way_out, options) in [
@@ -339,7 +340,8 @@ impl Site {
                 let query = format!("SELECT {} FROM meshwork.job WHERE {}", all.join(", "), all[0]);
                 assert_eq!(SERVER.ask(name, &query), vec!["t"; all.len()].join("|"), "{query}");
             }
-            // A new column in this view would need a schema version that locks older nodes out.
+            // SQLite's view has only some of the options, because adding a column would need a
+            // schema version that older nodes cannot use.
             Database::Sqlite(file) => {
                 let columns = ["id", "key", "tenant", "priority", "max_attempts", "pinned"];
                 let all = rows(expected).filter(|(it, _)| columns.contains(&it.sql)).map(equals);

@@ -11,8 +11,9 @@ use super::shop::Shop;
 
 const SECRET: &str = "hunter2";
 
-/// Runs a short and a long job that hold the secret, and checks every route that reads. Returns the detail
-/// of the short job.
+/// Runs two jobs that contain the secret, one with short arguments and one with long ones, and
+/// checks that no read-only route shows it. Returns the details of the job with the short
+/// arguments.
 async fn nothing_leaks(policy: impl FnOnce(Access) -> Access) -> Value {
     let shop = Shop::start(None, policy).await;
     let (api, mut shown, mut detail) = (&shop.api, Vec::new(), Value::Null);

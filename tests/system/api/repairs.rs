@@ -17,8 +17,8 @@ use serde_json::json;
 use super::client::column;
 use super::shop::Shop;
 
-/// Stores flows whose version is their number. 1 to 12 are halted, 13 is dead and 14 has succeeded.
-/// Flow 12 has the compensation 99.
+/// Stores flows 1 to 14, each with its number as its flow version. Flows 1 to 12 are halted, 13 is
+/// dead and 14 has succeeded. Flow 12 has job 99 as its compensation.
 async fn store_flows(client: &Client) {
     let store = client.store();
     let [owner] = register(store, ["gone"]).await;

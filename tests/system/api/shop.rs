@@ -14,7 +14,8 @@ use tempfile::TempDir;
 
 use super::client::Api;
 
-/// Stores its arguments as a step. It then fails with their `error`, or else returns them.
+/// A job that stores its arguments as a step. If they have an `error` field, it fails with that
+/// error. Otherwise it returns them.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Echo(pub(super) Value);
 
@@ -52,7 +53,7 @@ pub(super) struct Shop {
     pub(super) mesh: Mesh,
     pub(super) dashboard: Dashboard,
     pub(super) anonymous: Api,
-    /// Sends the operator's token.
+    /// A client that sends the operator's token.
     pub(super) api: Api,
     _folder: Option<TempDir>,
 }

@@ -71,7 +71,7 @@ async fn check(dir: &ShellDir, db: &str) {
     assert_eq!(reused.unwrap_err(), SignalError::Finished(a.id()));
     assert_eq!(api.find("handler=relay").await, [id]);
 
-    // These jobs get their handler's attempts, and never read their signals.
+    // These jobs inherit their handler's `max_attempts`, and never read their signals.
     api.expect(200, "POST /signals", &body("echo")).await;
     cli(0, "signal --handler echo cli line --start null", "signalled");
     let signal = SendSignal::to_unique::<Echo>("mesh", &Line(0.into()));

@@ -1,4 +1,5 @@
-//! Event streams end once, and do not compete with producers.
+//! Tests that event streams end and resume correctly, and do not use up the capacity for enqueue
+//! requests.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

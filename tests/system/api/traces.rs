@@ -23,7 +23,7 @@ impl Job for Order {
     type Output = ();
 }
 
-/// Returns its number, except that part 7 dies.
+/// A job that returns its number, except that `Part(7)` fails permanently.
 #[derive(Serialize, Deserialize)]
 struct Part(u32);
 
@@ -100,7 +100,7 @@ async fn check_stops(api: &Api) {
         let ms = |key: &str| bar(&job, "ship")[key].as_u64().unwrap();
         assert!(way == "timeout" || ms("start_ms") < ms("end_ms"), "{way}");
         if way == "parent" {
-            // The child has a compensation, so its step cannot be discarded.
+            // The child has a compensation, so a rewind cannot discard the step that started it.
             let child = format!("GET /jobs/{}", text(&bar(&job, "orders")["job"]));
             api.until(&child, "/waiting", "waiting for the signal `line`").await;
             let job = api.ok(&detail).await;
@@ -129,12 +129,13 @@ async fn approve(api: &Api, id: &str) {
     api.until(&format!("GET /jobs/{id}"), "/waiting", "sleeping in the step `cool off`").await;
 }
 
-/// Returns the last bar with this name.
+/// Returns the last bar with this name in the job's trace.
 fn bar<'a>(job: &'a Value, name: &str) -> &'a Value {
     job["trace"]["bars"].as_array().unwrap().iter().rfind(|bar| bar["name"] == name).unwrap()
 }
 
-/// Returns the id of a flow that has been compensated.
+/// Runs and cancels a flow, and checks its trace at each stage. Returns the id of the compensated
+/// flow.
 async fn check_trace(api: &Api) -> String {
     let id = waiting(api, json!({ "handler": "order", "arguments": 22 })).await;
     approve(api, &id).await;
@@ -170,7 +171,7 @@ async fn check_trace(api: &Api) -> String {
     assert_eq!(column(&last["bars"], "value"), json!([21, 22]));
     let child = text(&page["bars"][0]["job"]);
     assert_eq!(api.ok(&format!("GET /jobs/{child}")).await["parent"]["id"], id);
-    // A deleted child keeps its outcome.
+    // The parent's trace still shows the outcome of a child that has been deleted.
     api.ok(&format!("DELETE /jobs/{child}")).await;
     let dead = api.ok(&format!("{detail}/children?status=dead")).await["bars"][0].take();
     assert_eq!(json!([dead["job"], dead["error"]]), json!([null, "out of stock"]));

@@ -1,4 +1,5 @@
-//! A retry, a "run now" and a resumed queue start their jobs on an idle node, from every front end.
+//! Tests that retrying a job, running it early and resuming its queue each wake an idle node, from
+//! every front end.
 //!
 //! The nodes poll once per day, so a job runs only if its node is notified.
 
@@ -90,7 +91,8 @@ async fn start_worker(store: Store) -> Mesh {
     node.job(echo).start().await.unwrap()
 }
 
-/// Checks the worker's own handle, and the handle and the HTTP API of a node without handlers.
+/// Checks three front ends: the worker's own `Mesh`, and the `Mesh` and the HTTP API of a second
+/// node that has no handlers.
 async fn check_nodes(store: Store) -> Mesh {
     let worker = start_worker(store.clone()).await;
     let front = Mesh::builder("front").store(store).status_socket(None).poll_interval(DAY);

@@ -38,7 +38,7 @@ async fn two_pages_show_the_same_sale_after_the_owner_is_killed() {
         tab.shows("#host", &owner).await;
     }
 
-    // Only the last bid meets the reserve and starts the timer.
+    // Only the last bid reaches the reserve price and starts the timer.
     for (bidder, euros) in [("Ada", 40), ("Grace", 60), ("<i>Ada", 80), ("Grace", 120)] {
         if euros == 80 {
             bid(&tab, bidder, 60).await;

@@ -17,8 +17,9 @@ impl Job for Mail {
     type Output = ();
 }
 
-/// Adds three failures at `at_ms` to the history. This fixes the position of the peak, because a
-/// node may record a failure near a minute boundary in either minute.
+/// Adds three failures at `at_ms` to the history, so that the chart peaks at a known position. A
+/// real failure would not do, because near a minute boundary the node may record it in either
+/// minute.
 async fn record_a_spike(store: Store, at_ms: u64) {
     let (mut figures, mut writer) = (HandlerTable::<Figures>::default(), RollupWriter::default());
     figures.update("charge", "default", |it| it.interrupted = 3);
@@ -61,7 +62,7 @@ async fn handlers_are_sorted_and_a_spike_leads_to_its_jobs() {
         tab.shows(".chips", "failed between").await;
         tab.view("history").await;
     }
-    // This click is at the left edge, an hour ago.
+    // This click hits the left edge of the chart, which stands for an hour ago.
     tab.value("$('[data-key^=Failures] [role=img]').click()").await;
     tab.until("location.hash.includes('during') && $('#listed .empty')").await;
     tab.close().await;

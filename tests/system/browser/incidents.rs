@@ -32,8 +32,8 @@ async fn pair(folder: &tempfile::TempDir, second: &str) -> (Mesh, Mesh) {
 async fn forgotten_pause_is_found_and_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
-    // Act through the worker, so that the node that serves the page has no local knowledge of the
-    // pause.
+    // Pause the queue through the worker, so that the node that serves the page has no local
+    // knowledge of it.
     worker.pause_queue("mail").await.unwrap();
     worker.enqueue_all((0..109).map(|_| charge("ada").queue("mail"))).await.unwrap();
     worker.enqueue_all((0..5).map(|_| charge("bob"))).await.unwrap();
@@ -114,7 +114,7 @@ async fn node_that_fails_everything_is_found_and_drained() {
     let (tab, _page) = open(&web).await;
     let traffic = async {
         let quick = Duration::from_millis(10);
-        // These stay dead, so that the node's failures can be listed afterwards.
+        // These jobs stay dead, so that the node's failures can be listed afterwards.
         broken.enqueue_all((0..4).map(|_| charge("ada").max_attempts(1).pinned())).await.unwrap();
         loop {
             let jobs = (0..10).map(|_| charge("ada").backoff(quick, quick));
@@ -162,7 +162,8 @@ async fn figures_are_dimmed_while_the_store_is_down() {
     tab.close().await;
 }
 
-/// Stores the figures of six hours. From `onset_ms` on, `charge` is ten times slower on the node `worker`.
+/// Stores six hours of history. From `onset_ms` on, the handler `charge` is ten times slower on the
+/// node `worker`.
 async fn record_a_slowdown(folder: &tempfile::TempDir, onset_ms: u64) {
     let (store, _arbiter) =
         start_sqlite(&folder.path().join("jobs.db"), &meshwork::SqliteOptions::default());

@@ -20,7 +20,8 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     assert_eq!(tab.value("$('#filter [name=queue]').value").await, "q&a");
     tab.shows(".tabs [aria-current]", "Scheduled60").await;
 
-    // Going back from a job finds the second page, with the focus on the job's row.
+    // Going back from a job's page restores both loaded pages of the list, and focuses that job's
+    // row.
     tab.press("#more").await;
     tab.lists(60).await;
     tab.press("#listed tbody tr:last-child .id").await;

@@ -37,7 +37,8 @@ async fn focus_survives_refreshes_and_is_restored_after_dialogs() {
     tab.key("Enter").await;
     has_focus("#queues [aria-label='Resume queue mail']").await;
 
-    // When the focused button disappears with its problem, its section gets the focus.
+    // Resuming the queue removes its alert, including the focused button. The enclosing section
+    // then gets the focus.
     mesh.enqueue(charge("bob").queue("mail")).await.unwrap();
     tab.press("[data-kind=paused_queue] button").await;
     tab.confirm("Resume queue mail?").await;

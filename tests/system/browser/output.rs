@@ -14,7 +14,8 @@ impl Job for Answer {
     type Output = ();
 }
 
-/// Emits the test's tokens. An empty one makes the step run again.
+/// Emits the text fragments that the test sends. An empty fragment fails the step, which then runs
+/// again.
 async fn answer(
     _: Answer,
     cx: JobContext,

@@ -26,7 +26,7 @@ async fn demo_still_verifies_after_dashboard_actions() {
     tab.shows("#steals tbody", "us-east-1").await;
     tab.press("summary").await;
 
-    // Without stealing, a burst stays on the node that accepted it.
+    // Without stealing, the jobs from the "Add burst" button stay on the node that accepted them.
     let stolen = tab.value("total('stolen')").await;
     tab.press("#stealing").await;
     tab.until("$('#stealing').ariaChecked == 'false'").await;
@@ -39,7 +39,8 @@ async fn demo_still_verifies_after_dashboard_actions() {
     tab.value("$('#notice').textContent = ''").await;
     tab.screenshot("demo").await;
 
-    // Kill a region that has a burst in its deque, and cancel the burst's last job in the meantime.
+    // Kill a region's node while its deque holds the added jobs, and cancel the last of them in the
+    // meantime.
     tab.until("total('done') == 800").await;
     tab.press("#stealing").await;
     tab.until("$('#stealing').ariaChecked == 'false'").await;

@@ -13,7 +13,8 @@ use super::tab::Tab;
 
 pub(crate) const LATER: Duration = Duration::from_secs(3_600);
 
-/// Fails permanently with `error` until the job is retried by an operator.
+/// A job that fails permanently with `error`, if that is set. It succeeds once an operator retries
+/// it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Charge {
     customer: String,

@@ -173,7 +173,7 @@ impl Tab {
         self.write(selector, "").await;
     }
 
-    /// Types the text, then Enter.
+    /// Types `text` into the element, and then presses Enter.
     pub(crate) async fn write(&self, selector: &str, text: &str) {
         self.until(&format!("$({selector:?})?.checkVisibility()")).await;
         let element = self.page.find_element(selector).await.unwrap();
@@ -269,8 +269,8 @@ impl Tab {
         self.page.save_screenshot(ScreenshotParams::default(), path).await.unwrap();
     }
 
-    /// Asserts that nothing is beyond the right edge of the window. Only the tables of the live
-    /// views may be wider: they scroll by themselves.
+    /// Asserts that nothing extends beyond the right edge of the window. The tables of the live
+    /// views are exempt, because they have their own scrollbars.
     pub(crate) async fn fits(&self, name: &str) {
         self.screenshot(name).await;
         let wider = "all('body *:not(.table *)').filter((it) => it.getBoundingClientRect().right > innerWidth)";
@@ -280,7 +280,8 @@ impl Tab {
         assert_eq!(self.value(overflow).await, 0, "{name}");
     }
 
-    /// Checks the current view at phone and desktop size, dark and light.
+    /// Asserts that the current view fits the window at phone and desktop size, in both colour
+    /// schemes.
     pub(crate) async fn fits_everywhere(&self, name: &str) {
         for (width, height) in [(360, 1_400), (1_440, 900)] {
             self.resize(width, height).await;
@@ -291,7 +292,7 @@ impl Tab {
         }
     }
 
-    /// Checks each view at 360 px.
+    /// Asserts that every view fits a window that is 360 px wide.
     pub(crate) async fn fits_a_phone(&self, name: &str) {
         self.resize(360, 1_400).await;
         for view in VIEWS {
@@ -301,7 +302,7 @@ impl Tab {
         self.resize(1_440, 900).await;
     }
 
-    /// Returns the exceptions, console lines and foreign requests since the last call.
+    /// Returns the exceptions, console lines and requests to other hosts since the last call.
     pub(crate) fn errors(&self) -> Vec<String> {
         std::iter::from_fn(|| self.errors.borrow_mut().next().now_or_never().flatten()).collect()
     }

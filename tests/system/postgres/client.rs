@@ -1,4 +1,4 @@
-//! The client, and batches in a handler's transaction.
+//! Tests `Client` on PostgreSQL, and batches that a handler enqueues in its transaction.
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;

@@ -48,7 +48,7 @@ const ACCESS: &str = "
     host all scram 127.0.0.1/32 scram-sha-256
 ";
 
-/// A server with the roles of [`ACCESS`], and a folder that is the home of its clients.
+/// A server with the roles of [`ACCESS`], and a folder that clients use as their home directory.
 struct Site {
     dir: ShellDir,
     server: Server,
@@ -165,11 +165,11 @@ fn each_sslmode_encrypts_and_verifies_as_in_libpq() {
     ] {
         site.both(case, error);
     }
-    // `sslrootcert=system` needs psql 16.
+    // Skip `psql` for these cases, because `sslrootcert=system` needs version 16.
     site.meshwork("SSL_CERT_FILE=ca.crt ; encrypted@localhost?sslrootcert=system", None);
     site.meshwork("SSL_CERT_FILE=ca.crt ; encrypted@127.0.0.1?sslrootcert=system", Some("name"));
     site.meshwork("SSL_CERT_FILE=ca.crt ; encrypted@localhost?sslmode=verify-full", None);
-    // libpq would continue without encryption.
+    // Here meshwork differs from libpq, which would continue without encryption.
     site.meshwork("plain@127.0.0.1?sslrootcert=other.crt", Some("certificate"));
     let direct = "encrypted@127.0.0.1?sslmode=require&sslnegotiation=direct";
     site.meshwork(direct, (site.major() < 17).then_some("TLS handshake"));

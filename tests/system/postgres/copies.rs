@@ -29,7 +29,8 @@ fn restore(dump: &str) -> String {
     name
 }
 
-/// Logical replication copies the rows, but not the positions of the sequences.
+/// Copies a database as logical replication does: with its rows, but without the positions of its
+/// sequences.
 fn without_sequences(database: &str) -> String {
     let dump = dump(database, &[]);
     let lines = dump.lines().filter(|line| !line.starts_with("SELECT pg_catalog.setval"));
@@ -162,7 +163,8 @@ async fn a_repair_lowers_no_sequence_that_an_operator_has_raised() {
 #[actix::test]
 async fn a_failed_repair_changes_nothing() {
     let copy = without_sequences(&used().await);
-    // The sequences of jobs are repaired before that of the nodes.
+    // Make the repair fail midway: it reaches the nodes' sequence after it has changed the jobs'
+    // sequences.
     SERVER.ask(&copy, "ALTER SEQUENCE meshwork.nodes_seq_seq MINVALUE 0 MAXVALUE 1");
     let state =
         || SERVER.ask(&copy, "SELECT sequencename, last_value FROM pg_sequences ORDER BY 1");
@@ -175,7 +177,8 @@ async fn a_failed_repair_changes_nothing() {
 #[actix::test]
 async fn node_works_after_a_restore_without_privileges() {
     let copy = restore(&dump(&used().await, &["--no-acl"]));
-    // Reading a sequence takes SELECT, and the manual grants only USAGE.
+    // No function may read a sequence with the caller's privileges: that needs SELECT, and the
+    // manual grants only USAGE.
     let readers = r"
         SELECT string_agg(p.proname, ' ') FROM pg_proc p JOIN pg_class s ON s.relnamespace = p.pronamespace
         WHERE s.relkind = 'S' AND NOT p.prosecdef AND p.prosrc ~ ('(FROM|JOIN) meshwork\.' || s.relname || '\M')";

@@ -87,8 +87,9 @@ async fn requests_read_only_their_own_rows_even_with_stale_plans() {
     }
 }
 
-/// After a burst, the two indexes of queued jobs have many pages and few entries. Their estimated costs are then
-/// arbitrary, and stay so while the next backlog arrives.
+/// After a backlog has drained, the two indexes of queued jobs have many pages and few entries. The
+/// planner's cost estimates for them are then arbitrary, and stay so while the next backlog
+/// arrives.
 #[actix::test]
 async fn claims_do_not_scan_the_backlog_under_misleading_index_statistics() {
     for cheaper in ["due", "due_of"] {
@@ -111,8 +112,8 @@ async fn claims_do_not_scan_the_backlog_under_misleading_index_statistics() {
     }
 }
 
-/// Gives the one flow 5,000 each of answered waits, open waits, received signals and children. Half of the
-/// children belong to the step `20`.
+/// Enlarges the only flow in the store by 5,000 completed waits, 5,000 open waits, 5,000 received
+/// signals and 5,000 children. Half of the children belong to the step `20`.
 const LONG_AND_WIDE: &str = "
     SET LOCAL session_replication_role = replica;
     CREATE TEMP TABLE earlier AS SELECT job, n FROM (SELECT job FROM meshwork.steps LIMIT 1) f, generate_series(1, 5000) n;
@@ -130,7 +131,8 @@ async fn reads_for_signals_polls_and_children_do_not_grow_with_flow_size() {
         SERVER.ask(&t.database(), before);
         insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
         for token in [1, 2] {
-            // Mail reaches the flow while it is snoozed, and then while it runs.
+            // Signals and child outcomes reach the flow while it is snoozed, and then while it
+            // runs.
             let (n, flow) = (10 * token, claim(1, token));
             add_child(store, flow, ChildKind::Attached, n).await;
             poll(store, flow, &format!("s{n}"), "signal s").await;
@@ -168,7 +170,7 @@ async fn reads_for_signals_polls_and_children_do_not_grow_with_flow_size() {
     }
 }
 
-/// Gives each key of [`OTHERS`] a state, a timer and a hold.
+/// Gives each serial key in [`OTHERS`] an actor state, a timer and a hold.
 const OTHER_ACTORS: &str = "
     INSERT INTO meshwork.states SELECT 1, 'default', n, '1' FROM generate_series(1, 20000) n;
     INSERT INTO meshwork.timers SELECT md5(n::text)::uuid, 0, 1, 'default', n FROM generate_series(1, 20000) n;
@@ -310,7 +312,8 @@ async fn do_everything(t: &Subject, first: u64) {
     assert_eq!(finish(store, vec![dead]).await, [true]);
     assert!(ask(store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap().is_some());
     assert_eq!(renew(store, &b).await, Ok(vec![]));
-    // The eighth claim searches from the other end.
+    // Claim eight times, because every eighth claim runs an extra search that keeps jobs from
+    // starving.
     for _ in 0..8 {
         claim_due(store, &b, 1).await;
     }
@@ -371,7 +374,8 @@ async fn a_start_writes_nothing_into_the_indexes() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (0..1_000).map(|n| claimed(n, &a)).collect()).await;
-    // A page has room for new versions of a quarter of its rows. More fit only once no snapshot needs the old ones.
+    // Start only every eighth job. A table page has room for new versions of a quarter of its rows,
+    // and more fit only once no snapshot needs the old ones.
     let claims = (0..1_000).step_by(8).map(|n| claim(n, 1)).collect();
     assert_eq!(start(&t.store, &a, claims).await, [true; 125]);
     let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'job_states'";
@@ -561,7 +565,7 @@ async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
 
     let enqueue = "SELECT meshwork.enqueue('digest', '1', node => 'b', priority => 4)";
     let commits = format!("BEGIN; {enqueue}; COMMIT;").repeat(200);
-    // The server's clock shows how many windows the commits took.
+    // Read the server's clock to find out how many announcement windows the commits span.
     let now = "SELECT meshwork.server_ms();";
     let lines = SERVER.ask(&database, &format!("{now} {commits} NOTIFY meshwork, 'a 0 0'; {now}"));
     let times: Vec<u64> = lines.lines().filter_map(|line| line.parse().ok()).collect();

@@ -1,4 +1,4 @@
-//! Jobs from SQL take the queue and attempts of their handler.
+//! Tests that jobs enqueued through SQL inherit the queue and `max_attempts` of their handler.
 
 use meshwork::prelude::*;
 use meshwork_test_support::stores::SERVER;

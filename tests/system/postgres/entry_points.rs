@@ -11,8 +11,8 @@ use super::fixtures::database;
 
 const RECEIVER: &str = "'00000000-0000-7000-8000-000000000070'";
 
-/// A use of each entry point, with the first schema version that has it. `#` stands for a name, and `@`
-/// for the job that receives the signals.
+/// An example call of each entry point, with the first schema version that supports it. `#` is
+/// replaced with a unique name, and `@` with the id of the job that receives the signals.
 const USES: [(usize, &str); 17] = [
     (2, "meshwork.enqueue('idle', '1', debounce_key => '#', debounce_for => '1 h')"),
     (2, "meshwork.enqueue('idle', '1'::json, queue => 'q', max_attempts => 1, limit_key => 'k')"),
@@ -39,7 +39,8 @@ const USES: [(usize, &str); 17] = [
     ),
 ];
 
-/// Returns a statement that enqueues the job which the uses refer to. No node has its handler.
+/// Returns a statement that enqueues the job that the calls in `USES` refer to. No node has its
+/// handler.
 pub(super) fn enqueue_receiver() -> String {
     format!("SELECT meshwork.enqueue('idle', '0', id => {RECEIVER}, unique_key => 'k')")
 }
@@ -53,13 +54,14 @@ pub(super) fn uses(version: usize, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns statements that create the views `use_0`, `use_1` and so on, one for each use.
+/// Returns statements that create the views `use_0`, `use_1` and so on, one for each entry of
+/// `USES`.
 pub(super) fn create_views(version: usize) -> String {
     let create = |(nth, query)| format!("CREATE VIEW public.use_{nth} AS {query}");
     uses(version, "view").into_iter().enumerate().map(create).collect::<Vec<_>>().join(";")
 }
 
-/// Returns the names that follow `meshwork.` in the pages for users.
+/// Returns the names that follow `meshwork.` in the user documentation.
 fn documented(path: &Path) -> Vec<String> {
     if path.is_dir() && !path.ends_with("internals") {
         return fs::read_dir(path)

@@ -63,7 +63,7 @@ async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
     let operator = open(&SERVER.url(&t.database())).await;
     ask(&operator, CancelUnstarted { jobs: vec![id(1)] }).await.unwrap();
     assert_eq!(ask(&operator, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
-    // This opens another connection, which checks the store's history.
+    // This request opens another connection, which checks whether commits have been lost.
     assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await, Ok(vec![]));
     assert_eq!(renew(&t.store, &a).await, Ok(vec![]));
 }
@@ -85,7 +85,7 @@ async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
              DELETE FROM meshwork.job_states"
         );
         SERVER.ask(&t.database(), &lose);
-        // This opens another connection, which checks the store's history.
+        // This request opens another connection, which checks whether commits have been lost.
         assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await, Ok(vec![]));
         assert_eq!(renew(&t.store, &a).await, Err(StoreError::LeaseLost(a.clone())));
     }
@@ -136,7 +136,7 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
         let terms = Terms { queue: Some("new".parse().unwrap()), ..Terms::default() };
         insert(&store, &a, vec![unclaimed(JobSpec { terms, ..spec(n + 3) }, "c")]).await;
         let mut again = Vec::new();
-        // A job that had started is due after a pause.
+        // Poll, because a job that had started is due again only after a delay.
         eventually("all three jobs are claimed", async || {
             again.extend(claim_due(&store, &a, 9).await);
             again.len() == 3
@@ -150,7 +150,7 @@ async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
 #[actix::test]
 async fn commit_is_not_acknowledged_until_a_synchronous_standby_has_it() {
     let primary = Server::start(true);
-    // This setting hides the server's warning about a cancelled wait.
+    // This setting hides the server's warning that it has stopped waiting for the standby.
     primary.set(&[("client_min_messages", "error")]);
     let standby = primary.synchronous_standby();
     let mut options = PostgresOptions::new(&primary.tcp_url("postgres")).unwrap();

@@ -246,7 +246,8 @@ async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread()
     let t = Subject::postgres().await;
     let store = &t.store;
     let a = running(store, (1..=5).map(spec)).await;
-    // An older process registers a generation, and leaves the other columns as they are.
+    // Imitate a node of an older version, which registers a new generation without updating the
+    // newer columns.
     register(store, ["old"]).await;
     SERVER.ask(&t.database(), "UPDATE meshwork.nodes SET generation = 2 WHERE id = 'old'");
     let old = owner("old", 2);
@@ -403,7 +404,8 @@ async fn a_rewind_restores_signals_that_were_received_before_the_migration() {
     }
 }
 
-/// The progress of families that all unwind eventually, as observed by their attempts.
+/// Tracks which jobs have run in a set of flow families, to check the order in which each family
+/// unwinds.
 ///
 /// Each family has the root `10 * n`, and a job's last digit gives its role: 1 and 2 are children,
 /// 3 and 4 are grandchildren, 8 compensates child 1, and 9 compensates the root.

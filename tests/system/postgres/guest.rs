@@ -60,7 +60,7 @@ async fn enqueue(client: &Client, jobs: &str) -> Result<Vec<String>, tokio_postg
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// The start and the end of each kind of transaction. `#` stands for a name.
+/// The statements that begin and end each kind of transaction. `#` is replaced with a unique name.
 const KINDS: [(&str, &str); 8] = [
     ("BEGIN", "COMMIT"),
     ("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT", "COMMIT"),
@@ -77,7 +77,8 @@ const KINDS: [(&str, &str); 8] = [
     ),
 ];
 
-/// Returns a batch with every option. The bytes of its text include those of C1 controls and of U+00A0.
+/// Returns a batch that uses every option. Its UTF-8 text includes bytes that, read on their own,
+/// would be C1 control characters or U+00A0.
 fn every_option(name: &str) -> String {
     let (first, key) = (JobId::new().to_string(), |kind| format!("{kind} à€😀 {name}"));
     let options = [
@@ -112,7 +113,8 @@ async fn every_option_works_in_every_kind_of_transaction() {
         let mesh = node(&name).await;
         mesh.set_limit(LimitTarget::key("*"), Limit::new().concurrency(2)).await.unwrap();
         for (kind, (begin, end)) in KINDS.into_iter().enumerate() {
-            // New sessions, because a function is parsed with the settings of its first call.
+            // Open new sessions, because a session parses a function once, with the settings in
+            // effect at its first call.
             let clients = join_all([(); 3].map(|()| client(&name))).await;
             for round in 0..2 {
                 let gid = |nth| format!("{name} {kind} {round} {nth}");
@@ -125,7 +127,7 @@ async fn every_option_works_in_every_kind_of_transaction() {
                     written.unwrap_or_else(|e| panic!("{encoding}, {begin}: {e:?}"));
                 }
                 for (nth, client) in clients.iter().enumerate() {
-                    // Makes an announcement due.
+                    // Backdate the last announcement, so that this commit has to send a new one.
                     client
                         .batch_execute("SELECT setval('meshwork.announced_ms', 1)")
                         .await
@@ -205,7 +207,8 @@ async fn signals_are_deduplicated_refused_and_bounded_at_every_isolation_level()
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
         let send = async |sql: String| {
             app.batch_execute(&format!("BEGIN ISOLATION LEVEL {level}; SELECT")).await.unwrap();
-            // A node changes the first job after the snapshot.
+            // Imitate a node that changes the first job after the application's transaction has
+            // taken its snapshot.
             let change = format!("UPDATE meshwork.job_states SET token = 1 WHERE id = '{}'", id(1));
             other.batch_execute(&change).await.unwrap();
             let sent = app.batch_execute(&sql).await;
@@ -371,7 +374,8 @@ async fn inserts_blocked_on_one_key_queue_up_without_delaying_others() {
     app.batch_execute(count_inserts).await.unwrap();
     app.batch_execute("BEGIN").await.unwrap();
     enqueue(&app, &job.to_string()).await.unwrap();
-    // If each of these polled on the shared connection, the others would miss their deadline.
+    // If each blocked insert polled on the shared connection, the unblocked inserts would miss
+    // their deadline.
     let blocked = join_all((1..=400).map(|n| unique(n, "hot")));
     let others = async {
         for n in 1_000..1_020 {
@@ -395,7 +399,7 @@ async fn a_tick_that_waits_for_a_key_delays_no_other_schedule() {
     let (second, job) = (Schedule::cron("* * * * * *").unwrap(), |it: &str| Work(it.into()));
     mesh.add_schedule("a", second.clone(), Enqueue::new(&job("a")).unique("hot")).await.unwrap();
     mesh.add_schedule("b", second, Enqueue::new(&job("b"))).await.unwrap();
-    // Ticks that had to wait for the other schedule would be enqueued several at a time.
+    // If schedule `b` had to wait for schedule `a`, its ticks would be enqueued several at a time.
     let batches = "SELECT count(DISTINCT enqueued_ms) >= 4 FROM meshwork.jobs";
     eventually("b ticks", async || SERVER.ask(&name, batches) == "t").await;
     let ticks: u32 = SERVER.ask(&name, "SELECT count(*) FROM meshwork.jobs").parse().unwrap();

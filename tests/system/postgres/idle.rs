@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::fixtures::database;
 
-/// Longer than the quiet time after which a node is idle.
+/// A delay that is longer than the time without work after which a node counts as idle.
 const PAUSE: Duration = Duration::from_millis(800);
 
 static DONE: AtomicU32 = AtomicU32::new(0);

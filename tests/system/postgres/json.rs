@@ -1,4 +1,4 @@
-//! Tests `meshwork.enqueue_json` against the cases that the library's parser passes.
+//! Tests `meshwork.enqueue_json` with the same cases as the library's JSON parser.
 
 use meshwork::JobId;
 use meshwork_protocol::store::{CountJobs, Counts, ReadPrerequisites};

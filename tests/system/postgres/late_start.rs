@@ -1,4 +1,4 @@
-//! Starts nodes and clients before their database.
+//! Starts nodes and clients before their database server is up.
 
 use std::time::Duration;
 

@@ -45,7 +45,7 @@ async fn claim_started(
     ask(store, ClaimDue { owner: owner.clone(), max, start, except: Arc::default() }).await.unwrap()
 }
 
-/// Starts those of `jobs` that their claim has not started.
+/// Starts the `jobs` that were not already started when they were claimed.
 async fn start_rest(store: &StoreHandle, owner: &Owner, jobs: &[ClaimedJob]) {
     let claims: Vec<_> =
         jobs.iter().filter(|job| job.started_in.is_none()).map(ClaimedJob::claim).collect();
@@ -88,11 +88,12 @@ async fn concurrent_claims_never_exceed_a_concurrency_limit() {
     let t = Subject::postgres().await;
     let nodes = nodes(&t).await;
     for (scope, jobs) in LimitScope::ALL.into_iter().zip(LIMITS) {
-        // The rate is never reached, but it makes every start lock buckets.
+        // The rate limit is never reached, but it makes every job start lock its token buckets.
         let limit = Limit::new().concurrency(jobs as u32).rate(10_000, HOUR);
         set_limit(&t.store, LimitTarget::new(scope, "*"), limit).await;
     }
-    // Priorities make a claim lock gates in several steps, and the last queues share a lane.
+    // Mixed priorities make a claim lock its gates in several steps. There are also enough queues
+    // that some of them share a lane.
     let jobs = (0..JOBS).map(|n| {
         let mut job = limited(n, &format!("k{}", rng.u8(0..6)));
         job.tenant = Tenant::new(format!("t{}", rng.u8(0..3))).unwrap();
@@ -112,8 +113,8 @@ async fn concurrent_claims_never_exceed_a_concurrency_limit() {
     let work = async |(store, owner): &(StoreHandle, Owner), mut rng: fastrand::Rng| {
         let (mut running, mut idle_claims) = (Vec::new(), 0);
         while done.get() < JOBS {
-            // A job is counted in `held` only during part of its claim, so the count is a lower
-            // bound.
+            // A job is counted in `held` for only part of the time that it is claimed, so the count
+            // is a lower bound.
             for gate in gates(&running) {
                 *held.borrow_mut().get_mut(&gate).unwrap() -= 1;
             }
@@ -165,7 +166,7 @@ async fn concurrent_inserts_and_claims_respect_serial_keys_and_permits() {
                 assert!(round < 5_000, "jobs are stuck after {}", done.get());
                 let mut claims = Vec::new();
                 if round < ROUNDS {
-                    // All nodes use the same few new keys at about the same time.
+                    // All nodes use the same few new serial keys at about the same time.
                     let jobs = [0, 1].map(|nth| {
                         let mut job = limited(seed * 1_000 + 2 * round + nth, "k");
                         job.terms.serial = Some(format!("{round}/{}", rng.u8(..3)).into());
@@ -293,7 +294,7 @@ async fn concurrent_starts_take_exactly_the_tokens_of_a_rate() {
             started
         };
         let started: usize = join_all(nodes.iter().map(|node| work(node, 8))).await.iter().sum();
-        // A claim skips rows that another claim has locked, so a few tokens may be left.
+        // A claim skips rows that another claim has locked, so a few rate-limit tokens may be left.
         assert_eq!(started + work(&nodes[0], 16).await, expected);
         t.clock.advance(HOUR);
     }
@@ -323,8 +324,8 @@ async fn nonempty_claim_does_not_park_jobs_of_a_merely_locked_gate() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
-    // The claim locks the tenant's gate for the high-priority job, and must not wait for a key's
-    // gate after that.
+    // The claim locks the tenant's gate for the high-priority job. While it holds that lock, it
+    // must not wait for the gate of a limit key.
     set_limit(&t.store, LimitTarget::tenant("*"), Limit::new().concurrency(9)).await;
     insert_all(&t.store, &a, [limited(1, "k"), JobSpec { priority: 1, ..spec(2) }]).await;
     let other = client(&t).await;
@@ -414,15 +415,16 @@ async fn repeated_exchange_takes_each_token_once() {
     }
 }
 
-/// The rows and index entries that have been read from the tables that grow with the jobs or keys.
+/// Counts the rows and index entries that have been read from the tables that grow with the number
+/// of jobs or limit keys.
 const READ: &str = "
     SELECT (sum(seq_tup_read) + sum((
         SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid
     )))::bigint FROM pg_stat_user_tables t
     WHERE relname IN ('jobs', 'job_states', 'limits', 'limit_buckets', 'limit_wakes')";
 
-/// Adds 20,000 parked jobs with the key `hot`, 20,000 rules, and 20,000 keys that each have an
-/// empty bucket and a parked job.
+/// Adds 20,000 parked jobs with the limit key `hot`, 20,000 limit rules, and 20,000 limit keys that
+/// each have an empty token bucket and a parked job.
 const BACKLOGS: &str = "
     INSERT INTO meshwork.limits SELECT 0, 'other/' || n, 1, NULL, NULL, NULL, false FROM generate_series(1, 20000) n;
     INSERT INTO meshwork.jobs (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)
@@ -459,7 +461,7 @@ async fn claims_read_neither_parked_backlogs_nor_other_keys() {
             succeed(&t.store, &jobs).await;
         };
         round(0).await;
-        // The trigger would update the store's row once per rule.
+        // Disable triggers, or each inserted rule would update the row in `meshwork.store`.
         let quietly = "SET session_replication_role = replica";
         SERVER.ask(&t.database(), &format!("{quietly}; {BACKLOGS}; {after}"));
         for first in 1..=8 {
@@ -468,7 +470,8 @@ async fn claims_read_neither_parked_backlogs_nor_other_keys() {
         let read = read_statistic(&t, READ).await;
         let most =
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
-        // Each round looks at the first 257 jobs of the hot key, for their tenants and queues.
+        // The bound allows for each round reading the first 257 jobs of the limit key `hot`, to
+        // find their tenants and queues.
         assert!(
             read < 8_000,
             "{before}, {after}: read {read}: {}",
@@ -557,7 +560,7 @@ async fn successive_small_claims_use_the_permits_of_all_keys() {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "*", Limit::new().concurrency(6)).await;
     insert_all(&t.store, &a, (0..400).map(|n| limited(n, &format!("k{}", n / 8)))).await;
-    // The clock is frozen, so the fallback timer wakes no key.
+    // The clock is frozen, so the fallback timer cannot release any parked job.
     for claims in 0..50 * 6 / 4 {
         assert_eq!(claim_due(&t.store, &a, 4).await.len(), 4, "after {claims} claims");
     }

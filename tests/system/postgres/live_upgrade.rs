@@ -19,7 +19,8 @@ use tokio_postgres::{Client, NoTls};
 use super::entry_points::{create_views, enqueue_receiver, uses};
 use super::fixtures::{database, released_database};
 
-/// `worker` owns the store, `deployer` migrates it, `app` uses it, and `stranger` must gain nothing.
+/// Creates the roles: `worker` owns the store, `deployer` migrates it, `app` uses it, and
+/// `stranger` must gain no privileges from a migration.
 const ROLES: &str = "
     CREATE ROLE worker; CREATE ROLE deployer LOGIN IN ROLE worker; CREATE ROLE app LOGIN; CREATE ROLE stranger;
     DO $$ DECLARE it text; BEGIN
@@ -40,13 +41,13 @@ const GRANTS: &str = "
     ALTER DEFAULT PRIVILEGES FOR ROLE deployer GRANT ALL ON SEQUENCES TO stranger;
     ALTER DEFAULT PRIVILEGES FOR ROLE deployer GRANT ALL ON FUNCTIONS TO stranger";
 
-/// Lists each combination of a kind of object, an owner and privileges.
+/// Lists the distinct combinations of object kind, owner and privileges in the schema.
 const PRIVILEGES: &str = "
     SELECT relkind::text, relowner::regrole, relacl::text FROM pg_class WHERE relnamespace = 'meshwork'::regnamespace
     UNION SELECT 'f', proowner::regrole, proacl::text FROM pg_proc WHERE pronamespace = 'meshwork'::regnamespace
     ORDER BY 1, 2, 3";
 
-/// Causes autovacuums of a table and of its TOAST table that take minutes.
+/// Makes autovacuum spend minutes on `job_states` and on its TOAST table.
 const SLOW_VACUUMS: &str = "
     ALTER TABLE meshwork.job_states SET (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
     SELECT count(meshwork.enqueue('old', '1', tenant => 'old')) FROM generate_series(1, 1000);
@@ -75,7 +76,7 @@ async fn until_any(observer: &Client, rows: &str) {
     eventually(rows, async || !observer.query(rows, &[]).await.unwrap().is_empty()).await;
 }
 
-/// Runs the printed script, and returns its warnings or its error.
+/// Runs the script of `meshwork migrate --print`, and returns its warnings or its error.
 async fn run_printed(role: &str, database: &str, from: usize) -> Result<String, String> {
     let script = SERVER.folder().join(format!("{database}.sql"));
     std::fs::write(&script, migration_sql("meshwork", from)).unwrap();
@@ -95,7 +96,8 @@ fn shared_database(version: usize) -> String {
     SERVER.ask("postgres", &become_worker);
     SERVER.load(&name, &store_file(&format!("postgres-{version}.sql")));
     SERVER.ask("postgres", &format!("ALTER ROLE postgres IN DATABASE {name} RESET role"));
-    // PostgreSQL 13 has no functions with recorded dependencies.
+    // Prefer `BEGIN ATOMIC`, for which the server records the function's dependencies. PostgreSQL
+    // 13 does not support it.
     let body = "SELECT meshwork.enqueue('idle', '1')";
     let create = "CREATE FUNCTION public.welcome() RETURNS uuid LANGUAGE sql";
     if !SERVER.sql(&name, &format!("{create} BEGIN ATOMIC {body}; END")).status.success() {
@@ -143,8 +145,8 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
     let upgrade = async {
         let options = PostgresOptions::new(&url("deployer", &name)).unwrap();
         // Retry, because on a busy machine a role's timeout can end the session before its first
-        // statement. A timeout that the migration fails to lift would still fail every try, because
-        // it is shorter than the wait for a vacuum.
+        // statement. Retrying hides no bug: if the migration failed to disable a timeout, every try
+        // would time out while waiting for a vacuum.
         let is_done = async || {
             let ran = if is_printed {
                 run_printed("deployer", &name, version).await.map(drop)
@@ -167,7 +169,7 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
     for sql in views.chain(uses(MIGRATIONS.len(), "after")) {
         app.batch_execute(&sql).await.unwrap();
     }
-    // Frees the workers of autovacuum.
+    // Drop the database, so that its slow vacuums stop occupying the autovacuum workers.
     SERVER.ask("postgres", &format!("DROP DATABASE {name} WITH (FORCE)"));
 }
 

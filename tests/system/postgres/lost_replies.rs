@@ -183,7 +183,7 @@ async fn session_whose_client_went_silent_does_not_block_the_lease() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let silent = client(&t).await;
-    // Every request also reads the table `store`.
+    // Read the table `store` too, as every real request does.
     let request = "BEGIN; SELECT meshwork.lock_lease('a', false) FROM meshwork.store";
     silent.batch_execute(request).await.unwrap();
     eventually("the lease can be ended", async || {

@@ -27,7 +27,7 @@ async fn each_tenant_is_served_only_by_its_mesh() {
         let node = node().job(async |Where, cx: JobContext| Ok(cx.node().to_string()));
         meshes.push((node.start().await.unwrap(), Client::connect(store()).await.unwrap()));
     }
-    // The last entry moves a tenant.
+    // The last entry moves the tenant `acme` to the other mesh.
     for (tenant, mesh) in [("acme", 0), ("globex", 1), ("initech", 0), ("acme", 1)] {
         assert_eq!(
             meshes[mesh].1.call(Enqueue::new(&Where).tenant(tenant)).await.unwrap(),

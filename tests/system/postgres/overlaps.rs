@@ -76,7 +76,8 @@ impl Scenario<'_> {
         }
     }
 
-    /// Starts the jobs that are due, and checks that no running job has one of their keys.
+    /// Starts the jobs that are due, and checks that no running job has the same serial or debounce
+    /// key.
     async fn start_due(&mut self) {
         self.t.clock.advance(Duration::from_millis(1));
         for job in claim_due(&self.t.store, self.node, 9).await {
@@ -225,8 +226,8 @@ async fn a_new_limit_does_not_wait_for_a_transaction_that_takes_an_expired_jobs_
 async fn the_migration_frees_jobs_that_the_previous_release_left_waiting_for_each_other() {
     let database = released_database(&SERVER, 2);
     let (older, newer) = (id(1), id(2));
-    // The newer job committed first and became the head of the serial key, but depends on the older
-    // job behind it.
+    // The newer job committed first, so it is first in line for the serial key. But it depends on
+    // the older job, which waits behind it.
     let cycle = format!(
         "SELECT meshwork.lane('digest', 'default');
         SELECT meshwork.enqueue('digest', '1', id => '{older}', serial_key => 'cycle', queue => 'default', max_attempts => 1);

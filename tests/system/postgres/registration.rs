@@ -1,4 +1,4 @@
-//! Starts a node while another registration of its id is about to commit.
+//! Starts a node while another transaction that registers the same node id is about to commit.
 
 use meshwork::{Mesh, StartError, Store};
 use meshwork_test_support::ports;

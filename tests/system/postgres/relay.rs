@@ -105,7 +105,7 @@ async fn pair(store: &Store) -> (Mesh, Mesh) {
     (worker, caller)
 }
 
-/// Records the notifications for nodes.
+/// Records the PostgreSQL notifications that are sent to nodes.
 struct Log {
     lines: Rc<RefCell<Vec<String>>>,
     sql: tokio_postgres::Client,

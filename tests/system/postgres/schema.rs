@@ -69,7 +69,7 @@ async fn work(server: &Server, database: &str, schema: &str, url: &str) {
 #[actix::test]
 async fn one_database_holds_a_mesh_in_each_schema() {
     let database = database(&SERVER);
-    // The last two are also names of variables in the functions.
+    // The last two schema names are also names of variables in the store's SQL functions.
     for schema in ["meshwork", "billing", "jobs", "claim"] {
         let url = format!("{}&schema={schema}", SERVER.url(&database));
         work(&SERVER, &database, schema, &url).await;
@@ -132,7 +132,7 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
     SERVER.ask(database, &SERVER.ask(database, retired));
     let dump = Command::new(Server::program("pg_dump")).args(["-s", &url]).output().unwrap();
     assert!(dump.status.success(), "{dump:?}");
-    // The `\restrict` lines have a random key.
+    // Skip the dump's `\restrict` lines, which contain a random value.
     let lines = str::from_utf8(&dump.stdout).unwrap().lines();
     lines.filter(|line| !line.starts_with('\\')).map(Into::into).collect()
 }

@@ -64,7 +64,8 @@ async fn output_survives_lost_replies_and_waits_for_no_lock() {
     assert_eq!(SERVER.ask(&name, "SELECT count(*) FROM meshwork.output"), "2");
 }
 
-/// Begins a transaction with an effect and a step. Returns the server's error for the step.
+/// Begins a transaction that inserts a row into `effects` and records a step. Returns the server's
+/// error if it rejects the step.
 async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String> {
     client.batch_execute("ROLLBACK; BEGIN").await.unwrap();
     client.execute(EFFECT, &[&effect]).await.unwrap();
@@ -111,8 +112,8 @@ impl Job for Pay {
     type Output = [u32; 3];
 }
 
-/// Fails in a transaction in its first attempt, and after a commit in its second. Each step returns
-/// the number of its attempt.
+/// A flow whose first attempt fails inside a step's transaction, and whose second fails after a
+/// step has committed. Each step returns the number of the attempt that ran it.
 async fn pay(Pay(url): Pay, cx: JobContext) -> Result<[u32; 3], JobError> {
     let fail_in = |attempt| {
         let error = JobError::retry_after(Duration::ZERO, "again");

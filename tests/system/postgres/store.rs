@@ -28,7 +28,7 @@ async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
     SERVER.ask(&t.database(), &enqueue);
     let waits = vec![(id(1), vec![WaitReason::Handler { handler: handler("typo") }])];
     assert_eq!(ask(&t.store, ReadWaits { jobs: vec![id(1)] }).await, Ok(waits));
-    // A renewal gives the job its lane, even if no node claims anything.
+    // A lease renewal assigns the job to its lane, even if no node claims anything.
     renew(&t.store, &a).await.unwrap();
     let unserved = ask(&t.store, Unserved { by: vec![handlers().digest()], known: vec![] }).await;
     assert_eq!(unserved, Ok(vec![UnservedHandler { handler: handler("typo"), waiting: 1 }]));
@@ -46,7 +46,7 @@ async fn requests_sent_during_an_outage_complete_after_restart() {
         let claim =
             store.call(ClaimDue { owner: a.clone(), max: 9, start: 0, except: Default::default() });
         let lookup = store.call(Lookup { jobs: vec![id(1)] });
-        // The requests find the server down.
+        // Give the requests time to find that the server is down.
         actix_rt::time::sleep(Duration::from_millis(100)).await;
         server.restart();
         assert_eq!((renew.await, claim.await), (Ok(Renewal::default()), Ok(vec![])));

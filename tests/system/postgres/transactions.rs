@@ -164,8 +164,8 @@ async fn exhausted_handler_pool_blocks_neither_renewals_nor_other_jobs() {
     let mesh = builder.lease_term(Duration::from_secs(3)).start().await.unwrap();
     let first = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
     assert_eq!(runs.recv().await, Some(1));
-    // This job waits for a connection for longer than its timeout, which starts only with its
-    // transaction.
+    // This job waits for a connection for longer than its timeout. It must still succeed, because
+    // the timeout starts only when its transaction begins.
     let second = Enqueue::new(&Slow).timeout(Duration::from_secs(1)).max_attempts(1);
     let second = mesh.enqueue(second).await.unwrap();
     // Wait for two lease terms, of three renewals each.
@@ -212,7 +212,8 @@ async fn dropping_a_handler_cancels_its_blocked_statement() {
 async fn refused_connection_does_not_consume_an_attempt() {
     let database = database();
     let mesh = node(&database).job(add).job(plain).start().await.unwrap();
-    // From here on the store has its connections, and the handlers have none yet.
+    // Run a job without a transaction, so that the store has opened its connections while the
+    // handlers' pool is still empty.
     let ticket = mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
     assert_eq!(mesh.outcome(&ticket).await, Ok(Outcome::Succeeded(())));
     let take = |any| format!("ALTER DATABASE {database} ALLOW_CONNECTIONS {any}");
@@ -259,8 +260,8 @@ async fn reconnects_to_a_read_only_server_use_backoff() {
     let before = connections();
     let error = identify().await.unwrap_err().to_string();
     assert!(error.contains("cannot execute UPDATE in a read-only transaction"), "{error}");
-    // The backoff starts at 25 ms or more and doubles, so five retries fit in a second. The server
-    // may also count two earlier connections late.
+    // The backoff starts at 25 ms or more and doubles, so five retries fit in a second. The
+    // server's statistics lag, so the count may also include two earlier connections.
     let made = connections() - before;
     assert!(made <= 8, "{made} connections");
     only_read(false);
@@ -282,9 +283,10 @@ async fn a_request_whose_deadline_passes_during_a_retry_reports_the_cause() {
     let connections = || SERVER.ask("postgres", &of).parse::<u32>().unwrap();
     let before = connections();
     let stall = async {
-        // The server may count two earlier connections late.
+        // The server's statistics lag, so the first two new entries may be earlier connections.
         eventually("an attempt has failed", async || connections() >= before + 3).await;
-        // This blocks the store too, in a backoff or in an attempt.
+        // Block the thread past the deadline. The store runs on the same thread, so it stalls in a
+        // backoff or in an attempt.
         std::thread::sleep(busy_wait);
     };
     let (identified, ()) = tokio::join!(store.call(Identify { mesh: "m".into() }), stall);

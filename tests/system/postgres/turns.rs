@@ -23,11 +23,13 @@ use super::fixtures::{self, client, database, open_for_node, released_database};
 const DONE: CloseOutcome = CloseOutcome::Done { has_more: false, undelivered: Vec::new() };
 const MORE: CloseOutcome = CloseOutcome::Done { has_more: true, undelivered: Vec::new() };
 
-/// Parts of the `Bind` messages of the two functions, which are recognized by their numbers of parameters.
+/// Parts of the `Bind` messages of `open_turns` and `close_turns`. Each function is recognized by
+/// its number of parameters.
 const OPEN_TURNS: &str = "\0\0\x08\0\x01\0\x01\0\x01";
 const CLOSE_TURNS: &str = "\0\0\x17\0\x01\0\x01\0\x01";
 
-/// Returns a turn that handles one call without a prior read, and increments the state's version.
+/// Returns a turn that handles one call without first reading the actor from the store, and
+/// increments the state's version.
 pub(super) fn counting(n: u64, key: &str, known: i64) -> CloseTurn {
     CloseTurn { known, state: Some(version(known + 1)), unread: Some(0), ..calling(n, key) }
 }

@@ -15,25 +15,29 @@ pub(super) const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// and completions. Smaller inserts are committed together with them.
 pub(super) const INSERT_APART: usize = 128;
 
-/// The size of a request that is not part of an exchange, in the units of a commit. It lets 1,024 such
-/// requests wait for a connection, and a lease renewal waits for at most 64.
+/// The weight of a request that is not part of an exchange, in the units that bound the size of a
+/// commit. With this weight, 1,024 such requests can wait for a connection, and a lease renewal
+/// waits behind at most 64 of them.
 pub(super) const TASK_UNITS: usize = 64;
 
 /// How long an exchange waits for a lock before it is tried again. Other exchanges hold their locks
 /// for much less than this.
 pub(super) const LOCK_WAIT: Duration = Duration::from_millis(200);
 
-/// How long the turns of actors wait for a row before their batch is split. It covers another node's
-/// commit, and an application's open transaction costs the other turns a few such waits.
+/// How long a batch of actor turns waits for a row lock before the batch is split. This is long
+/// enough for another node to commit. If an application's open transaction holds the lock, the
+/// unaffected turns are delayed by only a few such waits.
 pub(super) const TURN_LOCK_WAIT: Duration = Duration::from_millis(10);
 
-/// The largest insert that sends one notification per actor message. Every node receives every
-/// notification, so a single claim is cheaper for more messages.
+/// The maximum number of actor messages in an insert for which each message gets its own
+/// notification. Every node receives every notification, so beyond this number it is cheaper to
+/// find the messages with one claim.
 pub(super) const NOTIFIED_MESSAGES_MAX: usize = 8;
 
 /// How long an insert waits for a transaction that holds the same unique key before it yields to
 /// other requests.
 pub(super) const KEY_LOCK_WAIT: Duration = Duration::from_millis(5);
 
-/// How long a migration waits for its tables before it backs off. Nodes wait behind it meanwhile.
+/// How long a migration waits for its table locks before it backs off. While it waits, it blocks
+/// the nodes' statements on those tables.
 pub(super) const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(2);

@@ -27,7 +27,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 const BY_INDEX: &str = "
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off";
-/// Keeps functions from planning their statements again for each call.
+/// Makes SQL functions reuse their query plans instead of planning on every call.
 const CACHED_PLANS: &str = "SET LOCAL plan_cache_mode = force_generic_plan";
 
 /// The error of one attempt at a request.
@@ -63,14 +63,15 @@ impl From<RowError> for PgError {
     }
 }
 
-/// A connection to the store that was opened.
+/// A connection that has been checked to reach the same store that this process first opened.
 pub(super) struct PgConnection {
     pub(super) raw: RawConnection,
     pub(super) database: PgDatabase,
     pub(super) era: u64,
-    /// Whether the store's history has been checked on this connection.
+    /// Whether this connection has checked that the server has not lost commits.
     pub(super) is_resumed: bool,
-    /// Whether the server's default isolation level is stricter than the functions allow.
+    /// Whether calls need an explicit `BEGIN`, because the server's default isolation level is
+    /// stricter than the store's SQL functions allow.
     pub(super) needs_begin: bool,
     /// Whether the current attempt has sent a statement that commits.
     pub(super) has_sent_commit: Cell<bool>,
@@ -78,7 +79,8 @@ pub(super) struct PgConnection {
     /// The time until which a client needs this connection's notifications, or `None` if no client
     /// listens.
     pub(super) listens_until: Cell<Option<Instant>>,
-    /// The start of a transaction, which is sent together with its first statements.
+    /// The deferred `BEGIN` of a transaction, which is sent together with the transaction's first
+    /// statements.
     begin: Cell<Option<String>>,
     prepared: RefCell<HashMap<&'static str, Statement>>,
 }
@@ -131,7 +133,8 @@ impl PgConnection {
         Ok(())
     }
 
-    /// Adopts the server's epoch, and warns if commits have been lost.
+    /// Reads the server's current epoch for use in later writes, and warns if the server has lost
+    /// commits.
     pub(super) async fn resume(&mut self) -> Result<(), PgError> {
         let resume = self.database.state().history.resume(self.database.id());
         let row = self.call(resume).await?;
@@ -252,7 +255,8 @@ impl PgConnection {
             }
             .boxed_local()
         });
-        // Each request is sent at its first poll. After an error, `COMMIT` rolls back.
+        // The driver sends each request when its future is first polled, so the requests are
+        // pipelined in order. If one fails, `COMMIT` rolls the transaction back.
         let commit = commits.then(|| command("COMMIT".into()));
         let replies = join_all(begin.map(command).into_iter().chain(queries).chain(commit)).await;
         Ok(replies.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?)

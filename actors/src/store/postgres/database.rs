@@ -22,7 +22,7 @@ struct Inner {
     options: PostgresOptions,
     /// The id of the store that was opened. A store with another id is never written to.
     id: i64,
-    /// `Ok` while the jobs connection is open, or else the connection error.
+    /// `Ok` while the connection that carries job requests is open, or else the connection error.
     jobs_connection: watch::Sender<StoreResult<()>>,
     state: Mutex<DatabaseState>,
 }
@@ -36,13 +36,14 @@ pub(super) struct DatabaseState {
     pub(super) claim_memo: Option<String>,
     /// The stamps of exchanges whose outcome is unknown, and which still have to be undone.
     pub(super) stamps_in_doubt: Vec<(NodeId, RangeInclusive<i64>)>,
-    /// Whether a turn or a serial chunk has advanced a serial key since the last claim.
+    /// Whether a turn or a serial chunk has released the next job of a serial key since the last
+    /// claim.
     pub(super) has_advanced: bool,
     /// Whether the last exchange found any mesh-wide limits.
     pub(super) is_limited: bool,
-    /// Set if the store serves a node.
+    /// The receiver of notifications, if a node uses this store.
     pub(super) listener: Option<NoticeListener>,
-    /// Set if the store serves a client.
+    /// The receiver of notifications, if a client uses this store.
     pub(super) client: Option<NoticeListener>,
     /// The stamp of the next registration. It changes only after a registration is confirmed, so
     /// that a retry does not mistake its own earlier attempt for another process's registration.

@@ -38,8 +38,9 @@ pub(super) async fn settle_rest(session: &mut PgSession) {
     call_tidy(session, false).await;
 }
 
-/// Fully settles the debounce keys of `jobs`, in as many calls as needed, so that a request can
-/// treat each burst as a whole. Returns the new deadline for that request.
+/// Completes all pending settling for the debounce keys of `jobs`, in as many calls as needed, so
+/// that the caller's request can treat each burst as a whole. Returns the extended deadline for
+/// that request.
 pub(super) async fn catch_up(
     session: &mut PgSession,
     jobs: &[JobId],

@@ -45,8 +45,8 @@ pub enum ConnectError {
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { database: String, found: i32 },
-    /// The tables are an incomplete copy that was not repaired, because the copy is empty or
-    /// automatic migration is off.
+    /// The tables are an incomplete copy of another store. They were not repaired, because the copy
+    /// has no rows or automatic migration is off.
     #[error("{database} is an incomplete copy: {reason}; run `meshwork migrate` to repair it")]
     #[allow(missing_docs, reason = "named in the message")]
     Incomplete { database: String, reason: String },
@@ -65,14 +65,15 @@ pub struct Migrated {
     pub to: usize,
 }
 
-/// Repairs an incomplete copy and applies the migrations that the database lacks, even if
-/// [`PostgresOptions::upgrade`] is off.
+/// Repairs a store that was copied incompletely, and applies the migrations that the database
+/// lacks, even if [`PostgresOptions::upgrade`] is off.
 ///
 /// Any number of processes may do this at once, and it has no time limit.
 ///
 /// # Errors
 ///
-/// Returns a [`ConnectError`]. The schema is then at a complete version, and the call can be repeated.
+/// Returns a [`ConnectError`]. No schema version is then left half applied, and the call can be
+/// repeated.
 pub async fn migrate(options: &PostgresOptions) -> Result<Migrated, ConnectError> {
     migrate_to(options, MIGRATIONS).await
 }
@@ -314,7 +315,8 @@ impl<'a> Migrator<'a> {
     }
 
     async fn read(&self) -> Result<SchemaInfo, Error> {
-        // `to_regclass` could answer from a cache that misses another process's commit.
+        // Query `pg_tables`, because `to_regclass` could use a cache that does not yet include
+        // another process's commit.
         let exists = "
             SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'meshwork' AND tablename = 'store')";
         if !self.row(exists).await?.try_get::<_, bool>(0)? {
@@ -354,7 +356,7 @@ impl<'a> Migrator<'a> {
     }
 }
 
-/// Connects, and lifts the role's timeouts unless the session belongs to a pooler.
+/// Connects, and disables the database role's timeouts unless the connection goes through a pooler.
 async fn connect_without_timeouts(
     options: &PostgresOptions,
 ) -> Result<RawConnection, ConnectFailure> {

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use super::bounds::MIGRATION_LOCK_WAIT;
 use super::schema::{MIGRATIONS, Migration, in_schema};
 
-/// The timeouts that a role may have. Older servers lack some of them.
+/// Selects the timeout settings that a database role can have. It omits those that an older server
+/// lacks.
 const TIMEOUTS: &str = "unnest('{transaction_timeout, statement_timeout, lock_timeout, \
     idle_in_transaction_session_timeout, idle_session_timeout}'::text[]) name \
     WHERE current_setting(name, true) IS NOT NULL";
@@ -75,7 +76,8 @@ impl ConcurrentIndex {
     /// replace the remains of an interrupted build.
     pub(super) fn build(&self) -> [String; 4] {
         let (Self { name, on }, is_built) = (self, self.is_built());
-        // A concurrent drop cannot be conditional, but a change of name can.
+        // Only an incomplete index must be dropped, but `DROP INDEX CONCURRENTLY` cannot depend on
+        // a condition. So rename the index if it is incomplete, and drop it under the new name.
         let rename = format!("ALTER INDEX IF EXISTS meshwork.{name} RENAME TO {name}_invalid");
         let clear = format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}_invalid;\n");
         [
@@ -98,8 +100,8 @@ pub(super) struct MigrationPhase {
 
 impl MigrationPhase {
     /// Returns the phase that starts at `version`: the next index, or all scripts up to the next
-    /// index. The scripts share one transaction, because a database with a publication of all
-    /// tables cannot record version 1 on its own.
+    /// index. The scripts share one transaction, because version 1 cannot be committed on its own
+    /// in a database that publishes all tables for logical replication.
     pub(super) fn at(migrations: &[Migration], version: usize) -> Self {
         let script = include_str!("schema/upgrade/begin.sql").to_owned();
         let mut phase = Self { indexes: Vec::new(), script, to: version };
@@ -127,7 +129,8 @@ impl MigrationPhase {
     }
 
     fn build_first(&mut self, index: ConcurrentIndex) {
-        // By default, `psql` continues after a failed build.
+        // Check that the index is complete, because by default `psql` continues after a failed
+        // build.
         let refuse =
             format!("RAISE 'the index {} is incomplete; repeat the migration'", index.name);
         let is_built = index.is_built();

@@ -306,7 +306,8 @@ macro_rules! posted {
     };
 }
 
-// A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
+// Steps are read on the connection that started the job, so the read cannot reach a lagging
+// standby.
 posted!(ReadSteps, ReadFlow, ResumeFlow, SaveStep, Continue, ReadSerialChunk, CommitSerialChunk);
 
 macro_rules! tasks {
@@ -320,7 +321,7 @@ macro_rules! tasks {
 }
 
 tasks! {
-    // Polling on the bulk connection would keep it open.
+    // Schedules are polled regularly, which on the bulk connection would keep that connection open.
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
@@ -330,13 +331,15 @@ tasks! {
     Bulk, Write: ReadStepTimes, ReadChildEntries, FindBusySteps, FindCompensated;
     // These requests must be ordered after the job changes that the node sent earlier.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
-    // On this connection, a report neither delays a renewal nor keeps the bulk connection open.
+    // On the jobs connection, writing a node's report neither delays a lease renewal nor keeps the
+    // bulk connection open.
     Jobs, Write: ReadClock, WriteReport, RequestDrain;
-    // Behind a slow listing, these reads would time out and make the overview report an outage.
+    // On the bulk connection, these reads could time out behind a slow listing, and the overview
+    // would report an outage.
     Jobs, Write: ListNodes, ListCrashed;
     Actors, Write: OpenTurns, CloseTurns;
     Leases, Lease: Renew;
-    // A client listens on the connection that has sent its watches.
+    // A client listens for notifications on the connection on which it sent its watch requests.
     Leases, Write: SendHints;
     Jobs, Write: SwapParcels;
     // Like steps, an attempt's output is read on the connection that started the attempt.

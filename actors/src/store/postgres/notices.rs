@@ -1,4 +1,4 @@
-//! Turns PostgreSQL notifications about new jobs and mail into notices for the node.
+//! Turns PostgreSQL notifications about new jobs and mailbox entries into notices for the node.
 //!
 //! A notification is only a hint. If it is lost, the job is found by the next poll.
 
@@ -12,10 +12,11 @@ use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use tokio::sync::mpsc;
 
-/// The affinity of jobs that belong to no node, and the receiver of hints for all nodes.
+/// A placeholder node name. As a job's affinity it means no particular node, and as a hint's
+/// receiver it means all nodes.
 pub(super) const NOBODY: &str = "sql";
 
-/// The node or client that a store serves.
+/// Forwards notices to the node or client that uses the store.
 pub(super) struct NoticeListener {
     node: NodeId,
     notices: mpsc::Sender<Notice>,
@@ -41,14 +42,14 @@ impl NoticeListener {
         self.send(notice);
     }
 
-    /// Returns `true` shortly after an announcement. Further jobs may arrive unannounced in that
-    /// window, so their nodes may not know about them.
+    /// Returns `true` shortly after an announcement. Jobs inserted during that window may not be
+    /// announced, so the nodes that should run them may not know about them.
     pub(super) fn is_in_window(&self) -> bool {
         self.announced_at.is_some_and(|at| at.elapsed() < ANNOUNCE_EVERY + ANNOUNCE_EVERY / 10)
     }
 }
 
-/// Parses `JOB SOURCE`.
+/// Parses the text `JOB SOURCE` into a notice about a new mailbox entry.
 pub(super) fn mail(text: &str) -> Option<Notice> {
     let (job, source) = text.split_once(' ')?;
     Some(Notice::Mail { job: job.parse().ok()?, source: MailSource(source.into()).digest() })
@@ -56,7 +57,8 @@ pub(super) fn mail(text: &str) -> Option<Notice> {
 
 /// Parses a notification, which has one of these forms:
 ///
-/// - `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket if it is an announcement
+/// - `AFFINITY PRIORITY MILLISECONDS`, followed by the `ticket` of `Notice::Announced` if it is an
+///   announcement
 ///
 /// - `OWNER mail JOB SOURCE`
 ///

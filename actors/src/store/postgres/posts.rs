@@ -37,7 +37,7 @@ const STEPS_UNITS: usize = 128;
 pub(super) struct Post {
     /// The cheapest SQL function call that can execute the request.
     call: &'static str,
-    /// Limits how many large responses share a round trip.
+    /// The expected size of the response. It limits how many large responses share a round trip.
     response_units: usize,
     json: String,
     claimant: Option<Claimant>,
@@ -56,8 +56,8 @@ struct StepRow<'a> {
     awaits: Option<String>,
     room: Option<usize>,
     renews_attempts: bool,
-    /// Makes the reply report a cancellation. This is opt-in, because nodes of schema version 3 do
-    /// not expect that reply.
+    /// Asks the server to report in its reply if the job has been cancelled. This is opt-in,
+    /// because nodes of schema version 3 do not expect that reply.
     stops: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
@@ -219,7 +219,8 @@ impl From<PendingRequest<PostSignal>> for Post {
 impl From<PendingRequest<ReadSerialChunk>> for Post {
     fn from(asked: PendingRequest<ReadSerialChunk>) -> Self {
         Self::new(to_json(&asked.request), asked, |(state, jobs): (Option<State>, Vec<String>)| {
-            // A row that cannot be read is set aside when it is claimed.
+            // Stop at the first job whose row cannot be decoded. That job is set aside later, when
+            // it is claimed.
             let job = |hex: &String| {
                 let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
                 let record: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 /// A request, and the caller that waits for its reply.
 pub(super) struct PendingRequest<R: Request> {
     pub(super) request: R,
-    /// When the request fails if it has not succeeded.
+    /// The time at which the request times out.
     pub(super) deadline: Instant,
     pub(super) caller: Option<OneshotSender<StoreResult<R::Response>>>,
 }
@@ -41,7 +41,7 @@ pub(super) type Closer = OneshotSender<()>;
 /// The next batch for a queue's worker to execute.
 pub(super) struct NextBatch<T> {
     pub(super) batch: Vec<T>,
-    /// Set if this is the last batch.
+    /// The callers that wait for the queue to close. Set only if this is the last batch.
     pub(super) closers: Option<Vec<Closer>>,
 }
 

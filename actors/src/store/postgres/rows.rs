@@ -79,7 +79,7 @@ pub(super) struct RecordReader<'a>(&'a [u8]);
 impl<'a> RecordReader<'a> {
     pub(super) fn of(record: &'a [u8]) -> Result<Self, RowError> {
         let mut fields = Self(record);
-        // The number of fields.
+        // Skip the field count.
         fields.word()?;
         Ok(fields)
     }
@@ -131,8 +131,8 @@ impl<'a> EncodedJob<'a> {
         Ok(Self { id: rest.next()?, rest })
     }
 
-    /// Decodes the job. If a claim returned the job, `claimed_in` is the claiming generation, which
-    /// may also have started it.
+    /// Decodes the job. If it comes from a claim, pass the claiming node's generation as
+    /// `claimed_in`, because the claim may also have started the job.
     pub(super) fn job(&self, claimed_in: Option<Generation>) -> Result<ClaimedJob, RowError> {
         let mut fields = self.rest;
         let token = FencingToken(unsigned(fields.next()?)?);
@@ -142,7 +142,8 @@ impl<'a> EncodedJob<'a> {
         let has_steps = fields.next()?;
         let is_suspect = fields.next()?;
         let due;
-        // The fields are evaluated in the order of the record.
+        // Keep these fields in the order of the record, because each expression reads the next
+        // value.
         let spec = JobSpec {
             id: job_id(self.id),
             handler: HandlerName::new(fields.next::<&str>()?)?,
@@ -180,7 +181,7 @@ impl<'a> EncodedJob<'a> {
         Ok(ClaimedJob {
             spec: spec.into(),
             token,
-            // A start has counted the attempt already.
+            // If the job has started, `attempts` already includes this attempt.
             attempt: attempts.saturating_add(u32::from(!is_started)),
             due_for,
             started_in: claimed_in.filter(|_| is_started),

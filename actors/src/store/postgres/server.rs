@@ -55,7 +55,8 @@ const CONNECTIONS: &str = "
     WHERE r.rolname = session_user AND d.datname = current_database() AND l.allowed >= 0
     ORDER BY 2 LIMIT 1";
 
-/// Lists the receivers of the write-ahead log. Every role can see these columns, unlike `sync_state`.
+/// Lists the receivers of the write-ahead log. It uses only columns that every role can read, which
+/// rules out `sync_state`.
 const RECEIVERS: &str = "
     SELECT r.application_name, a.datid IS NULL FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)";
 
@@ -75,7 +76,7 @@ const SNAPSHOTS: &str = "
     SELECT 'replication slot ' || slot_name, age(xmin), 0 FROM pg_replication_slots WHERE xmin IS NOT NULL
     ORDER BY 2 DESC";
 
-/// A PostgreSQL server, as one of its roles sees it.
+/// The settings and state of a PostgreSQL server, as the logged-in role sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerFacts {
     /// The server's version, such as `15.8`.

@@ -1,8 +1,8 @@
 //! One of the store's four connections, which reconnects and repeats requests until their deadline.
 //!
-//! Invariant: a request succeeds only if the server has confirmed its commit on this attempt. If a
-//! reply is lost, the request is repeated, and the repetition reports what the first attempt did.
-//! The repetition commits too, so its success also proves that the first commit is durable and has
+//! Invariant: a request succeeds only if the server has confirmed the commit of its latest attempt.
+//! If a reply is lost, the request is retried, and the retry reports what the first attempt did.
+//! The retry commits too, so its success also proves that the first commit is durable and has
 //! reached the synchronous standbys.
 
 use std::collections::HashMap;
@@ -127,8 +127,8 @@ impl PgSession {
         self.conn.is_some()
     }
 
-    /// Runs `work` until it succeeds, fails permanently or misses its deadline. Its second argument
-    /// is `true` if an earlier attempt may have been committed.
+    /// Runs `work` until it succeeds, fails permanently or misses its deadline. The second argument
+    /// of `work` is `true` if an earlier attempt may have been committed.
     pub(super) async fn run<T>(
         &mut self,
         tries: &mut RetryState,
@@ -179,8 +179,8 @@ impl PgSession {
                 match received {
                     Ok(Some(message)) => drop(conn.receive(&message)),
                     Ok(None) => self.disconnect(self.database.failed("the connection was closed")),
-                    // Each notification wakes every listening session, so an idle client closes its
-                    // connection.
+                    // The client no longer needs notifications. Close its connection, because each
+                    // notification wakes every listening session on the server.
                     Err(_) => self.conn = None,
                 }
             } else if stays_open {
@@ -207,7 +207,7 @@ impl PgSession {
                 if *until < tries.deadline {
                     sleep_until(*until).await;
                 }
-                // A timer can fire late, after the deadline.
+                // Check the clock again, because the sleep may have ended after the deadline.
                 if Instant::now().max(*until) >= tries.deadline {
                     return Err(error.clone());
                 }
@@ -218,8 +218,8 @@ impl PgSession {
             let prepared = timeout_at(tries.deadline, self.prepare(tries.access)).await;
             let Err(failure) = prepared.unwrap_or(Err(PgError::Timeout)) else { break };
             if let Some(conn) = &self.conn {
-                // Only the store's bookkeeping was sent, so the request itself cannot have
-                // committed.
+                // Only the statements that prepare the connection were sent, so the request itself
+                // cannot have committed.
                 conn.has_sent_commit.set(false);
             }
             self.recover(failure, tries).await?;
@@ -292,7 +292,8 @@ impl PgSession {
         let has_timed_out = matches!(failure, PgError::Timeout);
         let is_late = is_unanswered && Instant::now() >= tries.deadline;
         let error = match tries.cause.take().filter(|_| is_late) {
-            // The retry may have had only a moment, so the earlier error is the one to act on.
+            // The retry may have started just before the deadline, so the earlier error is more
+            // informative than its timeout.
             Some(StoreError::Failed(cause)) => {
                 StoreError::Failed(format!("{cause}; the next attempt timed out"))
             }

@@ -18,7 +18,8 @@ const SIGNAL: &str = "SELECT meshwork.solo_signal($1, $2, $3, $4, $5, $6)";
 
 /// A request that may qualify for the fast path.
 pub(super) enum Solo {
-    /// A step that changes nothing else about its flow.
+    /// A step that only has to be stored: it does not reset its flow's attempts, set its version or
+    /// delete other steps.
     Step(SaveStep),
     Signal(PostSignal),
 }

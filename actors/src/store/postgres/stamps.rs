@@ -1,11 +1,12 @@
-//! Remembers the last acknowledged writes, to detect that the database has gone back in time.
+//! Remembers the last acknowledged writes, to detect that the database has lost commits.
 //!
 //! An asynchronous failover or a restore loses the newest commits. So after every reconnection, and
 //! whenever the server reports a new epoch, the store checks that these writes are still there. If
 //! one is missing, `meshwork.resume` voids all leases, and every node registers a new generation.
 //!
-//! The check can miss a loss if other nodes have already moved the same jobs on. Safety does not
-//! depend on it: fencing tokens jump at every change of server, and each node audits its claims.
+//! The check can miss a loss if other nodes have since advanced the same jobs. Safety does not
+//! depend on the check: fencing tokens jump ahead at every change of server, and each node compares
+//! its claims with the store.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,8 +25,8 @@ const MARKS_MAX: usize = 16;
 /// The maximum age of a commit that is checked after a reconnection. It is below the shortest
 /// retention period, so a pruned job is not mistaken for a lost one.
 ///
-/// If an operator deletes a job within 45 s of its completion, `meshwork.resume` skips the commits
-/// before the deletion. This value must stay below those 45 s.
+/// If an operator deletes a job within 45 s of its completion, `meshwork.resume` does not check the
+/// commits that were made before the deletion. This value must stay below those 45 s.
 const MARKS_KEPT: Duration = Duration::from_secs(30);
 
 /// The phase that a job has reached under one fencing token. The numbers match `meshwork.resume`.
@@ -36,7 +37,7 @@ pub(super) enum Reached {
     Finished = 2,
 }
 
-/// The epoch that the store knows, and evidence of its last commits.
+/// The last server epoch that this process has seen, and a record of the process's latest commits.
 #[derive(Default)]
 pub(super) struct CommitHistory {
     epoch: Option<i64>,
@@ -61,7 +62,8 @@ impl CommitHistory {
         self.marks.push_back((Instant::now(), claim, reached));
     }
 
-    /// Returns the statement that checks the evidence against the store with this id.
+    /// Returns the statement that checks whether the store with the id `store` still has the
+    /// recorded commits.
     pub(super) fn resume(&self, store: i64) -> Query<'static> {
         let now = Instant::now();
         let marks = || self.marks.iter().filter(|(at, ..)| now - *at < MARKS_KEPT);
@@ -80,7 +82,8 @@ impl CommitHistory {
         )
     }
 
-    /// Adopts the server's epoch. Returns `true` if commits were lost since the previous one.
+    /// Adopts the server's epoch. Returns `true` if the server has lost commits since the
+    /// previously known epoch.
     pub(super) fn resumed(&mut self, epoch: i64, rewound: i64) -> bool {
         let has_lost = self.epoch.is_some_and(|known| known < rewound);
         if has_lost {

@@ -1,4 +1,4 @@
-//! The requests that do not travel in an exchange.
+//! Traits and helpers for the requests that are not sent as part of an exchange.
 
 use actix_rt::time::Instant;
 use futures_util::future::LocalBoxFuture;
@@ -14,7 +14,7 @@ use super::request_queue::PendingRequest;
 use super::rows::uuid;
 use super::session::{AccessMode, PgSession};
 
-/// A request that is executed by itself.
+/// A request that is executed on its own, not batched with other requests.
 pub(super) trait Task: Request + Sized {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Self::Response>;
 
@@ -57,7 +57,7 @@ pub(crate) async fn change(
     Ok(rows)
 }
 
-/// Commits `steps` in one round trip, and returns the row count of the last query.
+/// Commits `queries` in one round trip, and returns the row count of the last query.
 pub(super) async fn count(
     session: &mut PgSession,
     deadline: Instant,

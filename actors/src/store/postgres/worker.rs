@@ -18,17 +18,19 @@ use super::request_queue::{NextBatch, PendingRequest, QueuedRequest, RequestQueu
 use super::session::{ConnectionRole, PgSession};
 use super::task::AnyTask;
 
-/// For an insert with this many serial keys, a further commit costs less than two updates per key.
+/// The number of distinct serial keys from which inserts get an exchange of their own. The extra
+/// commit then costs less than the two row updates per key that it saves.
 const SERIAL_KEYS_APART: usize = 8;
 
-/// How long a claim or a batch of starts waits for the other under a backlog, so that they share a
-/// round trip. The timer rounds this up to the next millisecond.
+/// How long a claim waits for a batch of job starts, or vice versa, so that both share a round trip
+/// when the node has a backlog. The timer rounds this up to the next millisecond.
 const BATCH_DELAY: Duration = Duration::from_micros(100);
 
 /// A request in a queue.
 pub(super) enum WorkItem {
     Change(ExchangeRequest),
-    /// An insert that may be blocked by a user's transaction, and so shares no exchange.
+    /// An insert that may be blocked by a user's transaction, and therefore gets an exchange of its
+    /// own.
     Probe(InsertProbe),
     Post(Post),
     Task(Box<dyn AnyTask>),
@@ -139,8 +141,8 @@ impl ConnectionWorker {
     }
 
     async fn run(&mut self, batch: Vec<WorkItem>) {
-        // Posts go first, so that the completion of a dropped handler does not overtake its last
-        // step.
+        // Send steps and the other `Post` requests first, so that the result of an aborted attempt
+        // is not stored before that attempt's last step.
         let (mut together, mut posts, mut rest) = (Vec::new(), Vec::new(), Vec::new());
         for work in batch {
             if let WorkItem::Post(post) = work { posts.push(post) } else { rest.push(work) }
@@ -190,8 +192,8 @@ impl ConnectionWorker {
 
 /// Returns the inserts that should have an exchange of their own, and the other changes.
 ///
-/// The split helps because the first job of a serial key is written without a later update only if
-/// the exchange contains nothing but plain inserts.
+/// If an exchange contains only inserts for which `Insert::is_plain` holds, the first job of each
+/// serial key is written once. In any other exchange, its row has to be updated afterwards.
 fn split_off_inserts(changes: Vec<ExchangeRequest>) -> [Vec<ExchangeRequest>; 2] {
     let inserts = || {
         changes.iter().filter_map(|it| match it {
@@ -207,9 +209,9 @@ fn split_off_inserts(changes: Vec<ExchangeRequest>) -> [Vec<ExchangeRequest>; 2]
 
 /// Returns `true` if `batch` should wait briefly for more requests.
 ///
-/// Under a backlog, a node refills in two parts that come from different actors: a claim, and
-/// starts with results. Neither part is urgent, so the first can wait to share an exchange with the
-/// second. A large part gains nothing by waiting.
+/// A node with a backlog sends two kinds of request from different actors: a claim for more jobs,
+/// and the starts and results of jobs. Neither is urgent, so whichever arrives first can wait to
+/// share an exchange with the other. A request with many jobs gains nothing by waiting.
 fn should_wait_for_more(batch: &[WorkItem]) -> bool {
     let (mut claimed, mut starts, mut has_results) = (0, 0, false);
     for work in batch {

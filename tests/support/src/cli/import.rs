@@ -22,8 +22,8 @@ fn with(mut job: Value, key: &str, value: &str) -> Value {
     job
 }
 
-/// Imports jobs with prerequisites in both orders, within one batch and across batches. The flags
-/// `db` select a new database.
+/// Imports jobs whose prerequisites come before or after them in the file, within one batch and
+/// across batches. The flags `db` select a new database.
 pub fn import_dependencies(db: &[&str]) {
     let temp = database_at(db);
     let temp = temp.path();

@@ -181,7 +181,8 @@ fn count_a_burst(temp: &Path, db: &[&str]) {
     assert_eq!(lines(&run_ok(&["cancel", &last, &second, "--json"])), [all]);
 }
 
-/// Cancels the first of three jobs that depend on each other, and retries them in each way.
+/// Cancels the first job in a chain of three dependent jobs, and requeues the chain with each form
+/// of `meshwork retry`.
 fn retry_a_chain(temp: &Path, db: &[&str]) {
     let run = |args: &[&str]| run(temp, &[args, db].concat());
     let run_ok = |args: &[&str]| run_ok(temp, &[args, db].concat());
@@ -224,7 +225,7 @@ pub fn enqueue_wakes_a_node(db: &[&str]) {
     let _node =
         Node::start_on(temp, &[db, &["--poll-interval", "1h", "--run", "work=true"]].concat());
     for jobs in 1..=3 {
-        // The node polls quickly for a moment after each announcement.
+        // Wait out the short period of fast polling that follows each announcement.
         std::thread::sleep(std::time::Duration::from_millis(300));
         run_ok(temp, &[&["enqueue", "work"], db].concat());
         let succeeded = || ids(temp, &[db, &["--state", "succeeded"]].concat()).len();

@@ -45,8 +45,8 @@ pub fn manage_schedules(db: &str) {
     dir.until(r#"grep -F '{"kind":"full","sizes":[1,2.5]}' notes"#);
     assert_eq!(listed("nightly")["last_job"], id.trim());
 
-    // After the handler is renamed, the old entry is not triggered, and removing it keeps the new
-    // entry.
+    // Changing the schedule's handler leaves one entry per handler. `trigger` must use the new
+    // entry, and `remove` must delete only the old one.
     settings(&NIGHTLY.replace("\"note\"", "\"other\""));
     dir.run(0, "meshwork reload a");
     let id = dir.run(0, &schedules("trigger nightly"));
@@ -75,7 +75,8 @@ pub fn manage_schedules(db: &str) {
     let extra = listed("extra");
     assert_eq!((&extra["source"], &extra["catch_up"]), (&"added".into(), &"all:5".into()));
     assert!(extra["last_run_ms"].as_u64().unwrap() < extra["next_run_ms"].as_u64().unwrap());
-    // Without a node, a trigger stores its job, or returns the job that has the unique key.
+    // Even with no node running, `trigger` stores the job, or returns the job that already holds
+    // its unique key.
     dir.run(0, &schedules("add once @yearly note --unique u"));
     dir.assert_prints(0, &schedules("--json"), r#""unique":"u""#);
     let id = dir.run(0, &schedules("trigger once"));

@@ -1,4 +1,4 @@
-//! Finds jobs by their text, and runs one before its time.
+//! Searches for jobs by text with the binary, and runs a job before it is due.
 
 use super::import::id;
 use super::shell_dir::ShellDir;

@@ -18,7 +18,8 @@ pub struct Flow {
     pub seed: u64,
     pub path: Vec<Label>,
     pub program: Program,
-    /// [`REWOUND`] for a child that replaces one which a rewind has discarded, and otherwise 0.
+    /// The offset added to the labels of effects: [`REWOUND`] if this child flow replaces a child
+    /// that a rewind discarded, and otherwise 0.
     pub offset: Label,
 }
 
@@ -27,7 +28,7 @@ impl Job for Flow {
     type Output = ();
 }
 
-/// A job that only has an effect.
+/// A job that does nothing but record one effect in the `World`.
 #[derive(Serialize, Deserialize)]
 pub struct Record(pub u64, pub Vec<Label>, pub String);
 
@@ -95,7 +96,8 @@ impl Run<'_> {
         self.cx.step(&format!("{what} {label}"), self.effect(what, label)).await
     }
 
-    /// Returns `true` the first time only.
+    /// Returns whether to inject the fault at `label`, which is the case only on the first call for
+    /// that label.
     fn trips(&self, label: Label, needs_retry: bool) -> bool {
         self.world.family(self.flow.seed, |family| {
             family.needs_retry |= needs_retry;
@@ -202,7 +204,8 @@ impl Run<'_> {
             Op::Rewound { ops, panics } => self.rewound(label, ops, *panics).await?,
             Op::Nested(ops) => cx.step(name, self.ops(ops)).await?,
             Op::Join(join, branches) => {
-                // A replay that finished the branches in another order would run this step again.
+                // The step's name includes the order in which the branches finished. If a replay
+                // changed that order, the step would run again.
                 let order = self.join(*join, branches).await?;
                 return cx.step(&format!("{label} after {order:?}"), done).await;
             }
@@ -274,7 +277,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the order in which the branches have finished. Each attempt polls them in another order.
+    /// Runs the branches, and returns the order in which they finished. Each attempt polls them in
+    /// a different order.
     async fn join(
         &self,
         join: Join,

@@ -1,4 +1,4 @@
-//! Runs generated families and compares their effects, on any store.
+//! Runs generated flow families on any store, and compares their effects with the predicted ones.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,7 +19,8 @@ pub fn seeds(count: u64) -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-/// Enqueues each family's root, and a job that follows it under a serial key.
+/// Enqueues each family's root flow. For `Mix::Unruly`, also enqueues a job that waits behind the
+/// root under the same serial key.
 pub async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
     for seed in seeds {
         let root =
@@ -70,8 +71,8 @@ pub fn difference(
     (missing.len() + extra.len() > 0).then(|| format!("extra {extra:?}, missing {missing:?}"))
 }
 
-/// Compares effects with the reference, ignoring their times. An effect may repeat only after a
-/// crash.
+/// Compares `effects` with those that `Reference` predicts, ignoring their times. An effect is
+/// allowed to repeat only after a crash.
 pub fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
     let mut effects = effects.to_vec();
     effects.sort_by(|a, b| a.name.cmp(&b.name));

@@ -1,4 +1,5 @@
-//! Generates the programs of flows, and computes their effects without ever suspending them.
+//! Generates random programs for flows to run, and predicts their effects with a model that never
+//! suspends or replays.
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -6,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// The number of an operation within its family. Step names are derived from it.
 pub type Label = u32;
 
-/// The number of signal names. A job waits for each at most once, so that every signal has one reader.
+/// The number of signal names. A job waits for each name at most once, so that exactly one wait can
+/// receive each signal.
 pub const SIGNALS: usize = 3;
 
 /// The offset added to the labels of effects that a rewind repeats.
@@ -15,7 +17,7 @@ pub const REWOUND: Label = 10_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Program {
     pub ops: Vec<(Label, Op)>,
-    /// Whether the job ends with a business failure.
+    /// Whether the job deliberately ends with the permanent error `BUSINESS_FAILURE`.
     pub fails: bool,
 }
 
@@ -23,7 +25,8 @@ pub struct Program {
 pub enum Op {
     /// A step that yields the given number of times before its effect.
     Step(u8),
-    /// A step that fails the attempt once. Its error is passed on unchanged, quoted or replaced.
+    /// A step that fails the attempt once. The number selects whether the handler returns the
+    /// step's error unchanged, quotes it or replaces it.
     Flaky(u8),
     /// A step that fails until the handler has used a fallback.
     Declined,
@@ -47,9 +50,10 @@ pub enum Op {
     },
     /// A step during which the job is cancelled.
     Cancel,
-    /// Leaves the job's remaining operations to its next run.
+    /// A call of `continue_with`, which leaves the job's remaining operations to its next run.
     Continue,
-    /// Operations after a step with a wrong result. The job then panics or sleeps until it is rewound.
+    /// A step with a wrong result, followed by `ops`. The job then panics or sleeps until it is
+    /// rewound to that step.
     Rewound {
         ops: Vec<(Label, Op)>,
         panics: bool,
@@ -88,12 +92,14 @@ pub struct Generator {
     labels: Label,
 }
 
-/// The position of an operation.
+/// Where an operation is nested in its program, which restricts the operations that can be
+/// generated there.
 #[derive(Clone, Copy)]
 struct OpPosition {
     depth: u32,
     may_break: bool,
-    /// Whether a join depends on the order of its branches, which an await outside steps can change.
+    /// Whether the operation is in a branch of a join. It must then not await anything outside a
+    /// step, which could change the order in which the branches finish.
     is_joined: bool,
 }
 
@@ -115,14 +121,16 @@ impl Generator {
         Program { ops, fails }
     }
 
-    /// Divides some of a family's jobs into runs.
+    /// Inserts `Op::Continue` at random positions, to split some of a family's jobs into several
+    /// runs.
     fn add_runs(&mut self, ops: &mut Vec<(Label, Op)>) {
         for (_, op) in ops.iter_mut() {
             if let Op::Child { program, .. } = op {
                 self.add_runs(&mut program.ops);
             }
         }
-        // The children of an earlier run are not undone with the family.
+        // In `Mix::Unruly`, continue only before the first child, because unwinding a family does
+        // not undo the children of earlier runs.
         let has_child =
             |(_, op): &(_, Op)| matches!(op, Op::Child { .. } | Op::Nested(_) | Op::Join(..));
         let last = ops.iter().position(has_child).filter(|_| self.mix == Mix::Unruly);
@@ -184,7 +192,7 @@ impl Generator {
     }
 }
 
-/// The effects of a family, each with its time.
+/// The model that predicts the effects of a family, each with its time.
 #[derive(Default)]
 pub struct Reference {
     effects: Vec<(String, u64)>,

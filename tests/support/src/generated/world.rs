@@ -24,7 +24,7 @@ pub struct Effect {
 #[derive(Default)]
 pub struct Family {
     pub effects: Vec<Effect>,
-    /// Parents come before their children.
+    /// The id of each job, by its path of labels. Parents sort before their children.
     pub jobs: BTreeMap<Vec<Label>, JobId>,
     /// The operations that have failed, and will not fail again.
     pub tripped: BTreeSet<Label>,
@@ -36,14 +36,16 @@ pub struct State {
     pub now: u64,
     pub crashes: usize,
     pub families: BTreeMap<u64, Family>,
-    /// The send time and the unsent signals of each wait.
+    /// For each wait, keyed by seed and label: when to send its signals, and the signals that are
+    /// still unsent.
     pub signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
     /// The flows to rewind to the step [`QUOTE`].
     pub rewinds: BTreeSet<JobId>,
     pub mesh: Option<Mesh>,
-    /// The pruning client, if there is one, and the mix of the families in its store.
+    /// The client that prunes the store, if there is one, and the `Mix` with which the store's
+    /// families were generated.
     pub pruner: Option<(Client, Mix)>,
-    /// Whether a flow has run after another job of its family was removed.
+    /// Whether a flow has run after another job of its family was pruned.
     pub has_met_pruning: bool,
     /// The number of jobs that were pruned.
     pub pruned: usize,
@@ -51,7 +53,7 @@ pub struct State {
 
 #[derive(Clone)]
 pub struct World {
-    /// The unit of time.
+    /// The real duration of one unit of simulated time.
     pub tick: Duration,
     state: Arc<Mutex<State>>,
 }
@@ -91,7 +93,7 @@ impl World {
         has_sent
     }
 
-    /// Rewinds the flows that need it, and returns `true` if any was not refused.
+    /// Rewinds the flows that need it, and returns `true` if at least one rewind succeeded.
     pub async fn rewind(&self, mesh: &Mesh) -> bool {
         let (jobs, mut has_rewound) = (self.lock().rewinds.clone(), false);
         for job in jobs {
@@ -117,7 +119,8 @@ impl World {
         Ok(())
     }
 
-    /// Prunes while a job of the family `seed` runs, and notes whether that family has lost a job.
+    /// Prunes while a job of the family `seed` runs, and records whether any job of that family has
+    /// been deleted.
     pub async fn prune_during(&self, seed: u64) -> StoreResult<()> {
         let Some((client, _)) = self.lock().pruner.clone() else { return Ok(()) };
         self.prune().await?;
@@ -136,7 +139,8 @@ impl World {
         }
     }
 
-    /// Retries the jobs of every family that has met a mistake or an outage, children first.
+    /// Retries the jobs of every family that has failed because of an injected bug or outage,
+    /// children first.
     pub async fn repair(&self, mesh: &Mesh) {
         let jobs: Vec<JobId> = {
             let state = self.lock();

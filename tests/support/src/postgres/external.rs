@@ -44,7 +44,7 @@ impl Server {
             tokio::spawn(connection);
             client.simple_query(sql).await.unwrap()
         };
-        // The caller's thread may already be inside a runtime.
+        // Run on a new thread, because the caller's thread may already be inside a tokio runtime.
         let run = || {
             tokio::runtime::Builder::new_current_thread()
                 .enable_all()

@@ -33,7 +33,8 @@ pub(super) fn binaries() -> PathBuf {
     fs::canonicalize(found.join("initdb")).unwrap().parent().unwrap().to_owned()
 }
 
-/// Returns the user and group to run as if this process is root, which PostgreSQL and PgBouncer refuse.
+/// Returns the user and group to switch to if this process runs as root. PostgreSQL and PgBouncer
+/// refuse to run as root.
 pub(super) fn user() -> Option<(u32, u32)> {
     if fs::metadata("/proc/self").map(|me| std::os::unix::fs::MetadataExt::uid(&me)).ok()? != 0 {
         return None;

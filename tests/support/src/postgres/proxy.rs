@@ -27,7 +27,7 @@ pub enum Loss {
 
 #[derive(Default)]
 struct Network {
-    /// Connections of earlier eras are closed.
+    /// Incrementing this counter closes all existing connections.
     era: u64,
     is_silent: bool,
 }

@@ -37,7 +37,8 @@ impl Server {
 
     /// Waits until `standby` has replayed everything that this server has committed.
     pub fn await_replay(&self, standby: &Self) {
-        // An asynchronous commit returns before its record is written.
+        // Force a checkpoint, because an asynchronous commit returns before its WAL record is
+        // written.
         self.ask("postgres", "CHECKPOINT");
         let written = self.ask("postgres", "SELECT pg_current_wal_lsn()");
         let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
@@ -66,7 +67,8 @@ impl Server {
 
     /// Copies this server into `data`, as the standby that will listen on `port`.
     fn back_up(&self, data: &std::path::Path, port: u16) {
-        // A standby has no replication slot, and may be stopped for a while.
+        // Keep enough WAL for the standby, which has no replication slot and may be stopped for a
+        // while.
         self.set(&[("wal_keep_size", "1GB")]);
         let (folder, own_port) = (self.folder().display(), self.port());
         let source =

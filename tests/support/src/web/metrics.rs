@@ -7,7 +7,8 @@ use meshwork::web::Serving;
 use super::{Script, ask, script, serve};
 use crate::wait::eventually;
 
-/// Runs 300 jobs of 300 tenants. Returns the node, its page and the text of `/metrics`.
+/// Runs one job for each of 300 tenants. Returns the node, its dashboard server and the text of
+/// `/metrics`.
 pub async fn scrape() -> (Mesh, Serving, String) {
     let mesh = Mesh::builder("a").job(script).start().await.unwrap();
     let odd = Enqueue::new(&Script(Some("no".into()), 0)).tenant("\"},\\");

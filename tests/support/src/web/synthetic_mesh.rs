@@ -66,7 +66,7 @@ impl Source for SyntheticMesh {
     }
 }
 
-/// Serves the page on a free port of the loopback interface.
+/// Serves the dashboard on a free port of the loopback interface.
 pub async fn serve() -> Serving {
     let mesh = Mesh::builder("a").start().await.unwrap();
     let mut samples = vec![mesh.sample(); 64];

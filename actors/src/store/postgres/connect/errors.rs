@@ -61,7 +61,7 @@ pub(super) fn is_transient(error: &Error) -> bool {
         };
     }
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-    // TLS and SCRAM report their rejections with the first three kinds.
+    // TLS and SCRAM report a rejected login with the first three of these error kinds.
     let rejections = [
         ErrorKind::InvalidData,
         ErrorKind::InvalidInput,

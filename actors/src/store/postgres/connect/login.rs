@@ -97,7 +97,8 @@ pub(super) async fn log_in(
     let probed = match select(pin!(probe(&client)), &mut driver).await {
         Either::Left((probed, _)) => probed.map_err(|error| fail(&error)),
         Either::Right((ended, probe)) => {
-            // A server that sends an error and closes the connection ends the driver first.
+            // If the server sends an error and closes the connection, the driver finishes before
+            // the probe has returned that error.
             let answer = futures_util::FutureExt::now_or_never(probe).and_then(Result::err);
             let error = answer.filter(|error| !error.is_closed()).or(ended.err());
             Err(error
@@ -142,7 +143,7 @@ async fn probe(client: &Client) -> Result<(bool, bool, bool), Error> {
     let announced = memory::process_id(&client.cancel_token()).await;
     let is_pooled = column(0).and_then(|id| id.parse().ok()) != announced;
     if is_pooled {
-        // A pooler in statement mode refuses this.
+        // Fail now if the pooler is in statement mode, in which it refuses transactions.
         client.batch_execute("BEGIN").await?;
         client.batch_execute("COMMIT").await?;
     }

@@ -24,8 +24,8 @@ pub(super) use self::pool::{cancel, pool, take};
 use super::bounds::CONNECT_WAIT;
 use super::options::PostgresOptions;
 
-/// Notices and notifications that a connection buffers for its owner. Further ones are dropped.
-/// Notifications may fill only half of the buffer.
+/// The maximum number of server notices and notifications that a connection buffers. Further ones
+/// are dropped. Notifications may fill only half of the buffer.
 const SERVER_MESSAGES_MAX: usize = 512;
 
 /// An open connection. It closes when `client` is dropped and all requests have been answered.
@@ -56,8 +56,8 @@ impl Canceller {
 
 /// Connects to the first suitable host, and spawns the connection's task on the current arbiter.
 ///
-/// Dropping the future closes the socket, and makes the pending host the last to be tried next
-/// time.
+/// Dropping the future closes the socket. The host that was being tried is then tried last by the
+/// next call.
 ///
 /// # Errors
 ///
@@ -68,7 +68,8 @@ pub(super) async fn connect(options: &PostgresOptions) -> Result<RawConnection, 
     actix_rt::spawn(async move {
         while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
             match message {
-                // Hints must not crowd out the warning that a commit has not reached the standbys.
+                // Keep half of the buffer free of notifications, so that there is room for the
+                // warning that a commit has not reached the standbys.
                 Ok(AsyncMessage::Notification(_))
                     if sender.capacity() <= SERVER_MESSAGES_MAX / 2 => {}
                 Ok(message) => drop(sender.try_send(message)),

@@ -24,7 +24,8 @@ use crate::store::postgres::bounds::CONNECT_WAIT;
 /// A connection's session is reset before it is reused. The connection is discarded if its server has
 /// become read-only or does not respond.
 pub(in super::super) fn pool(options: &PostgresOptions, max: usize) -> Result<Pool, String> {
-    // The hook does the reset, so that the reset and the check share one round trip.
+    // The `recycle` hook resets the session, so that the reset and the read-only check share one
+    // round trip.
     let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
     let manager = Manager::from_connect(Config::new(), PoolConnector(options.clone()), config);
     let limit = options.config.get_connect_timeout().copied().unwrap_or(CONNECT_WAIT);
@@ -44,8 +45,9 @@ pub(in super::super) async fn take(pool: &Pool) -> Result<Object, String> {
 
 /// Sends a cancel request for a connection of a pool, and gives up after [`CONNECT_WAIT`].
 pub(in super::super) async fn cancel(options: &PostgresOptions, token: CancelToken) {
-    // An open connection has unusable TLS files only if it is unencrypted or the files are being
-    // replaced. In the second case the cancel request is lost, as if it had not reached the server.
+    // Since the connection is open, the TLS files can be unusable only if it is unencrypted, or if
+    // the files are being replaced. In the second case the cancel request is lost, as if it had not
+    // reached the server.
     let tls = tls::connector(&options.security).or_else(|_| tls::unused());
     if let Ok(tls) = tls {
         let _ = timeout(CONNECT_WAIT, token.cancel_query(tls)).await;
@@ -54,7 +56,7 @@ pub(in super::super) async fn cancel(options: &PostgresOptions, token: CancelTok
 
 async fn recycle(client: &Client, limit: Duration) -> Result<(), HookError> {
     let reset = RecyclingMethod::Clean.query().unwrap_or_default();
-    // This setting is also on during recovery.
+    // `transaction_read_only` is also on while the server is in recovery, as a standby is.
     let sql = format!("{reset} SHOW transaction_read_only");
     let messages = timeout(limit, client.simple_query(&sql)).await;
     let messages = messages.map_err(|_| HookError::message("the server does not respond"))?;
@@ -71,7 +73,8 @@ impl Connect for PoolConnector {
         Box::pin(async {
             match search(&self.0).await {
                 Ok(NewConnection { client, driver, .. }) => {
-                    // The client's next request reports a broken connection.
+                    // The driver's error can be ignored, because the client's next request reports
+                    // the broken connection.
                     Ok((client, actix_rt::spawn(async { drop(driver.await) })))
                 }
                 Err(failure) => Err(memory::error(failure.reason).await),

@@ -38,7 +38,8 @@ pub(super) fn connector(security: &Security) -> Result<MakeRustlsConnect, String
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let identity = match identity(security, &provider) {
-        // The default files may be meant for other programs, which can ask for the key's passphrase.
+        // Ignore an unusable default certificate. It may be meant for other programs, which can
+        // prompt for the passphrase of its private key.
         Err(error) if security.certificate.is_none() && security.key.is_none() => {
             tracing::debug!(error, "the default client certificate is not used");
             None
@@ -155,7 +156,8 @@ fn identity(
     let key = key.map_err(|_| failed(&"the file contains no unencrypted private key"))?;
     let key = provider.key_provider.load_private_key(key).map_err(|e| failed(&e))?;
     let identity = CertifiedKey::new(chain, key);
-    // Other errors mean that rustls cannot parse the certificate, which only the server has to do.
+    // Report only a key mismatch. Any other error means that rustls cannot parse the certificate,
+    // and only the server needs to parse it.
     if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
         return Err(failed(&"the key does not belong to the certificate in `sslcert`"));
     }

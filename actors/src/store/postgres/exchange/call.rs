@@ -23,24 +23,25 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{millis, number, text, uuid};
 
 /// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
-/// seen it yet. This covers a poll, a nudge and a claim.
+/// seen it yet. This is long enough for another node to find the job and nudge the preferred node,
+/// and for that node to claim it.
 const AFFINITY_TIMEOUT: Duration = Duration::from_millis(40);
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
 
-/// The parameters of one exchange. They stay the same if it has to be repeated.
+/// The parameters of one exchange. A retry sends the same parameters.
 pub(super) struct ExchangeCall<'a> {
     pub(super) owner: Option<&'a Owner>,
     pub(super) stamps: RangeInclusive<i64>,
-    /// The first stamps of the earlier exchanges that this one undoes.
+    /// The earlier exchanges that this one undoes, each identified by its first stamp.
     pub(super) undone: Vec<i64>,
     pub(super) lock_wait: Duration,
     rare: Option<String>,
     new_jobs: Option<String>,
     arguments: Vec<&'a str>,
-    /// The stamp just before the first start's stamp. The claim's stamps follow those of the
-    /// starts.
+    /// The last stamp before those of the started jobs. The stamps of the claimed jobs follow those
+    /// of the started jobs.
     start_stamp: i64,
     starts: ClaimColumns,
     ends: CompletionColumns<'a>,
@@ -94,7 +95,8 @@ impl<'a> CompletionColumns<'a> {
         self.texts.push(text(disposition.text()));
     }
 
-    /// Appends the times of all attempts to the delays, as `finish_jobs` expects, and returns their logs.
+    /// Appends each attempt's `ahead_ms` and `ran_ms` to `delays_ms`, where `finish_jobs` expects
+    /// them. Returns the attempts' logs by position.
     fn close(&mut self) -> SortedMap<usize, &'a str> {
         let runs = || self.runs.iter().copied();
         self.delays_ms.extend(runs().map(|run| Some(i64::from(run?.ahead_ms))));

@@ -37,8 +37,8 @@ impl ExchangeRequest {
         }
     }
 
-    /// Returns `true` if this request can join `others` in one exchange, which has at most one owner
-    /// and one claim.
+    /// Returns `true` if this request can join `others` in one exchange. An exchange has at most
+    /// one owner and at most one `ClaimDue` request.
     pub(in super::super) fn fits(&self, others: &[Self]) -> bool {
         let is_claim = |change: &Self| matches!(change, Self::ClaimDue(_));
         let owners = self.owner().zip(others.iter().find_map(Self::owner));

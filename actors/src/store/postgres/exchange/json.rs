@@ -16,7 +16,8 @@ use uuid::Uuid;
 use crate::store::postgres::bounds::INSERT_APART;
 use crate::store::postgres::rows::{after_ms, at_ms, millis, saturated, uuid};
 
-/// The most entries in the summary of an insert. It is sent even if no limit exists, so it has to be cheap.
+/// The maximum number of `PermitDemand` entries that summarize an insert. The summary is sent even
+/// if no mesh-wide limit exists, so it has to be small.
 const DEMANDS_MAX: usize = 8;
 
 pub(in super::super) fn to_json(value: &impl Serialize) -> String {
@@ -44,7 +45,8 @@ pub(in super::super) struct JobRow<'a> {
     at_most_once: bool,
     #[serde(skip_serializing_if = "Not::not")]
     awaited: bool,
-    /// Set on the first job of an exchange that has nothing but plain inserts.
+    /// Set on the first job of an exchange if all its requests are inserts for which
+    /// `Insert::is_plain` holds.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) is_plain: bool,
     /// Omitted if the job's affinity is the inserting node.
@@ -163,7 +165,8 @@ pub(super) struct Related<'a> {
 #[derive(Serialize)]
 struct PrerequisiteRow {
     id: Uuid,
-    /// The position of the prerequisite, if it is among the earlier new jobs.
+    /// The position of the prerequisite among the new jobs, if the same call inserts it before its
+    /// dependant.
     via: Option<usize>,
     must_succeed: bool,
 }
@@ -208,7 +211,7 @@ pub(in super::super) struct AddedJobs<'a> {
 
 impl<'a> AddedJobs<'a> {
     /// Builds the parameters. If `awaited` is set, any request that finishes one of the jobs also
-    /// settles it.
+    /// settles the jobs that wait for it.
     pub(in super::super) fn new(new: &'a [NewJob], awaited: bool) -> Self {
         let row = |job: &'a NewJob| {
             let affinity = Some(job.affinity.as_str());
@@ -238,7 +241,7 @@ pub(super) fn debounced(rows: &[JobRow<'_>]) -> Vec<Debounced> {
 pub(super) struct TakenClaim<'a> {
     pub(super) id: Uuid,
     pub(super) token: i64,
-    /// The number of earlier claims of the same job in the exchange.
+    /// The number of earlier takeovers of the same job in this exchange.
     pub(super) round: usize,
     pub(super) node: &'a str,
     pub(super) generation: i64,
@@ -252,7 +255,8 @@ pub(super) struct Released {
     pub(super) id: Uuid,
     pub(super) token: i64,
     pub(super) is_started: bool,
-    /// How long the job had been due when it started, if its rate tokens are to be returned.
+    /// How long the job had been due when it started. Set only if the job's rate-limit tokens are
+    /// to be refunded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) due_for_ms: Option<i64>,
 }
@@ -283,7 +287,8 @@ pub(super) struct PermitDemand<'a> {
     handler: &'a str,
 }
 
-/// Summarizes a large and uniform insert, so that `guess_gates` need not parse its rows a second time.
+/// Summarizes which limits apply to a large insert of similar jobs, so that `guess_gates` need not
+/// parse the rows a second time.
 pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<PermitDemand<'a>> {
     let of = |&JobRow { claim, limit_key, tenant, queue, handler, .. }: &JobRow<'a>| PermitDemand {
         jobs: 1,
@@ -356,14 +361,15 @@ pub(super) struct ClaimRow<'a> {
     /// The batch handlers. The claim starts their jobs only if the jobs have a serial key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     gathered: Vec<&'a str>,
-    /// Set if the claim yields permits to rivals. Lists the lanes that it does not yield to, as
-    /// `HANDLER QUEUE`.
+    /// Set if the claim leaves permits unused so that other nodes' jobs can have them. Lists the
+    /// lanes whose jobs it leaves no permits for, as `HANDLER QUEUE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     yields_except: Option<Vec<String>>,
     /// How long a job with a routing key is reserved for its affinity node.
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_ms: Option<i64>,
-    /// The claim takes jobs whose reservation has expired only until it has this many jobs.
+    /// Once the claim has this many jobs, it stops taking jobs whose reservation for another node
+    /// has expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     need: Option<usize>,
     /// How long a job that was enqueued through SQL for another node is reserved for that node.
@@ -371,7 +377,8 @@ pub(super) struct ClaimRow<'a> {
     pub(super) patience_ms: Option<i64>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) has_tidied: bool,
-    /// Whether a turn or a serial chunk has advanced a serial key since the last claim.
+    /// Whether a turn or a serial chunk has released the next job of a serial key since the last
+    /// claim.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_advanced: bool,
 }

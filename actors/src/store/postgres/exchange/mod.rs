@@ -29,7 +29,8 @@ use super::maintenance::{set_aside, tidy};
 use super::request_queue::{PendingRequest, QueuedRequest};
 use super::session::{AccessMode, PgSession, RetryState};
 
-/// The extra timeout per job of a large insert. It is about ten times the usual cost of a job.
+/// The extra timeout per job of a large insert. It is about ten times as long as inserting a job
+/// usually takes.
 const INSERT_WAIT: Duration = Duration::from_micros(500);
 
 /// Executes and answers requests that [fit together](ExchangeRequest::fits).

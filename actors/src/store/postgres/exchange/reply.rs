@@ -27,8 +27,8 @@ use crate::store::postgres::stamps::Reached;
 pub(super) struct ExchangeReply {
     is_live: bool,
     inserted: std::vec::IntoIter<Inserted>,
-    /// The claims that were taken over, by position: each with its new token, and with the job if
-    /// it was requested.
+    /// The claims that were taken over, keyed by their position in the request. Each has its new
+    /// fencing token, and the whole job if that was requested.
     taken: HashMap<i64, (FencingToken, Option<ClaimedJob>)>,
     last_taken: i64,
     released: ChangedPositions,
@@ -42,7 +42,7 @@ pub(super) struct ExchangeReply {
     others: SortedMap<NodeId, i16>,
     left: Vec<ReservedRange>,
     rivals: SortedMap<HandlerQueue, Rival>,
-    /// The hints for this node's own flows.
+    /// Notices that the mailboxes of this node's flows have new entries.
     mail: Vec<Notice>,
     is_untidy: bool,
     is_limited: Option<bool>,
@@ -73,7 +73,7 @@ impl ChangedPositions {
     }
 }
 
-/// Decodes `PRIORITY SEQ HANDLER QUEUE`.
+/// Decodes a `Rival` and its lane from the text `PRIORITY SEQ HANDLER QUEUE`.
 fn rival(text: &str) -> Option<(HandlerQueue, Rival)> {
     let mut parts = text.split(' ');
     let rival = Rival { priority: parts.next()?.parse().ok()?, seq: parts.next()?.parse().ok()? };
@@ -82,7 +82,7 @@ fn rival(text: &str) -> Option<(HandlerQueue, Rival)> {
     Some((HandlerQueue { handler, queue: queue.map(str::parse).transpose().ok()? }, rival))
 }
 
-/// Decodes the entries of the form `@ JOB SOURCE`.
+/// Decodes the mailbox notices among `entries`, which have the form `@ JOB SOURCE`.
 fn mail(entries: &[&str]) -> Vec<Notice> {
     entries.iter().filter_map(|entry| notices::mail(entry.strip_prefix("@ ")?)).collect()
 }
@@ -162,7 +162,8 @@ impl ExchangeReply {
         })
     }
 
-    /// Answers the requests of the exchange. Returns the claim if it has to be repeated after `tidy`.
+    /// Answers the requests of the exchange. Returns the claim request unanswered if `tidy` has to
+    /// run before the claim can be repeated.
     pub(super) fn answer(
         mut self,
         changes: Vec<ExchangeRequest>,
@@ -201,7 +202,8 @@ impl ExchangeReply {
                 ExchangeRequest::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
                     let left = std::mem::take(&mut self.left);
-                    // A timer cannot serve as evidence of a commit, because its actor deletes it.
+                    // Remember one job, to detect later whether this commit was lost. A timer is
+                    // unsuitable, because its actor deletes it.
                     let first = jobs.iter().find(|it| !it.spec.is_timer());
                     note(first.map(ClaimedJob::claim), Reached::Stored);
                     let claimed = Claimed { jobs, left, rivals: std::mem::take(&mut self.rivals) };
@@ -279,7 +281,8 @@ impl ExchangeReply {
     }
 }
 
-/// Merges the reports of different lanes and rounds, keeping the oldest of each range.
+/// Merges the reserved ranges that different lanes and rounds of a claim reported. Keeps the oldest
+/// range for each node, priority and tenant.
 fn distinct(mut left: Vec<ReservedRange>) -> Vec<ReservedRange> {
     left.order_by(|a, b| b.cmp(a));
     left.dedup_by(|a, b| (&a.node, a.priority, &a.tenant) == (&b.node, b.priority, &b.tenant));
@@ -305,19 +308,21 @@ fn inserted(row: &Row) -> Result<Vec<Inserted>, RowError> {
 /// The labels of gates, each as `SCOPE NAME`.
 #[derive(Default)]
 pub(super) struct GateLabels {
-    /// The gates of the jobs that an exchange has given to its node.
+    /// The gates that limit the jobs that the node received in this exchange.
     pub(super) gates: HashSet<String>,
-    /// The gates that the exchange's claim has exhausted.
+    /// The gates that have no permits left after the exchange's claim.
     pub(super) scarce: HashSet<String>,
 }
 
 impl GateLabels {
-    /// Returns the permit of a job that did not come from the claim.
+    /// Returns the permit of a job that the node inserted or took over, as opposed to one that
+    /// `ClaimDue` returned.
     pub(super) fn kept(&self, job: &JobSpec) -> Permit {
         if has_gate_in(&self.gates, job) { Permit::Spare } else { Permit::None }
     }
 
-    /// Sets the permit of each job, and moves those with a scarce one to the front of their priority.
+    /// Sets the permit of each job. Within each priority, moves the jobs that hold a scarce permit
+    /// to the front.
     pub(super) fn assign(&self, jobs: &mut [ClaimedJob]) {
         for job in jobs.iter_mut() {
             let is_scarce = has_gate_in(&self.scarce, &job.spec);

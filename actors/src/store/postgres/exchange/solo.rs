@@ -1,4 +1,5 @@
-//! The fast path for an exchange that contains only one new job or one success (`solo.sql`).
+//! The fast path for an exchange that only inserts one job or only records one successful attempt
+//! (`solo.sql`).
 //!
 //! The fast path has the same effect and stamp as `meshwork.exchange`, so a retry can use that
 //! function.

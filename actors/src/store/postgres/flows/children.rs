@@ -1,7 +1,8 @@
 //! Lets a step claim the children that it inserts.
 //!
-//! Only the call that stores the step reports the claims. If its reply is lost, the next exchange
-//! releases them by their stamps, without counting an attempt.
+//! The node learns of these claims only from the reply to the call that stores the step. If that
+//! reply is lost, the next exchange finds the claims by their stamps and releases them, without
+//! counting an attempt.
 
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::{SaveStep, Saved};
@@ -18,7 +19,8 @@ pub(crate) struct Claimant {
     pub(crate) generation: i64,
     /// The children's stamps start at this value plus one.
     pub(crate) stamp: i64,
-    /// Whether to start the only child. `None` unless `meshwork.insert_claimed` can insert it.
+    /// Whether to start the child immediately. `None` unless the step has exactly one child and
+    /// `meshwork.insert_claimed` can insert it.
     pub(crate) starts: Option<bool>,
     #[serde(skip)]
     children: usize,
@@ -42,8 +44,8 @@ impl Claimant {
         format!(r#"{{"owner":{},{}"#, to_json(self), &request[1..])
     }
 
-    /// Marks the claims of a call whose reply was lost for release, unless the retry's `reply`
-    /// reports them.
+    /// Handles a call whose reply was lost. Makes the next exchange release the call's claims,
+    /// unless the `reply` to the retry reports them.
     pub(crate) fn mark_in_doubt(&self, database: &PgDatabase, reply: Option<&str>) {
         if !matches!(reply.map(serde_json::from_str), Some(Ok(Saved::Claimed(_)))) {
             let stamps = self.stamp + 1..=self.stamp + self.children as i64;

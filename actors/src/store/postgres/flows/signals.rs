@@ -1,8 +1,8 @@
-//! Sends a signal, and starts its job if the unique key has no holder.
+//! Sends a signal. If requested, also inserts the receiving job when no job holds its unique key.
 //!
-//! An application's open transaction with the same key would block the insert. The signal is
-//! therefore first sent without its job. Only if the key has no holder are the signal and the job
-//! sent together, in a separate call that polls instead of waiting for the lock.
+//! An application's open transaction that has inserted the same unique key would block the insert.
+//! The signal is therefore first sent without its job. Only if no job holds the key are the signal
+//! and the job sent together, in a separate call that polls instead of waiting for the lock.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ struct StartRow<'a> {
 struct StartAndSignal(Arc<str>);
 
 impl Request for StartAndSignal {
-    /// `None` if another transaction has the key.
+    /// `None` if another transaction has locked the unique key.
     type Response = Option<Posted>;
 }
 

@@ -12,7 +12,8 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, job_id, list, unsigned};
 
-/// Lists keys with a skip scan, so the cost does not depend on the number of jobs per serial key.
+/// Lists serial keys and the keys of actor states. It uses a skip scan, so the cost does not depend
+/// on the number of jobs per serial key.
 const KEYS: &str = r#"
     WITH RECURSIVE k(tenant, key, is_message, next, nth) AS (
         SELECT $1 COLLATE "C", NULL::text COLLATE "C", false, $2 COLLATE "C", 0

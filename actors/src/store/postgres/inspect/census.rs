@@ -23,11 +23,11 @@ use crate::store::postgres::task::Task;
 /// The `due_by` of a parked job.
 const PARKED: i16 = 9;
 
-/// Builds a query that groups up to `$2` selected rows per lane in `$1`, and returns the columns
-/// that [`tally`] reads. If `$3` is true, the rows are also grouped by tenant.
+/// Builds a query that selects up to `$2` rows for each lane in `$1`, and counts them in groups. It
+/// returns the columns that [`tally`] reads. If `$3` is true, the rows are also grouped by tenant.
 ///
-/// The range of sequence numbers costs two lookups, so it is omitted for small groups. Lane 0 has
-/// no handler name, so the name is read from each job's row.
+/// Finding a group's first and last sequence number costs two lookups, so small groups omit them.
+/// Lane 0 has no handler name, so the name is read from each job's row.
 macro_rules! tallies {
     ($($rows:expr),*) => {
         concat!(
@@ -86,7 +86,8 @@ const LATER: &str = tallies!(
     later!("s.due_by > {PARKED}")
 );
 const HELD: &str = tallies!(rows!("s.state = {CLAIMED} ORDER BY s.owner"));
-/// The subquery hides the state from the planner, which might otherwise sort all of `set_aside`.
+/// Tallies dead jobs. The subquery hides the state's value from the planner, which might otherwise
+/// read and sort the whole index `set_aside`.
 const DEAD: &str = tallies!(rows!(
     "s.state = (SELECT 6::smallint) AND s.finished_ms IS NOT NULL ORDER BY s.finished_ms DESC"
 ));
@@ -140,7 +141,8 @@ const LANES: &str = "
         UNION ALL (SELECT seq, name, queue FROM meshwork.handlers WHERE seq > $1 ORDER BY seq LIMIT $2 - 1)
     ) h ORDER BY h.seq";
 
-/// Returns one row per limit rule, or a single row if there are no rules.
+/// Reads the data for a `CensusBasis`. Returns one row per limit rule, or a single row if there are
+/// no rules.
 const BASIS: &str = "
     WITH b AS MATERIALIZED (
         SELECT c.unix_ms, (SELECT min(seq) FROM meshwork.jobs) AS first, (SELECT max(seq) FROM meshwork.jobs) AS last,
@@ -291,7 +293,8 @@ impl Read for ReadTables {
     }
 }
 
-/// The part of [`ReadBasis`] that reads the server's statistics, which a role may be denied.
+/// The part of [`ReadBasis`] that reads the server's statistics. The database role may lack
+/// permission to read them.
 struct Measure;
 
 impl Request for Measure {
@@ -329,7 +332,8 @@ impl Read for ListLanes {
             Ok(Lane {
                 id: row.try_get::<_, i32>(0)?.into(),
                 handler: handler.and_then(|name| HandlerName::new(name).ok()),
-                // A shared lane's name is not a valid queue name, so it becomes `None`.
+                // If several queues share the lane, this column is not a valid queue name, so it
+                // becomes `None`.
                 queue: QueueName::new(row.try_get::<_, &str>(2)?).ok(),
                 has_queued: row.try_get(3)?,
                 has_later: row.try_get(4)?,

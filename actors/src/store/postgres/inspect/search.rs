@@ -7,9 +7,9 @@
 //! | `$4` to `$8` | the cursor: lane, rank, tenant, due time and seq |
 //! | `$9`, `$10` | the states and the statuses, as bits |
 //! | `$11` to `$15` | handler, queue, tenant, key and node |
-//! | `$16`, `$17` | the times of acceptance |
+//! | `$16`, `$17` | the period in which the jobs were accepted |
 //! | `$18`, `$19` | patterns for the error and the arguments |
-//! | `$20`, `$21` | the horizon, and whether to return previews |
+//! | `$20`, `$21` | the highest sequence number to match, and whether to return previews |
 //! | `$22` | a pattern for the part of an error that may be searched |
 //! | `$23` | a cutoff time; jobs with a later step are excluded |
 //! | `$24`, `$25` | the minimum delay (set to match only halted flows), and the flow version |
@@ -34,7 +34,7 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, saturated, text, uuid};
 
-/// The number of the node that ran the latest unsuccessful attempt of the job `s`.
+/// The `nodes.seq` of the node that ran the latest unsuccessful attempt of the job `s`.
 macro_rules! failed_on {
     () => {
         "(SELECT e.node FROM meshwork.attempt_errors e WHERE e.job = s.id ORDER BY e.token DESC LIMIT 1)"
@@ -72,9 +72,9 @@ macro_rules! hit_columns {
 
 /// Builds a query that filters the rows of `$tables`, which must yield `s` and `j` in index order.
 ///
-/// The window keeps running totals without reading ahead, so the query ends as soon as it has `$3`
-/// rows. Besides the matches, it returns the entry at which a limit was reached. `octet_length`
-/// does not fetch a long value.
+/// The SQL window keeps running totals without reading ahead, so the query ends as soon as it has
+/// `$3` rows. Besides the matching jobs, it returns the index entry at which a limit was reached.
+/// `octet_length` measures a long value without fetching it.
 macro_rules! scan {
     ($seq:literal, $lane:literal, $rank:literal, $tables:expr) => {
         concat!(
@@ -234,9 +234,9 @@ const QUEUED: &str = scan!(
         )"
     )
 );
-/// Finds a unique key with a skip scan over (handler, tenant) pairs. A pair without the key yields
-/// its first job, which does not match but advances the cursor. The cursor's tenant field holds
-/// both names.
+/// Finds the jobs that hold a unique key, with a skip scan over (handler, tenant) pairs. If no job
+/// of a pair has the key, the scan yields the pair's first job, which does not match but advances
+/// the cursor. The cursor's tenant field holds both the handler and the tenant.
 const KEYED: &str = scan!(
     "s.seq",
     "0",

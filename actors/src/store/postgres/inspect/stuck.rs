@@ -8,8 +8,8 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, job_id, millis};
 
-/// Each branch reads the first entries of one index. A flow is halted if it is due more than `$7`
-/// ms from now.
+/// Selects jobs that may be stuck. Each branch of the union reads the first entries of one index. A
+/// flow is halted if it is due more than `$7` ms from now.
 const STUCK: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,

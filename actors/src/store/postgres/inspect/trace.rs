@@ -22,7 +22,8 @@ const TIMES: &str = "
     SELECT t.name, t.ran_ms, t.answered_ms, meshwork.after(c.unix_ms, t.wake_ms - c.steady_ms), t.has_undo IS TRUE
     FROM meshwork.clock() c CROSS JOIN meshwork.steps t WHERE t.job = $1";
 
-/// A signal can have duplicates, which count once.
+/// Reads a flow's mailbox entries with the states of its children. A signal that was stored several
+/// times is returned once.
 const CHILD_ENTRIES: &str = "
     SELECT m.source, m.id, m.at_ms, m.ready_ms - c.steady_ms + c.unix_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL,
         (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer)::bigint, m.outcome,
@@ -35,7 +36,8 @@ const CHILD_ENTRIES: &str = "
         SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
     ) s ON true ORDER BY m.seq LIMIT $3";
 
-/// Finds the steps with a busy descendant, by the same condition as `meshwork.lock_discarded`.
+/// Finds the steps that have a descendant that is running or still has to be compensated.
+/// `meshwork.lock_discarded` uses the same condition.
 const BUSY: &str = "
     WITH RECURSIVE family (source, id) AS (
         SELECT m.source, m.child FROM meshwork.mail m WHERE m.job = $1 AND m.is_attached

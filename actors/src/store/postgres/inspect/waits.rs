@@ -10,7 +10,9 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, job_id, uuid};
 
-/// A job enqueued through SQL is flagged `BEHIND` until it is settled, even if it is the first of
+/// Reads the wait reasons of the jobs `$1`.
+///
+/// A job enqueued through SQL is flagged `BEHIND` until it is settled, even if no earlier job has
 /// its serial key. It may also have no lane yet, so its handler is looked up by name.
 const WAITS: &str = "
     WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers, n.queues FROM meshwork.nodes n WHERE NOT n.reaped),

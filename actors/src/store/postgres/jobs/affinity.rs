@@ -1,4 +1,5 @@
-//! Routes the queued jobs that have a key. The server lists them, and this node evaluates the ring.
+//! Assigns queued jobs that have a routing key to their nodes. The server lists the jobs, and this
+//! node looks their keys up on the hash ring.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Executes the requests that start and finish attempts, and record their progress and errors.
+//! Executes the requests that record the progress of running attempts and read a job's attempts.
 
 use actix_rt::time::Instant;
 use meshwork_protocol::job::JobState;
@@ -13,7 +13,8 @@ use crate::store::postgres::rows::{RowError, number, unsigned, uuid};
 use crate::store::postgres::session::PgSession;
 use crate::store::postgres::task::{Task, count};
 
-/// Skips locked rows, because the transaction of a handler that has returned may be finishing the job.
+/// Records the progress of running jobs. It skips locked rows, because a handler's own transaction
+/// may be finishing the job.
 const NOTE_PROGRESS: &str = "
     WITH runs AS MATERIALIZED (
         SELECT s.id, u.progress

@@ -1,9 +1,10 @@
 //! Paces retries of inserts that are blocked by an application's open transaction, so that they do
 //! not delay other requests.
 //!
-//! Waiting for a key in PostgreSQL occupies a connection, so blocked inserts poll instead. Among
-//! inserts with the same keys, only the first polls, and the rest proceed together once it
-//! succeeds. First tries use at most a quarter of the time, and so do later tries.
+//! Waiting for a locked unique key or job id occupies a connection, so blocked inserts poll
+//! instead. Among inserts with the same keys, only the first polls, and the rest proceed together
+//! once it succeeds. The inserts' first retries occupy the connection for at most a quarter of the
+//! time, and their later retries for at most another quarter.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,8 +24,8 @@ pub(crate) struct InsertProbe {
     pub(crate) again: oneshot::Sender<PendingRequest<Insert>>,
 }
 
-/// A queue of inserts that wait for the same keys. The value becomes `true` once the first insert
-/// is no longer blocked.
+/// A queue of inserts that wait for the same unique keys or job ids. The value becomes `true` once
+/// the first insert is no longer blocked.
 type WaitQueue = AsyncMutex<bool>;
 
 /// The blocked inserts of a store.
@@ -32,8 +33,9 @@ type WaitQueue = AsyncMutex<bool>;
 pub(crate) struct BlockedInserts {
     /// The wait queues, indexed by the hash of their inserts' keys.
     wait_queues: Mutex<HashMap<u64, Weak<WaitQueue>>>,
-    /// Paces first tries separately. An insert may have failed only because it shared an exchange
-    /// with a blocked insert, so it should not queue behind inserts that are known to be blocked.
+    /// Paces each insert's first retry, separately from later retries. An insert may have failed
+    /// only because it shared an exchange with a blocked insert, so it should not queue behind
+    /// inserts that are known to be blocked.
     first_tries: AsyncMutex<()>,
     later_tries: AsyncMutex<()>,
 }
@@ -50,9 +52,9 @@ impl BlockedInserts {
 
     /// Resubmits an insert through `submit` until it completes or its deadline passes.
     ///
-    /// If an earlier insert has found the keys free, returns this insert so that the caller can
-    /// batch it into an exchange. With one round trip per insert, a long queue would miss its
-    /// deadlines.
+    /// If an earlier insert has found the same keys unlocked, returns this insert so that the
+    /// caller can batch it into an exchange. If each insert took its own round trip, those at the
+    /// end of a long queue would miss their deadlines.
     pub(crate) async fn retry(
         &self,
         asked: PendingRequest<Insert>,

@@ -31,7 +31,8 @@ const AWAIT_SINGLE_FINISHED: &str = "
     SELECT 1 FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
 /// Makes the jobs `$1` due now. If `$2` is not zero, only failed jobs that are due more than `$2`
-/// ms from now are changed. A flow's sleeps are ended by the rule of `skipped_ms`.
+/// ms from now are changed. It chooses which of a flow's sleeps to end in the same way as
+/// `skipped_ms`.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
     early AS MATERIALIZED (

@@ -50,7 +50,7 @@ impl Task for NextDue {
             let tenants = names.into_iter().filter_map(|name| Tenant::new(name).ok()).collect();
             Ok(Upcoming { due_in, highest: row.try_get(1)?, tenants })
         };
-        // The function checks the epoch, as writes do.
+        // Send this read like a write, because its SQL function checks the epoch as writes do.
         session.run(&mut RetryState::new(AccessMode::Idempotent, deadline), upcoming).await
     }
 }

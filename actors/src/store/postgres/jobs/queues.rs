@@ -11,16 +11,16 @@ use crate::store::postgres::rows::{RowError, unsigned};
 use crate::store::postgres::session::PgSession;
 use crate::store::postgres::task::{Task, count};
 
-/// Locks all leases, to wait for in-flight exchanges that may have missed a new pause or limit.
-/// Later exchanges see the change.
+/// Locks all leases, to wait for in-flight exchanges that may not have seen a newly paused queue or
+/// a new limit. Later exchanges see the change.
 pub(crate) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
 const PAUSE: &str = "
     INSERT INTO meshwork.paused (queue, since_ms) SELECT $1, unix_ms FROM meshwork.clock()
     ON CONFLICT DO NOTHING RETURNING 1";
 const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
-/// Nudges all nodes. The nudge carries the lowest priority, so that no node releases a job before
-/// it knows which jobs are waiting.
+/// Nudges all nodes. The nudge carries the lowest priority, so that no node releases claimed jobs
+/// to make room before it knows which jobs are waiting.
 pub(crate) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
 
 impl Task for SetPaused {
@@ -31,9 +31,9 @@ impl Task for SetPaused {
     }
 }
 
-/// Counts the waiting jobs of each queue, lane by lane. The jobs' own queue names are read only in
-/// shared lanes and in lane 0, which holds jobs that were enqueued through SQL and have no lane
-/// yet.
+/// Counts the waiting jobs of each queue, lane by lane. Each job's own queue name is read only in
+/// lanes that several queues share, and in lane 0. That lane holds jobs that were enqueued through
+/// SQL and have no lane of their own yet.
 const QUEUES: &str = "
     SELECT queue, sum(waiting)::bigint, max(since_ms) FROM (
         SELECT h.queue, (

@@ -23,7 +23,8 @@ use crate::store::postgres::task::Task;
 ///
 /// If a deleted prerequisite had to succeed and did not, its dependency edge is kept with a NULL
 /// target, so that a manual retry of the dependant is refused. If the prerequisite succeeded only
-/// after its dependant had been cancelled, the edge gets an unused id, which allows the retry.
+/// after its dependant had been cancelled, the edge's target becomes a random id instead of NULL,
+/// which allows the retry.
 ///
 /// If a node may still rely on a deleted job as [evidence of its commits](crate::store::postgres::stamps), the time
 /// of the deletion is recorded in `store`.
@@ -78,7 +79,8 @@ macro_rules! delete {
     SELECT id, finished_ms FROM old")
     };
 }
-/// Extends a condition to spare recent actor messages, by the rule of `keeps_message`.
+/// Extends a SQL condition to exclude actor messages that succeeded recently, as `keeps_message`
+/// does.
 macro_rules! sparing_messages {
     ($which:literal) => {
         concat!($which, " AND (s.is_message IS NOT TRUE OR $1 <> {SUCCEEDED}
@@ -150,7 +152,8 @@ impl Task for PruneListed {
     }
 }
 
-/// Lists finished jobs by completion time, by the rule of `StoreTime::ended_from`.
+/// Lists finished jobs in order of completion time. The start of the listing is chosen as in
+/// `StoreTime::ended_from`.
 const ENDED: &str = "
     SELECT s.finished_ms, s.id, j.handler, coalesce(j.queue, 'default') FROM (
         SELECT s.id, s.finished_ms FROM meshwork.job_states s

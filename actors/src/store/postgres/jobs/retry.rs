@@ -33,10 +33,13 @@ const LOCK: &str = "
     WHERE s.id = ANY ((SELECT meshwork.with_bursts($1))::uuid[]) AND s.state + 0 IN ({DEAD}, {CANCELLED}) FOR NO KEY UPDATE";
 /// Reads the candidates for a manual retry, with their prerequisites.
 ///
-/// A prerequisite counts as missing if its dependency edge points to no job, unless it had
-/// succeeded when the edge was created or when it was deleted. Older versions keep no edge to a
-/// missing prerequisite. So a prerequisite also counts as missing if the job was cancelled by one
-/// (cause 3), but has no edge that could have caused that.
+/// A prerequisite counts as missing if its dependency edge points to no job. The exception is a
+/// prerequisite that had succeeded by the time the edge was created or the prerequisite was
+/// deleted.
+///
+/// Older versions keep no edge to a missing prerequisite. So a job also has a missing prerequisite
+/// if it was cancelled with the cause `PREREQUISITE_FAILED`, but has no edge to a job that must
+/// succeed.
 const CANDIDATES: &str = "
     SELECT s.id, s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT o.id FROM meshwork.job_states o

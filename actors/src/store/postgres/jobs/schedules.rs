@@ -1,4 +1,4 @@
-//! Reads and swaps schedules.
+//! Reads schedules, and changes them by compare-and-swap.
 
 use actix_rt::time::Instant;
 use meshwork_protocol::store::{
@@ -15,8 +15,8 @@ use crate::store::postgres::rows::{RowError, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
-/// Reads all schedules if the edition differs from `$1`, and otherwise only those with the keys
-/// `$2`. Always returns at least one row.
+/// Reads all schedules if any has been edited since edition `$1`, and otherwise only those with the
+/// schedule keys `$2`. Always returns at least one row.
 const READ: &str = "
     SELECT c.unix_ms, e.edition, s.key, s.version, s.record
     FROM meshwork.clock() c CROSS JOIN meshwork.schedule_edition e LEFT JOIN LATERAL (
@@ -33,7 +33,7 @@ const EDIT: &str = "UPDATE meshwork.schedule_edition SET edition = $1 WHERE one"
 /// Shortens the lock timeout, because an application's transaction may hold the job's unique key.
 /// The scheduler then continues with the other schedules, and retries this one later.
 const SET_LOCK_TIMEOUT: &str = "SELECT set_config('lock_timeout', $1, true)";
-/// Rolls back and opens an empty transaction, because every task ends with a commit.
+/// Rolls back, and opens a new empty transaction for the `COMMIT` with which every task ends.
 const UNDO: &str = "ROLLBACK AND CHAIN";
 
 impl Read for ReadSchedules {

@@ -42,7 +42,7 @@ pub struct Transactions {
 
 /// Tracks failures to begin a transaction.
 struct Outage {
-    /// When the current run of failures started.
+    /// When the current series of consecutive failures started.
     since: Option<Instant>,
     warnings: Throttle,
 }
@@ -189,7 +189,8 @@ impl JobTransaction {
     pub async fn commit_step(self, name: &str, result: &str) -> Result<(), CommitError> {
         let parameter = step_parameter(self.claim, name, result);
         self.commit_with(query!(RECORD_STEP, parameter)).await.map_err(|error| {
-            // Constraints, an aborted transaction, a serialization failure, a deadlock or a trigger.
+            // These error codes mean a violated constraint, an aborted transaction, a serialization
+            // failure, a deadlock, or an error that a trigger raised.
             let refusals = ["23", "25P02", "40001", "40P01", "P0"];
             let code = error.code().map_or("", tokio_postgres::error::SqlState::code);
             CommitError {
@@ -200,9 +201,11 @@ impl JobTransaction {
     }
 
     async fn commit_with(mut self, last: Query<'_>) -> Result<(), Error> {
-        // Sent together, so that this process cannot freeze between them.
+        // Send the last statement and `COMMIT` together, so that this process cannot freeze between
+        // them.
         let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
-        // After an error, `COMMIT` rolls back without reporting one.
+        // Check both results: after a failed statement, `COMMIT` rolls back without reporting an
+        // error.
         finished.and(committed)?;
         // Return the connection to the pool.
         self.object = None;
@@ -254,8 +257,9 @@ async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
     }
 }
 
-/// Returns the advisory lock that all attempts of a job, or of one of its steps, share. It is a hash,
-/// because an application may derive both its job ids and its own lock keys from the same numbers.
+/// Returns the key of the advisory lock that all attempts of a job, or of one of its steps, share.
+/// The job id is hashed to avoid collisions with an application that derives both its job ids and
+/// its own lock keys from the same numbers.
 pub(crate) fn transaction_lock(job: &JobId, step: Option<&str>) -> i64 {
     let name = step.map_or_else(|| "lock".to_owned(), |step| format!("lock of {step}"));
     uuid(&job.child(&name)).as_u64_pair().1.cast_signed()

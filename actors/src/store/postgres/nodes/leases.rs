@@ -82,8 +82,8 @@ const DELETE_REPORT: &str = "
     DELETE FROM meshwork.node_reports
     WHERE node = (SELECT r.node FROM meshwork.node_reports r WHERE r.node = $1 FOR UPDATE SKIP LOCKED)";
 
-/// Waits until a node's store has its connection for jobs. A node without it can neither start nor
-/// finish its jobs, so it must not hold a lease.
+/// Waits until the store's connection for job requests is open. Without that connection a node can
+/// neither start nor finish its jobs, so it must not hold a lease.
 async fn await_jobs_connection(session: &PgSession, deadline: Instant) -> StoreResult<()> {
     let mut conn = session.database.jobs_connection().subscribe();
     let is_decided = |conn: &StoreResult<()>| !conn.as_ref().is_err_and(StoreError::is_retryable);
@@ -360,7 +360,8 @@ impl Read for HandlersOf {
         let queues = queues.flatten().into_iter().flatten().map(QueueName::new);
         let queues = queues.map(|queue| queue.map(unless_default)).collect::<Result<_, _>>()?;
         let set = HandlerSet::new(names).unwrap_or_default().in_queues(queues);
-        // The digest differs if another program changed the rows. No node registered such a set.
+        // The digest differs if another program has changed the rows. No node registered the
+        // resulting handler set, so treat it as unknown.
         Ok((set.digest() == self.digest).then_some(set))
     }
 }

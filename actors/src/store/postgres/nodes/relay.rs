@@ -1,7 +1,8 @@
-//! Sends hints as notifications, and stores and takes parcels.
+//! Sends hints as PostgreSQL notifications, stores outgoing parcels, and fetches incoming ones.
 //!
-//! Nodes share one channel, and each client has a channel named after it. A frozen client thus
-//! receives too few notifications to fill its socket and block the server's notification queue.
+//! Nodes share one notification channel, but each client has its own, named after the client. This
+//! way a frozen client does not receive enough notifications to fill its socket, which would block
+//! the server's notification queue.
 
 use actix_rt::time::Instant;
 use meshwork_protocol::hint::{Hint, is_client};
@@ -16,7 +17,8 @@ use crate::store::postgres::query::query;
 use crate::store::postgres::session::{AccessMode, PgSession, RetryState};
 use crate::store::postgres::task::Task;
 
-/// The transaction changes no row, so its commit waits for no flush.
+/// Sends notifications. The transaction changes no row, so its commit does not wait for a flush to
+/// disk.
 const NOTIFY: &str = "
     SELECT count(pg_notify(coalesce(u.channel, 'meshwork'), u.payload)) FROM unnest($1, $2) u(channel, payload)";
 const SWAP: &str = "

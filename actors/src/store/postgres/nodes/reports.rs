@@ -20,8 +20,9 @@ use crate::store::postgres::rows::{RowError, millis, number, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
-/// How long a store counts as unable to write after the server has reported a full disk. Small writes
-/// may succeed meanwhile, and results that could not be recorded are retried within this time.
+/// How long a store counts as unable to write after the server has reported a full disk. Small
+/// writes may succeed even on a full disk, so a success does not end this period. It is long enough
+/// for nodes to retry the results that they could not record.
 const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 
 const WRITE: &str = "
@@ -43,8 +44,8 @@ const CRASHED: &str = "
     SELECT id FROM (SELECT * FROM meshwork.nodes WHERE departed_ms > (SELECT meshwork.unix_ms() - $2) OFFSET 0) n
     WHERE foretold <> $1 AND abs(renewed_ms - (SELECT meshwork.unix_ms())) < $2 ORDER BY id";
 const ALLOW_SCANS: &str = "SELECT set_config('enable_seqscan', 'on', true)";
-/// Deletes departed nodes that nothing refers to. All references are checked in one snapshot,
-/// because a new row can copy its node from an old row.
+/// Deletes departed nodes that nothing refers to. All tables are checked in one snapshot, because a
+/// concurrent transaction can copy a reference to a node from an old row into a new one.
 const FORGET: &str = "
     WITH forgotten AS (
         DELETE FROM meshwork.nodes n
@@ -86,7 +87,7 @@ impl Task for RequestDrain {
             let marked = conn.commit(&[query!(MARK, self.node.as_str())]).await?;
             Ok(marked.iter().any(|rows| !rows.is_empty()))
         };
-        // A repeat could mark the lease of a node that has been restarted since.
+        // Do not retry: if the node has restarted in the meantime, a retry would drain it again.
         session.transact(AccessMode::Once, deadline, mark).await
     }
 }

@@ -12,7 +12,8 @@ use meshwork_protocol::sorted::OrderBy;
 
 const PORT_DEFAULT: u16 = 5432;
 
-/// The maximum number of remembered outcomes. A host name may keep resolving to new addresses.
+/// The maximum number of remembered connection outcomes. The bound is needed because a host name
+/// may keep resolving to new addresses.
 const OUTCOMES_MAX: usize = 256;
 
 /// The folders in which distributions, and PostgreSQL's own build, put the server's socket.
@@ -73,10 +74,10 @@ pub(in super::super) enum ConnectOutcome {
 pub(in super::super) struct Hosts {
     pub all: Vec<Host>,
     pub target: Target,
-    /// The value of `connect_timeout` was set, rather than left at its default.
+    /// Whether the user set `connect_timeout`.
     pub has_timeout: bool,
     is_random: bool,
-    /// The oldest attempt comes first.
+    /// The latest outcome for each host and address, ordered from the oldest attempt to the newest.
     outcomes: Mutex<Vec<(Host, ConnectOutcome)>>,
 }
 
@@ -120,8 +121,8 @@ impl Hosts {
         hosts
     }
 
-    /// Begins an attempt. Its outcome is recorded when it is dropped, as [`ConnectOutcome::Hung`] unless it
-    /// was set.
+    /// Begins a connection attempt. Dropping the returned guard records the outcome, which defaults
+    /// to [`ConnectOutcome::Hung`].
     pub(in super::super) fn attempt<'a>(&'a self, host: &'a Host) -> ConnectAttempt<'a> {
         ConnectAttempt { hosts: self, host, outcome: ConnectOutcome::Hung }
     }

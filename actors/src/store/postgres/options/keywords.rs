@@ -1,6 +1,7 @@
 //! Lists the connection parameters, and fills in omitted ones from the environment.
 //!
-//! Invariant: a libpq parameter that affects security is either honoured or refused by name.
+//! Invariant: a libpq parameter that affects security is either honoured, or refused with an error
+//! that names it.
 
 use std::path::PathBuf;
 

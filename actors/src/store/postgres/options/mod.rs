@@ -38,7 +38,8 @@ pub const PASSWORD_VARIABLE: &str = "PGPASSWORD";
 /// The schema that holds the tables unless another one is set.
 pub const SCHEMA_DEFAULT: &str = "meshwork";
 
-/// Leaves room for a suffix within PostgreSQL's limit of 63 bytes for a name.
+/// The maximum length of a schema name. It leaves room for a suffix within PostgreSQL's limit of 63
+/// bytes for a name.
 const SCHEMA_BYTES_MAX: usize = 40;
 
 /// The key words that cannot name a schema without quotes. Appendix C of PostgreSQL's manual lists
@@ -79,7 +80,8 @@ const RESERVED_WORDS: &str = "
 pub struct PostgresOptions {
     url: String,
     schema: String,
-    /// The driver's settings, without the host, the password and the TLS mode of an attempt.
+    /// The driver's settings, except the host, the password and the TLS mode, which each connection
+    /// attempt sets.
     pub(super) config: Config,
     /// Shared by all clones, so that they all learn which host is available.
     pub(super) hosts: Arc<Hosts>,

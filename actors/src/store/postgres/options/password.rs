@@ -22,7 +22,8 @@ type Callback = Arc<dyn Fn() -> BoxFuture<'static, Fetched> + Send + Sync>;
 /// The sources of the password.
 #[derive(Clone)]
 pub(in super::super) struct Password {
-    /// The wrapper keeps the options unwind safe. They have no state that a panic could break.
+    /// `AssertUnwindSafe` keeps `PostgresOptions` unwind safe. The options have no state that a
+    /// panic in the callback could corrupt.
     callback: Option<Arc<AssertUnwindSafe<Callback>>>,
     pub(super) file: Option<PathBuf>,
     fixed: Option<Vec<u8>>,

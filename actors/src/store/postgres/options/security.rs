@@ -38,7 +38,7 @@ pub(in super::super) struct Security {
     pub sends_name: bool,
     pub allows_tls12: bool,
     pub allows_tls13: bool,
-    /// `~/.postgresql`, which holds the default for each file.
+    /// The folder `~/.postgresql`, which holds the default certificate, key and revocation files.
     folder: Option<PathBuf>,
 }
 
@@ -104,7 +104,8 @@ fn mode(parameters: &ConnectionParameters, roots: Option<&Roots>) -> Result<Mode
     }
     match (roots, mode) {
         (Some(Roots::System), None | Some(Mode::VerifyFull)) => Ok(Mode::VerifyFull),
-        // Anybody can get a certificate from a public authority, so the name must be checked.
+        // Anybody can get a certificate from a public authority, so the server's host name must be
+        // checked.
         (Some(Roots::System), Some(_)) => Err(format!(
             "the value system of {} needs sslmode=verify-full",
             parameters.name("sslrootcert")

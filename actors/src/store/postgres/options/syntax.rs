@@ -27,8 +27,8 @@ pub(super) struct Parsed {
 
 /// Returns whether `text` is a PostgreSQL connection string, as opposed to the path of a file.
 ///
-/// Text such as `dbname=app` could be either. It is a path if that file exists, or if it is one word
-/// that has a folder or the extension of a SQLite file.
+/// Text such as `dbname=app` could be either. It counts as a path if that file exists, or if it has
+/// no spaces and either names a folder or ends in the extension of a SQLite file.
 pub fn is_connection_string(text: &str) -> bool {
     if without_scheme(text).is_some() {
         return true;
@@ -49,7 +49,7 @@ pub(super) fn parse(text: &str) -> Result<Parsed, String> {
     // Reject a misplaced `password=`, which would be displayed as part of the database name or
     // another value.
     let public = percent_decode_str(&parsed.public).decode_utf8_lossy().to_lowercase();
-    // `sslpassword` is refused later, by name.
+    // `sslpassword=` also contains that text, but is refused later with an error of its own.
     let has_key_password =
         parsed.pairs.iter().rfind(|it| it.0 == "sslpassword").is_some_and(|it| !it.1.is_empty());
     if public.contains("password=") && !has_key_password {
@@ -77,7 +77,7 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
     const MISPLACED_AT: &str =
         "a ? in the password must be written as %3F, and an @ in a parameter as %40";
 
-    // A secret that was created from a file often ends in a line break.
+    // A URL that comes from a secret file often ends in a line break.
     let rest = rest.trim_end_matches(['\r', '\n']);
     let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
     if address.matches('@').count() > 1 {
@@ -88,7 +88,7 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
         return Err(MISPLACED_AT.into());
     }
     let (user, password) = login.split_once(':').map_or((login, None), |(u, p)| (u, Some(p)));
-    // libpq ignores an empty password here, so that the other sources apply.
+    // Like libpq, ignore an empty password here, so that the other sources of the password apply.
     let mut password =
         password.filter(|it| !it.is_empty()).map(|it| percent_decode_str(it).collect());
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
@@ -111,11 +111,12 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
                 password = Some(percent_decode_str(value).collect());
                 follows_password = true;
             }
-            // These lists grow with each repetition of their key.
+            // Repeating one of these parameters appends to its list instead of replacing it.
             ("host", Some(value)) => more_hosts.push(decode(value, "host")?),
             ("port", Some(value)) => more_ports.push(decode(value, "port")?),
             ("hostaddr", Some(value)) => addresses.push(decode(value, "hostaddr")?),
-            // This tunes the sqlx pool of an application that shares the URL.
+            // Ignore this sqlx parameter, so that an application can use the same URL for its own
+            // pool.
             ("statement-cache-capacity", Some(value)) if value.parse::<usize>().is_ok() => {}
             // JDBC's spelling, which libpq accepts in URLs.
             ("ssl", Some("true")) => pairs.push(("sslmode".into(), "require".into())),
@@ -151,7 +152,8 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
     Ok(Parsed { public, pairs, password })
 }
 
-/// Translates sqlx's spelling of a parameter, so that an application can use one URL for both.
+/// Translates sqlx's spelling of a parameter, so that an application can use one URL for both sqlx
+/// and meshwork.
 fn libpq_name(key: &str) -> &str {
     match key {
         "ssl-mode" => "sslmode",
@@ -172,7 +174,8 @@ fn hosts_and_ports(authority: &str) -> Result<(Vec<String>, Vec<String>), String
             Some(Some((host, port))) if port.starts_with(':') => (host, &port[1..]),
             Some(_) => return Err(format!("invalid value for option `host`; {FORMS}")),
         };
-        // Checked even if a parameter overrides it, because it may be a password without its @.
+        // Validate the port even if a parameter overrides it. If the URL lacks its @, this text may
+        // be the password.
         let port = decode(port, "port")?;
         if !port.is_empty() && port.parse::<u16>().is_err() {
             return Err(format!("invalid value for option `port`; {FORMS}"));

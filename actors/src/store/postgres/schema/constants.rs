@@ -43,41 +43,43 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "UNFINISHED" => &"0, 1, 2, 5",
         "FINISHED" => &"4, 6, 7",
 
-        // `due_by` holds the clock of `due_ms`, plus a flag for each other condition that the job
-        // waits for. A search for due jobs matches the plain clock values, and so skips every
-        // flagged job. `expires_by` holds only a clock.
+        // `due_by` says which clock `due_ms` refers to, and has a flag for each other condition
+        // that the job waits for. A search for due jobs matches only the values without flags, and
+        // so skips every flagged job. `expires_by` names a clock in the same way, but has no flags.
         "WALL_CLOCK" => &0,
         "MONOTONIC_CLOCK" => &1,
         "CLOCK_BIT" => &1,
-        // The job is not the first of its serial key.
+        // The job waits for an earlier job with the same serial key.
         "BEHIND" => &2,
         // The job has prerequisites that have not finished.
         "BLOCKED" => &4,
-        // A complete value, not a flag: a debounced job that is not the first leader of its key.
+        // A complete value, not a flag: a debounced job that is not the next to run for its
+        // debounce key.
         "HIDDEN" => &3,
         // A complete value, not a flag: a due job that was set aside because its limit key had no
         // free permit.
         "PARKED" => &9,
 
-        // The parcels between unlinked nodes.
+        // Bounds on the parcels that unlinked nodes send through the store.
         "PARCEL_KEPT_MS" => &PARCEL_KEPT_MS,
         "PARCEL_RETURN_MS" => &PARCEL_RETURN_MS,
         "STORED_PARCEL_OVERHEAD" => &STORED_PARCEL_OVERHEAD,
         "SWAP_BYTES" => &SWAP_BYTES,
 
-        // `cause`, which distinguishes the outcomes of one state.
+        // Values of `cause`, which records why a job is dead or cancelled.
         "INTERRUPTED" => &1,
         "EXPIRED" => &2,
         "PREREQUISITE_FAILED" => &3,
 
-        // `debounced.role`. A dead leader is one that no newer job has replaced.
+        // Values of `debounced.role`. A leader is the job that runs for its burst. `DEAD_LEADER`
+        // marks a leader that has died and that no newer job has replaced.
         "ARRIVED" => &0,
         "LEADER" => &1,
         "REPLACED" => &2,
         "DEAD_LEADER" => &3,
 
-        // In `limit_scopes`, bits 0 to 3 mark the scopes that have a rule, and bits 4 to 7 those
-        // that have a rate.
+        // In `limit_scopes`, bits 0 to 3 mark the scopes that have any limit, and bits 4 to 7 those
+        // that have a rate limit.
         "KEY_LIMITS" => &0b0001,
         "TENANT_LIMITS" => &0b0010,
         "QUEUE_LIMITS" => &0b0100,
@@ -89,14 +91,17 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // The node `sql`, which is the affinity of jobs that were enqueued for no particular node.
         "ANY_NODE" => &1,
 
-        // The origins of an actor's timer, and of the message that replaces it.
+        // The `origin` of an actor's timer job, and of the message that replaces that job when the
+        // timer fires.
         "TIMER" => &"(timer)",
         "FIRED" => &"(fired)",
 
-        // How far a floor (the lower bound of a search for jobs) lags. A transaction that commits
-        // within this time of its insert adds no job below a floor.
+        // How far a floor (the lower bound of a search for jobs) is kept behind the current time.
+        // If a transaction commits within this time of inserting a job, the job is not below any
+        // floor.
         "FLOOR_LAG_MS" => &250,
-        // A claim ends after this many selections in which a gate rejected jobs.
+        // A claim stops selecting jobs after this many rounds in which a gate rejected some of
+        // them.
         "REJECTIONS_MAX" => &64,
 
         // Makes a function use its indexes, whatever the tables held when its plans were cached.
@@ -105,8 +110,9 @@ fn value(name: &str) -> Option<&'static dyn Display> {
             &"SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off \
               SET plan_cache_mode = force_generic_plan"
         }
-        // For functions that read queued jobs, which have two indexes. If few jobs were queued at
-        // the last ANALYZE, the planner might otherwise read the whole wrong index and sort it.
+        // Makes a function read queued jobs in index order instead of sorting them. Queued jobs
+        // have two indexes. If few jobs were queued at the last ANALYZE, the planner might
+        // otherwise read the whole wrong index and sort it.
         "INDEX_ORDER" => &"SET enable_sort = off",
         // Makes every join one lookup per row.
         "LOOKUP_JOINS" => {
@@ -116,7 +122,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // The key of the advisory lock that lets one process migrate at a time: "MESHWORK".
         "MIGRATION_LOCK" => &0x4d45_5348_574f_524b_i64,
         "MIGRATION_LOCK_WAIT_MS" => &const { MIGRATION_LOCK_WAIT.as_millis() },
-        // Describes the session of the row `l` of `pg_locks`. Its query is left out, as it may hold secrets.
+        // Describes the session that owns a lock, given the lock's `pg_locks` row as `l`. The
+        // session's query text is omitted, because it may contain secrets.
         "SESSION_OF_LOCK" => &include_str!("upgrade/session_of_lock.sql"),
 
         "ADOPTED" => &MailSource::ADOPTED,

@@ -45,7 +45,8 @@ pub enum Migration {
     },
 }
 
-/// The indexes of version 4. Their keys are expressions, so that their queries match no other index.
+/// The indexes that schema version 4 adds. They index expressions rather than columns, so that the
+/// planner cannot choose another index for their queries.
 const FLOW_INDEXES: &[(&str, &str)] = &[
     ("signal_ids", "meshwork.mail ((job::text || source || ' ' || id)) WHERE child IS NULL"),
     (
@@ -65,7 +66,8 @@ const FLOW_INDEXES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Takes every lock that a script needs, without harm to the sessions that use the tables.
+/// Locks all tables and views for a migration script, without deadlocking the sessions that use
+/// them.
 const LOCK: &str = "DO $$ BEGIN PERFORM meshwork.migration_lock(); END $$;\n";
 
 /// The migrations of this version, in order. `store.version` is the number that have been applied.
@@ -77,7 +79,8 @@ pub const MIGRATIONS: &[Migration] = &[
         indexes: FLOW_INDEXES,
         scripts: &[
             include_str!("migrations/4.sql"),
-            // A type, and a function in the language SQL, must follow everything that it refers to.
+            // The order matters: a type or a `LANGUAGE sql` function must be defined after
+            // everything that it refers to.
             include_str!("functions/before.sql"),
             include_str!("functions/clock.sql"),
             include_str!("functions/restore.sql"),

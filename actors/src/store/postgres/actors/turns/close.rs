@@ -16,8 +16,8 @@ use crate::store::postgres::session::{AccessMode, PgSession, RetryState};
 use crate::store::postgres::stamps::Reached;
 use crate::store::postgres::task::Task;
 
-/// The number of parts into which a blocked batch of turns is split. Committing all parts takes
-/// about as long as one more lock wait.
+/// The number of parts into which a batch of turns is split when a lock blocks it. Committing this
+/// many parts takes about as long as waiting for the lock once more.
 const TURN_SPLIT_PARTS: usize = 16;
 
 impl Task for CloseTurns {

@@ -121,7 +121,7 @@ struct OpenTurnsReply {
 }
 
 impl OpenTurnsReply {
-    /// Returns `None` if the caller has no lease.
+    /// Decodes the reply. Returns `None` if the calling node has no lease.
     fn new(row: &Row, generation: Generation) -> Result<Option<Self>, RowError> {
         if !row.try_get::<_, bool>("is_live")? {
             return Ok(None);
@@ -133,7 +133,7 @@ impl OpenTurnsReply {
         Ok(Some(reply))
     }
 
-    /// Decodes a `meshwork.opened`.
+    /// Decodes one record of the SQL type `meshwork.opened`, and adds it to the reply.
     fn push(&mut self, record: &[u8], generation: Generation) -> Result<(), RowError> {
         let mut fields = RecordReader::of(record)?;
         let state = State { version: fields.next()?, record: fields.text()?.map(Into::into) };
@@ -155,7 +155,8 @@ impl OpenTurnsReply {
         };
         let is_blocked = next == NextWork::Blocked;
         let records = fields.next::<Option<Vec<&[u8]>>>()?.unwrap_or_default();
-        // A follower that cannot be read is set aside when it is claimed.
+        // Stop at the first further message whose row cannot be decoded. That message is set aside
+        // later, when it is claimed.
         let spec = |record: &&[u8]| Some(EncodedJob::new(record).ok()?.job(None).ok()?.spec);
         let followers: Vec<_> = records.iter().filter(|_| !is_blocked).map_while(spec).collect();
         self.opened.push(OpenedTurn {

@@ -20,7 +20,7 @@ use crate::store::postgres::rows::{after_ms, at_ms, millis, number, saturated, t
 const CLOSE: &str = "SELECT * FROM meshwork.close_turns($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, \
     $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23)";
 
-/// The parameters of one call. They stay the same if it has to be repeated.
+/// The parameters of one call of `close_turns`. A retry sends the same parameters.
 pub(super) struct CloseTurnsParameters<'a> {
     owner: &'a Owner,
     turns: &'a [&'a CloseTurn],
@@ -81,7 +81,8 @@ struct JobColumns<'a> {
     arguments: Vec<&'a str>,
 }
 
-/// A stored message that succeeds. Only a leader has a token.
+/// A stored message that the turn marks as succeeded. Only the first message of a turn is claimed,
+/// so only it has a fencing token.
 #[derive(Serialize)]
 struct EndRow {
     turn: i32,
