@@ -1,6 +1,6 @@
-//! The limits and timeouts of the store actors, each with its reason.
+//! The bounds and timeouts that the store actors share.
 //!
-//! Limits that belong to the store protocol are in [`meshwork_protocol::store::bounds`].
+//! Bounds that belong to the store protocol are in [`meshwork_protocol::store::bounds`].
 
 use std::time::Duration;
 

@@ -39,7 +39,8 @@ pub async fn take_census(
     paused: &[(QueueName, u64)],
     known: &[QueueName],
 ) -> StoreResult<CensusFindings> {
-    // This goes first, because it waits for the jobs in SQLite's inbox.
+    // The lanes are listed first, because on SQLite that request waits until the jobs in the inbox
+    // table have been imported.
     let lanes = lanes(store).await?;
     let mut suspects = Vec::new();
     for request in stuck::requests(budget, &lanes) {
@@ -78,7 +79,7 @@ pub async fn take_census(
     Ok(findings)
 }
 
-/// Reads the details of a few suspects, and adds the stuck ones to `findings`.
+/// Reads the details of a few jobs that may be stuck, and adds the stuck ones to `findings`.
 async fn examine(
     store: &StoreHandle,
     findings: &mut CensusFindings,
@@ -107,7 +108,8 @@ async fn examine(
     Ok(())
 }
 
-/// Keeps one job that cannot be read from failing every census.
+/// Replaces a permanent error with an empty result, so that one unreadable job does not make every
+/// census fail.
 fn unless_damaged<T: Default>(read: StoreResult<T>) -> StoreResult<T> {
     read.or_else(|error| if error.is_retryable() { Err(error) } else { Ok(T::default()) })
 }

@@ -47,7 +47,8 @@ impl StoreHealth {
     /// Records a failed lease renewal, or any request that failed with [`StoreError::Gone`].
     pub(crate) fn failed(&mut self, now: Instant, error: &StoreError) {
         match (*self, error) {
-            // A lost lease is an answer from a working store, and has its own log line.
+            // `LeaseLost` is no outage, because only a working store returns it. It is logged
+            // elsewhere.
             (Self::Gone, _) | (_, StoreError::LeaseLost(_)) => {}
             (_, StoreError::Gone(_)) => {
                 *self = Self::Gone;
@@ -116,7 +117,8 @@ mod tests {
 
     fn logged(renewals: &[&Result<(), StoreError>]) -> Vec<String> {
         let (sender, lines) = channel();
-        // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+        // If only one subscriber exists, tracing lets another test's thread disable a callsite for
+        // all threads. A second subscriber prevents that.
         let _second = tracing::Dispatch::new(Lines(channel().0));
         tracing::subscriber::with_default(Lines(sender), || {
             let mut health = StoreHealth::default();

@@ -24,7 +24,8 @@ pub struct MemoryStore {
     /// The offset of the store's monotonic clock from the uptime.
     ahead_ms: u64,
     closed: bool,
-    /// Notifies the listener of released dependants and of mail.
+    /// Notifies the listener when dependent jobs become due, and when a job's mailbox has a new
+    /// entry.
     notices: Option<mpsc::Sender<Notice>>,
 }
 

@@ -1,5 +1,5 @@
-//! Notifications from a store: that jobs were inserted externally or became due, and that a running job
-//! has mail.
+//! Notifications from a store: that jobs were inserted externally or became due, and that a running
+//! job has mail (a ready entry in its mailbox).
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 /// The maximum number of unread notices. It leaves room for one per node of a large mesh.
 const NOTICES_MAX: usize = 1_024;
 
-/// The notices of a store for its node. The store listens for them until this is dropped.
+/// Receives the notices that a store sends to its node. The store keeps listening for notifications
+/// until this is dropped.
 #[derive(Debug)]
 pub struct Notices(mpsc::Receiver<Notice>, MailRouter, Option<mpsc::Sender<Notice>>);
 
@@ -29,7 +30,8 @@ impl Notices {
         self.1.clone()
     }
 
-    /// Diverts the hints of other processes to the returned queue, with a copy of each [`Notice::Listening`].
+    /// Diverts hints from other processes to the returned channel. The channel also receives a copy
+    /// of each [`Notice::Listening`].
     pub fn divert_hints(&mut self) -> mpsc::Receiver<Notice> {
         let (sender, hints) = mpsc::channel(NOTICES_MAX);
         self.2 = Some(sender);
@@ -50,7 +52,8 @@ impl Notices {
             }
             let Notice::Mail { job, source } = notice else { return Some(notice) };
             let Some(flow) = self.1.0.get(&job) else { return Some(notice) };
-            // A flow that misses the notice finds its mail when it is suspended.
+            // Dropping the notice is safe: the flow's mailbox is checked again when the flow is
+            // suspended.
             let _ = flow.try_send(source);
         }
     }
@@ -69,7 +72,8 @@ impl MailRouter {
     }
 }
 
-/// The digests of the sources that have become ready for one job.
+/// Receives the mail notices for one job. Each is the digest (hash) of a mailbox source that has
+/// become ready.
 #[derive(Debug)]
 pub struct MailSubscription {
     mail_router: MailRouter,
@@ -78,7 +82,8 @@ pub struct MailSubscription {
 }
 
 impl MailSubscription {
-    /// Returns the next digest. If there is none, `task` is woken when one arrives.
+    /// Returns the digest of the next ready mailbox source. If there is none, `task` is woken when
+    /// one arrives.
     pub fn take(&mut self, task: &mut Context<'_>) -> Option<u32> {
         if let Poll::Ready(digest) = self.digests.poll_recv(task) { digest } else { None }
     }
@@ -86,7 +91,8 @@ impl MailSubscription {
 
 impl Drop for MailSubscription {
     fn drop(&mut self) {
-        // A later attempt may have subscribed already.
+        // A later attempt may have replaced this subscription already, so the router's entry is
+        // removed only if its channel is closed.
         self.digests.close();
         self.mail_router.0.remove_if(&self.job, |_, sender| sender.is_closed());
     }

@@ -38,7 +38,7 @@ pub async fn read(
     Ok(History::new(now_ms, period, &rollups, selection))
 }
 
-/// The additions of one process that the store may not have yet.
+/// Buffers one process's additions to the rollups until they are known to be stored.
 #[derive(Debug)]
 pub struct RollupWriter {
     id: u64,
@@ -65,7 +65,8 @@ impl RollupWriter {
     /// Writes the queued additions. It is safe to repeat after an error or a cancellation.
     pub async fn flush(&mut self, store: &StoreHandle, now_ms: u64) -> StoreResult<()> {
         while let Some((nth, addition)) = self.unwritten.front() {
-            // One at a time, so that no two nodes lock these rows in different orders.
+            // The periods are written one at a time, so that no two nodes lock their rows in
+            // different orders.
             for period in Period::ALL {
                 swap(store, addition, period, (self.id, *nth), now_ms).await?;
             }

@@ -1,4 +1,4 @@
-//! The limits that all store backends share, each with the reason for its value.
+//! The bounds that all store backends share, each with the reason for its value.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub const EXPIRE_MAX: usize = CLAIM_MAX;
 /// milliseconds. Later claims and lease renewals process the rest.
 pub const SETTLE_MAX: usize = 512;
 
-/// A failed job is halted if it is due in more than this time.
+/// A failed job counts as halted if its due time is further in the future than this.
 pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.

@@ -2,7 +2,7 @@
 //!
 //! The requests and their shared rules are grouped by feature: [`jobs`], [`flows`], [`actors`],
 //! [`limits`], [`nodes`] and [`inspect`]. Each store has the same folders, and implements a request
-//! under the path of its definition.
+//! at the same relative path at which it is defined here.
 //!
 //! [`JobTable`], in `model`, is the in-memory reference model. It answers each request immediately,
 //! and every SQL store must give the same answers.

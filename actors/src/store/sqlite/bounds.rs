@@ -10,11 +10,11 @@ pub const BUSY_BACKOFF: Duration = Duration::from_micros(200);
 /// it. This is about ten commits.
 pub const OVERDUE: Duration = Duration::from_millis(10);
 
-/// The backoff of an overdue process.
+/// The backoff of a process that has waited longer than `OVERDUE` for the write lock.
 pub const OVERDUE_BACKOFF: Duration = Duration::from_micros(50);
 
-/// How long the backoff keeps its initial value. A handful of processes can each commit several
-/// times in this period.
+/// How long the backoff for the write lock keeps its initial value before it grows. A handful of
+/// processes can each commit several times in this period.
 pub const BUSY_FAIR: Duration = Duration::from_millis(50);
 
 const _: () = assert!(

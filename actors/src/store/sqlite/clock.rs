@@ -64,7 +64,8 @@ impl MonotonicClock {
         StoreTime { unix_ms: self.source.unix_ms(), monotonic_ms }
     }
 
-    /// Returns whether an older edition of the database was seen after a newer one.
+    /// Returns whether the database was restored from a copy, which shows as an older `Edition`
+    /// following a newer one.
     pub(super) fn is_restored(&self) -> bool {
         self.is_restored.get()
     }
@@ -207,8 +208,8 @@ impl FileEdition {
         }
     }
 
-    /// Returns the edition to remember, or `None` if normal writes cannot have led here from
-    /// `before`.
+    /// Returns the edition to remember, or `None` if normal writes cannot have taken the file from
+    /// edition `before` to this state.
     pub(super) fn after(self, before: Option<Edition>) -> Option<Option<Edition>> {
         match self {
             Self::Unknown => Some(before),

@@ -18,7 +18,8 @@ const STATEMENTS_MAX: usize = 384;
 pub(super) struct Connection {
     file: rusqlite::Connection,
     layout: Layout,
-    /// The statements that were adapted to a shared file, by their original text.
+    /// Maps each statement's original text to its form for a file that is shared with an
+    /// application.
     adapted: RefCell<HashMap<String, String>>,
 }
 

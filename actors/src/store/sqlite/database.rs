@@ -48,7 +48,8 @@ const LOG_BYTES_IDLE: u64 = 1 << 20;
 pub(super) trait PendingRequest: Send {
     /// Executes the request and saves its reply.
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()>;
-    /// Returns whether the request has to wait for the rows of the inbox.
+    /// Returns whether the request has to wait until the rows in the inbox table have been imported
+    /// as jobs.
     fn follows_inbox(&self) -> bool;
     /// Saves `error` as the reply.
     fn fail(&mut self, error: StoreError);
@@ -81,14 +82,14 @@ pub(super) struct Database {
     /// Whether pages were freed, and the file needs a checkpoint to be truncated.
     has_shrunk: Cell<bool>,
     failures: Throttle,
-    /// Notifies the node of newly due jobs and of mail.
+    /// Notifies the node of newly due jobs, and of ready entries in the mailboxes of running jobs.
     notices: Option<mpsc::Sender<Notice>>,
     /// The announcement count at the last poll.
     announcements: u64,
 }
 
-/// Caches the seqs of nodes and handlers by name. Node entries last for one transaction. A rollback
-/// clears the cache, because the transaction may have created some of the rows.
+/// Caches the seqs (row ids) of nodes and handlers by name. Node entries last for one transaction.
+/// A rollback clears the cache, because the transaction may have created some of the rows.
 #[derive(Default)]
 struct SeqCache {
     nodes: HashMap<NodeId, i64>,
@@ -165,7 +166,7 @@ impl Database {
         }
     }
 
-    /// Returns the number of the newest row of the inbox, if it has any.
+    /// Returns the seq of the newest row in the inbox table, or `None` if the table is empty.
     pub(super) fn newest_in_inbox(&self) -> Result<Option<i64>, StoreError> {
         self.write_lock.resume();
         let error = |e| self.gone().unwrap_or_else(|| self.store_error(&e));
@@ -185,7 +186,8 @@ impl Database {
             self.write_lock.take(|| self.run("BEGIN IMMEDIATE"))?;
             self.clock.record(&self.connection)?;
             if self.clock.is_taken_over() {
-                // This process would write rows for an outdated schema.
+                // A newer version has migrated the tables, so this process would write rows for an
+                // outdated schema.
                 return Err(rusqlite::Error::SqliteFailure(
                     ffi::Error::new(ffi::SQLITE_SCHEMA),
                     None,
@@ -226,17 +228,17 @@ impl Database {
                 }
             })
         };
-        // A long reader may have left many pages to copy, and a passive checkpoint copies them
-        // without blocking writers. In any other case it would only block another process's full
-        // checkpoint.
+        // A long-running reader may have left many pages to copy, and a passive checkpoint copies
+        // them without blocking writers. If the last checkpoint copied everything, a passive one
+        // would only block another process's full checkpoint.
         let copied = if self.has_copied_log.get() { Ok(()) } else { copy("PASSIVE") };
         let prepared = copied.and_then(|()| file.pragma_update(None, "wal_autocheckpoint", 0));
         let both = || {
             write();
             self.write_lock.without_waiting(|| copy("FULL"))
         };
-        // A reader may prevent the log from restarting for hours, and normal locking is fairer
-        // meanwhile.
+        // The exclusive section is skipped if a reader blocked the last checkpoint. That reader may
+        // prevent the log from restarting for hours, and normal locking is fairer meanwhile.
         let moved =
             if self.has_copied_log.get() { self.write_lock.exclusively(both) } else { both() };
         let enabled = file.pragma_update(None, "wal_autocheckpoint", LOG_PAGES_MAX);
@@ -268,7 +270,8 @@ impl Database {
         let (logged, moved) = self.copy_log("PASSIVE")?;
         let page_bytes: i64 =
             self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
-        // A busy log is left alone, because overwriting a file is cheaper than growing it.
+        // A heavily used log is not truncated, because overwriting a file is cheaper than growing
+        // it.
         let is_light = (0..=number(LOG_BYTES_IDLE)).contains(&(logged * page_bytes));
         if is_light && logged == moved && self.location.log_bytes() > LOG_BYTES_IDLE {
             self.write_lock.without_waiting(|| self.copy_log("TRUNCATE"))?;
@@ -436,7 +439,8 @@ fn is_transaction_error(e: &rusqlite::Error) -> bool {
 }
 
 impl Tx<'_> {
-    /// Runs `work`, and rolls it back if it fails. An outer error aborts the whole transaction.
+    /// Runs `work` in a savepoint. If it fails, it is rolled back and the inner result holds its
+    /// error. An error in the outer result means that the whole transaction has failed.
     pub(super) fn in_savepoint(
         &self,
         work: impl FnOnce() -> rusqlite::Result<()>,
@@ -506,8 +510,8 @@ impl Tx<'_> {
         }
     }
 
-    /// Notifies this node that a source of a running job is ready. The poll that follows is executed
-    /// after the commit.
+    /// Notifies this node that a mailbox source of a running job is ready. Notifying before the
+    /// commit is safe, because the resulting read of the mailbox runs after it.
     pub(super) fn mail_arrived(&self, job: JobId, source: u32) {
         if let Some(notices) = self.notices {
             let _ = notices.try_send(Notice::Mail { job, source });
@@ -521,8 +525,8 @@ impl Tx<'_> {
         announcements::announce(self.connection, self.node(&announcer)?)
     }
 
-    /// Returns an increasing number for the next start. It is based on the time, because the
-    /// numbers that the previous process used are unknown.
+    /// Returns an increasing sequence number for the next job that starts. It is based on the time,
+    /// because the numbers that the previous process used are unknown.
     pub(super) fn next_start(&self) -> i64 {
         let by_time = number(self.now.monotonic_ms.saturating_mul(1_000));
         let next = by_time.max(self.last_start.get().saturating_add(1));

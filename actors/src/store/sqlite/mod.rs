@@ -58,7 +58,7 @@ pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
 #[rtype(result = "()")]
 struct Flush;
 
-/// A message to the store itself: admit the next rows of the inbox.
+/// A message to the store itself: import the next rows of the inbox table as jobs.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct AdmitInbox;
@@ -111,8 +111,9 @@ impl SqliteStore {
 
     /// Opens the store in a file that also holds an application's tables, like [`open`](Self::open).
     ///
-    /// If the file has no store yet, one is created whose names all start with `meshwork_`. From then
-    /// on, `open` recognizes the file. An existing store keeps its names.
+    /// If the file has no store yet, one is created, and the names of its tables and indexes all
+    /// start with `meshwork_`. From then on, `open` recognizes the file. An existing store keeps
+    /// its table names.
     ///
     /// # Errors
     /// Returns an [`OpenError`] that names the remedy.
@@ -167,7 +168,7 @@ impl SqliteStore {
         }
     }
 
-    /// Admits some rows of the inbox, and runs the requests that waited for them.
+    /// Imports some rows of the inbox table, and runs the requests that waited for them.
     fn admit(&mut self) {
         let Some(database) = &mut self.database else { return };
         let ready = self.admission.step(database);
@@ -264,9 +265,9 @@ impl<O: Operation> Handler<Call<O>> for SqliteStore {
     type Result = DeferredResponse<O>;
 
     fn handle(&mut self, Call(operation): Call<O>, ctx: &mut Self::Context) -> Self::Result {
-        // The actix mailbox is drained before a scheduled flush runs, so lease requests behind a
-        // backlog are seen in time. This input lets the batcher still commit during a flood of
-        // requests.
+        // A scheduled flush runs only after the actix mailbox is drained, so lease requests behind
+        // a backlog are seen in time. A flood of requests could keep delaying the flush, so this
+        // input also gives the batcher a chance to commit.
         self.input(Input::Arriving, ctx);
         let idle_response = self.database.as_ref().and_then(|it| operation.idle_response(it));
         DeferredResponse { operation, idle_response, batcher: self.batcher.clone() }

@@ -1,6 +1,8 @@
-//! Lets a constant statement name states and flags. Partial indexes need them as literals.
+//! Macros that let constant SQL statements refer to states and flags by name. The names expand to
+//! literals, because partial indexes do not match bound parameters.
 
-/// Concatenates string literals and the numbers for the names between them.
+/// Concatenates string literals and names such as `QUEUED`, replacing each name with its stored
+/// number.
 macro_rules! sql {
     (@ SCHEDULED) => { 0 };
     (@ QUEUED) => { 1 };
@@ -93,7 +95,8 @@ mod tests {
     fn statements_name_their_states() {
         let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/sqlite")];
         while let Some(path) = paths.pop() {
-            // Migrations keep their numbers, and this file has the examples below.
+            // Migrations may write states as numbers, and this file contains deliberate examples of
+            // that.
             if path.ends_with("schema") || path.ends_with("named.rs") {
                 continue;
             }

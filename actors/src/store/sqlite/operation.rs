@@ -23,7 +23,8 @@ pub(super) trait Operation: Request {
         false
     }
 
-    /// Returns the response of a poll that has nothing to do, which then takes no write lock.
+    /// Returns the response at once if the request is a poll with nothing to do. Such a request is
+    /// not queued and takes no write lock.
     fn idle_response(&self, _: &Database) -> Option<Self::Response> {
         None
     }

@@ -5,9 +5,10 @@
 //! since a new writer must reread the changed pages, but they can starve the others. With five busy
 //! processes, one can wait while the others do a third of all their writes.
 //!
-//! A process that has waited for 10 ms therefore raises a flag, and other processes hold back while
-//! the flag is up. This costs at most a tenth of the throughput, whereas a strict queue would cost
-//! about a quarter. A process also raises the flag to follow its commit with a full checkpoint.
+//! A process that has waited for 10 ms is therefore *overdue* and raises a flag, and other
+//! processes hold back while the flag is up. This costs at most a tenth of the throughput, whereas
+//! a strict queue would cost about a quarter. A process also raises the flag so that it can run a
+//! full checkpoint right after its commit.
 //!
 //! The flag is an `flock` on the WAL file. SQLite never locks that file, all processes share it
 //! while the database is open, and the kernel releases the lock when a process exits. The flag
@@ -33,8 +34,8 @@ use rusqlite::Connection;
 use super::bounds::{BUSY_BACKOFF, BUSY_FAIR, OVERDUE, OVERDUE_BACKOFF};
 use crate::store::bounds::BUSY_WAIT;
 
-/// A process yields to overdue processes for at most its busy wait divided by this number. The
-/// remaining time is for SQLite's own lock, in case an overdue process has been stopped.
+/// A process yields to overdue processes for at most `busy_wait / YIELD_DIVISOR`. The rest of
+/// `busy_wait` is left for taking SQLite's own lock, in case an overdue process has been suspended.
 const YIELD_DIVISOR: u32 = 10;
 
 /// The backoff after a long wait, which is typical with many processes. It limits 64 processes to
@@ -42,7 +43,8 @@ const YIELD_DIVISOR: u32 = 10;
 /// cores.
 const BUSY_BACKOFF_MAX: Duration = Duration::from_millis(2);
 
-/// Installs a busy handler that retries for up to `busy_wait`. It does not use the flag yet.
+/// Installs a busy handler that retries for up to `busy_wait`. The handler does not raise the
+/// overdue flag until the connection has a `WriteLock`.
 pub(super) fn install_busy_handler(
     connection: &mut Connection,
     busy_wait: Duration,
@@ -57,9 +59,9 @@ pub(super) struct WriteLock {
     busy_wait: Duration,
     /// How long the connection yields to an overdue process.
     yield_timeout: Duration,
-    /// Whether another process's flag is ignored until it is seen down. This is set if the flag
-    /// outlasted `yield_timeout` while SQLite's lock was free, which means that the process is
-    /// suspended.
+    /// Whether another process's flag is ignored until it is lowered. This is set if the flag
+    /// stayed up longer than `yield_timeout` while SQLite's lock was free, which means that the
+    /// process is suspended.
     is_ignored: Cell<bool>,
     /// Whether [`exclusively`](Self::exclusively) is running.
     is_exclusive: Cell<bool>,
@@ -111,8 +113,9 @@ impl WriteLock {
         outcome
     }
 
-    /// Runs `work` so that [`take`](Self::take) raises the flag at once, and leaves it up until `work` ends.
-    /// Other processes then hold back after the commit too.
+    /// Runs `work` as an exclusive section: [`take`](Self::take) raises the flag at once, and
+    /// leaves it up until `work` ends. Other processes therefore keep holding back after the
+    /// commit.
     pub(super) fn exclusively<T>(&self, work: impl FnOnce() -> T) -> T {
         let _asking = FlagGuard(&self.flag);
         self.is_exclusive.set(true);
@@ -149,11 +152,12 @@ impl WriteLock {
     }
 }
 
-/// One connection's handle to the flag.
+/// One connection's handle to the flag that makes other processes yield the write lock.
 struct OverdueFlag {
     file: File,
-    /// The pending request for the write lock, if any. SQLite also waits for other locks, and a
-    /// flag raised during those waits would never be lowered.
+    /// The pending request for the write lock, if any. The flag is raised only during such a
+    /// request: SQLite also waits for other locks, and a flag raised during those waits would never
+    /// be lowered.
     ///
     /// Only one thread uses this. The mutex exists because SQLite's busy handler must be `Send`.
     asking: Mutex<Option<LockRequest>>,
@@ -448,7 +452,7 @@ mod tests {
         assert!(own.1.is_ignored.get() && own.1.flag.is_up_elsewhere());
     }
 
-    /// The time spent yielding to another flag counts towards the total.
+    /// The time spent yielding to another process's flag counts towards the total wait.
     #[test]
     fn wait_time_counts_from_the_start_of_the_lock_request() {
         let folder = tempfile::tempdir().unwrap();
@@ -473,7 +477,7 @@ mod tests {
         assert!(!other.flag.is_up_elsewhere());
     }
 
-    // The filesystems of macOS and Windows reject this name.
+    // The filesystems of macOS and Windows reject file names that are not valid Unicode.
     #[cfg(target_os = "linux")]
     #[test]
     fn log_is_found_through_symlinks_and_non_utf8_names() {

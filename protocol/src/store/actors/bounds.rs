@@ -14,6 +14,6 @@ pub const LISTED_TIMERS_MAX: usize = 16 * TIMERS_MAX;
 /// a turn.
 pub const TIMER_RECHECK: Duration = Duration::from_secs(1);
 
-/// How long a finished message is safe from retention, so that a repeated call is not applied again. It
-/// outlasts a restart or a failover of the database.
+/// How long a finished message is exempt from pruning, so that a repeated call is not applied
+/// again. This is longer than a restart or a failover of the database takes.
 pub const MESSAGE_KEPT: Duration = Duration::from_secs(600);

@@ -1,19 +1,21 @@
 //! The order in which a family of jobs is undone.
 //!
-//! A flow that [unwinds](super::family::CloseAction::Unwind) cancels all its attached descendants, also
-//! those below a finished child. A deleted child has handed its own children
-//! [to its parent](super::mailbox::Source::ADOPTED). If the flow has compensations, each descendant that
-//! has not succeeded is marked as *undone* in its own row, and can never be retried.
+//! A flow that [unwinds](super::family::CloseAction::Unwind) cancels all its attached descendants,
+//! including those below a finished child. Deleting a child loses none of them, because its own
+//! children move [to its parent](super::mailbox::Source::ADOPTED). If the flow has compensations,
+//! each descendant that has not succeeded is marked as *undone* in its own row, and can never be
+//! retried.
 //!
 //! Three kinds of records order the remaining work. They outlive the rows of their jobs, so
 //! deleting a finished job changes nothing.
 //!
-//! - The *undo waits* of a flow list the descendants that it waits for, and then its compensations.
-//!   A job leaves these lists once it has finished and its own list is empty. A compensation is
-//!   blocked until it is first in the list.
+//! - The *undo waits* of a flow are a list of the descendants that it waits for, followed by its
+//!   compensations. A job is removed from all such lists once it has finished and has no undo waits
+//!   of its own. A compensation is blocked until it is first in its flow's list.
 //! - A *hold* blocks the other jobs of a flow's serial key. It is taken
-//!   [while the flow runs](crate::store::SaveStep::takes_hold), so there is no gap when the flow finishes.
-//!   It is released once the flow has finished and has no undo waits.
+//!   [while the flow runs](crate::store::SaveStep::takes_hold), so no other job can start between
+//!   the flow's end and its compensations. It is released once the flow has finished and has no
+//!   undo waits.
 //! - The *undoers* are the unfinished compensations that have been unblocked, and the children of
 //!   undoers. They [overtake](next_front) holds and blocked jobs, either of which may be waiting
 //!   for them.
@@ -34,8 +36,8 @@ pub struct SerialPosition {
 /// Returns the job that replaces the `front` of a serial key, if any, given the oldest job `behind` it
 /// and the key's oldest `undoer`.
 ///
-/// If the key is neither held nor blocked, an undoer waits like any other job, because it may have
-/// to undo a job ahead of it.
+/// If the serial key has no hold and its oldest job is not blocked, an undoer waits its turn like
+/// any other job, because it may have to undo a job ahead of it.
 pub fn next_front(
     front: Option<SerialPosition>,
     behind: SerialPosition,

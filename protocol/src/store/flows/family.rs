@@ -13,8 +13,8 @@ use crate::store::request::Request;
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
 pub const CHECKED_ANCESTORS_MAX: usize = 16;
 
-/// The number of a flow's descendants that its compensation is checked against. Each costs two
-/// reads.
+/// The maximum number of descendants that are checked for conflicting serial keys when a flow
+/// registers a compensation. Each costs two reads.
 const CHECKED_DESCENDANTS_MAX: usize = 100;
 
 /// Reads a job's parent and serial keys.
@@ -46,12 +46,13 @@ pub struct Ancestry {
     pub undo_keys: Vec<String>,
 }
 
-/// Returns another serial key that a new compensation with this `tenant` and `key` could block
-/// until an ancestor finishes. `line` lists the flow, and then its ancestors.
+/// Checks whether a new compensation with this `tenant` and serial `key` could keep a different
+/// serial key blocked until an ancestor finishes, and returns that other key. `line` lists the
+/// flow, and then its ancestors.
 ///
-/// A compensation with an ancestor's key runs only after that ancestor has finished. Until then,
-/// the holds and earlier compensations below the ancestor keep their keys blocked. The ancestor
-/// would deadlock if it awaited a job with one of those keys.
+/// A compensation that shares an ancestor's serial key runs only after that ancestor has finished.
+/// Until then, the holds and earlier compensations of the jobs below the ancestor keep their own
+/// serial keys blocked. The ancestor would deadlock if it awaited a job with one of those keys.
 pub fn blocked_key<'a>(line: &'a [Ancestry], tenant: &str, key: &str) -> Option<&'a str> {
     let has_key = |it: &Ancestry| it.key.as_ref().is_some_and(|it| it.0 == tenant && it.1 == key);
     let below = &line[..line.iter().position(has_key)?];
@@ -59,11 +60,12 @@ pub fn blocked_key<'a>(line: &'a [Ancestry], tenant: &str, key: &str) -> Option<
     keys.map(String::as_str).find(|other| *other != key)
 }
 
-/// Searches a flow's descendants for a compensation that uses an ancestor's serial key. A new
-/// compensation of the flow would wait for it, and [block](blocked_key) its own key meanwhile.
+/// Searches a flow's descendants for a compensation that uses the serial key of one of the flow's
+/// ancestors. A new compensation of the flow would have to wait for that compensation, and would
+/// [block](blocked_key) its own serial key meanwhile.
 #[derive(Debug)]
 pub struct DescendantSearch {
-    /// The tenants and keys to look for.
+    /// The tenants and serial keys of the ancestors, which the search looks for.
     keys: Vec<(String, String)>,
     /// The jobs to visit, nearest first.
     jobs: VecDeque<(JobId, Relation)>,
@@ -78,12 +80,13 @@ enum Relation {
 }
 
 impl DescendantSearch {
-    /// Starts the search before or after `flow` registers a compensation with `key`. `line` lists
-    /// the flow and then its ancestors. `is_stored` is whether `line` already includes the
-    /// compensation.
+    /// Starts the search before or after `flow` registers a compensation with the serial key `key`.
+    /// `line` lists the flow and then its ancestors. `is_stored` is whether `line` already includes
+    /// the compensation.
     pub fn new(flow: JobId, line: &[Ancestry], key: &str, is_stored: bool) -> Self {
-        // If `line` already had a second key, no descendant was allowed to register the ancestor's
-        // key.
+        // An ancestor's serial key needs no search if `line` already had a different serial key
+        // below that ancestor. No descendant was then allowed to register a compensation with the
+        // ancestor's key.
         let was_allowed = |it: &(String, String)| {
             blocked_key(line, &it.0, &it.1).is_none_or(|second| is_stored && second == key)
         };
@@ -98,9 +101,9 @@ impl DescendantSearch {
         self.jobs.front().map(|it| it.0)
     }
 
-    /// Visits the [next job](Self::next_job), and returns the ancestor's key if the job uses it for
-    /// a compensation. `mail` must be read after `ancestry`, so that a compensation enqueued in between
-    /// is not missed.
+    /// Visits the [next job](Self::next_job), and returns an ancestor's serial key if the job uses
+    /// it for a compensation. `mail` must be read after `ancestry`, so that a compensation enqueued
+    /// in between is not missed.
     pub fn visit(&mut self, ancestry: &Ancestry, mail: &[MailRecord]) -> Option<String> {
         let found = match self.jobs.pop_front()?.1 {
             Relation::Flow => None,
@@ -143,7 +146,7 @@ pub enum UndoCheck {
 /// `line` lists the job and then its ancestors, as far as this function has requested them.
 pub fn must_be_undone(job: JobId, line: &[Ancestry], has_compensations: Option<bool>) -> UndoCheck {
     let Some((own, ancestors)) = line.split_first() else { return UndoCheck::NeedsAncestry(job) };
-    // The job's own flag remains even if the cancelled ancestor was deleted.
+    // The job's own `is_undone` flag stays set even if the cancelled ancestor was deleted.
     if own.is_undone || ancestors.iter().any(|it| it.is_cancelled) {
         return has_compensations.map_or(UndoCheck::NeedsCompensations, UndoCheck::Decided);
     }

@@ -1,11 +1,13 @@
 //! The mailbox of a job: its signals, its children and its compensations.
 //!
-//! Each entry belongs to a [`MailSource`]. A *wait* is a [step](super::steps) that lists sources. A signal
-//! source is *ready* once it has an unread signal, and a source of children once all have finished.
+//! Each entry belongs to a [`MailSource`]. A *wait* is a [step](super::steps) that lists the
+//! sources it waits for. A source of signals is *ready* once it has an unread signal. A source of
+//! children is ready once all those children have finished.
 //!
-//! - Only the job's owner answers a wait, by *polling* it with a fenced write. That write takes the
-//!   source that was ready [first](first_ready), or else stores the timeout. Nothing else reads a signal,
-//!   so a wait that the handler no longer reaches consumes none.
+//! - Only the job's owner answers a wait, by *polling* it with a write that checks the fencing
+//!   token. That write stores the values of the source that was ready [first](first_ready), or a
+//!   timeout if the deadline has passed. Nothing else reads a signal, so a wait that the handler no
+//!   longer reaches consumes no signal.
 //! - A snoozed job becomes due when a source is ready for one of the waits polled by its last
 //!   attempt. Stores check this when an entry arrives and when the job snoozes, so no arrival is
 //!   missed. A [quiet](super::resume) wait counts even without such a poll.
@@ -48,11 +50,12 @@ pub const TIMED_OUT: &str = "null";
 pub struct MailSource(pub String);
 
 impl MailSource {
-    /// The source for the attached children of discarded steps. `adopted STEP` is the source for
-    /// the descendants handed over by that step's deleted children.
+    /// The mailbox source that keeps the attached children of steps that a rewind has discarded.
+    /// The source `adopted STEP` keeps the descendants of that step's deleted children.
     pub const ADOPTED: &str = "adopted";
 
-    /// Returns the source to which a deleted child of this source hands its own children.
+    /// Returns the mailbox source that takes over the children of a child in this source, when that
+    /// child is deleted.
     #[must_use]
     pub fn adopted(&self) -> Self {
         let step = self.0.strip_prefix("children ");
@@ -74,7 +77,7 @@ impl MailSource {
         Self(format!("{} {step}", if kind == ChildKind::Undo { "undo" } else { "children" }))
     }
 
-    /// Returns the name of the signal, if this is the source of one.
+    /// Returns the signal's name, if this is a source of signals.
     pub fn signal_name(&self) -> Option<&str> {
         self.0.strip_prefix("signal ")
     }
@@ -111,7 +114,7 @@ pub enum ChildKind {
     Attached,
     /// The jobs are inserted with the step, and outlive their parent.
     Detached,
-    /// The step has one job, which is inserted if the parent dies or is cancelled.
+    /// The step's only job is a compensation, which is inserted if the parent dies or is cancelled.
     Undo,
 }
 
@@ -256,7 +259,8 @@ pub struct MailRecord {
 }
 
 impl MailRecord {
-    /// Returns the word for [`pending`](Self::pending) that suits the kind of entry.
+    /// Returns the entry's status as a word, such as "unread" or "finished". It depends on
+    /// [`pending`](Self::pending) and on the kind of entry.
     pub fn status(&self) -> &'static str {
         let (pending, done) = match self.source.0.split_once(' ') {
             _ if self.undelivered => return "undelivered",

@@ -1,14 +1,15 @@
-//! The requests by which an attempt reads only what has changed since an earlier one.
+//! The requests with which an attempt of a flow reads only what has changed since an earlier
+//! attempt.
 //!
 //! Each step carries the fencing token that its job had when the step last changed. If a node has
 //! [cached](crate::flow::cache) the steps as of some token, it needs only the steps with that token
 //! or a higher one.
 //!
-//! An open wait becomes *quiet* when a later attempt polls it and finds nothing ready. Further
-//! attempts need not poll it before its deadline. When one of its sources becomes ready, the store
-//! *rouses* the wait: it stops being quiet, and counts as polled under the job's current token. It
-//! therefore [wakes](super::mailbox) the job, but at most once if the handler no longer reaches it.
-//! After a rewind no wait is quiet.
+//! An unanswered wait becomes *quiet* when a later attempt polls it and finds nothing ready.
+//! Further attempts need not poll it before its deadline. When one of its mailbox sources becomes
+//! ready, the store *rouses* the wait: it stops being quiet, and counts as polled under the job's
+//! current token. A roused wait therefore [wakes](super::mailbox) the job. If the handler no longer
+//! reaches the wait, this happens at most once. After a rewind no wait is quiet.
 
 use std::sync::Arc;
 
@@ -27,7 +28,8 @@ pub struct ResumeFlow {
 }
 
 impl ResumeFlow {
-    /// Returns the lowest token of the steps to read from a flow in `run`, or `None` for all steps.
+    /// Returns the lowest fencing token of the steps that must be read, given the flow's current
+    /// `run`. Returns `None` if all steps must be read.
     pub fn since(&self, run: u32) -> Option<FencingToken> {
         self.known.filter(|(known, _)| *known == run).map(|(_, token)| token)
     }
@@ -43,9 +45,11 @@ impl Request for ResumeFlow {
 pub struct FlowChanges {
     /// The flow.
     pub flow: StoredFlow,
-    /// Whether `flow` has only the changed steps. A store that may have lost commits returns all.
+    /// Whether `flow` has only the changed steps. A store that may have lost commits returns all
+    /// steps.
     pub is_partial: bool,
-    /// The store's monotonic clock, from which the remaining times of the steps count.
+    /// The current time on the store's monotonic clock. The steps' remaining wait times are
+    /// relative to it.
     pub now_ms: u64,
     /// The names of the quiet waits among the steps of `flow`, in any order.
     pub quiet: Vec<Arc<str>>,
@@ -57,9 +61,9 @@ pub struct FlowChanges {
 pub struct ReadEvents {
     /// The job.
     pub job: JobId,
-    /// The sources whose arrivals are wanted, each once.
+    /// The mailbox sources whose arrival times to read, without duplicates.
     pub sources: Vec<MailSource>,
-    /// The names of the sleeps and open waits whose deadlines are wanted, each once.
+    /// The names of the sleeps and unanswered waits whose deadlines to read, without duplicates.
     pub steps: Vec<Arc<str>>,
 }
 

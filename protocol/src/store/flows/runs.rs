@@ -28,7 +28,7 @@ impl Request for ReadFlow {
 pub struct StoredFlow {
     /// The number of the run, starting at 1.
     pub run: u32,
-    /// The run that last began without steps. It is lower than `run` after a rewind.
+    /// The latest run that began with an empty journal. It is lower than `run` after a rewind.
     pub fresh_run: u32,
     /// The [version](crate::store::SaveStep::version) of the handler that began `fresh_run`, or 0.
     pub version: u32,
@@ -59,11 +59,12 @@ impl Default for StoredFlow {
 
 /// Ends the attempt of a running flow, and makes its next run due at once.
 ///
-/// The flow gets the new arguments, and loses its steps, version, progress, attempts and charges.
-/// It keeps its id, its keys and its position in them, its parent and its unread signals. It also
-/// keeps the ids of the newest [`UNREAD_SIGNALS_MAX`](super::signals::UNREAD_SIGNALS_MAX) received
-/// signals, so that duplicates are recognised. Its compensations are dropped, and its children
-/// become independent jobs.
+/// The flow gets the new arguments, and loses its steps, version and progress. Its counts of
+/// attempts, crashes and lease expiries are reset. It keeps its id, all its keys, its position
+/// among the jobs that share them, its parent and its unread signals. It also keeps the ids of the
+/// newest [`UNREAD_SIGNALS_MAX`](super::signals::UNREAD_SIGNALS_MAX) received signals, so that
+/// duplicates are recognised. Its compensations are dropped, and its children become independent
+/// jobs.
 #[derive(Clone, Debug)]
 pub struct Continue {
     /// The claim under which the flow runs.
@@ -106,11 +107,13 @@ pub enum Continued {
 
 /// Discards a step and all that were stored after it, and makes the flow due at once in a new run.
 ///
-/// A dead or cancelled flow is requeued as by a [`Replay`](crate::store::Replay). An unfinished one loses its
-/// unstarted claim, attempts, charges and error. The flow keeps its arguments and version.
+/// A dead or cancelled flow is requeued as by a [`Replay`](crate::store::Replay). An unfinished
+/// flow loses its unstarted claim and its error, and its counts of attempts, crashes and lease
+/// expiries are reset. The flow keeps its arguments and version.
 ///
-/// - Signals that the discarded waits had received are unread again, in their old order. So are those
-///   of the waits that a discarded step has [deleted](crate::store::SaveStep::forgets).
+/// - Signals that the discarded waits had received become unread again, in their original order.
+///   This includes signals received by waits that a discarded step had
+///   [deleted](crate::store::SaveStep::forgets).
 /// - Attached children of the discarded steps are cancelled with their descendants, and can never be
 ///   retried. Detached ones go on. Neither kind is the flow's child any longer.
 /// - Compensations of the discarded steps stay registered, because their effects have happened. A step
@@ -142,7 +145,8 @@ impl Request for Rewind {
     type Response = Rewound;
 }
 
-/// The result of a [`Rewind`]. Only `Done` has changed anything. If several apply, the first one wins.
+/// The result of a [`Rewind`]. The flow has changed only if it is `Done`. If several refusals
+/// apply, the one listed first here is returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewound {
     /// The flow is due.
@@ -157,6 +161,7 @@ pub enum Rewound {
     Running,
     /// The flow has no such step.
     NoSuchStep,
-    /// The flow is dead or cancelled and cannot be retried, or a discarded step has a busy descendant.
+    /// The flow is dead or cancelled and cannot be retried, or a step to be discarded has a
+    /// descendant that is still running or unwinding.
     Refused(RetryRefusal),
 }

@@ -17,8 +17,8 @@ pub const SIGNAL_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of unread signals of one job. Each needs a step to be read.
 pub const UNREAD_SIGNALS_MAX: usize = STEPS_MAX;
 
-/// The number of unread signals that are searched for a correction of an undecodable one. Their
-/// payloads total at most 1 MiB.
+/// If a signal cannot be decoded, this many unread signals are searched for a corrected version of
+/// it. Their payloads total at most 1 MiB.
 pub const CHECKED_SIGNALS_MAX: usize = 16;
 
 /// The job that a signal is sent to.
@@ -28,7 +28,8 @@ pub const CHECKED_SIGNALS_MAX: usize = 16;
 pub enum Receiver {
     /// The job with this id.
     Job { job: JobId },
-    /// The unfinished job that holds this unique key. A job that is past its expiry holds none.
+    /// The unfinished job that holds this unique key. A job that is past its expiry no longer holds
+    /// its key.
     Holder { handler: HandlerName, tenant: Tenant, unique: Arc<str> },
 }
 
@@ -63,13 +64,15 @@ pub struct PostSignal {
 }
 
 impl PostSignal {
-    /// Returns the response for a signal without a receiver. If `start` is set, that job must have
-    /// been stored earlier, and is reported as finished.
+    /// Returns the response for a signal whose receiver was not found. If `start` is set, inserting
+    /// it produced no receiver, so it must have been stored earlier. It is then reported as
+    /// finished.
     pub fn without_receiver(&self) -> Posted {
         self.start.as_ref().map_or(Posted::Unknown, |job| Posted::Finished(job.spec.id))
     }
 
-    /// Identifies a signal to a unique key, so that a repeat does not reach the key's next holder.
+    /// If the signal is addressed to a unique key, returns a text that identifies the signal.
+    /// Stores use it to keep a repeated signal from reaching the next job with that key.
     pub fn address(&self) -> Option<String> {
         let Receiver::Holder { handler, tenant, unique } = &self.to else { return None };
         Some(format!("{handler} {tenant} {} {}\n{unique}", self.signal, self.id))
@@ -99,7 +102,7 @@ pub enum Posted {
 pub struct PeekSignals {
     /// The job.
     pub job: JobId,
-    /// The source of the signals.
+    /// The mailbox source from which to read the signals.
     pub source: MailSource,
 }
 

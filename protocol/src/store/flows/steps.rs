@@ -19,8 +19,8 @@ pub const STEPS_MAX: usize = 1_024;
 /// Stores a step of a running job. From then on, the job's claims have
 /// [`has_steps`](crate::job::ClaimedJob::has_steps) set.
 ///
-/// A step that the job already has is left unchanged, except that an open wait is polled, so the
-/// request is idempotent. It needs no live lease, because the token fences it.
+/// The request is idempotent: a step that the job already has is left unchanged, except that an
+/// unanswered wait is polled again. It needs no live lease, because the fencing token is checked.
 #[derive(Clone, Debug)]
 pub struct SaveStep {
     /// The claim under which the job runs.
@@ -37,7 +37,7 @@ pub struct SaveStep {
     /// unclaimed if the node has no lease, or the step [cannot claim](Self::may_claim). A store is
     /// also free to leave them unclaimed.
     pub owner: Option<Owner>,
-    /// Whether the running attempt counts as the job's first from now on.
+    /// Whether to reset the job's attempt count, so that the running attempt counts as its first.
     pub renews_attempts: bool,
     /// The handler's version. If the step is new, this is stored as the flow's version.
     pub version: Option<u32>,
@@ -103,8 +103,9 @@ impl SaveStep {
         starts_children || matches!(self.value, StepValue::Wait { .. })
     }
 
-    /// Returns `true` if the job [holds](super::compensation) its serial key from this step on. A wait
-    /// counts, because a retried job finds the children of its earlier attempts.
+    /// Returns `true` if the job [holds](super::compensation) its serial key from this step on,
+    /// which is the case if the step adds jobs or is a wait. A wait counts because a retried job
+    /// may still have children from its earlier attempts.
     pub fn takes_hold(&self) -> bool {
         !self.jobs.is_empty() || matches!(self.value, StepValue::Wait { .. })
     }
@@ -126,16 +127,17 @@ impl Request for SaveStep {
 pub enum Saved {
     /// The result or the sleep is stored.
     Stored,
-    /// This request has stored the step, and has claimed at least one child. The list has one
-    /// outcome per child.
+    /// This request has stored the step, and has claimed at least one child. The list has the
+    /// result of inserting each child.
     Claimed(Vec<Inserted>),
     /// The result or the sleep is stored, but the job has been cancelled and must begin no further step.
     Last,
-    /// The wait is open, and times out in this many milliseconds.
+    /// The wait is not answered yet. If it has a timeout, this many milliseconds remain.
     Waiting(Option<u64>),
     /// The wait has this result: an [arrival](super::mailbox::Arrival) or a [timeout](super::mailbox::TIMED_OUT).
     Answered(Arc<str>),
-    /// The wait stays open, because the values of its ready source exceed its room.
+    /// The wait stays unanswered, because the values of its ready mailbox source exceed the wait's
+    /// `room` in bytes.
     TooLarge,
     /// Nothing was stored, because a cancelled job starts no children and polls no wait.
     Cancelled,
@@ -150,7 +152,8 @@ impl Saved {
         if has_claims { Self::Claimed(children) } else { Self::Stored }
     }
 
-    /// Returns the outcomes of the first `count` children, or `None` if the step was refused.
+    /// Returns how each of the first `count` children was inserted, or `None` if the step was
+    /// refused.
     pub fn children(&self, count: usize) -> Option<Vec<Inserted>> {
         match self {
             Self::Claimed(children) => Some(children.iter().copied().take(count).collect()),
@@ -167,7 +170,7 @@ pub enum StepValue {
     Result(Arc<str>),
     /// A sleep that ends this many milliseconds from now, by the store's monotonic clock.
     SleepMs(u64),
-    /// A wait for the first of several sources.
+    /// A wait for the first of several mailbox sources to become ready.
     Wait {
         /// The sources.
         sources: Vec<MailSource>,
@@ -233,8 +236,8 @@ pub struct StepRecord {
     pub result: Option<Arc<str>>,
     /// The remaining time of a sleep or of an open wait's timeout, which is zero once it is over.
     pub wakes_in: Option<Duration>,
-    /// The sources of an open wait, each as `signal NAME` or `children STEP`. Empty for other
-    /// steps.
+    /// The signals and children that an open wait is waiting for, each as `signal NAME` or
+    /// `children STEP`. Empty for other steps.
     pub awaits: Vec<String>,
     /// The reason why the step has no result. Either the step failed and the handler dealt with the
     /// error, or the step has a compensation and was started but not finished.

@@ -9,26 +9,29 @@ use crate::store::request::Request;
 /// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
 pub const LISTED_MESSAGES_MAX: usize = 20;
 
-/// A tenant and a key, ordered bytewise. Neither has to exist or be valid.
+/// A position in the list of actors: a tenant and an actor key, ordered bytewise. Neither has to
+/// exist or be valid.
 pub type KeyPosition = (String, String);
 
-/// Returns the first position after `position`. No key contains a null character.
+/// Returns the first position after `position`. Appending U+0001 skips nothing, because no key
+/// contains a null character.
 pub fn after((tenant, key): &KeyPosition) -> KeyPosition {
     (tenant.clone(), format!("{key}\u{1}"))
 }
 
-/// Lists the keys that have a state or are the serial key of an unfinished job.
+/// Lists the keys that may belong to actors: those with a stored state, and the serial keys of
+/// unfinished jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListKeys {
     /// The lowest position to list.
     pub from: KeyPosition,
-    /// The number of keys. A shorter response is the end of the list.
+    /// The maximum number of keys to return. A shorter response means that the list has ended.
     pub max: usize,
 }
 
 impl Request for ListKeys {
-    /// The keys in order. Each flag is `true` if the key has a keyed state, or its first job is a
-    /// message.
+    /// The keys in order. Each has a flag that is `true` if a state is stored under the key, or if
+    /// its first job is a message to an actor.
     type Response = Vec<(KeyPosition, bool)>;
 }
 
@@ -88,9 +91,9 @@ pub struct ActorRow {
     pub state: State,
     /// The same timers as [`Opened::timers`](crate::store::actors::turns::Opened::timers).
     pub timers: Vec<TimerRow>,
-    /// The number of unfinished jobs of the key.
+    /// The number of unfinished jobs with the actor's serial key.
     pub messages: usize,
-    /// The first unfinished job of the key.
+    /// The first unfinished job with the actor's serial key.
     pub first: Option<JobId>,
     /// The counted jobs after `first`, in order. Together with `first`, at most
     /// [`LISTED_MESSAGES_MAX`](LISTED_MESSAGES_MAX) jobs are listed.

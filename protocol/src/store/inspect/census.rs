@@ -1,4 +1,5 @@
-//! The store requests behind the [overview](crate::overview): bounded reads, and the shared row.
+//! The store requests behind the [overview](crate::overview): bounded reads for taking a census,
+//! and access to the census row, in which nodes share the result.
 //!
 //! Each request bounds the number of rows that it reads, however many jobs the store holds.
 
@@ -18,7 +19,8 @@ use crate::store::request::Request;
 /// The most lanes that [`ListLanes`] returns. Each costs two index lookups.
 pub const LANES_MAX: usize = 250;
 
-/// The most rules that [`ReadBasis`] returns. Only rules for single limit keys come in such numbers.
+/// The maximum number of limit rules that [`ReadBasis`] returns. Only rules for individual limit
+/// keys can be this numerous.
 pub const RULES_MAX: usize = 5_000;
 
 /// The most paused queues that [`ReadCensus`] returns.
@@ -32,10 +34,10 @@ impl Request for ReadClock {
     type Response = u64;
 }
 
-/// Reads the shared row and the paused queues.
+/// Reads the latest stored census and the paused queues.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadCensus {
-    /// The version whose record the caller already has.
+    /// The version of the census that the caller already has.
     pub known: i64,
 }
 
@@ -54,13 +56,13 @@ pub struct CensusRow {
     pub version: i64,
     /// When the last [`ClaimCensus`] expires, or zero if a census was written since.
     pub claimed_until_ms: u64,
-    /// The record, unless there is none or the caller knows its version.
+    /// The census as JSON, or `None` if there is none or the caller already has this version.
     pub record: Option<String>,
     /// The paused queues by name, each with the time at which it was paused.
     pub paused: Vec<(QueueName, u64)>,
 }
 
-/// Claims the right to take the next census, if the shared row has not changed since it was read.
+/// Claims the right to take the next census, if the census row has not changed since it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimCensus {
     /// The [version](CensusRow::version) that was read.
@@ -76,10 +78,11 @@ impl Request for ClaimCensus {
     type Response = bool;
 }
 
-/// Replaces the record and ends any claim.
+/// Replaces the stored census, and ends any node's claim to take the next one.
 ///
-/// The write is unconditional. Otherwise counts that outlast their claims would displace each
-/// other, and none would ever be stored.
+/// The write succeeds even if the writer's claim has expired. Otherwise, if counting took longer
+/// than a claim lasts, each new claim would invalidate the previous census and none would ever be
+/// stored.
 #[derive(Clone, Debug)]
 pub struct WriteCensus {
     /// A random number other than zero.
@@ -155,7 +158,8 @@ pub enum CensusPart {
     /// A lane's jobs that a limit has parked.
     Parked,
     /// A lane's scheduled and failed jobs that are due after [`distant_ms`]. The failed ones are
-    /// halted flows. They have their own part so that many sleeping flows cannot hide them.
+    /// halted flows. They are counted separately, so that a bounded scan finds them even among many
+    /// sleeping flows.
     Distant,
     /// A lane's other scheduled and failed jobs.
     Later,
@@ -213,7 +217,7 @@ pub fn read_due(now: StoreTime, due_by: i64, due_ms: u64) -> (Readiness, Duratio
     (readiness, Duration::from_millis(now_ms.saturating_sub(due_ms)))
 }
 
-/// Counts the first jobs of a part.
+/// Counts the jobs in one `CensusPart`, up to a maximum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanJobs {
     /// The part to read.
@@ -246,7 +250,7 @@ pub struct JobTally {
     pub queue: QueueName,
     /// The jobs' tenant, if it was requested.
     pub tenant: Option<Arc<str>>,
-    /// The jobs' limit key. It is reliable only for parked and held jobs.
+    /// The jobs' limit key. It is reliable only for parked, claimed and running jobs.
     pub limit_key: Option<Arc<str>>,
     /// The number of jobs.
     pub jobs: u64,
@@ -266,8 +270,8 @@ impl JobTally {
 /// The result of sampling jobs by sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sampled<T> {
-    /// How many of the numbers the store has tried, at least one. It stops early if rows are slow
-    /// to read.
+    /// How many of the requested sequence numbers the store has looked up, at least one. The store
+    /// stops early if rows are slow to read.
     pub tried: usize,
     /// The findings by sequence number.
     pub found: Vec<(u64, T)>,

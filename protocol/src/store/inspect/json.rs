@@ -49,8 +49,8 @@ struct JobDetailsJson<'a> {
 }
 
 impl JobDetails {
-    /// Returns the JSON form. If `has_all_options` is false, keys whose values could be wrong are
-    /// omitted.
+    /// Returns the JSON form. If `has_all_options` is false, `limit` and `options` are omitted,
+    /// because their values could be wrong.
     pub(crate) fn json(&self, has_all_options: bool) -> impl Serialize {
         let options = &self.options;
         JobDetailsJson {

@@ -8,7 +8,8 @@ use super::census::Lane;
 use crate::id::JobId;
 use crate::store::request::Request;
 
-/// Finds unfinished jobs that have an error, jobs behind a serial key, and dead compensations.
+/// Finds unfinished jobs that have an error, jobs that wait for their serial key, and dead
+/// compensations.
 ///
 /// A job that keeps failing is either in backoff, queued or claimed. All three sets are read from
 /// one snapshot.
@@ -16,7 +17,7 @@ use crate::store::request::Request;
 pub struct FindStuck {
     /// Only errors that contain this text are returned.
     pub text: &'static str,
-    /// How long a job behind a serial key must have been due.
+    /// A job that waits for its serial key is returned only if it has been due for this long.
     pub behind_for: Duration,
     /// The lanes whose waiting jobs are read.
     pub lanes: Vec<Lane>,

@@ -33,7 +33,8 @@ pub struct StepTimes {
     pub answered_ms: Option<u64>,
     /// The deadline of a sleep or an open wait.
     pub wake_ms: Option<u64>,
-    /// Whether the step has registered a compensation, whose entry is dropped if the flow succeeds.
+    /// Whether the step has registered a compensation. This stays set after the flow has succeeded,
+    /// when the compensation's mailbox entry is dropped.
     pub has_undo: bool,
 }
 
@@ -59,7 +60,8 @@ pub struct FindBusySteps {
 }
 
 impl Request for FindBusySteps {
-    /// The sources of those steps' children, which may be adopted.
+    /// The mailbox sources of those steps' children. These include the `adopted` sources, which
+    /// keep the descendants of deleted children.
     type Response = SortedSet<MailSource>;
 }
 

@@ -39,7 +39,8 @@ pub enum WaitReason {
     },
     /// Another job of the same serial key is ahead.
     SerialKey {
-        /// The front job of the key, or the job that an earlier flow's unwinding waits for.
+        /// The job that currently has the serial key, or the job that an earlier flow with that key
+        /// waits for while it unwinds.
         job: JobId,
     },
     /// Another job of the same debounce key has replaced the job, or has to finish first.

@@ -1,9 +1,9 @@
-//! The requests that keep jobs with a key on the key's owner.
+//! The requests that keep each job with a routing key on the node that owns that key.
 //!
-//! Each job has an *affinity*, the node that should run it. A job is *reserved* if it has a key and
-//! its affinity is not the claiming node. A claim with a [`Reserve`] takes reserved jobs only as a
-//! last resort, and reports them as [`ReservedRange`]. The node then nudges their owners, or sends a
-//! [`Route`] to give them a better affinity.
+//! Each job has an *affinity*, the node that should run it. A job is *reserved* if it has a routing
+//! key and its affinity is not the claiming node. A claim with a [`Reserve`] takes reserved jobs
+//! only as a last resort, and reports them as [`ReservedRange`]. The claiming node then nudges the
+//! nodes that they are reserved for, or sends a [`Route`] to give them a better affinity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,8 @@ pub const ROUTE_RANGES_MAX: usize = 64;
 /// The number of jobs that a [`Route`] examines per handler, divided equally among its ranges.
 const ROUTE_JOBS_MAX: usize = 512;
 
-/// A range of the queue in which a claim has found reserved jobs.
+/// A group of queued jobs with the same affinity, priority and tenant, among which a claim has
+/// found reserved jobs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReservedRange {
     /// The affinity of the jobs.
@@ -55,7 +56,7 @@ pub struct Claimed {
     pub rivals: SortedMap<HandlerQueue, Rival>,
 }
 
-/// Another node's job, for which a claim has left a permit unused.
+/// A waiting job of another node, for which a claim has left a permit of a mesh-wide limit unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rival {
     /// The job's priority.
@@ -64,7 +65,7 @@ pub struct Rival {
     pub seq: u64,
 }
 
-/// Changes the affinity of the oldest queued jobs with a key in some ranges.
+/// Changes the affinity of the oldest queued jobs that have a routing key, within the given ranges.
 ///
 /// Only jobs of the sender's handlers are examined. The request needs no lease and is safe to
 /// repeat, because an affinity is only a preference.
@@ -85,7 +86,7 @@ impl Request for Route {
 /// The nodes that a [`Route`] gave jobs to, each with the highest priority of those jobs.
 pub type Routed = SortedMap<NodeId, i16>;
 
-/// A queued job with a key, which a store identifies by a `J`.
+/// A queued job with a routing key. `J` is the type of the store's identifier for it.
 #[derive(Clone, Debug)]
 pub struct KeyedJob<'a, J> {
     /// The store's identifier for the job.
@@ -94,7 +95,7 @@ pub struct KeyedJob<'a, J> {
     pub range: &'a ReservedRange,
     /// The job's handler and queue.
     pub of: HandlerQueue,
-    /// The job's key.
+    /// The job's routing key.
     pub key: Arc<str>,
 }
 
@@ -111,9 +112,9 @@ impl Route {
 
     /// Returns the jobs whose affinity changes, each with its new node.
     ///
-    /// If a job's preferred node cannot run it, the job goes to its key's owner. From the remaining
-    /// jobs, the sender takes up to `overflow`. It prefers keys for which it ranks highest on the
-    /// ring, then older jobs.
+    /// If a job's preferred node cannot run it, the job goes to the owner of its routing key. From
+    /// the remaining jobs, the sender takes up to `overflow`. It prefers keys for which it ranks
+    /// highest on the hash ring, then older jobs.
     pub fn decide<'a, J>(&self, jobs: Vec<KeyedJob<'a, J>>) -> Vec<(KeyedJob<'a, J>, &NodeId)> {
         let (mut moves, mut overflow) = (Vec::new(), Vec::new());
         for job in jobs {

@@ -1,9 +1,10 @@
-//! The start times and durations of a job's attempts, and the logs of the failed ones.
+//! The requests that start and finish a job's attempts, and that read their start times, durations
+//! and logs.
 //!
-//! A store records the time at which it starts a job. The node corrects the timing with a [`AttemptDetails`]
-//! when the attempt finishes, because a started job may wait for a slot, and its completion may
-//! wait for a batch. The current or final attempt is stored in the job's row, and a failed attempt
-//! with its error, so attempts need no extra rows.
+//! A store records the time at which it starts a job. The node corrects the timing with
+//! [`AttemptDetails`] when the attempt finishes, because a started job may wait for a slot, and its
+//! completion may wait for a batch. Attempts need no extra rows: the current or final attempt is
+//! stored in the job's row, and a failed attempt in the row of its error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,8 @@ impl Request for ReadAttempts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct AttemptRecord {
-    /// The number of the attempt. An interrupted attempt can share it with the next.
+    /// The number of the attempt. After an interrupted attempt, the next attempt may have the same
+    /// number.
     pub attempt: u32,
     /// The node that ran the attempt.
     pub node: NodeId,
@@ -130,11 +132,11 @@ pub struct FinishedAttempt {
 /// An attempt's timing and log, as observed by its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AttemptDetails {
-    /// The time from the start in the store until the handler began.
+    /// The time between the store marking the job as running and the handler actually starting.
     pub ahead_ms: u32,
     /// How long the handler ran.
     pub ran_ms: u32,
-    /// The events of a failed attempt, as a JSON array.
+    /// The `tracing` events of a failed attempt, as a JSON array.
     pub log: Option<Arc<str>>,
 }
 

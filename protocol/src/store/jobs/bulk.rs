@@ -16,7 +16,8 @@ pub const BULK_STEP_MAX: usize = 200;
 /// The minimum pause between two batches of a bulk action.
 const BULK_PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// A suspended flow is due at most this long after its next sleep ends. The time covers slow commits.
+/// The maximum time by which a suspended flow's due time can lag behind the end of its next sleep.
+/// It allows for slow commits.
 pub const SUSPENSION_LAG_MAX_MS: u64 = 30_000;
 
 /// A change to jobs.
@@ -27,15 +28,15 @@ pub enum BulkAction {
     Retry,
     /// Cancels unfinished jobs.
     Cancel,
-    /// Cancels jobs that have not started, and deletes them and finished jobs.
+    /// Deletes jobs that are not running. Unfinished jobs are cancelled first.
     Delete,
     /// Makes delayed, snoozed and retrying jobs due.
     RunNow,
 }
 
 impl BulkAction {
-    /// Describes the action on `jobs` for a mark in the history. It has no count, so that the batches of one
-    /// request share a mark.
+    /// Returns the text with which the history marks this action on `jobs`. It omits the number of
+    /// jobs, so that all batches of one request produce the same mark.
     pub fn mark(self, jobs: &[JobId]) -> String {
         let done = match self {
             Self::Retry => "retried",
@@ -82,8 +83,9 @@ pub fn pause_after(step: Duration) -> Duration {
 /// Returns how many milliseconds [`RunNow`] skips: every sleep with at most that much time left is
 /// ended. The arguments are the remaining times of the job's unfinished sleeps and of its snooze.
 ///
-/// A flow is snoozed until its next sleep ends. Sleeps that end earlier were abandoned, for example
-/// in a race, so they are considered only if there is no other sleep.
+/// A flow is snoozed until its next sleep ends. A sleep that ends well before the snooze must have
+/// been abandoned, for example because it lost a race. Such sleeps are considered only if there is
+/// no other sleep.
 pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
     let earliest_ms = snooze_ms.saturating_sub(SUSPENSION_LAG_MAX_MS);
     let next = sleeps_ms.iter().copied().filter(|ms| *ms >= earliest_ms).min();

@@ -11,12 +11,13 @@
 //! became due after the round began. Without this rule, a stream of new tenants with ascending
 //! names would keep the round from ending.
 //!
-//! A claim with a [`Reserve`](super::affinity::Reserve) skips the young jobs whose keys belong to other
-//! nodes, and takes the older ones only as far as the node needs them.
+//! A job is *reserved* if it has a routing key and its affinity is another node. A claim with a
+//! [`Reserve`](super::affinity::Reserve) skips reserved jobs that became due only recently, and
+//! takes older ones only as far as the node needs them.
 //!
-//! To prevent starvation, every eighth claim takes one job from the opposite end of this order.
-//! This module skips the tenants that the claiming node reports as being at a limit. The store
-//! skips the handlers that are at a limit.
+//! To prevent starvation, every eighth claim takes one job of the lowest priority, whatever its
+//! affinity. This module skips the tenants that the claiming node reports as being at a limit. The
+//! store skips the handlers that are at a limit.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -38,13 +39,14 @@ use crate::store::request::Request;
 /// is full, the node assumes that some unlisted tenant has no job in the node's deque.
 pub const LISTED_TENANTS_MAX: usize = 8;
 
-/// The maximum number of late tenants that one search of a handler's jobs skips, at one index
-/// lookup each. Further late tenants are served, so a million new tenants cannot stall a claim.
+/// The maximum number of late tenants (whose jobs became due after the round began) that one search
+/// of a handler's jobs skips, at one index lookup each. Further late tenants are served, so a
+/// million new tenants cannot stall a claim.
 pub const LATE_TENANTS_MAX: usize = 256;
 
-/// The number of late tenants that a claim skips per job, if the total exceeds
-/// [`LATE_TENANTS_MAX`]. New tenants can then keep a round open only if they arrive this many times
-/// faster than they are served.
+/// A large claim may skip this many late tenants for each job that it requests, if that comes to
+/// more than [`LATE_TENANTS_MAX`]. New tenants can then keep a round from ending only if they
+/// arrive this many times faster than they are served.
 pub const LATE_PER_JOB: usize = 16;
 
 /// Selects jobs by their affinity.
@@ -114,14 +116,15 @@ pub trait DueJobs {
         max: usize,
     ) -> Result<Vec<DueJob>, Self::Error>;
 
-    /// Returns the affinity of a due job, if the job has a key and the affinity is another node.
+    /// Returns the affinity of a due job, if the job has a routing key and the affinity is another
+    /// node.
     ///
     /// # Errors
     /// Returns the store's error if the lookup fails.
     fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Self::Error>;
 }
 
-/// One in this many claims takes a job from the opposite end of the order.
+/// One in this many claims takes a job of the lowest priority, to prevent starvation.
 const REVERSE_EVERY: u64 = 8;
 
 /// The round-robin position among tenants, which persists across claims.
@@ -133,11 +136,11 @@ pub struct ClaimRotation {
     has_selected: bool,
     /// The unfinished round of each priority.
     rounds: SortedMap<i16, UnfinishedRound>,
-    /// The reserved jobs that the last claim met.
+    /// The jobs reserved for other nodes that the last claim encountered.
     left: Vec<ReservedRange>,
 }
 
-/// A round that a claim has cut short.
+/// A round among tenants that stopped early because the claim was full.
 #[derive(Clone, Debug)]
 struct UnfinishedRound {
     /// The tenant that was served last.
@@ -205,7 +208,7 @@ impl ClaimRotation {
         Ok(claim.taken)
     }
 
-    /// Ends a claim, and returns the reserved jobs that it met.
+    /// Ends a claim, and returns the jobs reserved for other nodes that it encountered.
     pub fn end_claim(&mut self) -> Vec<ReservedRange> {
         (self.claims, self.has_selected) = (self.claims + 1, false);
         std::mem::take(&mut self.left)
@@ -310,7 +313,7 @@ struct ClaimSelection<'a, D> {
     reserved: Reserved,
 }
 
-/// The reserved jobs that a claim has met.
+/// The jobs reserved for other nodes that a claim has encountered.
 #[derive(Default)]
 struct Reserved {
     /// The due time of each reserved job, by sequence number.
@@ -405,8 +408,8 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         let is_full = rotation.len() == room;
         for &(_, tenant, seq) in &rotation {
             self.taken.push(seq);
-            // Only a later search needs `known`. Once the room is full, there is one only if this
-            // was the single job from the opposite end.
+            // `known` is needed only if this claim searches again. Once `room` is used up, that
+            // happens only after the single lowest-priority job that prevents starvation.
             if !is_full || room == 1 {
                 self.known.entry(tenant.clone()).or_default().insert(seq);
             }
@@ -414,7 +417,8 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         Ok((rotation.last().map(|&(_, tenant, _)| tenant.clone()), has_more))
     }
 
-    /// Notes a job if it is reserved, and returns `true` if it is also too young to be taken.
+    /// Records a job if it is reserved for another node, and returns `true` if it has also not been
+    /// due long enough for this node to take it.
     fn is_skipped(
         &mut self,
         level: &Level<D::Handler>,
@@ -490,7 +494,7 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
 pub(crate) struct InMemory<'a> {
     pub(crate) own: &'a SortedMap<(NodeId, HandlerQueue), DueSet>,
     pub(crate) any: &'a SortedMap<HandlerQueue, DueSet>,
-    /// The affinity of each job that has a key.
+    /// The affinity of each job that has a routing key.
     pub(crate) keyed: &'a SortedMap<u64, NodeId>,
     pub(crate) node: &'a NodeId,
     /// The tenant and handler pairs whose jobs are excluded.
@@ -643,7 +647,7 @@ impl DueSet {
     }
 }
 
-/// A [`ClaimDue`] whose response also lists the reserved jobs that it met.
+/// A [`ClaimDue`] whose response also lists the jobs that it found reserved for other nodes.
 #[derive(Clone, Debug)]
 pub struct ClaimAndReport(pub ClaimDue);
 
@@ -817,15 +821,16 @@ mod tests {
     #[test]
     fn no_tenant_starves_behind_urgent_jobs_of_others() {
         for max in [1, 2, 3, 4] {
-            // One urgent job, two urgent jobs, and enough of them to fill every claim.
+            // The cases have one urgent job, two urgent jobs, and enough urgent jobs to fill every
+            // claim.
             assert_all_are_served(&["x"], &["a", "b", "c", "d"], max);
             assert_all_are_served(&["m", "x"], &["a", "b", "c", "d"], max);
             assert_all_are_served(&["m"; 30], &["a", "b", "n", "z"], max);
         }
     }
 
-    /// Queues a job for each name, one per millisecond, and claims `max` jobs after every `max`
-    /// arrivals once `backlog` jobs wait. Checks how many jobs are claimed while each tenant waits
+    /// Queues one job per millisecond, for each tenant in `names`. Whenever `backlog + max` jobs
+    /// are waiting, claims `max` of them. Checks how many jobs are claimed while each tenant waits
     /// to be served.
     fn check_waits(names: &[String], backlog: usize, max: usize) {
         let (mut due, mut rotation) = (Due::new(&[]), ClaimRotation::default());
@@ -892,8 +897,9 @@ mod tests {
     }
 
     proptest! {
-        /// Each job belongs to a regular tenant, or to a new one from a stream of rising or falling
-        /// names. The prefixes put the streams anywhere among the regular tenants.
+        /// Each job belongs to a recurring tenant, or to a new tenant from a series of ascending or
+        /// descending names. Random prefixes make each series sort anywhere among the recurring
+        /// tenants.
         #[test]
         fn no_choice_of_names_delays_a_tenant_by_more_than_one_round(
             sources in prop::collection::vec(("[a-e]", 0u8..3), 1..6),

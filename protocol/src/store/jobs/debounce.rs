@@ -22,7 +22,8 @@
 //! A job that gets its leader's outcome also gets its completion time. A store therefore finds a
 //! finished burst through its index of finished jobs.
 //!
-//! Invariant: only the front leader can be claimed, so the runs of a key never overlap.
+//! Invariant: only the leader of the front burst can be claimed, so jobs with the same debounce key
+//! never run at the same time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,13 +65,14 @@ impl Debounce {
         Ok(Some(Self { key: key.into(), quiet_ms: ms(quiet), max_ms: max.map(ms) }))
     }
 
-    /// Rebuilds the options from what a store keeps: the key, the job's due time and the maximum.
+    /// Rebuilds the options from what a store keeps: the debounce key, the job's due time and the
+    /// maximum delay.
     pub fn stored(key: Option<Arc<str>>, due: Due, max_ms: Option<u64>) -> Option<Self> {
         let quiet_ms = if let Due::After { ms } = due { ms } else { 0 };
         key.map(|key| Self { key, quiet_ms, max_ms })
     }
 
-    /// Returns when the job is due if no other job of its key arrives.
+    /// Returns when the job is due if no other job with its debounce key arrives.
     pub fn due(&self) -> Due {
         Due::After { ms: self.quiet_ms }
     }
@@ -124,7 +126,7 @@ pub struct BurstLeader {
 }
 
 impl BurstLeader {
-    /// Returns `true` if a job that arrives at `steady_ms` replaces this one.
+    /// Returns `true` if a job that arrives at `monotonic_ms` replaces this one.
     ///
     /// A replaced job loses its claim, so its node can no longer start it. Past its deadline, a
     /// claimed job is not replaced, because a constant stream of jobs could otherwise revoke every
@@ -139,15 +141,16 @@ impl BurstLeader {
     /// Returns the effective deadline of a job that replaces this one, given that job's own
     /// deadline `own_ms`.
     ///
-    /// A job that has run has already met its deadline. Inheriting that deadline would rerun a
-    /// failing handler at every enqueue, without a quiet period.
+    /// The new job does not inherit the deadline of a job that has already run, because that
+    /// deadline was met. Inheriting it would rerun a failing handler at every enqueue, without a
+    /// quiet period.
     pub fn deadline_of_successor(&self, own_ms: Option<u64>) -> Option<u64> {
         self.deadline_ms.filter(|_| !self.has_run).into_iter().chain(own_ms).min()
     }
 }
 
-/// Returns `true` if a front leader in `state` is replaced by the leader behind it: it is in backoff
-/// or snoozed, and its arguments are out of date.
+/// Returns `true` if the front burst's leader, in `state`, is replaced by the next burst's leader.
+/// That happens while it is in backoff or snoozed, because its arguments are out of date.
 pub fn yields(state: JobState) -> bool {
     matches!(state, JobState::Failed | JobState::Scheduled)
 }

@@ -3,9 +3,9 @@
 //! A program without a node cannot know a handler's options, so each node records them in the store
 //! when it [registers](crate::store::Register), and the store applies them at the [insert](crate::store::Insert):
 //!
-//! - The defaults are those of the node that registered last among the nodes that hold a lease. A
-//!   rolling deployment therefore takes effect with its first node, and a rollback with the removal
-//!   of its last one. If no node with the handler holds a lease, the last registration counts.
+//! - Among the nodes that hold a lease, the one that registered last sets the defaults. A rolling
+//!   deployment therefore takes effect when its first new node starts, and a rollback when the last
+//!   new node stops. If no node with the handler holds a lease, the last registration counts.
 //! - If no node has ever registered the handler, the job waits with placeholders. The first
 //!   registration replaces them before any node can claim the job.
 //!

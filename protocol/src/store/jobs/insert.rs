@@ -11,7 +11,7 @@ use crate::store::request::Request;
 pub struct NewJob {
     /// The job.
     pub spec: Arc<JobSpec>,
-    /// The preferred node: the owner of the job's key, or the node that accepted the job.
+    /// The preferred node: the owner of the job's routing key, or the node that accepted the job.
     pub affinity: NodeId,
     /// Whether to insert the job already claimed by the inserting owner (token 1, attempt 1).
     /// Ignored if the job is not due, waits for its serial key or for prerequisites, or is not
@@ -64,9 +64,9 @@ impl Insert {
         Self { owner: Owner { node, generation: Generation(0) }, jobs }
     }
 
-    /// Returns `true` if no job has a unique key, a debounce key or prerequisites. If any job is
-    /// claimed, no job may inherit options either. Such an insert depends on no other job's row, so
-    /// a store can lock limits before it writes.
+    /// Returns `true` if the insert depends on no other job's row, so that a store can lock the
+    /// rows of limits before it writes. No job may have a unique key, a debounce key or
+    /// prerequisites. If any job is claimed, no job may inherit its handler's defaults either.
     pub fn is_plain(&self) -> bool {
         let claims = self.jobs.iter().any(|job| job.claim);
         self.jobs.iter().map(|job| &job.spec.terms).all(|it| {

@@ -14,7 +14,8 @@ pub struct OutputChunk {
     pub next: u64,
     /// The size of the job's output up to the offset `next`.
     pub bytes: u64,
-    /// Whether a later attempt needs the chunk: it has a reset, a step's first item or an item outside of steps.
+    /// Whether a later attempt needs to read the chunk. That is the case if it contains a reset of
+    /// the output, a step's first output item, or an item written outside any step.
     pub is_outline: bool,
     /// The JSON of a [`Body`](crate::output::entry::Body).
     pub body: Arc<str>,
@@ -30,7 +31,8 @@ impl OutputChunk {
 
 /// Appends chunks to the output of running jobs. A repeated chunk changes nothing.
 ///
-/// Later claims of such a job have `has_steps`, and its flow has `has_output`.
+/// Once a job has output, its claims have `has_steps` set, and its `StoredFlow` has `has_output`
+/// set.
 #[derive(Clone, Debug)]
 pub struct AppendOutput {
     /// Each chunk with the claim of its attempt.
@@ -77,7 +79,8 @@ pub enum ChunkSelection {
 }
 
 impl ChunkSelection {
-    /// Returns the offset and whether only the outline is wanted, or `None` for the last chunk.
+    /// Returns the start offset, and whether only the chunks that later attempts need are selected.
+    /// Returns `None` for `Last`.
     pub fn range(self) -> Option<(u64, bool)> {
         let (Self::All(from) | Self::Outline(from)) = self else { return None };
         Some((from.min(i64::MAX.unsigned_abs()), matches!(self, Self::Outline(_))))
@@ -135,8 +138,9 @@ pub fn revision_of(values: impl Hash) -> i64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(values).cast_signed()
 }
 
-/// The maximum size of a job's output, including replaced items. A flow that continues may write
-/// this much again, and the store deletes its oldest chunks to stay at this size.
+/// The maximum size of a job's output, including items that were later replaced. A flow that
+/// continues as a new run may write this much again, and the store deletes its oldest chunks to
+/// stay at this size.
 pub const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of chunks in a page, which bounds the rows that a read returns.
 pub const PAGE_CHUNKS_MAX: usize = 512;

@@ -12,13 +12,14 @@
 //! Invariant: jobs never wait for each other in a cycle. A job waits either for an older job, by the
 //! order of their rows, or for a job that waits for no other:
 //!
-//! - A prerequisite that is not older counts as missing.
+//! - A prerequisite that is not older than its dependant counts as missing.
 //! - The *front* job of a serial key can be younger than a job behind it, if the older job was
 //!   manually retried or committed late. The front job keeps its position only if it has no
 //!   unfinished prerequisite. Otherwise the oldest job of the key moves to the front.
 //! - A compensation can also wait for the younger compensations of descendants, which
 //!   [overtake](crate::store::flows::compensation) the blocked jobs of their serial keys.
-//! - A debounced job waits only for a leader of its key, and has no prerequisites or serial key.
+//! - A debounced job has no prerequisites or serial key. It waits only for the leader of a burst
+//!   with its debounce key.
 //!
 //! A job is kept beyond its retention period until all its dependants have finished, because they
 //! may read its outcome.

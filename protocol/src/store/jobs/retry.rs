@@ -12,13 +12,14 @@ use crate::store::request::Request;
 
 /// Requeues dead and cancelled jobs, unless a [`RetryRefusal`] applies.
 ///
-/// A requeued job is due immediately and has no owner, error or expiry. Its attempts and charges
-/// start from zero, its token grows by one, and its error history stays. It waits again for its
-/// unfinished prerequisites, including those that the same request requeues. A job with a serial
-/// key returns to its original position among the key's waiting jobs.
+/// A requeued job is due immediately and has no owner, error or expiry. Its counts of attempts,
+/// crashes and lease expiries start from zero, its token grows by one, and its error history stays.
+/// It waits again for its unfinished prerequisites, including those that the same request requeues.
+/// A job with a serial key returns to its original position among the key's waiting jobs.
 ///
-/// A [debounced](super::debounce) job is requeued together with the jobs that have its outcome. A
-/// replaced job never runs. If its replacement has succeeded, it gets that result instead.
+/// A [debounced](super::debounce) job is requeued together with the jobs that it replaced, which
+/// share its outcome. A replaced job never runs. If its replacement has succeeded, it gets that
+/// result instead.
 ///
 /// The entry of a child in its parent's [mailbox](crate::store::flows::mailbox) becomes pending again.
 ///
@@ -28,7 +29,7 @@ use crate::store::request::Request;
 /// Callers and dependants that were notified of the first outcome are not notified again.
 #[derive(Clone, Debug)]
 pub struct RetryJobs {
-    /// The ids of the jobs. Of several with one unique key, only the first can be requeued.
+    /// The ids of the jobs. If several have the same unique key, only the first can be requeued.
     pub jobs: Vec<JobId>,
 }
 
@@ -78,8 +79,9 @@ pub enum RetryRefusal {
     /// This newer job of the same debounce key has replaced the job. It has not succeeded, and is
     /// not requeued by the same request.
     Replaced(JobId),
-    /// The compensations of the job or an ancestor have been enqueued, or an ancestor has been rewound past it.
-    /// A retry would skip steps that were undone, or do work that is no longer wanted.
+    /// The compensations of the job or an ancestor have been enqueued, or an ancestor has been
+    /// rewound to before the job was started. A retry would skip steps that were undone, or do work
+    /// that is no longer wanted.
     Compensated,
     /// A [rewind](crate::store::flows::runs::Rewind) would discard this [busy](crate::store::flows::compensation) descendant, whose work
     /// or compensations could then overlap with the new run.
@@ -234,11 +236,12 @@ enum RetryEffect {
     Covered(JobId),
 }
 
-/// Returns the effect on each job that debouncing does not refuse. A replaced job gets the same
-/// effect as its replacement.
+/// Returns the effect of the retry on each job, omitting the jobs that the rules of debouncing
+/// refuse. A replaced job gets the same effect as its replacement.
 fn effects(jobs: &[RetryCandidate]) -> HashMap<JobId, RetryEffect> {
     let (mut decided, mut followers) = (Vec::new(), HashMap::<JobId, Vec<JobId>>::new());
-    // A debounced job has no prerequisites and no unique key, so nothing else refuses it.
+    // A debounced job has no prerequisites and no unique key, so neither can cause its retry to be
+    // refused later.
     for job in jobs.iter().filter(|job| !job.is_settling) {
         match job.replaced_by {
             None => decided.push((job.id, RetryEffect::Requeued)),

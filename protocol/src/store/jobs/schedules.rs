@@ -55,9 +55,11 @@ pub struct SwapSchedule {
     pub version: i64,
     /// The new record, or `None` to remove the schedule.
     pub record: Option<String>,
-    /// Whether all nodes have to notice the change. They need not notice that a cursor has moved.
+    /// Whether all nodes have to notice the change. This is `false` if the schedule has merely
+    /// advanced to its next tick.
     pub is_edit: bool,
-    /// The jobs to insert, all unclaimed. A job with a unique key must be the only one.
+    /// The jobs to insert, all unclaimed. If a job has a unique key, the insert must contain no
+    /// other job.
     pub insert: Option<Insert>,
 }
 

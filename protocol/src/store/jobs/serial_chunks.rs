@@ -13,19 +13,22 @@ use crate::job::{Claim, JobSpec};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::request::Request;
 
-/// The maximum size of the arguments in one chunk, or of the followers in one turn. This is one commit.
+/// The maximum total size of the jobs' arguments in one chunk, or of the followers' arguments in
+/// one actor turn. This much text fills one commit.
 pub const CHUNK_BYTES_MAX: usize = 4 << 20;
 
-/// Returns `true` if `job` can run as a follower of `leader`. A job that the store has to check at
-/// its start can only be a leader.
+/// Returns `true` if `job` can run as a follower of `leader`. A job that is at-most-once, can
+/// expire or is in another queue can only be a leader, because the store has to check it when it
+/// starts.
 pub fn may_follow(leader: &JobSpec, job: &JobSpec) -> bool {
     !job.terms.at_most_once && job.terms.expires.is_none() && job.terms.queue == leader.terms.queue
 }
 
-/// Reads the keyed state of a serial key, and the followers behind its front job.
+/// Reads the state stored under a serial key, and the jobs (followers) that wait behind the key's
+/// front job.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReadSerialChunk {
-    /// The key.
+    /// The tenant and the serial key.
     #[serde(flatten)]
     pub key: StateKey,
     /// The version that the caller has cached. If it is current, the response omits the record.
@@ -42,21 +45,22 @@ impl ReadSerialChunk {
 }
 
 impl Request for ReadSerialChunk {
-    /// The keyed state, and the followers in order. The list stops at the first job that waits for
-    /// anything but the key, is under a mesh-wide limit, or would exceed
-    /// [`CHUNK_BYTES_MAX`](CHUNK_BYTES_MAX). A key with a [hold](crate::store::flows::compensation)
-    /// has no followers.
+    /// The stored state, and the followers in order. The list stops at the first job that waits for
+    /// anything besides its serial key, is under a mesh-wide limit, or would exceed
+    /// [`CHUNK_BYTES_MAX`](CHUNK_BYTES_MAX). A serial key with a
+    /// [hold](crate::store::flows::compensation) has no followers.
     type Response = (State, Vec<Arc<JobSpec>>);
 }
 
 /// Atomically finishes a leader and its followers, and replaces a keyed state.
 #[derive(Clone, Debug, Default)]
 pub struct CommitSerialChunk {
-    /// The leader and its result. Without one, only the state's version fences the request.
+    /// The leader's claim and its result. Without a leader, the request is checked only against the
+    /// state's version.
     pub leader: Option<(Claim, Arc<str>)>,
     /// The followers and their results.
     pub followers: Vec<(JobId, Arc<str>)>,
-    /// A key, the version that it must have, and its new state.
+    /// The key of the state to replace, the version that this state must have, and the new state.
     pub change: Option<(StateKey, i64, State)>,
 }
 

@@ -2,8 +2,8 @@
 
 use crate::store::bounds::{CLAIM_MAX, SETTLE_MAX};
 
-/// The maximum number of replaced debounced jobs that get their outcome in one transaction. A job
-/// counts once more for each KiB of the result, because each gets a copy.
+/// The maximum number of replaced debounced jobs that receive their outcome in one transaction.
+/// Each gets a copy of the result, so every KiB of each copy counts as one more job.
 pub const SHARE_MAX: usize = 8 * SETTLE_MAX;
 
 /// The maximum number of parked jobs that one claim queues again. No claim could take more.
@@ -14,11 +14,11 @@ pub const UNPARK_MAX: usize = CLAIM_MAX;
 pub const WAKE_FALLBACK_MS: u64 = 1_000;
 
 /// A fast rate limit accumulates tokens for this many microseconds before it wakes nodes, so that
-/// they do not claim once per token.
+/// they do not send a separate claim for each token.
 pub const TOKEN_BATCH_US: u64 = 25_000;
 
-/// A claim looks for rivals only at gates with at most this many free permits. With more, the
-/// rivals' nodes get permits anyway.
+/// A claim looks for rivals (other nodes' jobs that wait for the same permits) only at gates with
+/// at most this many free permits. If more are free, the other nodes get permits anyway.
 pub const RIVALS_MAX: usize = 64;
 
 /// The maximum number of full token buckets that one claim deletes. Each claimed job creates at most

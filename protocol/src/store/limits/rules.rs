@@ -205,12 +205,14 @@ pub struct Limit {
     pub concurrency: Option<u32>,
     /// The number of starts per period, and the period.
     pub rate: Option<(u32, Duration)>,
-    /// The number of jobs that may start at once after a pause. `None` is one period's worth.
+    /// The number of jobs that may start at once after an idle period. `None` means the number of
+    /// starts that the rate allows per period.
     pub burst: Option<u32>,
 }
 
 impl Limit {
-    /// Returns a limit that restricts nothing. It exempts a name from a shorter prefix's limit.
+    /// Returns a limit that restricts nothing. Setting it for a name exempts that name from the
+    /// limit of a more general pattern.
     pub fn new() -> Self {
         Self::default()
     }
@@ -233,7 +235,7 @@ impl Limit {
         self
     }
 
-    /// Sets how many jobs may start at once after a pause. Must be between 1 and 1,000,000.
+    /// Sets how many jobs may start at once after an idle period. Must be between 1 and 1,000,000.
     /// Defaults to the `starts` of the [rate](Self::rate()).
     ///
     /// No span of time has more starts than the rate allows in that time, plus the burst. Use 1 to
@@ -315,8 +317,8 @@ pub enum InvalidLimit {
 
 /// Sets or removes a rule. The caller has checked the target and the limit.
 ///
-/// Running jobs are not affected. Unstarted claims that the changed rule limits are revoked, and
-/// every later claim obeys the new rule.
+/// Running jobs are not affected. Unstarted claims are revoked if the changed rule applies to their
+/// jobs, and every later claim obeys the new rule.
 #[derive(Clone, Debug)]
 pub struct SetLimit {
     /// The names that the rule applies to.
@@ -336,7 +338,8 @@ impl Request for SetLimit {
 /// Lists the rules with their use and backlog.
 #[derive(Clone, Copy, Debug)]
 pub struct ListLimits {
-    /// The most waiting jobs to count, over all rules. The store chooses which.
+    /// The maximum number of waiting jobs to count, over all rules. If there are more, the store
+    /// chooses which to count.
     pub waiting_max: Option<u32>,
 }
 
@@ -377,8 +380,8 @@ pub struct LimitStatus {
     pub in_use: u64,
     /// The number of due jobs that are not claimed yet, over all names.
     pub waiting: u64,
-    /// Up to ten names that have such jobs: the longest backlog first, then the highest use, then
-    /// by name.
+    /// Up to ten names that have claimed, running or waiting jobs: the longest backlog first, then
+    /// the highest use, then by name.
     pub busiest: Vec<LimitUse>,
     /// Whether more jobs may be waiting than were counted.
     #[doc(hidden)]

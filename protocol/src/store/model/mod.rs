@@ -64,15 +64,15 @@ pub struct JobTable {
     counts: Counts,
     /// The sets of handlers that were registered.
     sets: SortedMap<HandlersDigest, HandlerSet>,
-    /// The registrations of each handler, oldest first.
+    /// The default options that nodes have registered for each handler, oldest first.
     defaults: SortedMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
     /// The handlers of each node's newest generation.
     handlers: SortedMap<NodeId, HandlerSet>,
     /// The number of slots of each node's newest generation.
     slots: SortedMap<NodeId, u32>,
-    /// The lease ends that nodes have declared in advance.
+    /// How each node's lease will end, if the node has declared that in advance.
     declared_ends: SortedMap<NodeId, LeaseEnd>,
-    /// One entry for each lease that has not ended.
+    /// The last renewal time, drain request and report of each node whose lease has not ended.
     notes: SortedMap<NodeId, tables::nodes::NodeNotes>,
     /// The last renewal of each lease that has ended, and how it ended.
     departed: SortedMap<NodeId, (u64, LeaseEnd)>,
@@ -90,7 +90,7 @@ pub struct JobTable {
     due: SortedMap<HandlerQueue, DueSet>,
     /// The queued crash suspects.
     suspects: SortedSet<u64>,
-    /// The affinity of each queued job that has a key.
+    /// The affinity of each queued job that has a routing key.
     keyed: SortedMap<u64, NodeId>,
     /// The rotation that decides which tenant a claim serves next.
     rotation: ClaimRotation,
@@ -102,7 +102,7 @@ pub struct JobTable {
     finished: SortedSet<(u64, u64)>,
     /// The dead jobs by completion time, including those that a dependant still needs.
     dead: SortedSet<(u64, u64)>,
-    /// The shared row of the overview.
+    /// The latest census, which nodes share for the overview.
     census: super::inspect::census::CensusRow,
     /// The unstarted jobs that can expire, by expiry time.
     expiring: SortedSet<(DueTime, u64)>,
@@ -121,8 +121,8 @@ pub struct JobTable {
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
     unsettled_mail: SortedSet<u64>,
-    /// The receiver and entry number of each signal sent to a unique key. Entries of deleted
-    /// signals are removed before the map grows.
+    /// The receiving job and mailbox entry number of each signal that was addressed to a unique
+    /// key. Deleted signals are purged whenever the map reaches its capacity.
     keyed_signals: HashMap<String, (u64, u64)>,
     /// See [`take_mail`](Self::take_mail).
     mail_notices: Vec<(JobId, u32)>,
@@ -132,11 +132,11 @@ pub struct JobTable {
     /// The nodes that have registered since the last loss of commits, or `None` if no commit was
     /// ever lost. After a loss, the leases of all other nodes are void.
     registered_since_loss: Option<SortedSet<NodeId>>,
-    /// The jobs whose rows have been written, if the simulator has asked for them.
+    /// The jobs whose rows have been written, or `None` unless the simulator is recording writes.
     written: Option<Vec<JobId>>,
 }
 
-/// A job's state and ownership, which fence every write to the job.
+/// A job's state and ownership, against which every write to the job is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimStatus {
     /// The job's state.
@@ -175,9 +175,9 @@ impl JobTable {
         })
     }
 
-    /// Models a change of the database server. Claims get tokens of at least `token_floor`. If commits
-    /// are known to be lost, all leases are void, and their jobs stay held until they are reaped or
-    /// their nodes register again.
+    /// Models a failover to another database server. Claims get tokens of at least `token_floor`.
+    /// If commits are known to be lost, all leases are void. Their jobs stay claimed until the
+    /// leases are reaped or their nodes register again.
     pub fn fail_over(&mut self, token_floor: u64, has_lost_commits: bool) {
         self.token_floor = token_floor;
         if has_lost_commits {
@@ -386,8 +386,9 @@ impl JobTable {
         self.rows.insert(seq, row);
     }
 
-    /// Evicts finished jobs until at most [`REMEMBERED_MAX`] remain. The completion time furthest
-    /// from now goes first, because the oldest jobs have future times after the clock is set back.
+    /// Evicts finished jobs until at most [`REMEMBERED_MAX`] remain. The job whose completion time
+    /// is furthest from now, in either direction, goes first. After the clock is set back, the
+    /// oldest jobs have completion times in the future.
     fn forget_excess(&mut self, now: StoreTime) {
         while self.finished.len() > REMEMBERED_MAX
             && let (Some(&first), Some(&last)) = (self.finished.first(), self.finished.last())

@@ -47,7 +47,8 @@ impl JobTable {
         self.written.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// Replaces the rules and nothing else, as a broken store might.
+    /// Replaces the limit rules without updating anything that depends on them, to simulate a
+    /// faulty store.
     pub(crate) fn swap_limit_rules(&mut self, rules: &mut Arc<Rules>) {
         std::mem::swap(&mut self.gates.rules, rules);
     }

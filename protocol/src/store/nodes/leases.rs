@@ -31,13 +31,14 @@ pub struct Register {
     /// Identifies the registering process to other processes on the same machine.
     pub process: Option<String>,
     /// The number of handlers that the node runs at once. If the lease ends, only the first `slots`
-    /// running jobs count as having run. The others were started ahead, and are charged no crash
-    /// and no attempt.
+    /// running jobs count as having run. The others were marked as started while they still waited
+    /// for a slot, and are charged no crash and no attempt.
     pub slots: u32,
     /// The handlers whose jobs the node can claim. The set is stored under its digest, for other
     /// nodes to read.
     pub handlers: HandlerSet,
-    /// The term of the lease, which other nodes wait out even if their own is shorter.
+    /// The term of the lease. Other nodes wait this long before they reap it, even if their own
+    /// term is shorter.
     pub term: Option<Duration>,
 }
 
@@ -156,7 +157,8 @@ impl Request for Reap {
 /// The jobs of an ended lease, grouped by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reaped {
-    /// Jobs whose handlers had not run, because they were in the deque or were started ahead.
+    /// Jobs whose handlers had not run, because they were in the deque, or were marked as started
+    /// but still waited for a slot.
     pub buffered: Vec<JobId>,
     /// Jobs whose handlers were running. They are requeued, immediately or after a backoff.
     pub interrupted: Vec<JobId>,

@@ -73,9 +73,10 @@ impl LeaseEnd {
 ///   together never start a job more than `max_attempts` times. Each job that has attempts left is
 ///   then retried alone, to find out which one causes the crash. If the node crashes while a job is
 ///   the only one started, the crash counts against that job's
-///   [`crash_budget`](Self::crash_budget). Messages to durable actors run beside jobs, so a crash
-///   counts against each started message that was already being retried after a crash. If there is no
-///   such message, it counts against a job that was being retried alone.
+///   [`crash_budget`](Self::crash_budget). Messages to durable actors keep running even while a job
+///   is retried alone. A crash therefore counts against each started message that was already being
+///   retried after an earlier crash. Only if there is no such message does it count against the job
+///   that was being retried alone.
 /// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
 ///   second ([`LEASE_EXPIRY_DELAY`](crate::bounds::LEASE_EXPIRY_DELAY)).
@@ -138,7 +139,7 @@ pub struct Orphaned {
     pub had_begun: bool,
     /// Whether the started attempt is refunded.
     pub is_uncounted: bool,
-    /// The job's updated charges.
+    /// The job's updated counts of crashes and lease expiries.
     pub charges: Charges,
     /// Whether the job becomes a crash suspect, which gets an exclusive run. If `false`, an
     /// existing suspect remains one.

@@ -4,13 +4,16 @@ use crate::hint::Hint;
 use crate::id::NodeId;
 use crate::store::request::Request;
 
-/// The size at which a batch of parcels is full. It delays other requests no more than one large job.
+/// The size at which a batch of parcels is full. Such a batch delays other requests no longer than
+/// one large job does.
 pub const SWAP_BYTES: usize = 1 << 20;
 
-/// The size added to each parcel's payload, so that a batch has at most 1,024 parcels.
+/// The bytes that each parcel counts towards `SWAP_BYTES` besides its payload, so that a batch has
+/// at most 1,024 parcels.
 pub const STORED_PARCEL_OVERHEAD: usize = 1 << 10;
 
-/// The age at which a sender takes its parcel back. A live receiver has polled at least twice by then.
+/// The age at which an undelivered parcel is returned to its sender. A live receiver would have
+/// polled at least twice by then.
 pub const PARCEL_RETURN_MS: u64 = 3_000;
 
 /// The age at which any node deletes a parcel, because both its sender and its receiver are gone.

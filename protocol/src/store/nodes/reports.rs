@@ -13,7 +13,8 @@ use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
 use crate::store::request::Request;
 use crate::survey::JobScope;
 
-/// How long the row of a departed node is kept at least. Its generation fences a process that was only frozen.
+/// The minimum time for which the row of a departed node is kept. If the node's process was only
+/// frozen and resumes, the generation in that row lets the store reject its writes.
 pub const DEPARTED_KEPT: Duration = Duration::from_secs(7 * 86_400);
 
 /// Replaces the report of a lease. It does nothing if the lease has ended.
@@ -198,7 +199,8 @@ pub struct QueueRates {
     pub succeeded_per_s: f64,
     /// The number of attempts that failed, per second, including those that will be retried.
     pub failed_per_s: f64,
-    /// The number of attempts that failed in the last minute. A young node's rate covers less time.
+    /// The number of attempts that failed in the last minute. It cannot be derived from the rate,
+    /// which covers less than a minute if the node started recently.
     #[doc(hidden)]
     #[serde(skip)]
     pub failed: u64,

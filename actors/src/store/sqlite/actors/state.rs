@@ -1,4 +1,4 @@
-//! Reads and writes keyed states.
+//! Reads and writes the states of durable actors, which are stored by tenant and actor key.
 
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use rusqlite::OptionalExtension;
@@ -13,7 +13,7 @@ const WRITE: &str = "
     ON CONFLICT DO UPDATE SET version = ?3, record = ?4";
 const DELETE: &str = "DELETE FROM meshwork_states WHERE tenant = ?1 AND key = ?2";
 
-/// Reads a state, without its record if it has the `known` version.
+/// Reads a state. Its record is omitted if the stored version equals `known`.
 pub(crate) fn read(
     tx: &Tx<'_>,
     StateKey { tenant, key }: &StateKey,

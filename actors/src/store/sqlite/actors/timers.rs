@@ -74,7 +74,7 @@ pub(crate) fn postpone(
     Ok(())
 }
 
-/// Removes the entries of jobs that are about to be deleted. `seqs` is a JSON array.
+/// Removes the timer index entries of jobs that are about to be deleted. `seqs` is a JSON array.
 pub(crate) fn forget_timers(tx: &Tx<'_>, seqs: &str) -> rusqlite::Result<()> {
     if is_in_use(tx)? {
         let mut read = tx.connection.prepare_cached(AMONG)?;

@@ -1,4 +1,5 @@
-//! Provides the rows for the [turns of actors](meshwork_protocol::store::actors::turns).
+//! Reads and writes the SQLite rows that the
+//! [turns of actors](meshwork_protocol::store::actors::turns) use.
 
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ pub(crate) const LINE: &str =
 pub(crate) const FIND: &str = stored!("", "seq = (SELECT seq FROM jobs WHERE id = ?3)");
 const EXISTS: &str = "SELECT 1 FROM jobs WHERE id = ?1";
 const ANY_HOLD: &str = "SELECT 1 FROM meshwork_holds";
-/// Also starts the job, unless `?4` is null.
+/// Claims job `?1` for node `?2`. Also starts the job, unless `?4` is null.
 const CLAIM: &str = sql!("
     UPDATE job_states SET state = iif(?4 IS NULL, " CLAIMED ", " RUNNING "), owner = ?2, token = token + 1,
         due_by = " MONOTONIC ", due_ms = ?3, error = iif(state = " SCHEDULED ", NULL, error),
@@ -64,7 +65,8 @@ const RECORD: &str = sql!("
 const TO_FRONT: &str = sql!("
     UPDATE job_states SET state = " QUEUED ", due_by = " MONOTONIC ", due_ms = ?2
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
-/// Keeps only the clock and the wait for prerequisites, so the job is no longer parked.
+/// Moves a job from the front of its serial key back into the line. Of its `due_by` flags, only the
+/// clock and the wait for prerequisites are kept, so the job is no longer parked.
 const STEP_BACK: &str = sql!("
     UPDATE job_states SET state = iif(cancelled, " CANCELLED ", " SCHEDULED "), finished_ms = iif(cancelled, ?2, NULL),
         due_by = due_by & (" MONOTONIC " | " BLOCKED ") | " BEHIND ", owner = NULL, token = token + ?3,
@@ -111,15 +113,15 @@ impl Operation for CloseTurns {
     }
 }
 
-/// A transaction during one request.
+/// The transaction and cached facts with which one `OpenTurns` or `CloseTurns` request is executed.
 struct TurnTx<'a> {
     tx: &'a Tx<'a>,
     owner: &'a Owner,
-    /// The seq of the owner's row.
+    /// The seq of the owner's row in `nodes`.
     node: i64,
     /// Whether any actor has a timer. If none has, each turn skips a query.
     has_timers: bool,
-    /// Whether any key has a hold.
+    /// Whether a flow has a hold on any serial key.
     has_holds: bool,
     /// The jobs that may have finished.
     ended: Vec<i64>,
@@ -225,7 +227,8 @@ impl ActorRows for TurnTx<'_> {
         let nth = starts.then(|| self.tx.next_start());
         let seq = number(job.seq);
         if starts && job.state == JobState::Queued {
-            // This statement leaves `due_by` alone, and with it the index of serial keys.
+            // This statement does not change `due_by`, which saves updating the index of serial
+            // keys.
             self.write(CLAIM_STARTED, (seq, self.node, nth, self.unix_ms()))?;
         } else {
             self.write(CLAIM, (seq, self.node, number(since.ms), nth, self.unix_ms()))?;

@@ -1,5 +1,5 @@
-//! Recognizes a store that was copied by `sqlite3 .dump`, which omits the header's mark and version, and
-//! one whose tables were emptied or copied without their rows.
+//! Recognizes incomplete copies of a store. `sqlite3 .dump` omits the header's application id and
+//! schema version. Other copies have the tables but not their rows.
 
 use std::collections::HashSet;
 

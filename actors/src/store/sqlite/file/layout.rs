@@ -5,8 +5,9 @@
 //! adapts each statement. It renames a word wherever it occurs, so a column or alias with the name
 //! of a table is renamed too. That keeps the meaning of any statement without parsing it.
 //!
-//! Invariant: after version 7, the name of a new object must not occur as a word in an earlier
-//! migration. Otherwise a column that already exists in shared files would be renamed.
+//! Invariant: a table, index, view or trigger that is added after schema version 7 must not have a
+//! name that occurs as a word in an earlier migration. Otherwise a column that already exists in
+//! shared files would be renamed.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -30,9 +31,11 @@ pub(crate) const MARK_SHARED: &str = "
 /// How the store's objects are named in a file, and where its version is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// Bare names. The store owns `application_id` and `user_version`.
+    /// The file belongs to meshwork. Names have no prefix, and the store sets `application_id` and
+    /// `user_version`.
     Own,
-    /// Prefixed names. The file's header and all other names belong to the application.
+    /// The file is shared, so the store's names have a prefix. The file's header and all other
+    /// names belong to the application.
     Shared,
 }
 

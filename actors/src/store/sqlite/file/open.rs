@@ -124,7 +124,8 @@ pub enum OpenError {
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { path: PathBuf, found: u32, known: u32 },
-    /// The file has the tables of a store but not its header or its first rows, and the `upgrade` option is turned off.
+    /// The file has the tables of a store but lacks its application id or its initial rows, and the
+    /// `upgrade` option is turned off.
     #[error(
         "{} is an incomplete copy: it has the tables of a store but no application_id or no rows, as \
          after `sqlite3 .dump` or `.schema`; run `meshwork migrate` to repair it",
@@ -184,7 +185,8 @@ pub fn make_shrinkable(path: &Path, bytes_max: u64) -> Result<Rewrite, OpenError
             return Ok(Rewrite::TooLarge);
         }
         drop(connection);
-        // The copy goes to a temporary file, because this connection has the default `temp_store`.
+        // `VACUUM` writes its copy to a temporary file rather than to memory, because this
+        // connection has the default `temp_store`.
         connect(Duration::ZERO)?.execute_batch(
             "PRAGMA locking_mode = EXCLUSIVE; PRAGMA auto_vacuum = INCREMENTAL; VACUUM",
         )?;
@@ -309,7 +311,8 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<OpenedDatabase, Open
     // for large batches.
     connection.execute_batch("PRAGMA page_size = 2048")?;
     if is_new {
-        // This takes effect only before the first page is written, which the change to WAL does.
+        // This takes effect only before the first page is written, so it must precede the switch to
+        // WAL.
         connection.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
     }
     let mode: String = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
@@ -379,7 +382,7 @@ fn create_private(path: &Path) -> io::Result<()> {
     if path == Path::new(":memory:") || path.try_exists()? {
         return Ok(());
     }
-    // `create_new` would reject a symlink that points to the future file.
+    // `create_new` would reject a symlink whose target does not exist yet.
     files::private_file().write(true).create(true).truncate(false).open(path).map(drop)
 }
 

@@ -4,8 +4,8 @@ use rusqlite::Connection;
 
 use crate::store::sqlite::bounds::SHRINK_PAGES;
 
-/// A database keeps one page in this many free for reuse, so that a steady flow of new and pruned
-/// jobs does not move pages.
+/// A database keeps up to `1 / FREE_PART` of its pages free for reuse, so that a steady flow of new
+/// and pruned jobs does not move pages.
 const FREE_PART: i64 = 16;
 
 /// The value of `PRAGMA auto_vacuum` for incremental vacuum.

@@ -6,7 +6,7 @@
 
 use rusqlite::Connection;
 
-/// Removes the statistics of the store's tables, in a transaction that may write.
+/// Removes the statistics of the store's tables. Requires a write transaction.
 pub(crate) fn remove_statistics(file: &Connection) -> rusqlite::Result<()> {
     let mut removed = 0;
     for table in ["sqlite_stat1", "sqlite_stat4"] {

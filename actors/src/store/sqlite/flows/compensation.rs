@@ -23,7 +23,8 @@ const IS_BUSY: &str = sql!("
     SELECT 1 FROM job_states WHERE seq = ?1 AND state = " RUNNING " UNION ALL
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
     SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL");
-/// A job that has failed in the same request may not have enqueued its compensations yet.
+/// Finds a row if a job is still unwinding. The second query also covers a job that has failed in
+/// the same request, and may not have enqueued its compensations yet.
 const IS_UNWINDING: &str = sql!("
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
     SELECT 1 FROM job_states s CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = s.seq
@@ -39,7 +40,7 @@ const AWAIT_COMPENSATION: &str = sql!("
     INSERT INTO meshwork_undo_waits (flow, nth, job)
     SELECT ?1, coalesce((SELECT max(nth) FROM meshwork_undo_waits WHERE flow = ?1), 0) + 1, ?2 FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?2) AND state IN (" SCHEDULED ", " QUEUED ")");
-/// The first job that a flow waits for, and whether it is a compensation.
+/// Selects the first job that an unwinding flow waits for, and whether that job is a compensation.
 pub(crate) const FIRST_WAIT: &str =
     "SELECT job, nth > 0 FROM meshwork_undo_waits WHERE flow = ?1 ORDER BY nth LIMIT 1";
 pub(crate) const END_WAITS: &str = "DELETE FROM meshwork_undo_waits WHERE job = ?1 RETURNING flow";
@@ -52,7 +53,7 @@ const REMOVE_UNDOER: &str = "DELETE FROM meshwork_undoers WHERE seq = ?1";
 /// An attached descendant: its seq, or `None` if it was deleted, and its id.
 pub(crate) type Descendant = (Option<i64>, JobId);
 
-/// Reads the columns `child` and `id` of an entry.
+/// Reads a descendant from the columns `child` and `id` of a mailbox entry.
 pub(crate) fn member(row: &Row<'_>) -> rusqlite::Result<Descendant> {
     Ok((row.get(0)?, name(row, 1, str::parse)?))
 }
@@ -80,8 +81,8 @@ pub(crate) fn is_busy(tx: &Tx<'_>, (seq, id): &Descendant) -> rusqlite::Result<b
     tx.connection.prepare_cached(IS_BUSY)?.exists((seq, id.as_bytes()))
 }
 
-/// Extends the hold of a flow that does not unwind itself, until its descendants have finished
-/// unwinding.
+/// Makes a flow keep its hold until its descendants have finished unwinding. This is for a flow
+/// that is not being unwound itself.
 pub(crate) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<()> {
     if !holds::has_hold(tx, flow)? {
         return Ok(());
@@ -130,7 +131,8 @@ impl CancelledFamily {
         Ok(family)
     }
 
-    /// Records the members that the unwinding of their ancestor `flow` waits for.
+    /// Makes the unwinding of `flow` wait for those of its cancelled descendants that are still
+    /// running or unwinding.
     pub(crate) fn add_waits(
         &self,
         tx: &Tx<'_>,
@@ -150,7 +152,8 @@ impl CancelledFamily {
     }
 }
 
-/// Adds a compensation to the undo waits of its flow, and blocks it unless it is the first.
+/// Adds a compensation to the jobs that its unwinding flow waits for. The compensation is blocked
+/// unless it is the first of those jobs.
 pub(crate) fn queue_compensation(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqlite::Result<()> {
     for sql in [BLOCK, AWAIT_COMPENSATION] {
         tx.connection.prepare_cached(sql)?.execute((flow.as_bytes(), job.as_bytes()))?;
@@ -184,7 +187,8 @@ pub(crate) fn is_undoer(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(IS_UNDOER)?.exists([seq])
 }
 
-/// Makes an unfinished job an undoer, and its unfinished children likewise.
+/// Marks an unfinished job and its unfinished descendants as undoers: jobs that run as part of a
+/// compensation.
 pub(crate) fn admit_undoer(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<()> {
     let (mut add, mut jobs) =
         (tx.connection.prepare_cached(ADD_UNDOER)?, SortedSet::from([(None, job)]));

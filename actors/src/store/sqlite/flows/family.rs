@@ -28,8 +28,8 @@ const ANY: &str = "
     SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL
     UNION ALL SELECT 1 FROM meshwork_holds UNION ALL SELECT 1 FROM meshwork_undo_waits
     UNION ALL SELECT 1 FROM meshwork_undoers";
-/// For each job of a JSON array: whether it has a serial key, and whether it may have a parent, a mailbox
-/// or a part in an unwinding.
+/// Selects two flags for each job in a JSON array of seqs: whether it has a serial key, and whether
+/// it may have a parent or a mailbox, or be involved in unwinding a flow.
 const FAMILY_FLAGS: &str = "
     SELECT s.seq, s.serial_key IS NOT NULL, s.has_steps
         OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = s.seq AND ready_ms IS NULL)
@@ -37,7 +37,7 @@ const FAMILY_FLAGS: &str = "
         OR EXISTS (SELECT 1 FROM meshwork_undo_waits)
             AND EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs j WHERE j.seq = s.seq))
     FROM json_each(?1) e CROSS JOIN job_states s ON s.seq = e.value";
-/// A finished job, and whether it was cancelled or has compensations.
+/// Selects a finished job, with a flag that is set if it was cancelled or has compensations.
 pub(crate) const FINISHED: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress,
         s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
@@ -49,8 +49,9 @@ const NOTE_DEAD_COMPENSATION: &str = "
 const REOPEN: &str =
     "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
-/// Hands over the children of job `?1` before it is deleted. A deleted job's entry is kept while a
-/// wait can refer to it, or while its compensations are unfinished.
+/// Reattaches the children of job `?1` to its parent, before the job is deleted. The job's own
+/// entry in the parent's mailbox is kept while a wait can refer to it, or while its compensations
+/// are unfinished.
 const HAND_OVER: [&str; 3] = [
     "UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
         source = iif(own.source GLOB 'children *', 'adopted' || substr(own.source, instr(own.source, ' ')), own.source)
@@ -63,7 +64,8 @@ const HAND_OVER: [&str; 3] = [
 const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";
 const DROP_COMPENSATIONS: &str =
     "DELETE FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *'";
-/// The payload of a compensation is a JSON array: its origin, its affinity and the text of its JSON form.
+/// Marks the pending compensations of flow `?1` as enqueued, and returns them. Each payload is a
+/// JSON array of the compensation's origin, its affinity and the text of its JSON form.
 const TAKE_COMPENSATIONS: &str = "
     UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET ready_ms = ?2
     WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
@@ -110,7 +112,7 @@ fn insert_children(tx: &Tx<'_>, step: &SaveStep) -> rusqlite::Result<Vec<Inserte
     Ok(children)
 }
 
-/// Inserts jobs for the store itself, and notifies the nodes.
+/// Inserts jobs on behalf of the store itself rather than a node, and notifies this node.
 pub(crate) fn insert(tx: &Tx<'_>, jobs: Vec<NewJob>) -> rusqlite::Result<()> {
     let Some(priority) = jobs.iter().map(|job| job.spec.priority).max() else { return Ok(()) };
     tx.released(priority);
@@ -122,13 +124,13 @@ pub(crate) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(ANY)?.exists([])
 }
 
-/// Settles the families of the finished `jobs`, and appends any descendants that get cancelled.
-/// Advances the serial keys of all these jobs.
+/// Settles the families of the finished `jobs`, and appends to `jobs` any descendants that get
+/// cancelled. If any of these jobs has a serial key, the key's next job moves to the front.
 pub(crate) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
     if jobs.is_empty() {
         return Ok(());
     }
-    // One statement for the batch keeps this cheap for plain jobs.
+    // The flags of all jobs are read with one statement, so jobs without a family cost little.
     let mut read = tx.connection.prepare_cached(FAMILY_FLAGS)?;
     let flags = read.query_map([serde_json::json!(jobs).to_string()], |row| row.try_into())?;
     let flags: Vec<(i64, bool, bool)> = flags.collect::<Result<_, _>>()?;
@@ -188,7 +190,7 @@ fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
     Ok(family.ended)
 }
 
-/// Reads the columns `seq` and `payload` of a compensation's entry.
+/// Reads a compensation from the columns `seq` and `payload` of its mailbox entry.
 fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
     let (origin, affinity, json): (NodeId, NodeId, String) = name(row, 1, serde_json::from_str)?;
     let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
@@ -196,7 +198,8 @@ fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
     Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
 }
 
-/// Drops the copy of a compensation that its step had registered before a rewind.
+/// Removes an earlier copy of the compensation `new`, which the same step registered before the
+/// flow was rewound.
 fn drop_same_compensation(
     tx: &Tx<'_>,
     parent: i64,
@@ -214,8 +217,8 @@ fn drop_same_compensation(
     Ok(())
 }
 
-/// Makes the entry of a requeued child pending again. If its parent is an undoer, the child becomes
-/// an undoer again.
+/// Makes a requeued child's entry in its parent's mailbox pending again. If the parent is an undoer
+/// (runs as part of a compensation), the child becomes an undoer again.
 pub(crate) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Result<()> {
     let parent = tx.connection.prepare_cached(REOPEN)?.query_row([child], |row| row.get(0));
     match parent.optional()? {
@@ -224,7 +227,7 @@ pub(crate) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Resu
     }
 }
 
-/// Reattaches the attached children of jobs that are about to be deleted to their grandparents.
+/// Before the jobs in `seqs` are deleted, moves each one's attached children to its own parent.
 /// `seqs` is a JSON array.
 pub(crate) fn hand_over(tx: &Tx<'_>, seqs: &str) -> rusqlite::Result<()> {
     let mut read = tx.connection.prepare_cached(WITH_PARENTS)?;

@@ -1,5 +1,5 @@
-//! Advances the serial keys that have a hold or an undoer. [`meshwork_protocol::store::flows::compensation`] has
-//! the rules.
+//! Chooses the next job of a serial key that has a hold or an undoer (a job that runs as part of a
+//! compensation). [`meshwork_protocol::store::flows::compensation`] has the rules.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::flows::compensation::{SerialPosition, next_front};
@@ -17,7 +17,8 @@ pub(crate) const IS_HELD: &str =
     "SELECT 1 FROM meshwork_holds WHERE tenant = ?1 AND serial_key = ?2";
 const KEY: &str =
     "SELECT tenant, serial_key FROM job_states WHERE seq = ?1 AND serial_key IS NOT NULL";
-/// The front job of a key if it has one, and then the oldest jobs behind it.
+/// Selects the first two jobs of a serial key: its front job if it has one, and then the oldest
+/// waiting jobs.
 pub(crate) const POSITIONS: &str = sql!("
     SELECT seq, due_by >= " BLOCKED ", due_by & " BEHIND " FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL ORDER BY due_by & " BEHIND ", seq LIMIT 2");
@@ -44,8 +45,8 @@ pub(crate) fn is_held(tx: &Tx<'_>, tenant: &str, key: &str) -> rusqlite::Result<
 pub(crate) fn release(tx: &Tx<'_>, flow: JobId) -> rusqlite::Result<()> {
     let key =
         tx.connection.prepare_cached(RELEASE)?.query_row([flow.as_bytes()], |row| row.try_into());
-    // The finished job may not have this serial key, so its node would not claim at once without a
-    // nudge.
+    // A node claims at once after finishing a job with a serial key. The job that ended this hold
+    // may not have the key, so the node needs a nudge.
     if let Some(key) = key.optional()?
         && follow_key(tx, &key)?
     {
@@ -54,13 +55,15 @@ pub(crate) fn release(tx: &Tx<'_>, flow: JobId) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Advances the serial key of the job `seq`, if it has one.
+/// If the job `seq` has a serial key, moves that key's next job to the front when it is allowed to
+/// run.
 pub(crate) fn follow(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<()> {
     let key = tx.connection.prepare_cached(KEY)?.query_row([seq], |row| row.try_into());
     key.optional()?.map_or(Ok(()), |key| follow_key(tx, &key).map(drop))
 }
 
-/// Returns `true` if a job has moved to the front.
+/// Moves the next job of a serial key to the front if it is allowed to run. Returns `true` if a job
+/// was moved.
 fn follow_key(tx: &Tx<'_>, (tenant, key): &(String, String)) -> rusqlite::Result<bool> {
     let position = |row: &Row<'_>| {
         Ok((SerialPosition { seq: unsigned(row, 0)?, is_blocked: row.get(1)? }, row.get(2)?))

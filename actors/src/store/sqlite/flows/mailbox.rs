@@ -21,8 +21,8 @@ const BY_KEY: &str = sql!("
     SELECT s.seq, j.id, 0 FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
     WHERE s.unique_of = (SELECT seq FROM handlers WHERE name = ?1 AND queue = 'default')
         AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN " UNFINISHED);
-/// Selects the earliest and latest ready times of a source's unread entries. The earliest is null
-/// if a child is unfinished.
+/// Selects the earliest and latest ready times of a mailbox source's unread entries. The earliest
+/// is null if a child is unfinished.
 pub(crate) const READY: &str = "
     SELECT (SELECT ready_ms FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND is_read = 0 ORDER BY ready_ms LIMIT 1),
         (SELECT max(ready_ms) FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND is_read = 0)";
@@ -47,7 +47,8 @@ const LIST: &str = "
     FROM job_states s CROSS JOIN meshwork_mail m ON m.job = s.seq
     WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND m.source NOT GLOB 'adopted*' ORDER BY 4 DESC, m.seq LIMIT ?2";
 
-/// Returns the source that answers a wait of the job `job`, if one is ready.
+/// Returns the mailbox source that answers a wait of `job`, if any of the wait's `sources` is
+/// ready.
 pub(crate) fn answer_to(
     tx: &Tx<'_>,
     job: i64,
@@ -64,8 +65,8 @@ pub(crate) fn answer_to(
     Ok(first_ready(ready, deadline_ms.map(i64::unsigned_abs)))
 }
 
-/// Reads a ready source as the result of a wait, unless its values exceed `room`. If that consumes
-/// a signal, also returns the signal's entry.
+/// Builds the result of a wait from a ready mailbox source, or returns `None` if its values exceed
+/// `room` bytes. If a signal is consumed, also returns the seq of its entry.
 pub(crate) fn take(
     tx: &Tx<'_>,
     job: i64,
@@ -101,8 +102,8 @@ pub(crate) fn arrived(tx: &Tx<'_>, job: i64, source: &MailSource) -> rusqlite::R
     Ok(())
 }
 
-/// Makes a snoozed job due if one of its waits can be answered. With `only`, tests just the waits that
-/// list this source.
+/// Makes a snoozed job due if one of its waits can be answered. If `only` is set, checks just the
+/// waits that list that mailbox source.
 pub(crate) fn wake(tx: &Tx<'_>, job: i64, only: Option<&MailSource>) -> rusqlite::Result<()> {
     let now = (job, number(tx.now.monotonic_ms));
     let mut read = tx.connection.prepare_cached(OPEN_WAITS)?;

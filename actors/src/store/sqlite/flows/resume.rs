@@ -1,4 +1,4 @@
-//! Reads when the events of a flow happened.
+//! Reads what a flow needs in order to resume: its changed steps, and the times of its events.
 
 use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};

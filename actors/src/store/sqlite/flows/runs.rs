@@ -169,7 +169,8 @@ impl Operation for Rewind {
     }
 }
 
-/// Returns the lowest id among the busy descendants of the steps from `first` on.
+/// Returns the lowest id among the descendants that are still running or unwinding, and that stem
+/// from step `first` or a later step.
 fn busy_descendant(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<Option<JobId>> {
     let mut read = tx.connection.prepare_cached(LATER_CHILDREN)?;
     let children = read.query_map((flow, first), member)?.collect::<Result<_, _>>()?;

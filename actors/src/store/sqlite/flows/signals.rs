@@ -15,7 +15,8 @@ use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-/// The entry and receiver of a signal to a unique key, and whether it has been received.
+/// Finds an earlier copy of a signal that is addressed to a unique key. Selects its mailbox entry,
+/// its receiving job, and whether it has been read.
 pub(crate) const SENT: &str = "
     SELECT m.seq, j.id, m.is_read FROM meshwork_mail m CROSS JOIN jobs j ON j.seq = m.job WHERE m.address = ?1";
 const IS_EXPIRED: &str = sql!("
@@ -48,7 +49,7 @@ impl Operation for PostSignal {
     }
 }
 
-/// Posts a signal, unless its receiver has `unread_max` unread ones.
+/// Posts a signal, unless its receiver already has `unread_max` unread signals.
 pub(crate) fn post_signal(
     tx: &Tx<'_>,
     signal: &PostSignal,
@@ -83,7 +84,7 @@ pub(crate) fn count_unread(tx: &Tx<'_>, job: i64) -> rusqlite::Result<usize> {
     count.query_row([job], |row| row.get(0)).map(|unread: u32| unread as usize)
 }
 
-/// Like [`find`], but a job that is past its expiry holds no key.
+/// Like [`find`], but a lookup by unique key ignores a job that is past its expiry.
 fn live_receiver(tx: &Tx<'_>, to: &Receiver) -> rusqlite::Result<Option<(i64, JobId, bool)>> {
     let found = find(tx, to)?;
     let (Some((seq, ..)), Receiver::Holder { .. }) = (found, to) else { return Ok(found) };

@@ -43,7 +43,8 @@ impl Operation for SaveStep {
         self.size()
     }
 
-    /// A wait must not time out while its signal is in the inbox.
+    /// A wait must not time out while its signal is still in the inbox table, waiting to be
+    /// imported.
     fn follows_inbox(&self) -> bool {
         matches!(self.value, StepValue::Wait { .. })
     }

@@ -16,7 +16,8 @@ use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 pub(crate) const STATE_KEYS: &str = "
     SELECT tenant, key, 1 FROM meshwork_states WHERE (tenant, key) >= (?1, ?2) ORDER BY tenant, key LIMIT ?3";
-/// With `>`, SQLite would step over every job of the previous key.
+/// Selects the first serial key at or after a position. It uses `>=`, because with `>` SQLite would
+/// step over every job of the previous key.
 pub(crate) const SERIAL_KEY: &str = sql!("
     SELECT tenant, serial_key, is_message FROM job_states INDEXED BY serial_keys
     WHERE (tenant, serial_key) >= (?1, ?2) AND serial_key IS NOT NULL AND finished_ms IS NULL

@@ -34,7 +34,7 @@ macro_rules! tallies {
     };
 }
 
-/// Selects some of the scheduled and failed jobs of the lane `?1`.
+/// Selects the scheduled and failed jobs of the lane `?1` that match a condition.
 macro_rules! later {
     ($key:literal, $where:literal) => {
         concat!(
@@ -47,7 +47,7 @@ macro_rules! later {
     };
 }
 
-/// Selects the dead messages to actors, or the other dead jobs.
+/// Selects dead jobs: messages to actors if `$is_message` is 1, and all other jobs if it is 0.
 macro_rules! dead {
     ($is_message:literal) => {
         concat!(
@@ -58,7 +58,7 @@ macro_rules! dead {
     };
 }
 
-/// Reads only the index.
+/// Counts the queued jobs of a lane, reading only the `due` index.
 const QUEUED: &str = tallies!(
     sql!("SELECT seq, handler, " QUEUED " AS state, 1 AS due_by, due_ms, tenant, NULL AS limit_key
     FROM job_states INDEXED BY due WHERE job_states.state = " QUEUED " AND handler = ?1")

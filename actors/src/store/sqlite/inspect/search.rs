@@ -27,12 +27,12 @@ use crate::store::sqlite::jobs::duplicates::or_holder;
 use crate::store::sqlite::jobs::lookup::state;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-/// The values of `due_by`, highest first. The last one is that of a parked job.
+/// The possible values of the `due_by` column, highest first. The last value marks a parked job.
 const DUE_BYS: [i32; 9] = [7, 6, 5, 4, 3, 2, 1, 0, -7];
 /// The cost of checking one lane, measured in index entries.
 const LANE_ROWS: u64 = 8;
 
-/// Selects entries in the order of an index.
+/// Builds a query that selects jobs in the order of the given index.
 macro_rules! entries {
     ($index:literal, $rest:expr) => {
         concat!(
@@ -99,7 +99,8 @@ const NEXT_KEYS: &str = sql!("
         WHERE unique_key IS NOT NULL AND state IN " UNFINISHED " AND unique_of < ?1
         ORDER BY unique_of DESC, tenant DESC LIMIT 1
     )");
-/// Like `entries!`, with the handler of the key as the lane.
+/// Selects the job with a given unique key. The columns are those of `entries!`, except that the
+/// lane column holds the handler to which the unique key belongs.
 const KEYED: &str = sql!("
     SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.unique_of, s.tenant, h.name, h.queue, s.error
     FROM job_states s INDEXED BY unique_keys CROSS JOIN handlers h ON h.seq = +s.handler
@@ -234,7 +235,8 @@ impl IndexScan<'_> {
         Ok(true)
     }
 
-    /// Reads only the ranges of due jobs or of scheduled ones, as the scan requires.
+    /// Reads one lane of the `later` index. Skips the ranges of due jobs or of scheduled jobs if
+    /// the scan does not request that status.
     fn later(&mut self, from: &IndexPosition) -> rusqlite::Result<bool> {
         for due_by in DUE_BYS.into_iter().filter(|due_by| *due_by <= from.rank) {
             let now_ms = due_until(self.tx, due_by);
@@ -279,7 +281,8 @@ impl IndexScan<'_> {
                 false => Ok(()),
             });
             match read {
-                // A scan only skips the row. A claim that reaches the job marks it as dead.
+                // A scan skips an unreadable row without changing it. The job is marked as dead
+                // when a claim reaches it.
                 Err(e) if is_invalid_row(&e) => tracing::warn!(
                     seq,
                     error = %e,
@@ -293,7 +296,8 @@ impl IndexScan<'_> {
         Ok(true)
     }
 
-    /// Moves to an entry, and returns `true` if its job may match.
+    /// Advances the scanner to an index entry, and returns `true` if that entry's job might match
+    /// the query.
     fn head(&mut self, row: &Row<'_>) -> rusqlite::Result<bool> {
         let (seq, due_by, due_ms) = (row.get(0)?, row.get(2)?, row.get(3)?);
         let (source, tenant) = (self.scan.from.source, row.get_ref(6)?.as_str()?);
@@ -347,7 +351,7 @@ impl IndexScan<'_> {
         Ok(())
     }
 
-    /// Reads a row of [`BODY`], and the job's failures.
+    /// Builds a job's lifecycle from a row of [`BODY`] and the times of its failed attempts.
     fn lifecycle(&self, row: &Row<'_>) -> rusqlite::Result<JobLifecycle> {
         let (state, readiness) = (state(row, 4)?, readiness(self.tx, row.get(8)?, row.get(9)?));
         let mut failures = self.tx.connection.prepare_cached(FAILURES)?;

@@ -57,7 +57,7 @@ fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<StuckCandidate> {
     })
 }
 
-/// Returns the suspects that `sql` selects, skipping damaged rows.
+/// Returns the possibly stuck jobs that `sql` selects, skipping damaged rows.
 fn all(
     tx: &Tx<'_>,
     sql: &str,

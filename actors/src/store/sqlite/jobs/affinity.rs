@@ -1,4 +1,4 @@
-//! Routes the queued jobs that have a key.
+//! Sets the affinity of queued jobs that have a routing key.
 
 use meshwork_protocol::id::{HandlerName, QueueName};
 use meshwork_protocol::store::HandlerQueue;
@@ -9,7 +9,8 @@ use crate::store::sqlite::columns::name;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-/// The affinity of job `?1`, if it has a key and the affinity is not node `?2`.
+/// Selects the affinity of job `?1`, if the job has a routing key and its affinity is not node
+/// `?2`.
 pub(crate) const RESERVED_FOR: &str = "
     SELECT n.id FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN nodes n ON n.seq = s.affinity
     WHERE s.seq = ?1 AND s.affinity <> ?2 AND j.key IS NOT NULL";
@@ -33,7 +34,7 @@ impl Operation for Route {
         let (mut oldest, mut jobs) = (tx.connection.prepare_cached(OLDEST)?, Vec::new());
         for range in &self.ranges {
             let Some(node) = tx.find_node(&range.node)? else { continue };
-            // A row that cannot be read is set aside by the claim that takes it.
+            // An unreadable row is skipped here. The claim that reaches it marks the job as dead.
             let keyed = |row: &Row<'_>| {
                 let handler = name(row, 1, HandlerName::new).ok()?;
                 let queue = name(row, 3, QueueName::new).ok()?;

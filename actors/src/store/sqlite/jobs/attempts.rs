@@ -73,7 +73,8 @@ pub(crate) const GIVE_UP: &str = concat!(
     of_job!(),
     sql!(" AND state = " RUNNING " AND token = ?2")
 );
-/// A scheduled job keeps the reason for its snooze in `error`.
+/// Snoozes a running job. While the job is scheduled, its `error` column holds the reason for the
+/// snooze.
 pub(crate) const SNOOZE: &str = concat!(
     waits!(SCHEDULED),
     "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
@@ -160,7 +161,7 @@ impl Operation for Unstart {
             }
         }
         if self.due_for.is_some() {
-            // Checking the lease also brings the cached rules up to date.
+            // The lease is checked only because that refreshes the cached limit rules.
             tx.live(&self.owner)?;
             debit(tx, jobs.iter().copied(), self.due_for)?;
         }
@@ -230,7 +231,8 @@ impl Operation for Finish {
                 Ok(changed? == 1)
             });
         let finished: Vec<bool> = finished.collect::<rusqlite::Result<_>>()?;
-        // A repeated request must not cancel the children that were retried since the first one.
+        // Only the jobs that this request changed are settled. Otherwise a repeated request would
+        // cancel children that were retried after the first request.
         let changed = self.ended.iter().zip(&finished).filter(|(_, is_changed)| **is_changed);
         may_have_ended(tx, changed.map(|(ended, _)| &ended.claim.job))?;
         Ok(Ok(finished))

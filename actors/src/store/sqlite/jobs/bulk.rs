@@ -1,4 +1,4 @@
-//! Runs jobs early and deletes them.
+//! Executes the requests that run jobs early, cancel unstarted jobs and delete finished jobs.
 
 use std::collections::HashSet;
 
@@ -31,7 +31,7 @@ const WAKE: &str = "
     WHERE job = ?1 AND awaits IS NULL AND wake_ms - ?2 BETWEEN 1 AND ?3";
 const UNSTARTED: &str = sql!("
     SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ", " FAILED ")");
-/// A job's seq and state, and whether an unfinished job waits or has waited for it.
+/// Selects a job's seq and state, and whether it is a prerequisite of an unfinished job.
 const FINISHED: &str = sql!("
     SELECT s.seq, s.state, EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job

@@ -1,7 +1,9 @@
 //! Applies the rules of [debouncing](meshwork_protocol::store::jobs::debounce).
 //!
-//! Replaced jobs, and a leader that is not in front, have [`BEHIND`](super::settle::BEHIND) in
-//! `due_by`. That hides them from claims, and makes `settle.rs` call [`settle`] when a job finishes.
+//! The *leader* of a burst is the job that runs in place of the others. Replaced jobs have
+//! [`BEHIND`](super::settle::BEHIND) in `due_by`, and so does a leader that waits for an earlier
+//! burst. That flag hides them from claims, and makes `settle.rs` call [`settle`] when a job
+//! finishes.
 
 use std::collections::{HashMap, HashSet};
 
@@ -39,7 +41,8 @@ const REPLACE: &str = sql!("
 const MOVE: &str = sql!("
     UPDATE job_states INDEXED BY meshwork_bursts SET burst = ?3
     WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN " UNFINISHED);
-/// The burst of a leader and the size of its result, if any replaced job still lacks that outcome.
+/// Selects a finished leader's burst and the size of its result, if any job that it replaced has
+/// not received its outcome yet.
 const UNSHARED: &str = sql!("
     SELECT l.burst, coalesce(length(CAST(l.result AS BLOB)), 0) FROM job_states l WHERE l.seq = ?1 AND EXISTS (
         SELECT 1 FROM job_states INDEXED BY meshwork_bursts
@@ -84,7 +87,7 @@ struct BurstRow {
     is_behind: bool,
 }
 
-/// Returns the bursts of a key, the front one first.
+/// Returns the unfinished bursts of a debounce key, in the order in which they run.
 fn bursts(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Vec<BurstRow>> {
     let mut leaders = tx.connection.prepare_cached(LEADERS)?;
     let bursts = leaders.query_map([key], |row| {
@@ -97,13 +100,13 @@ fn bursts(tx: &Tx<'_>, key: &str) -> rusqlite::Result<Vec<BurstRow>> {
     Ok(bursts)
 }
 
-/// Returns a job's key, whether the job was replaced, and its state, if the job is debounced.
+/// If the job is debounced, returns its debounce key, whether it was replaced, and its state.
 fn key_of(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Option<(String, bool, JobState)>> {
     let mut key = tx.connection.prepare_cached(KEY)?;
     key.query_row([seq], |row| Ok((row.get(0)?, row.get(1)?, state(row, 2)?))).optional()
 }
 
-/// Adds a job that was just inserted to its key, if it has one.
+/// Adds a newly inserted job to a burst of its debounce key, if it has such a key.
 pub(crate) fn inserted(tx: &Tx<'_>, seq: i64, spec: &JobSpec) -> rusqlite::Result<()> {
     let Some(debounce) = &spec.terms.debounce else { return Ok(()) };
     let key = format!("{} {} {}", spec.tenant, spec.handler, debounce.key);
@@ -111,7 +114,8 @@ pub(crate) fn inserted(tx: &Tx<'_>, seq: i64, spec: &JobSpec) -> rusqlite::Resul
     arrive(tx, &key, seq, debounce.max_ms.map(|ms| tx.now.after(ms).ms), |_| false)
 }
 
-/// Adds manually retried jobs to their debounce keys, if they have any. `seqs` is oldest first.
+/// Adds each manually retried job to a burst of its debounce key, if it has such a key. `seqs` is
+/// oldest first.
 pub(crate) fn retried(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite::Result<()> {
     let mut jobs = Vec::new();
     for seq in seqs {
@@ -124,8 +128,8 @@ pub(crate) fn retried(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite:
     Ok(())
 }
 
-/// Adds job `seq` to a debounce key. `is_older` returns whether the job's arguments are older than
-/// those of the given leader.
+/// Adds job `seq` to the last burst of a debounce key, or starts a new burst. `is_older` returns
+/// whether the job's arguments are older than those of the given leader.
 fn arrive(
     tx: &Tx<'_>,
     key: &str,
@@ -229,7 +233,8 @@ fn share(tx: &Tx<'_>, key: &str, leader: i64, room: &mut i64) -> rusqlite::Resul
     Ok(shared)
 }
 
-/// Removes from `seqs` the leaders whose outcome is still needed, so that they are not pruned.
+/// Removes from `seqs` the leaders whose outcome has yet to be copied to the jobs they replaced, so
+/// that they are not pruned.
 pub(crate) fn remove_sharing(tx: &Tx<'_>, seqs: &mut Vec<i64>) -> rusqlite::Result<()> {
     let mut sharing = tx.connection.prepare_cached(SHARING)?;
     for leader in sharing.query_map([], |row| row.get(0))? {
@@ -239,8 +244,8 @@ pub(crate) fn remove_sharing(tx: &Tx<'_>, seqs: &mut Vec<i64>) -> rusqlite::Resu
     Ok(())
 }
 
-/// Updates the keys of jobs that may have finished or stopped running. Returns the replaced jobs
-/// that have finished with them.
+/// Updates the bursts of debounced jobs that may have finished or stopped running. Returns the
+/// replaced jobs that have finished as a result.
 pub(crate) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
     let (mut finished, mut room) = (Vec::new(), SHARE_MAX as i64);
     if !is_in_use(tx)? {

@@ -9,7 +9,8 @@ use rusqlite::OptionalExtension;
 use crate::store::sqlite::columns::{name, number};
 use crate::store::sqlite::database::Tx;
 
-/// Whether the lease of a row of `handler_defaults` is live.
+/// An SQL condition that is true if the lease that recorded a row of `handler_defaults` is still
+/// live.
 macro_rules! is_live {
     () => {
         "EXISTS (
@@ -18,7 +19,8 @@ macro_rules! is_live {
     };
 }
 
-/// The seqs of the jobs of the handler `?1` that wait for any of the defaults `?2`.
+/// Selects the seqs of the jobs of handler `?1` that have yet to inherit any of the defaults in the
+/// bit mask `?2`.
 macro_rules! inheriting {
     () => {
         "(
@@ -66,7 +68,8 @@ fn defaults_of(tx: &Tx<'_>, handler: &HandlerName) -> rusqlite::Result<Option<Ha
     read(true)?.map_or_else(|| read(false), |live| Ok(Some(live)))
 }
 
-/// Calls `insert` with a job that has its handler's defaults, or marks the job to get them later.
+/// Applies the handler's defaults to `job` and passes it to `insert`. If no defaults are recorded
+/// yet, marks the job to inherit them later.
 pub(crate) fn with_defaults(
     tx: &Tx<'_>,
     job: &NewJob,
@@ -87,7 +90,8 @@ pub(crate) fn with_defaults(
     Ok(inserted)
 }
 
-/// Records the defaults of a new lease, and applies them to the jobs that waited for them.
+/// Records the handler defaults of a newly registered node, and applies them to the jobs that were
+/// inserted before any defaults were known.
 pub(crate) fn record_defaults(
     tx: &Tx<'_>,
     node: i64,

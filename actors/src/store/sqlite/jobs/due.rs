@@ -50,14 +50,15 @@ pub(crate) const TENANT: ByAffinity =
     due!("tenant, seq, due_ms", "priority = ?3 AND tenant > ?4 ORDER BY tenant, due_ms LIMIT 1");
 pub(crate) const OF_TENANT: ByAffinity =
     due!("due_ms, seq", "priority = ?3 AND tenant = ?4 ORDER BY due_ms, seq LIMIT ?5");
-/// Unlike [`OF_TENANT`], this has to read each row besides the index.
+/// Like [`OF_TENANT`], but skips crash suspects. It therefore has to read each job's row as well as
+/// the index.
 const UNSUSPECTED: ByAffinity = due!(
     "due_ms, seq",
     "priority = ?3 AND tenant = ?4 AND NOT suspect ORDER BY due_ms, seq LIMIT ?5"
 );
 
-/// Selects the jobs that a claim takes for the node `owner`, which runs the handlers of `set`. Skips the
-/// `closed` rows of `handlers`.
+/// Selects the jobs that a claim takes for the node `owner`, which runs the handlers of `set`.
+/// Skips the lanes in `closed`, which are given by their seqs in `handlers`.
 pub(crate) fn select(
     tx: &Tx<'_>,
     request: &ClaimDue,
@@ -70,7 +71,7 @@ pub(crate) fn select(
     let mut handlers = without_queues(tx, handlers, &request.except.queues)?;
     handlers.retain(|(of, _)| !closed.contains(&of.seq));
     let max = request.max.min(CLAIM_MAX);
-    // The rotation advances even if the transaction fails.
+    // The rotation among tenants is in memory, so it advances even if the transaction fails.
     tx.rotation.borrow_mut().take(&mut due, handlers, &request.except, max, tx.now.monotonic_ms)
 }
 

@@ -1,7 +1,9 @@
-//! Keeps the ticket of an inbox job valid if another job turned out to hold its unique key.
+//! Keeps the ticket of a job from the inbox table valid if another job turns out to hold its unique
+//! key.
 //!
-//! The application has already committed by then and knows only its own id. The table
-//! `inbox_duplicates` therefore maps that id to the holder, until the holder is deleted.
+//! When the conflict is found, the application has already committed, and knows only the id of its
+//! own job. The table `inbox_duplicates` therefore maps that id to the job that holds the unique
+//! key, until that job is deleted.
 
 use meshwork_protocol::id::JobId;
 use rusqlite::OptionalExtension;
@@ -24,7 +26,8 @@ pub(crate) fn holder_of(tx: &Tx<'_>, id: &JobId) -> rusqlite::Result<Option<JobI
     holder.query_row([id.as_bytes()], |row| row.get(0).map(JobId::from_bytes)).optional()
 }
 
-/// Calls `find` for `id`, and for its holder if that finds nothing.
+/// Calls `find` for `id`. If that finds nothing and `id` was a duplicate, calls `find` for the job
+/// that was kept in its place.
 pub(crate) fn or_holder<T>(
     tx: &Tx<'_>,
     id: &JobId,

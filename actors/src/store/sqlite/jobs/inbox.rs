@@ -1,8 +1,9 @@
 //! Turns the rows of `meshwork_inbox`, which applications insert in their own transactions, into jobs
 //! and signals.
 //!
-//! Invariant: a row is deleted in the transaction that stores its jobs, or the dead jobs that record
-//! why it is invalid. Rows are admitted in the order of their commits.
+//! Invariant: a row is deleted in the same transaction that stores its jobs. For an invalid row,
+//! these are dead jobs that record the error. Rows are imported (*admitted*) in the order of their
+//! commits.
 
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
@@ -26,8 +27,8 @@ use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, in
 
 /// The origin of jobs from the inbox.
 const ORIGIN: &str = "(inbox)";
-/// The handler of the dead jobs that stand for an invalid row, so that a retry cannot run them without
-/// their options.
+/// The handler name of the dead jobs that record an invalid row. With the real handler's name, a
+/// manual retry would run them without their options.
 const INVALID: &str = "(invalid)";
 /// The amount of JSON after which a transaction admits no further row, so that other requests can
 /// run. It is enough for about a thousand small jobs.
@@ -40,7 +41,8 @@ const MARK_DEAD: &str = sql!("
     UPDATE job_states SET state = " DEAD ", error = ?2, finished_ms = ?3
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 
-/// Admits the oldest rows. The reply is the number of the oldest row that is left.
+/// A request that imports the oldest rows of the inbox. The reply is the seq of the oldest
+/// remaining row.
 #[derive(Debug)]
 pub(crate) struct Admit;
 
@@ -92,8 +94,8 @@ impl Operation for Admit {
     }
 }
 
-/// Replaces `1` and `0` in the boolean options of a row's jobs. SQLite has no boolean type, so
-/// `json_object('pinned', TRUE)` writes a number.
+/// Replaces `1` and `0` with `true` and `false` in the boolean options of a row's jobs. SQLite has
+/// no boolean type, so `json_object('pinned', TRUE)` writes a number.
 fn with_booleans(text: &[u8]) -> Vec<u8> {
     let items = serde_json::from_slice::<Vec<&RawValue>>(text);
     let items = items.map(|items| items.iter().map(|item| item.get().as_bytes()).collect());
@@ -107,7 +109,7 @@ fn with_booleans(text: &[u8]) -> Vec<u8> {
                 "1" => "true",
                 _ => continue,
             };
-            // A raw value borrows from `text`.
+            // `value` is a slice of `text`, so the difference of their addresses is its offset.
             words.insert(value.as_ptr().addr() - text.as_ptr().addr(), word);
         }
     }
@@ -125,7 +127,7 @@ struct InboxImporter {
     origin: NodeId,
     /// The nodes that hold a lease.
     nodes: Vec<NodeId>,
-    /// The hash ring of `nodes`, built on the first job with a key.
+    /// The hash ring of `nodes`, built when the first job with a routing key is imported.
     ring: Option<HashRing>,
 }
 
@@ -156,7 +158,8 @@ impl InboxImporter {
         Ok(inserted)
     }
 
-    /// Stores a dead job for each item of an invalid row, with the item as its arguments.
+    /// Stores a dead job for each job in an invalid inbox row, with that job's JSON as its
+    /// arguments.
     fn store_as_dead(&mut self, tx: &Tx<'_>, text: &[u8], error: &str) -> rusqlite::Result<()> {
         let error = format!("invalid job in meshwork_inbox: {error}");
         let error = &error[..error.floor_char_boundary(ERROR_BYTES_MAX)];
@@ -182,8 +185,8 @@ impl InboxImporter {
     }
 }
 
-/// Returns the job that records an invalid item. It has the item's id if that is readable, so that a
-/// ticket gets the outcome.
+/// Returns the job that records the invalid JSON `item`. It reuses the id in that JSON if it is
+/// readable, so that the application's ticket receives the outcome.
 fn dead_letter(item: &[u8]) -> UntypedEnqueue {
     #[derive(Deserialize)]
     struct Identified {

@@ -28,7 +28,7 @@ pub(crate) struct InboxAdmission {
 struct DeferredRequest {
     request: Box<dyn PendingRequest>,
     is_write: bool,
-    /// The newest row that the request has to see.
+    /// The seq of the newest inbox row that must be imported before the request runs.
     row: i64,
 }
 
@@ -77,7 +77,8 @@ impl InboxAdmission {
         }
     }
 
-    /// Admits some rows in one transaction, and returns the requests that can run now.
+    /// Imports some inbox rows in one transaction, and returns the deferred requests that can run
+    /// now.
     pub(crate) fn step(&mut self, database: &Database) -> Requests {
         let mut ready = CommitBatch { writes: Vec::new(), reads: Vec::new() };
         let left = admit(database);
@@ -96,7 +97,7 @@ impl InboxAdmission {
     }
 }
 
-/// Admits one batch of rows, and returns the oldest remaining row.
+/// Imports one batch of inbox rows, and returns the seq of the oldest remaining row.
 fn admit(database: &Database) -> StoreResult<Option<i64>> {
     // Another process may have emptied the inbox. Checking for that takes no write lock.
     if database.newest_in_inbox()?.is_none() {

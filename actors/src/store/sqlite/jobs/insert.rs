@@ -67,7 +67,8 @@ impl Operation for Insert {
             None
         };
         let may_flood = self.jobs.iter().filter(|job| job.spec.terms.limit.is_some()).count() > 1;
-        // Only the check of a lease refreshes the cached rules.
+        // The cached limit rules are refreshed only when a lease is checked, so they may be stale
+        // if this insert claims nothing.
         let rules = if owner.is_none() && may_flood { tx.read_limits()? } else { tx.limits() };
         let admitted = rules.map(|rules| admit_insert(&rules, tx, self, tx.now.monotonic_ms));
         let mut admitted = admitted.transpose()?.into_iter().flatten();
@@ -82,7 +83,7 @@ impl Operation for Insert {
                 rows_may_have_ended(tx, [failed])?;
             }
         }
-        // A node notifies its peers itself.
+        // Only a process without a lease announces its inserts. A node notifies its peers directly.
         if self.owner.generation.0 == 0 {
             announce(tx.connection, tx.node(&self.owner.node)?)?;
         }

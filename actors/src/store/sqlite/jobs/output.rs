@@ -55,7 +55,7 @@ fn append(tx: &Tx<'_>, claim: Claim, chunk: &OutputChunk) -> rusqlite::Result<Ap
     Ok(Appended::Stored)
 }
 
-/// Returns the `seq` of a job and the end of its output.
+/// Returns the `seq` of a job and the offset at which its output ends.
 fn end(tx: &Tx<'_>, job: &JobId) -> rusqlite::Result<Option<(i64, u64)>> {
     let mut read = tx.connection.prepare_cached(END)?;
     or_holder(tx, job, |id| {

@@ -48,7 +48,8 @@ const NEXT_TENANT: &str = concat!(
     WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND"),
     serves!("n.handlers", "k.queue")
 );
-/// The sets and the known handlers are given as JSON arrays.
+/// Counts, per handler, the waiting jobs that none of the handler sets `?1` serves. For the
+/// handlers in `?2`, it only checks whether such jobs exist. Both parameters are JSON arrays.
 pub(crate) const UNSERVED: &str = concat!(
     sql!("
     SELECT h.name, sum(iif(h.name IN (SELECT value FROM json_each(?2)), EXISTS (
@@ -90,7 +91,8 @@ impl Operation for NextDue {
         let mut tenants = Vec::new();
         while highest.is_some() && tenants.len() < LISTED_TENANTS_MAX {
             let of = (self.node.as_str(), highest, tenants.last().map_or("", Tenant::as_str));
-            // The list ends at NULL, or at an unreadable name, whose job the next claim sets aside.
+            // The list of tenants ends at NULL or at an unreadable name. The next claim marks a job
+            // with such a name as dead.
             let read = |row: &Row<'_>| Ok(name(row, 0, Tenant::new).ok());
             let next = tx.connection.prepare_cached(NEXT_TENANT)?.query_row(of, read)?;
             let Some(next) = next else { break };

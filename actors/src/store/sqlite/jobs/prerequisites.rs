@@ -52,7 +52,8 @@ pub(crate) const MAKE_DUE: &str = sql!("
     ) RETURNING priority");
 pub(crate) const CLOSE_EDGES: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
-/// Whether a job is a compensation that stays blocked until it is next in its unwinding.
+/// Finds a row if the job is a compensation, which stays blocked until it is next in its flow's
+/// unwinding.
 const IS_QUEUED_COMPENSATION: &str = "SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs WHERE seq = ?1) AND nth > 0";
 const IS_AFTER: &str =
     sql!("SELECT 1 FROM job_states WHERE seq = ?1 AND state = " SCHEDULED " AND due_by >= 4");
@@ -67,9 +68,9 @@ const NAMED: &str = "
     WHERE w.id = ?1 ORDER BY p.nth";
 const LOSE: &str =
     "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
-/// Keeps the dependency edge of a job that was cancelled by its prerequisite, when that
-/// prerequisite is deleted after a successful retry. Without any edge, a manual retry of the job
-/// would be refused. No job has the seq -1.
+/// Keeps the dependency edge of a job that was cancelled because its prerequisite failed. It runs
+/// when that prerequisite has since succeeded on a retry and is being deleted. Without any edge, a
+/// manual retry of the job would be refused. No job has the seq -1.
 const KEEP: &str = sql!("
     UPDATE prerequisites SET awaited = -1, has_ended = 1 WHERE awaited = ?1 AND must_succeed
         AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = " PREREQUISITE_FAILED ")");

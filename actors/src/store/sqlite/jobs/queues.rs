@@ -1,8 +1,8 @@
 //! Pauses and resumes queues, and determines which queues a node may claim from.
 //!
-//! There is one row per pair of handler and queue that has had a job. A claim works from a list of
-//! these rows that excludes paused queues and those that the node does not serve, so it never reads
-//! their jobs.
+//! The `handlers` table has one row for each lane (a pair of handler and queue) that has had a job.
+//! A claim works from a list of these rows. The list excludes paused queues and queues that the
+//! node does not serve, so the claim never reads their jobs.
 
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ impl Tx<'_> {
         Ok(())
     }
 
-    /// Returns whether any queue is paused. This and the following methods read the cache, so the
-    /// transaction must have checked a lease.
+    /// Returns whether any queue is paused. This and the following methods read the queue cache, so
+    /// the transaction must first have refreshed it by checking a lease.
     pub(crate) fn is_any_paused(&self) -> bool {
         !self.queues.borrow().paused.is_empty()
     }

@@ -31,7 +31,7 @@ pub(crate) const OLD: &str = sql!("
         WHERE p.awaited = job_states.seq AND w.state IN " UNFINISHED "
     ) ORDER BY finished_ms LIMIT ?4");
 
-/// Selects the finished messages to actors, or the other finished jobs.
+/// Selects finished jobs: messages to actors if `$is_message` is 1, and all other jobs if it is 0.
 macro_rules! ended {
     ($is_message:literal) => {
         concat!(
@@ -48,7 +48,7 @@ const IS_OLD: &str = "
     SELECT is_message, finished_ms FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3";
 const REMOVE: [&str; 4] = [
-    // The table is usually empty, and the list is then not parsed.
+    // This table is usually empty, in which case `iif` avoids parsing the JSON list of seqs.
     "DELETE FROM meshwork_dead_undos WHERE seq IN (
         SELECT value FROM json_each(iif(EXISTS (SELECT 1 FROM meshwork_dead_undos), ?1, '[]')))",
     "DELETE FROM attempt_errors WHERE seq IN (SELECT value FROM json_each(?1))",
@@ -136,7 +136,8 @@ pub(crate) fn remove(tx: &Tx<'_>, seqs: &mut Vec<i64>, state: JobState) -> rusql
     remove_sharing(tx, seqs)?;
     forget_prerequisites(tx, seqs, state)?;
     forget_duplicates(tx, seqs)?;
-    // A statement per job would open every index each time.
+    // All jobs are deleted together, because a statement per job would reopen every index each
+    // time.
     let seqs = serde_json::json!(seqs).to_string();
     hand_over(tx, &seqs)?;
     forget_timers(tx, &seqs)?;
@@ -158,7 +159,7 @@ impl Operation for Shrink {
         if !can_shrink(file)? || !has_spare_pages(file)? {
             return Ok(Ok(false));
         }
-        // The statement frees one page per row.
+        // The pragma frees one page for each result row that is read.
         file.pragma(None, "incremental_vacuum", SHRINK_PAGES, |_| Ok(()))?;
         let has_more = has_spare_pages(file)?;
         tx.has_shrunk.set(!has_more);

@@ -40,8 +40,9 @@ pub(crate) const EDGES: &str = "
     CROSS JOIN job_states s ON s.seq = p.awaited CROSS JOIN jobs j ON j.seq = p.awaited
     WHERE p.job = ?1 ORDER BY p.nth";
 const OPEN_EDGE: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
-/// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites. A job that was
-/// cancelled because of its prerequisite keeps a start time that is still ahead.
+/// Requeues a dead or cancelled job. The flag `?3` is added to `due_by` if the job has a serial
+/// key, and `?4` is the flag for unfinished prerequisites. A job that was cancelled because of its
+/// prerequisite keeps its start time if that is still in the future.
 const REQUEUE: &str = sql!("
     UPDATE job_states SET
         (state, due_by, due_ms) = (
@@ -175,7 +176,8 @@ impl Operation for ReadBursts {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut all = with_bursts(tx, &self.jobs)?;
-        // A long burst gets the outcome of its finished leader over several transactions.
+        // Replaced jobs may still be waiting after the job that ran in their place has finished,
+        // because a long burst receives the outcome over several transactions.
         for job in &self.jobs {
             all.extend(waiting_for(tx, job)?);
         }

@@ -111,7 +111,8 @@ fn terms(row: &Row<'_>) -> rusqlite::Result<Terms> {
     })
 }
 
-/// Reads the scoped debounce key in column `at`, and the maximum delay in the next one.
+/// Reads the debounce key from column `at`, where it is prefixed with the tenant and handler, and
+/// the maximum delay from the next column.
 fn debounce(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Debounce>> {
     let Some(scoped) = row.get_ref(at)?.as_str_or_null()? else { return Ok(None) };
     let key = scoped.splitn(3, ' ').nth(2).map(Into::into);

@@ -1,4 +1,4 @@
-//! Reads and swaps schedules.
+//! Reads schedules, and changes them by compare-and-swap.
 
 use meshwork_protocol::store::{
     Inserted, ReadSchedules, ScheduleRow, Schedules, SwapSchedule, Swapped,

@@ -1,5 +1,5 @@
-//! Reads and commits [serial chunks](meshwork_protocol::store::jobs::serial_chunks), and stores their keyed
-//! states.
+//! Reads and commits [serial chunks](meshwork_protocol::store::jobs::serial_chunks), and stores the
+//! state of each serial key.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
@@ -41,7 +41,7 @@ impl Operation for ReadSerialChunk {
         let max = if self.max > 0 && is_held(tx, tenant.as_str(), key)? { 0 } else { self.max };
         for next in behind.query_map(of, |row| <(i64, bool)>::try_from(row))?.take(max) {
             let (seq, true) = next? else { break };
-            // A row that cannot be read is set aside when it is claimed.
+            // An unreadable row ends the chunk. Its job is marked as dead when a claim reaches it.
             let job =
                 tx.connection.prepare_cached(BY_SEQ)?.query_row([seq], |row| claimed_job(tx, row));
             let Ok(job) = job else { break };

@@ -29,7 +29,7 @@ pub(crate) fn record_queues(tx: &Tx<'_>, set: &HandlerSet) -> rusqlite::Result<(
     record.execute((number(set.digest().0), format!(" {} ", queues.join(" ")))).map(drop)
 }
 
-/// Returns the queues that a set is restricted to, if any.
+/// Returns the queues that a handler set is restricted to, if any.
 pub(crate) fn queues_of(tx: &Tx<'_>, digest: HandlersDigest) -> rusqlite::Result<QueueSet> {
     let mut read =
         tx.connection.prepare_cached("SELECT queues FROM set_queues WHERE digest = ?1")?;
@@ -38,7 +38,7 @@ pub(crate) fn queues_of(tx: &Tx<'_>, digest: HandlersDigest) -> rusqlite::Result
     Ok(names.filter_map(|name| QueueName::new(name).ok()).map(unless_default).collect())
 }
 
-/// Removes the rows of the `closed` queues.
+/// Returns `rows` without the lanes that belong to the `closed` queues.
 pub(crate) fn without_queues(
     tx: &Tx<'_>,
     rows: Vec<(LaneSeqs, i16)>,

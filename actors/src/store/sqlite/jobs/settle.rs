@@ -1,8 +1,8 @@
 //! Expires jobs, and releases the jobs that wait for a finished job.
 //!
 //! When a job finishes for any reason, the next job with its serial key is released, and its
-//! dependants become due or fail. This is done in code because a trigger would add about a tenth to
-//! the cost of every job, including jobs without a serial key.
+//! dependants become due or fail. This is done in Rust because an SQL trigger would add about a
+//! tenth to the cost of every job, including jobs without a serial key.
 //!
 //! The `due_by` column has [`BEHIND`] added while a job waits for its serial key, and
 //! [`AFTER`](super::prerequisites::AFTER) while it waits for prerequisites. Both hide the job from
@@ -33,8 +33,8 @@ pub(crate) const ANY_BEHIND: &str = sql!("
     SELECT due_by FROM job_states INDEXED BY behind
     WHERE state = " SCHEDULED " AND due_by >= 2 ORDER BY due_by DESC LIMIT 1");
 
-/// Advances the serial key of a given job: if no job is in front, the oldest unfinished one moves
-/// there.
+/// Advances the serial key of a given job: if all of the key's unfinished jobs are waiting for it,
+/// releases the oldest one.
 macro_rules! follow {
     ($ended:literal) => {
         concat!(
@@ -50,8 +50,8 @@ macro_rules! follow {
 
 pub(crate) const FOLLOW: &str = follow!("?1");
 pub(crate) const FOLLOW_JOB: &str = follow!("(SELECT seq FROM jobs WHERE id = ?1)");
-/// Moves the front job of job `?1`'s serial key back if it waits for a prerequisite, so that
-/// [`FOLLOW`] chooses the oldest job again.
+/// If the front job of job `?1`'s serial key waits for a prerequisite, makes it wait for the key
+/// again, so that [`FOLLOW`] can choose the oldest job.
 pub(crate) const STEP_BACK: &str = "
     UPDATE job_states SET due_by = due_by + 2 WHERE due_by IN (4, 5) AND seq = (
         SELECT s.seq FROM job_states e CROSS JOIN job_states s INDEXED BY serial_keys

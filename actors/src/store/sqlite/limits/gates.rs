@@ -1,4 +1,4 @@
-//! Provides the rows that the rules in `protocol` need to enforce mesh-wide limits.
+//! Reads and writes the SQLite rows with which the `protocol` crate enforces mesh-wide limits.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -73,8 +73,9 @@ pub(crate) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
     Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
 }
 
-/// Returns whether a new job in the lane `handler` is parked. It is if its limit key already has
-/// parked jobs, or if `admission` parks it, which creates a wake.
+/// Returns whether a new job in the lane `handler` must be parked. That is the case if its limit
+/// key already has parked jobs, or if `admission` parks it. The first parked job also adds a row to
+/// `limit_wakes`, which tells claims when to check the key again.
 pub(crate) fn parks(
     tx: &Tx<'_>,
     job: &JobSpec,
@@ -146,7 +147,8 @@ pub(crate) fn claim_gated(
     let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
     debit(tx, started.map(|job| job.spec.id), None)?;
     if rules.is_empty() {
-        // This claim may have finished the cleanup after removed rules.
+        // Removed limit rules can leave parked jobs and rate buckets behind. If this claim has
+        // cleared the last of them, reloading the cache lets later claims ignore limits.
         let limits = tx.read_limits()?;
         tx.queues.borrow_mut().limits = limits;
     }
@@ -173,7 +175,7 @@ impl GateRows for Tx<'_> {
     }
 }
 
-/// A transaction during one claim.
+/// The transaction and the request of one claim that is subject to limits.
 struct ClaimTx<'a> {
     tx: &'a Tx<'a>,
     request: &'a ClaimDue,

@@ -26,8 +26,9 @@ const WAKE_PREFIX: &str =
     "UPDATE limit_wakes SET at_ms = 0 WHERE substr(limit_key, 1, length(?1)) = ?1";
 const BUCKETS: &str = "SELECT name, full_at_us, interval_us FROM limit_buckets WHERE scope = ?1";
 const REVOKE: &str = sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1 WHERE seq = ?1 AND state = " CLAIMED);
-/// Counts the held and the waiting jobs of each name in a scope. Unless `?2` is negative, it reads at most
-/// that many waiting jobs, and also counts those that have no name.
+/// For each limit key, tenant, queue or handler (as scope `?1` selects), counts the claimed or
+/// running jobs and the waiting jobs. Unless `?2` is negative, it reads at most `?2` waiting jobs,
+/// and also counts jobs without a limit key.
 const USES: &str = sql!("
     SELECT CASE ?1 WHEN 0 THEN s.limit_key WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
         sum(s.is_held), sum(NOT s.is_held)
@@ -67,7 +68,8 @@ impl Tx<'_> {
         Ok(is_in_use.then(|| rules.into()))
     }
 
-    /// Returns the cached result of [`Self::read_limits`], in a transaction that has checked a lease.
+    /// Returns the cached result of [`Self::read_limits`]. The transaction must first have
+    /// refreshed the cache by checking a lease.
     pub(crate) fn limits(&self) -> Option<Arc<Rules>> {
         self.queues.borrow().limits.clone()
     }

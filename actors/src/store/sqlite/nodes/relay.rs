@@ -1,4 +1,5 @@
-//! Stores and takes parcels. SQLite has no notifications, so hints are dropped.
+//! Stores the parcels that processes send, and hands them to their receivers. SQLite has no
+//! notifications, so hints are dropped.
 
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::nodes::relay::{

@@ -1,4 +1,4 @@
-//! Writes and lists the nodes' reports, and marks leases for a drain.
+//! Writes and lists the nodes' reports, and records requests that a node should drain.
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::store::nodes::recovery::LeaseEnd;
@@ -57,8 +57,8 @@ impl Operation for RequestDrain {
     }
 }
 
-/// Always succeeds. All requests share one thread and their transactions, so a write failure
-/// already shows in other requests.
+/// This check always succeeds. All requests share one thread and the same transactions, so a write
+/// failure already makes other requests fail.
 impl Operation for CheckWrites {
     const PRECEDENCE: Precedence = Precedence::Read;
 

@@ -182,9 +182,9 @@ ALTER TABLE store ADD COLUMN readings INTEGER NOT NULL DEFAULT 0;
 /// Supports operators' queries: the errors of a job's last attempts, an index of failed, dead and
 /// cancelled jobs in insertion order, and an index of finished jobs by completion time.
 ///
-/// A successful job pays only for the last index, 0.25 microseconds. With the condition
-/// `state IN (4, 6, 7)` it cost 2 microseconds, because SQLite builds a table each time it
-/// evaluates a list of three or more values.
+/// A successful job updates only the last of these indexes, which takes 0.25 microseconds. With the
+/// condition `state IN (4, 6, 7)` it took 2 microseconds, because SQLite builds a table each time
+/// it evaluates a list of three or more values.
 const VERSION_5: &str = "
 CREATE TABLE attempt_errors (
     seq INTEGER NOT NULL,
@@ -202,8 +202,9 @@ UPDATE job_states SET tenant = (SELECT j.tenant FROM jobs j WHERE j.seq = job_st
     WHERE tenant = '';
 ";
 
-/// Adds the terms of jobs, and the `cause` column, which distinguishes outcomes that share a state.
-/// It holds the number of a [`Cause`](meshwork_protocol::job::Cause), or 0.
+/// Adds the options in a job's `Terms`, such as its expiry, queue and prerequisites. Also adds the
+/// `cause` column, which distinguishes outcomes that share a state. It holds the number of a
+/// [`Cause`](meshwork_protocol::job::Cause), or 0.
 const VERSION_6: &str = "
 ALTER TABLE jobs ADD COLUMN at_most_once INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE jobs ADD COLUMN expires_at_ms INTEGER;

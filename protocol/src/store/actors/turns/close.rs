@@ -35,11 +35,13 @@ pub fn close_turns<R: ActorRows>(
 
 /// The rows that a turn changes.
 struct Changes<'a> {
-    /// The followers, and then the leader.
+    /// The stored messages that the turn has handled, with their outcomes. The turn's first message
+    /// (its leader) is listed last.
     answered: Vec<(StoredMessage, &'a MessageOutcome)>,
     /// The timers that fire or are deleted.
     timers: Vec<StoredTimer>,
-    /// The front message that a timer's message overtakes.
+    /// The message at the front of the actor's queue, if the message of a firing timer overtakes
+    /// it.
     overtaken: Option<StoredMessage>,
 }
 
@@ -116,7 +118,8 @@ fn changes<'a, R: ActorRows>(
 
 type AnsweredMessages<'a> = Vec<(StoredMessage, &'a MessageOutcome)>;
 
-/// Returns the followers and the leader with their answers, if all of them can succeed.
+/// Returns the stored messages that the turn has handled, with their outcomes. Returns `None` if
+/// any of them is no longer in the expected state.
 fn answered<'a, R: ActorRows>(
     rows: &R,
     turn: &'a CloseTurn,
@@ -132,7 +135,7 @@ fn answered<'a, R: ActorRows>(
     Ok(answered.into_iter().collect())
 }
 
-/// Returns `true` if a call has nothing to wait for.
+/// Returns `true` if no stored message, due timer or hold has to come before a call to the actor.
 fn is_idle<R: ActorRows>(
     rows: &R,
     turn: &CloseTurn,

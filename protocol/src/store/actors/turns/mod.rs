@@ -1,5 +1,6 @@
-//! Decides [`OpenTurns`](requests::OpenTurns) and [`CloseTurns`](requests::CloseTurns) for the
-//! stores that have a single writer. Such a store only provides its [rows](ActorRows).
+//! Implements [`OpenTurns`](requests::OpenTurns) and [`CloseTurns`](requests::CloseTurns) for the
+//! stores that have a single writer. Such a store only has to provide access to its
+//! [rows](ActorRows).
 
 mod close;
 mod open;

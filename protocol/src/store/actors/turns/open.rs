@@ -34,7 +34,8 @@ impl<R: ActorRows> Opening<'_, R> {
         let (now, OpenTurn { key, known, probe, .. }) = (self.rows.now(), self.turn);
         let (timers, has_hold) = (self.rows.timers(key)?, self.rows.has_hold(key)?);
         let timer = first_due(now, &timers);
-        // The job after the last follower shows whether the response is complete.
+        // Reads the first message, its followers, and one more to find out whether any messages
+        // remain.
         let line = self.rows.line(key, self.turn.followers.saturating_add(2))?;
         let next = match (line.first(), timer) {
             (Some(front), _) if front.is_behind => NextWork::Blocked,
@@ -79,7 +80,7 @@ impl<R: ActorRows> Opening<'_, R> {
         Ok(job.map_or(NextWork::Blocked, |job| NextWork::Timer { spec: job.spec, late, is_alone }))
     }
 
-    /// Chooses between the front of the key and the first due timer.
+    /// Decides whether the actor's front message or its first due timer is handled next.
     fn next_with(
         &mut self,
         front: &StoredMessage,

@@ -31,8 +31,8 @@ impl StoredTimer {
         self.sort_key(now).is_some_and(|own| other.is_none_or(|other| own < other))
     }
 
-    /// Returns `true` if the timer overtakes the key's front message. Assumes that the key has no
-    /// hold.
+    /// Returns `true` if the timer overtakes the actor's front message. Assumes that no flow has a
+    /// hold on the actor's key.
     pub(super) fn overtakes(&self, now: StoreTime, front: &StoredMessage, spec: &JobSpec) -> bool {
         let may_be_moved = match front.holder {
             ClaimHolder::Nobody => true,

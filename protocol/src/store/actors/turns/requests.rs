@@ -1,19 +1,23 @@
 //! The requests with which a node hosts durable actors.
 //!
-//! An actor is a [`State`], the unfinished jobs of its serial key (its *stored messages*) and its
-//! *timers*. A timer is an unfinished job that has the [`timer_origin`], the actor's tenant, and the
-//! actor's address as its routing key. It has no serial key, so it holds up nothing until it *fires*:
-//! one commit then replaces it by a message at the front of the key. A claim never starts a timer.
+//! An actor consists of a [`State`], the unfinished jobs of its serial key (its *stored messages*)
+//! and its *timers*. The stored message that runs next is the *front* of the key. A turn handles
+//! the front as its *leader*, and the messages behind it as its *followers*.
+//!
+//! A timer is an unfinished job that has the [`timer_origin`], the actor's tenant, and the actor's
+//! address as its routing key. It has no serial key, so it blocks no message until it *fires*: one
+//! commit then replaces it by a message at the front of the actor's serial key. A claim never
+//! starts a timer.
 //!
 //! Timers and stored messages are ordered by due time, then by insertion. A timer that an operator
 //! runs or retries is due from that moment, unless it was due earlier.
 //!
-//! No timer overtakes a [hold](crate::store::flows::compensation) on the key. Nor does a timer overtake a front
-//! message that has the [`fired_origin`], has an error from an earlier attempt, is snoozed, or is
-//! claimed by another node or by the owner's job scheduler.
+//! No timer overtakes a [hold](crate::store::flows::compensation) on the actor's serial key. Nor
+//! does a timer overtake a front message that has the [`fired_origin`], has an error from an
+//! earlier attempt, is snoozed, or is claimed by another node or by the owner's job scheduler.
 //!
-//! Both requests carry the turns of many actors, at most one per actor. Each turn is atomic and
-//! independent of the others. Both requests are safe to repeat, and fail with
+//! `OpenTurns` and `CloseTurns` each carry the turns of many actors, at most one per actor. Each
+//! turn is atomic and independent of the others. Both requests are safe to repeat, and fail with
 //! [`LeaseLost`](crate::store::StoreError::LeaseLost) if the owner's lease is gone.
 //!
 //! A store may interleave the turns of one request. PostgreSQL waits for no other transaction, so it may
@@ -64,16 +68,17 @@ pub struct OpenTurn {
     pub key: StateKey,
     /// The version of the owner's cached state. If it is current, the response omits the record.
     pub known: i64,
-    /// The claim that the owner believes to be on the front of the key.
+    /// The claim that the owner believes it has on the actor's front message.
     pub held: Option<Claim>,
-    /// Whether to claim the front if it is next, due, unclaimed, accepted, not expired, not in a paused
-    /// queue and under no mesh-wide limit. Its affinity does not matter. The claim also starts it, if
+    /// Whether to claim the front message, regardless of its affinity. The message must be next,
+    /// due, unclaimed and not expired. The owner must be able to run it, its queue must not be
+    /// paused, and no mesh-wide limit may apply. The claim also starts it, if
     /// [that is allowed](ClaimedJob::may_start_at_once).
     pub may_claim: bool,
-    /// The maximum number of followers.
+    /// The maximum number of messages to read behind the front message.
     pub followers: usize,
-    /// A call that is not stored yet, to be [checked](OpenedTurn::is_restricted) against pauses and
-    /// limits.
+    /// A call that is not stored yet, to be [checked](OpenedTurn::is_restricted) against paused
+    /// queues and mesh-wide limits.
     pub probe: Option<Arc<JobSpec>>,
     /// The stored messages that began as calls, each with a lower bound on its age in milliseconds.
     /// Such a message stays ahead of a timer that became due after the call arrived.
@@ -98,7 +103,7 @@ pub struct OpenedTurn {
     pub followers: Vec<Arc<JobSpec>>,
     /// Whether the actor has no due timer, no hold, and no stored message besides those in this response.
     pub is_complete: bool,
-    /// Whether the queue of the probe is paused, or a mesh-wide limit applies to it.
+    /// Whether the call in `OpenTurn::probe` is in a paused queue or subject to a mesh-wide limit.
     pub is_restricted: bool,
 }
 
@@ -110,9 +115,9 @@ pub enum NextWork {
     Nothing,
     /// The message of [`OpenTurn::held`], which the owner still holds under that claim.
     Held,
-    /// A different message that the owner accepts, and has claimed in this request or an earlier
-    /// one. If it is started, `started_in` is set and `attempt` is the number of the running
-    /// attempt.
+    /// A message other than `OpenTurn::held` that the owner can run, and has claimed in this
+    /// request or an earlier one. If it is started, `started_in` is set and `attempt` is the number
+    /// of the running attempt.
     Message(ClaimedJob),
     /// A due timer, regardless of its handler and of which node has claimed it.
     Timer {
@@ -124,7 +129,8 @@ pub enum NextWork {
         /// due may go first.
         is_alone: bool,
     },
-    /// A message that the owner does not hold or does not accept, or a hold on the key.
+    /// Nothing can run: the owner has not claimed the front message or cannot run it, or a flow has
+    /// a hold on the actor's serial key.
     Blocked,
 }
 
@@ -168,13 +174,14 @@ pub struct CloseTurn {
     /// The messages that are not stored yet. They are inserted in this order, as if they had succeeded
     /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
     pub calls: Vec<(Arc<JobSpec>, MessageOutcome)>,
-    /// The expected number of timers, if no [`OpenTurn`] preceded the calls. In that case no timer
-    /// may have been due when the calls arrived, and the actor must have no stored message or hold.
+    /// Set if the calls ran without a preceding [`OpenTurn`], to the number of timers that the
+    /// actor must have. The turn then also requires that no timer was due when the calls arrived,
+    /// and that the actor has no stored message or hold.
     pub unread: Option<usize>,
     /// The last of the calls arrived at least this many milliseconds ago.
     pub waited_ms: u64,
     /// A timer to fire, and its message. The timer must be unfinished and due, and must precede the
-    /// key's front message. Such a turn has no leader, followers or calls.
+    /// actor's front message. A turn that fires a timer has no leader, followers or calls.
     ///
     /// The timer is deleted, and its message is queued as the new front. The previous front loses
     /// its claim, has its start [undone](crate::store::Unstart), and returns to its position in insertion
@@ -183,13 +190,17 @@ pub struct CloseTurn {
     /// The message from the timer's previous firing, which must not be
     /// [interrupted](CloseOutcome::Interrupted).
     pub previous: Option<JobId>,
-    /// Timers of the actor to delete, even if they are claimed. Other ids, and jobs with a serial key, are ignored.
-    /// A timer that is the prerequisite of an unfinished job is cancelled instead, also when it fires.
+    /// The timers to delete, even if they are claimed. An id is ignored if it is not a timer of
+    /// this actor, or if its job has a serial key.
+    ///
+    /// A timer that is the prerequisite of an unfinished job is cancelled rather than deleted. This
+    /// also applies to the timer in `fires`.
     pub deleted_timers: Vec<JobId>,
     /// The messages, timers and other jobs to insert unclaimed, after the calls. They have no unique key,
     /// debounce key or prerequisites. One whose id exists is skipped.
     pub jobs: Vec<NewJob>,
-    /// The signals to post, after the jobs. They start no job.
+    /// The signals to post after `jobs` are inserted. A signal whose receiver does not exist does
+    /// not start a new job.
     pub signals: Vec<PostSignal>,
 }
 
@@ -228,7 +239,7 @@ impl CloseTurn {
     }
 }
 
-/// The outcome of closing a turn. If several refusals apply, the first one is reported.
+/// The outcome of closing a turn. If several refusals apply, the one listed first here is reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloseOutcome {
     /// The turn is committed. A repeated turn also gets this response if its leader has succeeded
@@ -241,13 +252,15 @@ pub enum CloseOutcome {
         /// repeated turn.
         undelivered: Vec<usize>,
     },
-    /// A call has to be stored first: its id is taken, its queue is paused or a mesh-wide limit applies.
+    /// One of the calls has to be stored as an ordinary message before it runs, because its id is
+    /// taken, its queue is paused or a mesh-wide limit applies.
     Declined,
     /// A condition on the state, the leader, the followers, the order or the timers does not hold.
     Conflict,
     /// The [previous](CloseTurn::previous) message is dead because of crashes or expired leases.
     Interrupted,
-    /// This receiver of a signal had [too many](crate::store::flows::signals::UNREAD_SIGNALS_MAX) unread signals before
-    /// the turn. One turn may take it past that limit.
+    /// The turn sends a signal to this job, which already had
+    /// [too many](crate::store::flows::signals::UNREAD_SIGNALS_MAX) unread signals. Only the count
+    /// before the turn is checked, so one turn can take a job past that limit.
     Full(JobId),
 }

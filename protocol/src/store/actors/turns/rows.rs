@@ -46,7 +46,8 @@ pub struct StoredMessage {
     pub holder: ClaimHolder,
     /// When the job is or became due.
     pub due: DueTime,
-    /// Whether the job is behind the front of the key, or behind a hold.
+    /// Whether the job waits for an earlier job of its serial key, or for a flow's hold on that
+    /// key.
     pub is_behind: bool,
     /// Whether the job waits for other jobs, or is parked by a limit.
     pub is_blocked: bool,
@@ -65,8 +66,8 @@ pub struct StoredTimer {
     pub seq: u64,
     /// The job's id.
     pub id: JobId,
-    /// The [earlier](StoreTime::earlier) of the indexed time and the job's due time. The two differ
-    /// after the job is rescheduled, or run or retried by an operator.
+    /// The [earlier](StoreTime::earlier) of the time in the timer index and the job's own due time.
+    /// The two differ after the job is rescheduled, or run or retried by an operator.
     pub due: DueTime,
     /// Whether any node has claimed the job and not started it.
     pub is_claimed: bool,
@@ -86,22 +87,24 @@ pub trait ActorRows {
     fn is_paused(&self, job: &JobSpec) -> bool;
     /// Returns `true` if a mesh-wide limit applies to the job.
     fn is_limited(&self, job: &JobSpec) -> bool;
-    /// Reads a state, without its record if it has the `known` version.
+    /// Reads an actor's state. Its record is omitted if the stored version equals `known`.
     fn state(&self, key: &StateKey, known: i64) -> Result<State, Self::Error>;
     /// Reads all timers of an actor, newest first.
     fn timers(&self, key: &StateKey) -> Result<Vec<StoredTimer>, Self::Error>;
-    /// Reads the first `max` unfinished jobs of a key: its front, and then the others by insertion.
+    /// Reads the first `max` unfinished jobs of a serial key: its front job, and then the others in
+    /// insertion order.
     fn line(&self, key: &StateKey, max: usize) -> Result<Vec<StoredMessage>, Self::Error>;
     /// Reads a job in any state, if it has this serial key.
     fn find(&self, key: &StateKey, job: &JobId) -> Result<Option<StoredMessage>, Self::Error>;
     /// Returns `true` if any job has this id.
     fn exists(&self, job: &JobId) -> Result<bool, Self::Error>;
-    /// Returns `true` if a flow holds the key.
+    /// Returns `true` if a flow has a hold on the serial key.
     fn has_hold(&self, key: &StateKey) -> Result<bool, Self::Error>;
     /// Reads a complete job, or returns `None` if its row is damaged. An ordinary claim marks such
     /// a job as dead.
     fn job(&self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
-    /// Returns an unfinished receiver and the number of its unread signals.
+    /// Returns the job that `to` addresses and the number of its unread signals, if that job is
+    /// unfinished.
     fn unread_signals(&self, to: &Receiver) -> Result<Option<(JobId, usize)>, Self::Error>;
 
     /// Claims a waiting job that became due at `since`, and returns its new token.
@@ -127,8 +130,8 @@ pub trait ActorRows {
     fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> Result<(), Self::Error>;
     /// Inserts unclaimed jobs, and notifies nobody.
     fn insert(&mut self, jobs: Vec<NewJob>) -> Result<(), Self::Error>;
-    /// Moves a newly inserted job to the front of its key. The previous `front` moves behind it and
-    /// loses its claim.
+    /// Moves a newly inserted job to the front of its serial key. The previous `front` moves behind
+    /// it and loses its claim.
     fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> Result<(), Self::Error>;
     /// Deletes timers. One that an unfinished job waits for is cancelled instead.
     fn delete_timers(&mut self, timers: &[StoredTimer]) -> Result<(), Self::Error>;

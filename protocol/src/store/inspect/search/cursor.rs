@@ -29,7 +29,7 @@ pub enum SearchIndex {
 }
 
 impl SearchIndex {
-    /// All sources, in order.
+    /// All indexes, in the order in which a search reads them.
     pub const ALL: [Self; 7] = [
         Self::Accepted,
         Self::SetAside,
@@ -85,8 +85,8 @@ pub struct Horizon {
     pub seq: i64,
     /// The time of the horizon, on the store's wall clock.
     pub at_ms: i64,
-    /// The latest time of acceptance. Only SQLite needs it, because it reuses the seqs of the
-    /// newest jobs once they are deleted.
+    /// Jobs accepted after this time are excluded. Only SQLite needs this, because it reuses the
+    /// seqs of the newest jobs once they are deleted.
     pub accepted_ms: i64,
 }
 

@@ -1,4 +1,4 @@
-//! Selects the jobs behind one point of a chart.
+//! Selects the jobs that were counted in one time interval of a chart.
 
 use std::ops::Range;
 use std::str::FromStr;

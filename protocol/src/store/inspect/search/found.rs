@@ -162,7 +162,7 @@ pub struct JobCount {
 pub struct BulkProgress {
     /// The number of jobs that were changed.
     pub changed: u64,
-    /// The number of jobs that the store left alone.
+    /// The number of jobs that the store did not change.
     pub skipped: u64,
     /// The cursor that continues the action, or `None` if it is complete.
     pub next: Option<SearchCursor>,

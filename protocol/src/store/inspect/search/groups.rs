@@ -12,16 +12,18 @@ use crate::store::inspect::jobs::JobSummary;
 /// The maximum number of groups of errors in an answer. With the longest errors, they are 400 KiB.
 const ERROR_GROUPS_MAX: usize = 100;
 
-/// Stands for a number or an id.
+/// The character that replaces a number or an id in a group's error.
 const MASK: char = '#';
-/// Keeps a group's search text within 256 bytes.
+/// The maximum number of characters of an error that a group's search text quotes. It keeps that
+/// text within 256 bytes.
 const SEARCH_CHARS_MAX: usize = 56;
 /// Precedes the [`GroupId`] at the end of an error filter.
 const GROUP_TAG: &str = " error-group:";
 
 /// A hash of a group's handler and masked error.
 ///
-/// No substring can identify a group, because one group's error may be a part of another's.
+/// A filter needs this id to select exactly one group. A substring would not suffice, because one
+/// group's error may be a part of another's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupId(u64);
 
@@ -81,7 +83,8 @@ pub struct ErrorGroups {
 #[derive(Debug, Default)]
 pub struct Grouper {
     groups: HashMap<(HandlerName, String), ErrorGroup>,
-    /// The text that was searched for. A group's filter keeps it, or it would match more jobs.
+    /// The error text that was searched for. Each group's filter includes it, because the filter
+    /// could otherwise match jobs that the search did not.
     text: Option<String>,
 }
 
@@ -144,7 +147,8 @@ fn outline(error: &str) -> String {
     outline
 }
 
-/// Returns a part of the last line, which fits into the single line of a search form.
+/// Returns the longest unmasked text in the error's last line, shortened to fit a single-line
+/// search field.
 fn longest_literal(outline: &str) -> String {
     let line = outline.trim_end().lines().next_back().unwrap_or_default();
     let longest = line

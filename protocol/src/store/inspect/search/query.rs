@@ -41,7 +41,7 @@ pub struct JobQuery {
     /// on this node.
     pub node: Option<NodeId>,
     /// Matches jobs whose current error contains this text. A job that has succeeded has no error.
-    /// The `search` of a group of dead jobs in the HTTP API matches only that group.
+    /// To match exactly one group of dead jobs from the HTTP API, pass that group's `search` field.
     pub error: Option<String>,
     /// Matches jobs whose arguments contain this text. The arguments are searched as the JSON text
     /// that is stored, with its quotes and escapes.
@@ -55,21 +55,22 @@ pub struct JobQuery {
     /// Matches flows that began under this version of their handler, which is 0 if the handler
     /// declared none. A job that has stored no step has no version.
     pub version: Option<u32>,
-    /// Matches flows that are suspended for `any` reason, in a `sleep`, for any `signal` or `children`,
-    /// for `signal NAME`, or for the `children STEP` that a step has started. Any other text matches
-    /// nothing. Their status is `Scheduled`.
+    /// Matches suspended flows by what they wait for: `any` (anything), `sleep`, `signal` (any
+    /// signal), `children` (any children), `signal NAME`, or `children STEP` (the children that
+    /// this step has started). Any other text matches nothing. Suspended flows have the status
+    /// `Scheduled`.
     pub waits_for: Option<String>,
     /// Matches jobs with this unique key. Unfinished jobs are found first, through an index.
     pub unique: Option<String>,
     /// Matches jobs whose metadata has this key with exactly this value.
     pub metadata: Option<(String, String)>,
-    /// Matches the jobs behind a point of a chart.
+    /// Matches the jobs that were counted in one time interval of a chart.
     #[doc(hidden)]
     pub during: Option<During>,
     /// Matches jobs in any of these stored states, and lists them newest first.
     #[doc(hidden)]
     pub states: Vec<JobState>,
-    /// Matches and groups a decoding error only by the part that cannot quote the job's data.
+    /// Whether matching and grouping ignore the part of an error that may quote the job's data.
     #[doc(hidden)]
     pub ignores_quotes: bool,
 }
@@ -93,8 +94,8 @@ impl JobQuery {
     }
 }
 
-/// Returns the version of a flow, given the stored number. The first step fixes the version, and a
-/// rewind keeps it even if no step remains.
+/// Returns the `stored` version of a flow, or `None` if the flow has no version yet. The first step
+/// fixes the version, and a rewind keeps it even if no step remains.
 pub fn flow_version(stored: u32, has_steps: bool, is_rewound: bool) -> Option<u32> {
     (has_steps || is_rewound).then_some(stored)
 }

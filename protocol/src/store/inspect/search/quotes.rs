@@ -40,7 +40,8 @@ const COMMAND_LEADS: [&str; 5] = [
     "the command was stopped ",
 ];
 
-/// Returns the start of `error`, up to where it may quote data. Returns `None` for other errors.
+/// Returns the start of `error`, up to where it may quote data. Returns `None` if it has no phrase
+/// that introduces such a quote.
 pub fn before_quotes(error: &str) -> Option<&str> {
     let ends = |lead: &'static str| error.match_indices(lead).map(|(at, lead)| at + lead.len());
     let colons =

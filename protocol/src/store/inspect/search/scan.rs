@@ -27,7 +27,7 @@ pub struct Scan {
     pub query: Arc<JobQuery>,
     /// The index, and the last entry that has been read.
     pub from: IndexPosition,
-    /// Excludes jobs that were accepted later.
+    /// Excludes jobs that were accepted after this horizon.
     pub horizon: Horizon,
     /// Reverses the order of [`SearchIndex::SetAside`].
     pub is_oldest_first: bool,
@@ -52,14 +52,14 @@ impl Request for Scan {
 /// The response to a [`Scan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned {
-    /// The jobs that match, each with its entry.
+    /// The jobs that match, each with its position in the index.
     pub hits: Vec<(IndexPosition, Hit)>,
     /// Where to continue, or `None` at the end of the index. It is set if `max` was reached.
     pub next: Option<IndexPosition>,
 }
 
 impl SearchIndex {
-    /// Returns `true` if a search reads this source for jobs with `status`. A job that is in two
+    /// Returns `true` if a search reads this index for jobs with `status`. A job that is in two
     /// indexes is found in only one of them.
     fn has(self, status: JobStatus) -> bool {
         use JobStatus::{Cancelled, Dead, Due, Retrying, Running, Scheduled};
@@ -156,7 +156,7 @@ pub struct ScanHead<'a> {
     pub handler: &'a str,
     pub queue: &'a str,
     pub tenant: &'a str,
-    /// The stored error, which is the reason for the snooze of a scheduled job.
+    /// The stored error. For a scheduled job, this is the reason for its snooze instead.
     pub error: Option<&'a str>,
 }
 
@@ -174,7 +174,7 @@ pub struct ScanBody<'a> {
     /// A store may omit this field and the following ones unless the query has a condition on them.
     pub unique: Option<&'a str>,
     pub metadata: Option<&'a Metadata>,
-    /// The sources of the job's open waits, one per line.
+    /// The mailbox sources that the job's unanswered waits list, one per line.
     pub awaits: &'a str,
     pub lifecycle: Option<&'a JobLifecycle>,
 }
@@ -224,8 +224,8 @@ impl<'a> Scanner<'a> {
         self.is_late = time >= self.scan.time;
     }
 
-    /// Returns `true` if `at_ms` lies between `since_ms` and now. A later time was written by a clock
-    /// that has been set back, and must not hide its job.
+    /// Returns `true` if `at_ms` lies between `since_ms` and now. A time in the future was stored
+    /// before the clock was set back, and must not exclude its job from the search.
     pub fn is_since(&self, at_ms: u64, since_ms: i64) -> bool {
         since_ms < at_ms.cast_signed() && at_ms <= self.now_ms
     }
@@ -234,7 +234,7 @@ impl<'a> Scanner<'a> {
         self.hits.len() >= self.scan.max
     }
 
-    /// Notes that the store has reached `place`, at the cost of reading `rows` entries.
+    /// Records that the store has reached `position`, at the cost of reading `rows` entries.
     pub fn reach(&mut self, position: IndexPosition, rows: u64) {
         self.position = position;
         self.rows += rows;
@@ -257,7 +257,8 @@ impl<'a> Scanner<'a> {
             && self.error.as_ref().is_none_or(|it| error.is_some_and(|error| it.is_in(error)))
     }
 
-    /// Returns `true` if the job at the current position matches, given that its head does.
+    /// Returns `true` if the job at the current position matches. Call this only if `matches_head`
+    /// has returned `true`.
     pub fn matches_body(&mut self, job: &ScanBody<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
         let nodes = [job.owner, job.failed_on];

@@ -10,7 +10,8 @@ const NUL_SYMBOL: char = '\u{2400}';
 pub struct Needle(Vec<String>);
 
 impl Needle {
-    /// Prepares a search for `text`. Returns `None` if there is no text, which restricts nothing.
+    /// Prepares a search for `text`. Returns `None` if the text is missing or empty, because every
+    /// job then matches.
     ///
     /// Some producers of JSON, such as Python and PostgreSQL's `jsonb`, put a space after each
     /// colon and comma, so field names are searched for in both styles. Some also escape `ë` as

@@ -19,8 +19,8 @@ pub fn suspension(state: JobState, error: Option<&str>) -> Option<&str> {
 pub struct WaitFilter {
     /// The flow's [`suspension`] begins with one of these.
     pub reasons: &'static [&'static str],
-    /// A text that the sources of the flow's open waits must contain, with each source enclosed in
-    /// line breaks.
+    /// A text that must occur in the list of mailbox sources that the flow waits for. In that list,
+    /// each source is enclosed in line breaks.
     pub source: Option<String>,
 }
 

@@ -61,8 +61,9 @@ impl Walk {
     /// Searches the jobs of `query` that `action` applies to.
     ///
     /// A retry takes the oldest job first, which requeues prerequisites before their dependants and
-    /// keeps the order of serial keys. `RunNow` skips jobs that have stored a step since the
-    /// horizon, because a job that it has woken may be asleep again further along the index.
+    /// keeps the order within serial keys. `RunNow` skips jobs that have stored a step since the
+    /// search began. Otherwise it could wake the same flow twice, because a flow that goes back to
+    /// sleep may reappear further along the index.
     pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
         // A retry covers halted flows only if the query asks for them.
         let resumes = query.halted && action == BulkAction::Retry;
@@ -84,8 +85,9 @@ impl Walk {
         self.group.is_none_or(|group| group == GroupId::of(&job.handler, error()))
     }
 
-    /// Returns `true` if a scanned `job` matches only because it finished between the horizon and
-    /// `now_ms`. A later time was written by a clock that has been set back since.
+    /// Returns `true` if a scanned `job` matches only because it finished between the start of the
+    /// search (the horizon) and `now_ms`. A finish time after `now_ms` does not count, because it
+    /// was stored before the clock was set back.
     pub fn is_late(&self, job: &JobSummary, now_ms: i64) -> bool {
         let finished_ms = job.finished_ms.map(u64::cast_signed);
         self.is_of_finished && finished_ms.is_some_and(|ms| self.horizon.at_ms < ms && ms <= now_ms)

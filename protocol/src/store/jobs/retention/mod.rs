@@ -23,8 +23,8 @@ use crate::time::Instant;
 /// as a commit.
 const PRUNE_SMALL: usize = 64;
 
-/// How long a round of pruning uses batches of [`PRUNE_SMALL`]. Full batches delete the rest, at a
-/// lower cost per job.
+/// How long a round of pruning uses batches of [`PRUNE_SMALL`]. After that it uses full-sized
+/// batches, which cost less per job.
 const PRUNE_SMALL_FOR: Duration = Duration::from_secs(20);
 
 /// The interval between checks for old jobs, once all old jobs have been deleted.
@@ -33,7 +33,8 @@ pub const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// The minimum pause between two pruning batches.
 const PRUNE_PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// The number of jobs that one request of a sweep reads. Reading is much cheaper than deleting.
+/// The number of jobs that one request of a sweep reads. A sweep lists finished jobs to check each
+/// against the rules for its handler and queue. Reading is much cheaper than deleting.
 pub const SWEEP_MAX: usize = 4 * PRUNE_MAX;
 
 /// The key on the hash ring whose owner removes old jobs.
@@ -60,7 +61,8 @@ struct StateProgress {
     next_step: Instant,
     /// When the current or next round is due. A round ends once no old job is left.
     round: Instant,
-    /// Set if some jobs of this state and age have to be kept.
+    /// Set if rules keep some jobs of this state and age, so that jobs must be listed and checked
+    /// before they are deleted.
     sweep: Option<RetentionSweep>,
 }
 
@@ -69,12 +71,13 @@ struct RetentionSweep {
     /// Whether jobs without a rule have outlived their retention period at this age.
     deletes_others: bool,
     from_ms: u64,
-    /// Expired jobs that were locked or still needed. Each round tries them again.
+    /// Jobs past their retention period that the store did not delete, because they were locked or
+    /// still needed. Each round tries them again.
     spared: Vec<JobId>,
     /// Whether `spared` has overflowed.
     has_overflowed: bool,
-    /// When the cursor may next return to the oldest job, to find the jobs that overflowed
-    /// `spared`.
+    /// The earliest time at which the sweep may restart from the oldest job, to find the jobs that
+    /// did not fit into `spared`.
     rewinds: Instant,
 }
 
@@ -85,7 +88,8 @@ impl Pruner {
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
             let mut ages: SortedSet<_> = ages.chain([default]).collect();
-            // A sweep visits each job once, so messages that were too young need another sweep at a
+            // Messages to actors have a minimum retention period, and a sweep visits each job only
+            // once. Messages that are too young for one sweep therefore need another sweep at a
             // greater age.
             if ages.len() > 1 {
                 ages.extend(ages.clone().iter().map(|age| age.map(|it| message_age(state, it))));

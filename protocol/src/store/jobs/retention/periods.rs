@@ -33,7 +33,8 @@ pub struct Retention {
     pub cancelled: Option<Duration>,
     /// How long dead jobs are kept. `None` keeps them indefinitely.
     pub dead: Option<Duration>,
-    /// Which of the three periods a method has set, even if to its default.
+    /// Whether each of the three periods was set by its builder method, even if to the default
+    /// value.
     is_set: [bool; 3],
 }
 
@@ -75,9 +76,9 @@ impl Retention {
 
     /// Deletes a succeeded job as soon as its outcome has been delivered.
     ///
-    /// The store does not know who awaits a job, so callers get one minute to read the outcome. A parent
-    /// keeps a copy, and the job stays while a dependant needs it. Afterwards its id no longer prevents a
-    /// duplicate.
+    /// The store does not know who awaits a job, so callers get one minute to read the outcome. A
+    /// parent flow keeps its own copy of the outcome, and the job stays while a dependant needs it.
+    /// Once the job is deleted, its id no longer prevents a duplicate.
     #[must_use]
     pub fn until_delivered(self) -> Self {
         self.succeeded(RETENTION_MIN)

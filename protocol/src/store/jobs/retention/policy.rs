@@ -19,14 +19,15 @@ use crate::store::actors::state::{State, StateKey};
 use crate::store::error::{StoreError, StoreResult};
 use crate::store::limits::rules::excerpt;
 
-/// The maximum number of retention rules. Each job of a sweep is compared with all of them.
+/// The maximum number of retention rules. Pruning compares each candidate job with all of them.
 pub const RETENTION_RULES_MAX: usize = 768;
 
-/// How long the retention settings of a node still count after it has left. A restart must not give a node
-/// with a shorter period the chance to delete jobs.
+/// How long the retention settings of a node still count after it has left. Otherwise, while the
+/// node restarts, another node with a shorter period could delete jobs that should be kept.
 pub const DECLARATION_KEPT: Duration = Duration::from_secs(300);
 
-/// The periods in a node's settings, by selector. `None` is forever.
+/// The retention periods in a node's settings, by selector (such as `dead:queue:NAME`). `None`
+/// keeps jobs forever.
 pub type DeclaredPeriods = BTreeMap<String, Option<Duration>>;
 
 /// The retention settings of a node.
@@ -71,7 +72,7 @@ pub enum RetentionError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct RetentionStatus {
-    /// The jobs of the rule: `STATE`, `STATE:queue:NAME` or `STATE:handler:NAME`.
+    /// The jobs that the rule applies to: `STATE`, `STATE:queue:NAME` or `STATE:handler:NAME`.
     pub selector: String,
     /// How long the jobs are kept, or `None` for forever.
     pub age_ms: Option<u64>,
@@ -124,13 +125,14 @@ struct StoredRule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct RetentionDeclaration {
     periods: DeclaredPeriods,
-    /// The declaring nodes, each with the time at which it was first seen without a lease, if it
-    /// has none.
+    /// The nodes that declare these periods. For a node that has no lease, the value is the time at
+    /// which that was first noticed.
     nodes: BTreeMap<NodeId, Option<u64>>,
 }
 
 impl Policy {
-    /// Returns the key of the record. It has no slash, unlike the address of an actor.
+    /// Returns the key under which the record is stored. It has no slash, so it cannot collide with
+    /// the address of an actor.
     pub fn key() -> StateKey {
         StateKey { tenant: Tenant::default_tenant(), key: "retention rules".into() }
     }
@@ -204,7 +206,8 @@ impl Policy {
         self.check_size()
     }
 
-    /// Sets a rule for an operator. Returns whether anything changed.
+    /// Sets a rule on behalf of an operator, overriding the nodes' settings. Returns whether
+    /// anything changed.
     ///
     /// # Errors
     /// Fails if the rule is invalid, or if there would be too many rules. The policy must then be
@@ -215,7 +218,8 @@ impl Policy {
         self.check_size().map(|()| old != Some(rule))
     }
 
-    /// Removes a rule, or returns it to the period that running nodes declare. Returns whether it existed.
+    /// Removes a rule. If running nodes declare a period for it, the rule reverts to that period
+    /// instead. Returns whether the rule existed.
     ///
     /// # Errors
     /// Fails if the selector is invalid, or if the rule comes from the settings of a running node.

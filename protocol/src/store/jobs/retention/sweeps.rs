@@ -23,7 +23,7 @@ pub fn keeps_message(now: StoreTime, state: JobState, finished_ms: u64) -> bool 
     state == JobState::Succeeded && !now.ended_ago(MESSAGE_KEPT).any(|ms| ms.contains(&finished_ms))
 }
 
-/// The kind of name in a rule. A handler's rule takes precedence.
+/// Whether a rule selects jobs by queue or by handler. A handler's rule takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "described above")]
 pub enum RuleScope {
@@ -90,8 +90,8 @@ pub(crate) fn final_state(name: &str) -> Option<JobState> {
         .find(|it| it.name() == name)
 }
 
-/// Validates a rule, and returns its selector without spaces. A state alone selects the jobs without a
-/// rule of their own.
+/// Validates a rule, and returns its selector without spaces. A selector that names only a state
+/// applies to the jobs whose handler and queue have no rule.
 ///
 /// # Errors
 /// Returns a description of the problem if the selector or the age is invalid.

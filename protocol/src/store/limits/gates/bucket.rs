@@ -69,7 +69,8 @@ impl Tokens {
         Bucket { full_at_us: self.bucket.full_at_us.saturating_sub(refund_us), ..self.bucket }
     }
 
-    /// Returns when a claim is worthwhile again, in milliseconds, if `reserved` jobs start now.
+    /// Returns the time, in milliseconds, at which enough tokens are available for another claim,
+    /// assuming that `reserved` jobs start now.
     pub(super) fn refilled_at_ms(self, reserved: u64) -> u64 {
         // Wait for at most half of the burst, so that the bucket does not overflow and waste
         // tokens.

@@ -1,10 +1,13 @@
 //! A claim under mesh-wide limits.
 //!
-//! It selects jobs in the usual order, and admits each job whose gates all have room. A closed
-//! tenant, queue or handler is excluded from the next selection. A limit key is in no index of due
-//! jobs, so a job whose key is closed is *parked* instead, where selections do not see it. Each key
-//! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when to
-//! unpark some of them.
+//! The claim selects jobs in the usual order, and admits each job whose gates all have room. A gate
+//! without room is *closed*. A tenant, queue or handler whose gate is closed is excluded from the
+//! next selection.
+//!
+//! Limit keys cannot be excluded in this way, because no index of due jobs contains them. A job
+//! whose limit key is closed is *parked* instead, which hides it from selections. Each limit key
+//! with parked jobs has a [`Wake`] per lane (a handler in a queue), which tells later claims when
+//! to unpark some of them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -29,16 +32,16 @@ use crate::time::micros;
 /// some tens of milliseconds. The next claim continues.
 const PARK_MAX: usize = 4 * CLAIM_MAX;
 
-/// The maximum number of a key's parked jobs that one claim skips because their tenants are at a
-/// limit.
+/// The maximum number of a limit key's parked jobs that one claim skips because their tenants are
+/// at a limit.
 const PASS_OVER_MAX: usize = 256;
 
-/// A claim unparks jobs for one limit key per requested job, plus this many keys.
+/// In each lane, a claim rechecks as many limit keys as it requests jobs, plus this many.
 const WAKES_EXTRA: usize = 16;
 
-/// The time of a wake whose key is at its concurrency limit. Every claim checks such keys, so no
-/// other request has to report that it freed a permit. The number of such keys is at most the
-/// number of held jobs.
+/// The special time of a `Wake` whose limit key is at its concurrency limit, and so waits for a
+/// free permit. Every claim checks such keys, so no other request has to report that it freed a
+/// permit. There cannot be more such keys than claimed and running jobs.
 pub const ON_PERMIT: u64 = NUMBER_MAX;
 
 /// The time at which a claim has to recheck the parked jobs of a limit key in one lane.
@@ -46,8 +49,8 @@ pub const ON_PERMIT: u64 = NUMBER_MAX;
 pub struct Wake {
     /// The handler and queue of the jobs.
     pub lane: HandlerQueue,
-    /// The limit key. An empty key has no parked jobs, and only makes nodes claim again when the
-    /// rate limit of a tenant, queue or handler has refilled.
+    /// The limit key. A wake with an empty key has no parked jobs. It only makes nodes claim again
+    /// when the rate limit of a tenant, queue or handler has refilled.
     pub key: Arc<str>,
     /// The time by the store's monotonic clock, or [`ON_PERMIT`].
     pub at_ms: u64,
@@ -57,30 +60,32 @@ pub struct Wake {
 /// queues that are not paused.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
 pub trait GatedJobs: WaitingJobs {
-    /// Lists the wakes that are [`ON_PERMIT`], and up to `max` per lane whose time has come.
+    /// Lists all wakes whose time is [`ON_PERMIT`], and up to `max` due wakes per lane.
     fn wakes(&self, max: usize) -> Result<Vec<Wake>, Self::Error>;
 
-    /// Creates or moves a wake.
+    /// Creates a `Wake`, or changes the time of an existing one.
     fn set_wake(&mut self, wake: &Wake) -> Result<(), Self::Error>;
 
     /// Deletes a wake.
     fn remove_wake(&mut self, wake: &Wake) -> Result<(), Self::Error>;
 
-    /// Moves the wakes of a key in all lanes of the store. Returns whether there are any.
+    /// Sets the time of a limit key's wakes in all lanes of the store. Returns whether the key has
+    /// any wakes.
     fn move_wakes(&mut self, key: &str, at_ms: u64) -> Result<bool, Self::Error>;
 
     /// Parks a queued job.
     fn park(&mut self, seq: u64) -> Result<(), Self::Error>;
 
-    /// Queues up to `max` parked jobs of a wake, by priority and then by age. They get the claiming
-    /// node's affinity, or they would wait behind all of its own jobs. Returns their number, and
-    /// whether any are left.
+    /// Queues up to `max` parked jobs of the wake's limit key and lane, by priority and then by
+    /// age. Their affinity becomes the claiming node, because they would otherwise wait behind all
+    /// of that node's own jobs. Returns the number of queued jobs, and whether any remain parked.
     fn unpark(&mut self, wake: &Wake, max: usize) -> Result<(usize, bool), Self::Error>;
 
     /// Lists the lanes that have queued jobs.
     fn lanes(&self) -> Result<Vec<HandlerQueue>, Self::Error>;
 
-    /// Selects up to `max` queued jobs as a claim without limits would, but none of `closed` lanes.
+    /// Selects up to `max` queued jobs as a claim without limits would, but skips the `closed`
+    /// lanes.
     fn select(
         &mut self,
         except: &ClaimFilter,
@@ -91,7 +96,7 @@ pub trait GatedJobs: WaitingJobs {
     /// Makes the next selection continue with the tenant after that of `job`.
     fn resume_after(&mut self, job: &JobSpec);
 
-    /// Reads a queued job. Returns `None` if it is unreadable and was set aside.
+    /// Reads a queued job. If it is unreadable, marks it as dead and returns `None`.
     fn read(&mut self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
 
     /// Claims a job that was read, and updates its token.
@@ -101,7 +106,8 @@ pub trait GatedJobs: WaitingJobs {
     fn start(&mut self, seq: u64) -> Result<(), Self::Error>;
 }
 
-/// Claims the jobs that `request` asks for and `rules` admit. The caller debits those that are started.
+/// Claims the jobs that `request` asks for and `rules` admit. The caller must take rate limit
+/// tokens for the jobs that are started.
 ///
 /// # Errors
 /// Returns any error from the store.
@@ -141,7 +147,7 @@ struct GatedClaim<'a, S> {
     max: usize,
     except: ClaimFilter,
     closed: SortedSet<HandlerQueue>,
-    /// The wakes to write, by lane and key.
+    /// The recheck times (wakes) to store, by lane and limit key.
     wakes: SortedMap<(HandlerQueue, Arc<str>), u64>,
     rivals: Rivals,
     taken: Vec<TakenJob>,
@@ -150,20 +156,20 @@ struct GatedClaim<'a, S> {
 struct TakenJob {
     seq: u64,
     job: ClaimedJob,
-    /// The positions of the job's gates in the meter.
+    /// The indexes of the job's gates in `Meter::readings`.
     gates: Vec<usize>,
 }
 
 /// A limit key that still has parked jobs after a claim has unparked some.
 struct ParkedBacklog {
     wake: Wake,
-    /// The position of the key's gate in the meter.
+    /// The index of the limit key's gate in `Meter::readings`.
     gate: usize,
     unparked: usize,
 }
 
 impl<S: GatedJobs> GatedClaim<'_, S> {
-    /// Queues as many parked jobs as their keys have room for.
+    /// Queues as many parked jobs as their limit keys have room for.
     fn unpark(&mut self) -> Result<Vec<ParkedBacklog>, S::Error> {
         let (mut budget, mut backlogs) = (UNPARK_MAX, Vec::new());
         for wake in self.store.wakes(self.max + WAKES_EXTRA)? {
@@ -197,8 +203,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(backlogs)
     }
 
-    /// Unparks more jobs for keys that still have room because their first jobs belong to tenants
-    /// at a limit. Returns whether it unparked any.
+    /// Unparks more jobs for limit keys that still have room, because the jobs unparked so far
+    /// belong to tenants at a limit. Returns whether it unparked any.
     fn unpark_more(&mut self, backlogs: &mut Vec<ParkedBacklog>) -> Result<bool, S::Error> {
         let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
         let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
@@ -220,8 +226,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(has_unparked)
     }
 
-    /// Excludes the lanes of closed queues and handlers, before a selection advances the tenant
-    /// rotation.
+    /// Excludes the lanes of queues and handlers that are at their limit. This must happen before a
+    /// selection advances the tenant rotation.
     fn close_lanes(&mut self) -> Result<(), S::Error> {
         for lane in self.store.lanes()? {
             let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
@@ -262,7 +268,9 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
                     }
                 }
             }
-            // A short selection may have left reserved jobs, which can replace the refused ones.
+            // Select again after any refusal, even if the selection returned fewer jobs than
+            // wanted. It may have skipped jobs reserved for other nodes, which can replace the
+            // refused ones.
             if refused == refused_before {
                 break;
             }
@@ -279,13 +287,14 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         Ok(())
     }
 
-    /// Returns one of the closed `gates`. A limit key is the last choice, because parking has to
-    /// write the job's row.
+    /// Returns one of `gates` that has no room. The gate of a limit key is the last choice, because
+    /// it parks the job, which has to write the job's row.
     fn last_closed(&self, gates: &[usize]) -> Option<usize> {
         gates.iter().copied().rfind(|at| self.meter.readings[*at].room() == 0)
     }
 
-    /// Returns a gate that is closed, or else one whose room belongs to the job's rivals.
+    /// Returns a gate of the job that has no room, or else one whose free permits must be left for
+    /// earlier jobs of other nodes (rivals).
     fn refusing_gate(
         &mut self,
         seq: u64,
@@ -327,8 +336,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         let reading = &self.meter.readings[gate];
         let at_ms = match reading.room() {
             0 => opens_at(reading, 0, self.now_ms),
-            // The permits are left to rivals. Check again later, in case their nodes do not take
-            // them.
+            // The free permits are left for other nodes' jobs. Check again later, in case those
+            // nodes do not take them.
             _ => self.now_ms + micros(RIVAL_CHECK) / 1_000,
         };
         let key = match &reading.gate {
@@ -340,7 +349,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         *known = at_ms.min(*known);
     }
 
-    /// Writes the wakes, sets the jobs' permits and starts the first jobs.
+    /// Stores the times at which parked jobs are rechecked, sets the claimed jobs' permits and
+    /// starts the first of them.
     fn finish(self, request: &ClaimDue) -> Result<Claimed, S::Error> {
         let Self { store, meter, now_ms, wakes, rivals, mut taken, .. } = self;
         for ((lane, key), at_ms) in wakes {
@@ -383,7 +393,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
 /// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
 fn opens_at(reading: &GateUsage, unparked: u64, now_ms: u64) -> u64 {
     let reserved = reading.unstarted + unparked;
-    // A reserved job may never start, so recheck after a bounded time.
+    // An unstarted or unparked job that a token is reserved for may never start, so recheck after a
+    // bounded time.
     let fallback = if reserved > 0 { now_ms + WAKE_FALLBACK_MS } else { ON_PERMIT - 1 };
     match reading.tokens {
         _ if reading.free_permits() == 0 => ON_PERMIT,

@@ -2,8 +2,8 @@
 //!
 //! Normally a claim assigns the permits of a limit. If more than half of a limit stays unused, no
 //! job is waiting for it, so an insert may take permits itself and save the claim's write. If an
-//! insert has more jobs than their key admits, it parks them, so that claims take them by priority
-//! and age.
+//! insert has more jobs with one limit key than that key admits, it parks them, so that claims take
+//! them by priority and age.
 
 use std::collections::HashMap;
 
@@ -15,20 +15,21 @@ use crate::store::limits::rules::LimitScope;
 /// How an insert treats a new job under the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InsertAdmission {
-    /// If the job has gates, only a later claim may take it.
+    /// If any limit applies to the job, the insert must leave it for a later claim.
     #[default]
     ByClaim,
-    /// The insert may claim the job in spite of its gates.
+    /// The insert may claim the job although limits apply to it.
     Granted,
     /// The job is parked if it is due.
     Parked,
 }
 
-/// Returns the admission of each job of `insert`.
+/// Decides for each job of `insert` whether it may be claimed, must be left for a claim, or is
+/// parked.
 ///
-/// A job is granted if the request is [plain](Insert::is_plain), and each of the job's gates would
-/// keep half of its capacity even if all jobs of the request were claimed. The caller debits the
-/// jobs that it starts.
+/// A job may be claimed if the request is [plain](Insert::is_plain), and each of the job's gates
+/// would keep half of its capacity even if all jobs of the request were claimed. The caller must
+/// take rate limit tokens for the jobs that it starts.
 ///
 /// # Errors
 /// Returns any error from the store.

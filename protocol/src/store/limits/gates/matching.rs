@@ -26,7 +26,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// All rules of a store.
+/// All limit rules of a store.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     scopes: [Patterns; 4],
@@ -130,14 +130,16 @@ impl Rules {
         self.gates(Names::of(job)).next().is_some()
     }
 
-    /// Returns a job's limit in the scope of a changed rule, if the rule matches the job. The store
-    /// then revokes the job's claim unless it has started, and converts the gate's bucket.
+    /// If the `changed` rule matches a job's `names`, returns the limit that now applies to the job
+    /// in that scope. The store then revokes the job's claim unless it has started, and converts
+    /// the gate's token bucket to the new rate.
     pub fn changed_limit(&self, changed: &LimitTarget, names: Names<'_>) -> Option<Limit> {
         let name = names.0[changed.scope as usize].filter(|name| changed.matches(name))?;
         self.limit(changed.scope, name)
     }
 
-    /// Returns the permit of a claimed job that changes owner, without measuring its gates.
+    /// Returns the permit that a claimed job keeps when it changes owner. The usage of its gates is
+    /// not checked.
     pub fn kept_permit(&self, job: &JobSpec) -> Permit {
         if self.restricts(job) { Permit::Spare } else { Permit::None }
     }
@@ -152,7 +154,8 @@ impl Rules {
         statuses
     }
 
-    /// Adds the jobs of one name to the status of the rule that matches it, if any does.
+    /// Adds the job counts of one limit key, tenant, queue or handler to the status of the rule
+    /// that matches it, if any does.
     pub fn tally(
         &self,
         statuses: &mut [LimitStatus],

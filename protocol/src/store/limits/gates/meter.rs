@@ -1,4 +1,5 @@
-//! Measures the room at gates, and debits starts from their token buckets.
+//! Measures how many more jobs each gate admits, and takes tokens from the gates' buckets when jobs
+//! start.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -57,14 +58,14 @@ impl GateUsage {
     }
 }
 
-/// The usage of all gates during one request. The held jobs are counted once, when the first gate
-/// is read.
+/// The usage of all gates during one request. Claimed and running jobs are counted once, when the
+/// first gate is read.
 #[derive(Debug)]
 pub(super) struct Meter<'a> {
     rules: &'a Rules,
     now_ms: u64,
     is_counted: bool,
-    /// The position of each name's reading, by scope.
+    /// For each scope, maps a gate's name to its index in `readings`.
     positions: [HashMap<Arc<str>, usize>; 4],
     pub(super) readings: Vec<GateUsage>,
 }
@@ -113,8 +114,8 @@ impl<'a> Meter<'a> {
     }
 }
 
-/// Returns a function that finds a job's first gate without room. The function counts the held jobs
-/// once, however often it is called.
+/// Returns a function that finds a job's first gate without room. The function counts the claimed
+/// and running jobs once, however often it is called.
 #[allow(clippy::type_complexity, reason = "an alias cannot name a closure")]
 pub fn closed_gate<'a, R: GateRows>(
     rules: &'a Rules,

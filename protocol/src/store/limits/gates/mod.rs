@@ -1,7 +1,8 @@
 //! Enforces [mesh-wide limits](super::rules), for the stores that decide their claims in Rust.
 //!
-//! A claim is the permit. The use of a gate is counted from the claimed and running jobs, so whatever
-//! takes a job from its node also frees its permits. `docs/internals/limits.md` explains the design.
+//! Permits are not stored separately. A gate's usage is counted from the claimed and running jobs,
+//! so whatever takes a job from its node also frees its permits. `docs/internals/limits.md`
+//! explains the design.
 
 mod bucket;
 mod claim;

@@ -1,8 +1,9 @@
 //! Keeps the order of a gate's waiting jobs across lanes that different nodes serve.
 //!
 //! A *rival* of a claim is a job that waits at the same gate, in a lane that the claim cannot take
-//! from. The claim leaves one permit for each rival that comes before its own job, and reports the
-//! rival's lane, so that the node can notify the nodes of that lane.
+//! from. The claim leaves one permit for each rival that sorts before the job it would take. It
+//! also reports the rival's lane, so that the claiming node can notify the nodes that serve that
+//! lane.
 
 use std::cmp::Reverse;
 
@@ -26,7 +27,7 @@ pub trait WaitingJobs: GateRows {
     /// Each lane is paired with whether the claiming node serves it.
     fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Self::Error>;
 
-    /// Returns the first `max` parked jobs of a key in a lane.
+    /// Returns the first `max` parked jobs of a limit key in a lane.
     fn parked(
         &self,
         lane: &HandlerQueue,
@@ -70,7 +71,8 @@ pub fn first_queued<D: DueJobs>(
     Ok(sort_keys)
 }
 
-/// The rivals of one claim. Gates are named by their positions in the claim's meter.
+/// The jobs of other nodes that compete with one claim for permits. Gates are identified by their
+/// indexes in `Meter::readings`.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// The sorted rivals at each gate checked so far.
@@ -82,7 +84,8 @@ pub(super) struct Rivals {
 }
 
 impl Rivals {
-    /// Returns `true` if all free permits of a gate belong to rivals that sort before `place`.
+    /// Returns `true` if all free permits of a gate must be left for rivals that sort before
+    /// `sort_key`.
     pub(super) fn fill<S: WaitingJobs>(
         &mut self,
         store: &S,

@@ -237,7 +237,7 @@ impl ActorRows for TableTurns<'_> {
     }
 
     fn post(&mut self, signal: &PostSignal) -> Result<Posted, Infallible> {
-        // Only a signal that starts a job can fail.
+        // Posting can fail only if the signal starts a job, which the signals of a turn never do.
         Ok(self.table.post_signal(self.now, signal, usize::MAX).unwrap_or(Posted::Unknown))
     }
 

@@ -31,8 +31,8 @@ impl JobTable {
             })
     }
 
-    /// Extends the hold of a flow that does not unwind itself, until its descendants have finished
-    /// unwinding.
+    /// Makes a flow keep its hold until its descendants have finished unwinding. This is for a flow
+    /// that is not being unwound itself.
     pub(crate) fn await_unwindings(&mut self, seq: u64, flow: JobId) {
         if !self.unwindings.has_hold(&flow) {
             return;
@@ -89,7 +89,8 @@ impl JobTable {
         }
     }
 
-    /// Adds a compensation to the undo waits of its flow, and blocks it unless it is the first.
+    /// Adds a compensation to the jobs that its unwinding flow waits for. The compensation is
+    /// blocked unless it is the first of those jobs.
     fn queue_compensation(&mut self, flow: JobId, job: JobId) {
         let seq = self.seqs[&job];
         if !matches!(self.rows[&seq].state, JobState::Scheduled | JobState::Queued) {
@@ -126,7 +127,8 @@ impl JobTable {
         }
     }
 
-    /// Makes an unfinished job an undoer, and its unfinished children likewise.
+    /// Marks an unfinished job and its unfinished descendants as undoers: jobs that run as part of
+    /// a compensation.
     pub(crate) fn admit_undoer(&mut self, now: StoreTime, job: &JobId) {
         let mut jobs: SortedSet<u64> = self.seqs.get(job).copied().into_iter().collect();
         while let Some(seq) = jobs.pop_first() {

@@ -50,7 +50,8 @@ impl JobTable {
         Ok(inserted)
     }
 
-    /// Drops the copy of a compensation that its step had registered before a rewind.
+    /// Removes an earlier copy of a compensation, which the same step registered before the flow
+    /// was rewound.
     fn drop_same_compensation(
         &mut self,
         seq: u64,
@@ -84,8 +85,8 @@ impl JobTable {
         Some((parent, nth, self.rows.get(&parent)?.mail.get(nth)?))
     }
 
-    /// Makes the entry of a requeued child pending again. If its parent is an undoer, the child
-    /// becomes an undoer again.
+    /// Makes a requeued child's entry in its parent's mailbox pending again. If the parent is an
+    /// undoer (runs as part of a compensation), the child becomes an undoer again.
     pub(crate) fn reopen_entry(&mut self, now: StoreTime, child: u64) {
         if let Some((parent, nth, _)) = self.entry_of(&self.rows[&child]) {
             self.mail(parent).change(nth, |it| (it.ready_ms, it.payload) = (None, None));

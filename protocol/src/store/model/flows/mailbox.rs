@@ -1,4 +1,4 @@
-//! Adds signals to the mailboxes of the in-memory table, reads them, and wakes their jobs.
+//! Reads the mailboxes of the in-memory table, and wakes the jobs that wait for their entries.
 
 use crate::id::JobId;
 use crate::job::JobState;
@@ -16,7 +16,7 @@ use crate::store::model::{Apply, JobTable, TableRow};
 const MAIL_NOTICES_MAX: usize = 256;
 
 impl TableRow {
-    /// Returns the source that answers a wait, if one is ready.
+    /// Returns the mailbox source that answers a wait, if any of the wait's sources is ready.
     pub(crate) fn answer_to<'a>(&self, wait: &'a StoredStep) -> Option<&'a MailSource> {
         let sources = wait.awaits.iter().map(|it| (it, self.mail.ready_ms(it)));
         first_ready(sources, wait.wakes.map(|due| due.ms))
@@ -28,8 +28,8 @@ impl TableRow {
 }
 
 impl JobTable {
-    /// Returns the running jobs for which a source has become ready since the last call, each with the
-    /// [digest](MailSource::digest) of that source.
+    /// Returns the running jobs for which a mailbox source has become ready since the last call,
+    /// each with the [digest](MailSource::digest) of that source.
     pub fn take_mail(&mut self) -> Vec<(JobId, u32)> {
         std::mem::take(&mut self.mail_notices)
     }
@@ -54,8 +54,8 @@ impl JobTable {
         self.wake(now, seq, Some(source));
     }
 
-    /// Makes a snoozed job due if one of its waits can be answered. With `only`, tests just the waits
-    /// that list this source.
+    /// Makes a snoozed job due if one of its waits can be answered. If `only` is set, checks just
+    /// the waits that list that mailbox source.
     pub(crate) fn wake(&mut self, now: StoreTime, seq: u64, only: Option<&MailSource>) {
         let row = &self.rows[&seq];
         let is_answered = |wait: &StoredStep| {

@@ -26,7 +26,8 @@ impl TableRow {
 }
 
 impl JobTable {
-    /// Returns the lowest id among the busy descendants of the step `from` and later ones.
+    /// Returns the lowest id among the descendants that are still running or unwinding, and that
+    /// stem from step `from` or a later step.
     fn busy_descendant(&self, seq: u64, from: &str) -> Option<JobId> {
         let TableRow { steps, mail, .. } = &*self.rows[&seq];
         let steps = steps.iter().skip_while(|step| *step.name != *from);

@@ -37,7 +37,8 @@ impl JobTable {
         }
     }
 
-    /// Like [`receiver`](Self::receiver), but a job that is past its expiry holds no key.
+    /// Like [`receiver`](Self::receiver), but a lookup by unique key ignores a job that is past its
+    /// expiry.
     fn live_receiver(&self, now: StoreTime, to: &Receiver) -> Option<u64> {
         let is_by_id = matches!(to, Receiver::Job { .. });
         self.receiver(to)
@@ -74,7 +75,7 @@ impl JobTable {
         Posted::Stored(job)
     }
 
-    /// Posts a signal, unless its receiver has `unread_max` unread ones.
+    /// Posts a signal, unless its receiver already has `unread_max` unread signals.
     pub(crate) fn post_signal(
         &mut self,
         now: StoreTime,

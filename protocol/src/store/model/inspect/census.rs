@@ -15,7 +15,7 @@ use crate::store::jobs::queues::{HandlerQueue, unless_default};
 use crate::store::limits::rules::{LimitStatus, SetLimit};
 use crate::store::model::{Apply, JobTable, TableRow};
 
-/// Derives a lane's id from its names, because the table does not number its lanes.
+/// Derives a lane's id from its handler and queue, because the table does not number its lanes.
 pub(crate) fn lane_id(of: &HandlerQueue) -> i64 {
     (BuildHasherDefault::<DefaultHasher>::default().hash_one(of) >> 1) as i64
 }

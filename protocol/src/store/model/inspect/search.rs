@@ -90,8 +90,9 @@ impl TableRow {
     }
 }
 
-/// The table returns every source in order of acceptance. It has no index for that, so each scan
-/// visits all rows to find its entries, and only the work on those entries is bounded.
+/// Whichever `SearchIndex` is requested, the table returns its jobs in order of acceptance. The
+/// table has no real index for that, so each scan visits all rows to find its entries. Only the
+/// work on those entries is bounded.
 impl Apply<Scan> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Scan) -> StoreResult<Scanned> {
         let source = m.from.source;

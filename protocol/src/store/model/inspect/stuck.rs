@@ -10,8 +10,8 @@ use crate::store::jobs::claims::DueSet;
 use crate::store::jobs::queues::{HandlerQueue, unless_default};
 use crate::store::model::{Apply, JobTable, TableRow};
 
-/// The table has no index of failed jobs, so it checks this many of the newest jobs per requested
-/// failed job.
+/// The table has no index of failed jobs. To find `n` failed jobs, it checks the newest
+/// `n * TRIES_PER_FAILED` jobs.
 const TRIES_PER_FAILED: usize = 32;
 
 fn suspect(row: &TableRow, text: &str, is_behind: bool) -> StuckCandidate {

@@ -1,4 +1,4 @@
-//! Runs jobs early and deletes them in the in-memory table.
+//! Executes the requests that run jobs early, cancel unstarted jobs and delete finished jobs.
 
 use std::time::Duration;
 

@@ -49,7 +49,7 @@ impl JobTable {
         Ok(Claimed { left: self.rotation.end_claim(), ..claimed })
     }
 
-    /// Selects the jobs that a claim takes, but none of the `closed` lanes.
+    /// Selects the jobs that a claim takes, skipping the `closed` lanes.
     pub(crate) fn select(
         &mut self,
         now: StoreTime,

@@ -10,7 +10,8 @@ use crate::store::model::tables::bursts::{Burst, key_of};
 use crate::store::model::tables::jobs::{TableRow, UniqueKey};
 
 impl JobTable {
-    /// Adds a newly inserted or manually retried job to its debounce key, if it has one.
+    /// Adds a newly inserted or manually retried job to a burst of its debounce key, if it has such
+    /// a key.
     pub(crate) fn debounce(&mut self, now: StoreTime, seq: u64, is_retry: bool) {
         let row = &self.rows[&seq];
         let Some(key) = key_of(row) else { return };
@@ -34,7 +35,7 @@ impl JobTable {
         self.release_front(key, bursts);
     }
 
-    /// Updates the keys of the jobs that have finished or stopped running.
+    /// Updates the bursts of the debounced jobs that have finished or stopped running.
     pub(crate) fn settle_bursts(&mut self) {
         for seq in std::mem::take(&mut self.bursts.changed) {
             let Some(key) = self.rows.get(&seq).and_then(|row| key_of(row)) else { continue };
@@ -85,7 +86,7 @@ impl JobTable {
         all
     }
 
-    /// Returns the job of the same key that the job `seq` waits for.
+    /// Returns the job with the same debounce key that the job `seq` waits for.
     pub(crate) fn debounced_behind(&self, seq: u64) -> Option<JobId> {
         let row = self.rows.get(&seq).filter(|row| row.is_behind)?;
         let bursts = self.bursts.of.get(&key_of(row)?)?;
@@ -138,8 +139,8 @@ impl JobTable {
         }
     }
 
-    /// Stores the bursts of a key, and lets the front leader become due. Returns that job's priority
-    /// if it was held back until now.
+    /// Stores the bursts of a debounce key, and lets the first burst's leader become due. Returns
+    /// that job's priority if it was held back until now.
     fn release_front(&mut self, key: UniqueKey, bursts: Vec<Burst>) -> Option<i16> {
         let front = bursts.first()?.leader;
         let dead = self.bursts.dead.get(&key).into_iter().flat_map(|dead| dead.range(..front));

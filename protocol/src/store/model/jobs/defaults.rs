@@ -20,7 +20,8 @@ impl JobTable {
         live.or(all.last()).map(|(_, defaults)| defaults)
     }
 
-    /// Returns the job with its handler's defaults, and the placeholders that remain.
+    /// Returns the job with its handler's defaults applied. Also returns the options that it has
+    /// yet to inherit, if no defaults are recorded.
     pub(crate) fn with_defaults<'a>(&self, job: &'a NewJob) -> (Cow<'a, NewJob>, Inherits) {
         let inherits = job.spec.terms.inherits;
         if !inherits.any() {
@@ -32,7 +33,8 @@ impl JobTable {
         (Cow::Owned(job), if defaults.is_some() { Inherits::default() } else { inherits })
     }
 
-    /// Records the defaults of a new lease, and applies them to the jobs that waited for them.
+    /// Records the handler defaults of a newly registered node, and applies them to the jobs that
+    /// were inserted before any defaults were known.
     pub(crate) fn record_defaults(&mut self, owner: &Owner, handlers: &HandlerSet) {
         let mut first = SortedMap::new();
         for (name, defaults) in handlers.defaults() {

@@ -87,7 +87,7 @@ impl Apply<Prune> for JobTable {
     }
 }
 
-/// The table has no file.
+/// There is nothing to shrink, because the table has no file.
 impl Apply<Shrink> for JobTable {
     fn apply(&mut self, _: StoreTime, Shrink: &Shrink) -> StoreResult<bool> {
         Ok(false)

@@ -60,7 +60,8 @@ impl JobTable {
         let serial = self.change(*seq, |row| {
             row.is_after = !open.is_empty();
             row.is_behind = row.spec.terms.serial.is_some();
-            // A job that was cancelled only because of its prerequisite has not reached its start time.
+            // A job that was cancelled only because of its prerequisite keeps its start time if
+            // that is still in the future.
             let is_early = row.cause == Some(FinalCause::DependencyFailed)
                 && row.due.ms > now.by(row.due.clock);
             let waits = row.is_after || row.is_behind || is_early;

@@ -102,7 +102,7 @@ impl GateRows for JobTable {
     }
 }
 
-/// The table during one claim.
+/// The table and the request of one claim that is subject to limits.
 struct TableClaim<'a> {
     table: &'a mut JobTable,
     now: StoreTime,
@@ -178,7 +178,8 @@ impl GatedJobs for TableClaim<'_> {
 
     fn park(&mut self, seq: u64) -> Result<(), Infallible> {
         self.table.change(seq, |row| {
-            // The `error` of a scheduled job would be read as a snooze reason.
+            // A job with an error is parked as failed, because the `error` of a scheduled job would
+            // be read as a snooze reason.
             row.state = if row.error.is_some() { JobState::Failed } else { JobState::Scheduled };
             row.is_parked = true;
         });

@@ -1,4 +1,5 @@
-//! The parcels of the reference model, which has no notifications.
+//! Stores and delivers parcels in the in-memory table. The table has no notifications, so hints are
+//! dropped.
 
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;

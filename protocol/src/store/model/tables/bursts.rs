@@ -11,9 +11,9 @@ use crate::sorted::{SortedMap, SortedSet};
 /// The jobs that have a debounce key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bursts {
-    /// The one or two bursts of each key, the front one first.
+    /// The one or two unfinished bursts of each debounce key, in the order in which they run.
     pub(crate) of: HashMap<UniqueKey, Vec<Burst>>,
-    /// The dead leaders of each key that no newer job has replaced.
+    /// For each debounce key, the dead jobs that led a burst and that no newer job has replaced.
     pub(crate) dead: SortedMap<UniqueKey, SortedSet<u64>>,
     /// The finished jobs that each job has replaced.
     pub(crate) finished: SortedMap<JobId, SortedSet<u64>>,
@@ -38,7 +38,7 @@ fn key_of_dead_leader(row: &TableRow) -> Option<UniqueKey> {
 }
 
 impl Bursts {
-    /// Notes a row that enters the table.
+    /// Indexes a row that is added to the table.
     pub(crate) fn add(&mut self, seq: u64, row: &TableRow) {
         if let Some(key) = key_of_dead_leader(row) {
             self.dead.entry(key).or_default().insert(seq);
@@ -47,7 +47,7 @@ impl Bursts {
         }
     }
 
-    /// Notes a row that leaves the table.
+    /// Removes a row from the index when it leaves the table.
     pub(crate) fn remove(&mut self, seq: u64, row: &TableRow) {
         if let Some(key) = key_of_dead_leader(row) {
             remove_from(&mut self.dead, &key, &seq);

@@ -1,11 +1,13 @@
-//! The holds, undo waits and undoers of the in-memory table. [`crate::store::flows::compensation`] has the rules.
+//! The records with which the in-memory table orders the unwinding of flows: holds, undo waits and
+//! undoers. [`crate::store::flows::compensation`] defines them and has the rules.
 
 use super::jobs::SerialKey;
 use super::sets::remove_from;
 use crate::id::JobId;
 use crate::sorted::{SortedMap, SortedSet};
 
-/// The position of descendants among the undo waits of a flow. Compensations count from 1.
+/// The position that all descendants share in the list of jobs that an unwinding flow waits for.
+/// Its compensations follow, from position 1.
 const DESCENDANT: u32 = 0;
 
 #[derive(Clone, Debug, Default)]
@@ -42,7 +44,7 @@ impl Unwindings {
         self.holders.get(key)?.first().copied()
     }
 
-    /// Returns the job that the holder of `key` waits for next.
+    /// Returns the next job that the flow with a hold on this serial key waits for.
     pub(crate) fn ahead(&self, key: &SerialKey) -> Option<JobId> {
         Some(self.waits.get(&self.holder(key)?)?.first()?.1)
     }
@@ -77,12 +79,13 @@ impl Unwindings {
         (nth != DESCENDANT).then_some(job)
     }
 
-    /// Returns `true` if `job` is a compensation that stays blocked until it is next.
+    /// Returns `true` if `job` is a compensation, which stays blocked until it is next in its
+    /// flow's unwinding.
     pub(crate) fn is_queued_compensation(&self, job: &JobId) -> bool {
         self.awaited.get(job).and_then(SortedSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
     }
 
-    /// Removes the waits for `job`, and returns their flows.
+    /// Ends all waits for `job`, and returns the flows that were waiting for it.
     pub(crate) fn end_waits_for(&mut self, job: JobId) -> Vec<JobId> {
         let flows = self.awaited.remove(&job).unwrap_or_default();
         for (nth, flow) in &flows {
@@ -95,7 +98,8 @@ impl Unwindings {
         self.undoers.contains_key(&seq)
     }
 
-    /// Iterates over the undoers that have `key`, oldest first.
+    /// Iterates over the undoers (jobs that run as part of a compensation) with this serial key,
+    /// oldest first.
     pub(crate) fn undoers_of(&self, key: &SerialKey) -> impl Iterator<Item = u64> {
         self.undoers_by_key.get(key).into_iter().flatten().copied()
     }

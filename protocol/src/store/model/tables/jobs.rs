@@ -26,7 +26,8 @@ pub(crate) type SerialKey = (Tenant, Arc<str>);
 #[derive(Clone, Debug)]
 pub(crate) struct TableRow {
     pub(crate) spec: Arc<JobSpec>,
-    /// The options in `spec` that wait for the first registration of the handler.
+    /// The options in `spec` that are placeholders until a node first registers the handler and its
+    /// defaults.
     pub(crate) inherits: Inherits,
     pub(crate) affinity: NodeId,
     pub(crate) state: JobState,
@@ -78,8 +79,8 @@ pub(crate) struct TableRow {
     pub(crate) run: u32,
     pub(crate) fresh_run: u32,
     pub(crate) version: u32,
-    /// Whether an ancestor has been compensated or has discarded the job, which then can never be
-    /// retried.
+    /// Whether an ancestor has been compensated, or was rewound to before it started this job. The
+    /// job can then never be retried.
     pub(crate) is_undone: bool,
     /// The steps, in the order in which they were stored.
     pub(crate) steps: StepList,
@@ -87,7 +88,8 @@ pub(crate) struct TableRow {
     pub(crate) output: Vec<OutputChunk>,
     /// The job's mailbox, oldest first.
     pub(crate) mail: MailEntries,
-    /// The seq of the job's parent and the number of its entry there. The parent may have been deleted.
+    /// The seq of the job's parent, and the number of the job's entry in the parent's mailbox. The
+    /// parent may have been deleted.
     pub(crate) parent: Option<(u64, u64)>,
 }
 

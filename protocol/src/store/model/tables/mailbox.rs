@@ -51,7 +51,8 @@ impl MailEntry {
         Some((seq, id))
     }
 
-    /// Moves the entry to the adopted source, because the child's step was discarded.
+    /// Moves a child's entry to the mailbox source `adopted`, because a rewind has discarded the
+    /// step that started the child.
     pub(crate) fn adopt(&mut self) {
         (self.source, self.payload) = (MailSource(MailSource::ADOPTED.into()), None);
     }
@@ -80,7 +81,7 @@ impl MailEntries {
         self.entries.values()
     }
 
-    /// Returns the numbers of the entries that are wanted, oldest first.
+    /// Returns the numbers of the entries that satisfy `is_wanted`, oldest first.
     pub(crate) fn numbers(&self, is_wanted: impl Fn(&MailEntry) -> bool) -> Vec<u64> {
         self.entries.iter().filter(|(_, it)| is_wanted(it)).map(|(nth, _)| *nth).collect()
     }
@@ -117,8 +118,9 @@ impl MailEntries {
         if source.signal_name().is_some() { Some(first) } else { unread.last()?.0 }
     }
 
-    /// Returns the time and number of each unread signal of `source`. For a source of jobs that
-    /// have all finished, returns the latest time and the highest number.
+    /// Returns the arrival time and entry number of each unread signal of `source`. If `source`
+    /// holds children that have all finished, returns one pair: their latest finish time and their
+    /// highest entry number.
     pub(crate) fn arrivals(&self, source: &MailSource) -> Vec<(u64, u64)> {
         let unread = self.unread.get(source).into_iter().flatten();
         if source.signal_name().is_some() {
@@ -137,8 +139,8 @@ impl MailEntries {
         numbers
     }
 
-    /// Returns the entry numbers of a step's children, and of the descendants that they have handed
-    /// over.
+    /// Returns the entry numbers of a step's children, and of the descendants that this mailbox
+    /// took over when some of those children were deleted.
     pub(crate) fn started_by(&self, step: &str) -> Vec<u64> {
         let children = MailSource::of_step(step, ChildKind::Attached);
         [children.adopted(), children].map(|it| self.next_of(&it)).concat()

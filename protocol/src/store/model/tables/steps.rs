@@ -20,13 +20,13 @@ pub(crate) struct StoredStep {
     pub(crate) result: Option<Arc<str>>,
     /// The deadline of a sleep or an open wait.
     pub(crate) wakes: Option<DueTime>,
-    /// The sources of an open wait.
+    /// The mailbox sources that the step waits for, if it is an unanswered wait.
     pub(crate) awaits: Vec<MailSource>,
     /// The token under which the step was last changed or polled.
     pub(crate) token: FencingToken,
     /// Whether this is a [quiet](crate::store::flows::resume) wait.
     pub(crate) is_quiet: bool,
-    /// The number of the signal's entry, if this is a wait that has received one.
+    /// If this is a wait that has received a signal, the number of that signal's mailbox entry.
     pub(crate) received: Option<u64>,
     /// The [signals](Self::into_signals) of the steps that this one has deleted.
     pub(crate) inherited: Vec<(u64, Arc<str>)>,
@@ -74,7 +74,8 @@ impl StepList {
         self.open_waits.range((token, 0)..=(token, u64::MAX)).map(|(_, nth)| &self.steps[nth])
     }
 
-    /// Rouses the quiet waits for a source that has become ready.
+    /// Makes the quiet waits (those that attempts have stopped polling) count as polled under
+    /// `token`, if they list `source`, which has become ready.
     pub(crate) fn rouse(&mut self, source: &MailSource, token: FencingToken) {
         let open = self.open_waits.iter().map(|(_, nth)| &self.steps[nth]);
         let quiet: Vec<_> =

@@ -1,4 +1,5 @@
-//! The wakes of limit keys in the in-memory table, by key and by time.
+//! The times at which claims recheck the parked jobs of each limit key (its *wakes*), indexed by
+//! key and by time.
 
 use std::sync::Arc;
 
@@ -46,7 +47,8 @@ impl WakeIndex {
         remove_from(&mut self.by_lane, lane, &(at_ms, key.clone()));
     }
 
-    /// Moves the wakes of a key in all lanes, and returns whether there are any.
+    /// Sets the time of a limit key's wakes in all lanes, and returns whether the key has any
+    /// wakes.
     pub(crate) fn move_all(&mut self, key: &str, at_ms: u64) -> bool {
         let Some((key, lanes)) = self.by_key.get_key_value(key) else { return false };
         let moved = |lane: &HandlerQueue| Wake { lane: lane.clone(), key: key.clone(), at_ms };

@@ -1,7 +1,8 @@
-//! The tables of the inbox.
+//! The tables of the inbox, through which applications enqueue jobs in their own transactions.
 
 /// `meshwork_inbox` is a public interface, and has the same name in every file. Applications write
-/// to it with their own version of SQLite, so its default uses no recent function.
+/// to it with their own version of SQLite, so the default of `inserted_ms` uses only functions that
+/// old versions have.
 pub(super) const SCHEMA: &str = "
 CREATE TABLE meshwork_inbox (
     seq INTEGER PRIMARY KEY,

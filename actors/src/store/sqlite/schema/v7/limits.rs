@@ -1,6 +1,6 @@
 //! The tables and indexes of mesh-wide limits.
 
-/// Part of version 7. A change of the rules counts as a change in `store.queues`.
+/// Part of schema version 7. Changing a limit rule increments the change counter in `store.queues`.
 pub(super) const SCHEMA: &str = "
 CREATE TABLE limits (
     scope INTEGER NOT NULL,
