@@ -1,8 +1,9 @@
 //! The keys that encrypt and authenticate the traffic between nodes.
 //!
-//! Give each node the same [`Key`] with [`MeshBuilder::key_file`](crate::MeshBuilder::key_file).
-//! A [`Keyring`] sends with its first key and accepts all of them. To rotate a key without a stop,
-//! add the new key on every node, then move it to the front, and then remove the old one.
+//! Give each node the same [`Key`] with [`MeshBuilder::key_file`](crate::MeshBuilder::key_file). A
+//! [`Keyring`] encrypts with its first key, and accepts traffic encrypted with any of its keys. To
+//! rotate a key without downtime, add the new key on every node, then move it to the front, and
+//! then remove the old one.
 //!
 //! # Examples
 //!

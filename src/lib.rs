@@ -55,7 +55,8 @@
 //! - A **mesh** is a cluster of nodes that share one store. Nodes that reach each other over the
 //!   network are *linked*, and detect failures with the SWIM gossip protocol. Links are optional.
 //! - A **job** is a serializable value whose type implements [`Job`]. [`Enqueue`] adds options such
-//!   as a priority, a delay or a key. A consistent hash ring assigns each job with a key to a node.
+//!   as a priority, a delay or a routing key. A consistent hash ring assigns each routing key to a
+//!   node.
 //! - A **handler** is the function that runs the jobs of one type. Each run is an *attempt*, and
 //!   failed attempts are retried with backoff as [`JobOptions`] specifies. By default a job can run
 //!   more than once, so handlers should be idempotent.
@@ -306,8 +307,8 @@ pub use node::Schedule;
 pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError, Store};
 pub use outcome::{JobFailed, Outcome};
 
-// The released root paths of items that are now documented in a topic module. Never remove one, and
-// add no new ones.
+// Earlier releases exported these items at the crate root, and they are now documented in a topic
+// module. Never remove one of these re-exports, and add no new ones.
 //
 // They are deprecated because cargo-semver-checks would not otherwise count a hidden path as public
 // API. rustc does not warn about a deprecated re-export.

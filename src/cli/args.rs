@@ -29,8 +29,8 @@ use crate::cli::sim::args::SimArgs;
 
 /// The default number of jobs in a demo that was given no path.
 pub(crate) const JOBS_DEFAULT: u32 = 4_000;
-/// The default number of jobs with `--tenants`: 100 for the small tenant alone, then another 100
-/// alongside the large tenant's 10,000.
+/// The default number of jobs with `--tenants`. The small tenant first runs 100 jobs alone, and
+/// then another 100 alongside the large tenant's 10,000.
 pub(crate) const TENANTS_JOBS_DEFAULT: u32 = 10_200;
 /// The maximum number of jobs in a demo. The parent process keeps a row for each job in memory.
 pub(crate) const JOBS_MAX: u32 = 1_000_000;
@@ -222,13 +222,14 @@ pub(crate) struct DemoArgs {
 }
 
 impl DemoArgs {
-    /// Returns `true` if the run kills a node, or stays open for the page's buttons to do so.
+    /// Returns `true` if a node may be killed during the demo, either by `--kill` or by a button on
+    /// the web page that `--page` keeps open.
     pub(crate) fn shows_kills(&self) -> bool {
         self.kill.is_some() || self.page
     }
 }
 
-/// The region that `--kill` kills, and when.
+/// The node that `--kill` kills, and the percentage of jobs that must have finished first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kill {
     pub(crate) node: String,
@@ -320,7 +321,8 @@ pub(crate) struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// Combines the settings file, the environment and the flags. An error names its source.
+    /// Combines the settings file, the environment and the flags. An error says which of the three
+    /// supplied the invalid value.
     pub(crate) fn configure(&self) -> Result<(MeshBuilder, RunSettings), String> {
         let (builder, run) = settings::configure("", self.config.as_deref(), &self.settings)?;
         Ok((builder, run.with_flags(&self.run, self.run_timeout)?))

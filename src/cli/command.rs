@@ -24,15 +24,18 @@ use crate::cli::process_group::{self, Group};
 use crate::cli::run_settings::RunSettings;
 use crate::cli::systemd;
 
-/// `EX_DATAERR` of `sysexits.h`: no further attempt will help.
+/// The exit status with which a command fails its job permanently. It is `EX_DATAERR` of
+/// `sysexits.h`.
 const EXIT_PERMANENT: i32 = 65;
 /// How many trailing bytes of stderr are kept. Together with the exit status, they fit the 4 KiB
 /// limit of an error.
 const STDERR_BYTES: usize = 3 << 10;
-/// How long the children of a command that has exited may keep its output open. A filter such as `tee`
-/// needs this time to forward the rest, and a background process delays the job by this much.
+/// How long child processes may keep a command's output open after the command has exited. A filter
+/// such as `tee` needs this time to forward the remaining output. A process left in the background
+/// delays the job by this much.
 const FORWARD_LIMIT: Duration = Duration::from_secs(5);
-/// How long output is read after the group was killed. A process that left the group may keep it open.
+/// How long output is still read after the process group was killed. A process that has left the
+/// group could otherwise keep the output open indefinitely.
 const LINGER: Duration = Duration::from_secs(1);
 /// The delay before a job is retried if its process could not be spawned.
 const SPAWN_BACKOFF: Duration = Duration::from_secs(5);

@@ -5,8 +5,9 @@
 //! | `--no-steal`   | `--stealing=false` |
 //! | `--drain 30`   | `--drain 30s`      |
 //!
-//! The arguments are translated before clap parses them. Hidden clap arguments would not do: clap lists those
-//! in shell completions, and it cannot tell `--drain` from `--drain-limit`, which always requires a unit.
+//! The arguments are translated before clap parses them. Hidden clap arguments would not work: clap
+//! lists them in shell completions, and it cannot distinguish `--drain` from `--drain-limit`, which
+//! always requires a unit.
 
 use std::ffi::OsString;
 

@@ -16,7 +16,8 @@ use crate::cli::output;
 
 /// The environment variable that names the database of a node or command if no flag does.
 const VARIABLE: &str = "MESHWORK_STORE";
-/// The variable of the setting `password_file`, which applies to commands as it does to nodes.
+/// The environment variable for the setting `password_file`, which applies to both commands and
+/// nodes.
 const PASSWORD_FILE_VARIABLE: &str = "MESHWORK_PASSWORD_FILE";
 /// The default SQLite file of nodes and commands.
 pub(crate) const FILE_DEFAULT: &str = "meshwork.db";

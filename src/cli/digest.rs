@@ -106,7 +106,7 @@ impl<'de> Deserialize<'de> for FilePath {
 /// # Errors
 /// Returns any I/O error, or `InvalidInput` if the path is not a regular file.
 pub(crate) fn digest_file(path: &Path) -> io::Result<FileDigest> {
-    // Opening a FIFO that has replaced the file would block indefinitely.
+    // Check the type first: if a FIFO has replaced the file, opening it would block indefinitely.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
     }

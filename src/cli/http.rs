@@ -46,7 +46,7 @@ fn parse_host(text: &str) -> Result<String, String> {
         .map_err(|_| "expected a host name without a scheme or path, such as mesh.example".into())
 }
 
-/// Rejects wildcards, which would silently hide nothing.
+/// Parses a field name of `--http-redact`. Rejects wildcards, which would silently hide nothing.
 fn parse_field(text: &str) -> Result<String, String> {
     let name = text.trim();
     if name.is_empty() || name.contains('*') {
@@ -69,7 +69,8 @@ impl HttpArgs {
         }
     }
 
-    /// Binds the address of `--http`, or a free port of loopback. An error names the flag.
+    /// Binds the address of `--http`, or by default a free loopback port. An error names the flag
+    /// that caused it.
     pub(crate) fn bind(&self) -> Result<(Access, Listener), String> {
         let access = match &self.http_token_file {
             Some(path) => {

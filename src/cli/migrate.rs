@@ -1,5 +1,5 @@
-//! Implements `meshwork migrate`, which creates or upgrades the tables of a store, or prints the SQL that
-//! would.
+//! Implements `meshwork migrate`, which creates or upgrades the tables of a store, or only prints
+//! the SQL to do so.
 
 use std::path::Path;
 use std::process::ExitCode;

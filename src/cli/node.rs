@@ -78,8 +78,8 @@ async fn run_node(
     let mesh = tokio::select! {
         mesh = &mut start => mesh.map_err(format_start_error)?,
         _ = signals.next() => {
-            // Handlers may already run before a seed has responded, so finish starting and then
-            // drain.
+            // Handlers may already be running while the node waits for a seed to respond, so finish
+            // starting and then drain.
             let mesh = tokio::select! {
                 mesh = &mut start => mesh.map_err(format_start_error)?,
                 Ok(_) = waiting.wait_for(|is_waiting| *is_waiting) => return Ok(ExitCode::SUCCESS),
@@ -149,8 +149,8 @@ async fn run_node(
     }
 }
 
-/// Binds the control socket. The default one is optional, because a container may have no writable
-/// folder.
+/// Binds the control socket. An I/O error at the default path is not fatal, because a container may
+/// have no writable folder.
 async fn bind_socket(args: &NodeArgs, id: &NodeId) -> Result<Option<BoundSocket>, String> {
     let path = args.socket.clone().unwrap_or_else(|| socket::default_path(id));
     match socket::bind(&path).await {

@@ -19,7 +19,7 @@ use crate::cli::args::PassesArgs;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, print, push};
 
-/// Clears a terminal and puts the cursor in its corner.
+/// The escape sequence that clears a terminal and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// The output of `--json`.

@@ -56,8 +56,8 @@ impl Reloader {
             || self.started_with.iter().any(has_key_file)
     }
 
-    /// Applies the current keys and schedules. An error is also logged, and leaves the node
-    /// unchanged.
+    /// Rereads and applies the encryption keys and schedules. An error is both logged and returned,
+    /// and leaves the node unchanged.
     pub(crate) async fn reload(&self, mesh: &Mesh) -> Result<Reloaded, String> {
         let _guard = self.one_at_a_time.lock().await;
         let reloaded = self.apply(mesh).await;
@@ -70,7 +70,8 @@ impl Reloader {
         let (builder, run) = self.args.configure()?;
         let (before, now) = (&self.started_with, values(&(run.to_toml() + &builder.to_toml()?)));
         let keyring = builder.keyring()?;
-        // A file that is read while an editor writes it may have no keys.
+        // Refuse to drop all encryption keys at once, because a file can appear to have none while
+        // an editor is writing it.
         if keyring.encryption().is_none() && mesh.keyring().sends_with().is_some() {
             return Err(
                 "the new settings contain no key; to turn encryption off, first reload with \

@@ -76,7 +76,8 @@ impl RunSettings {
         if !self.commands.is_empty() {
             let quoted = |run: &RunSpec| Value::from(format!("{}={}", run.kind, run.command));
             let list: Vec<_> = self.commands.iter().map(|run| quoted(run).to_string()).collect();
-            // A JSON string is a TOML string, except that TOML also escapes DEL.
+            // A JSON string is also a valid TOML string, except that TOML requires DEL to be
+            // escaped.
             text += &format!("run = [{}]\n", list.join(", ").replace('\u{7f}', "\\u007F"));
         }
         if let Some(timeout) = self.timeout {

@@ -12,7 +12,7 @@ use crate::cli::run_settings::RunSettings;
 
 /// The environment variable that names the settings file if `--config` is absent.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
-/// The gossip address of a node that was given an id.
+/// The default gossip address of a node whose id was set explicitly.
 const BIND_DEFAULT: &str = "127.0.0.1:7946";
 /// The defaults in which `meshwork node` differs from an embedded node: a well-known address and a
 /// shared database file.
@@ -39,7 +39,7 @@ impl SettingFlags {
             }
             let set = match value.to_str() {
                 Some(text) => builder.setting(setting.key(), text).map_err(|e| e.to_string()),
-                // Clap lets such a value through only for `--store`.
+                // The value is not UTF-8, which clap accepts only for `--store`.
                 None => sqlite_file(value).map(|store| builder.store(store)),
             };
             builder = set.map_err(|error| format!("--{}: {error}", setting.flag()))?;
@@ -149,15 +149,17 @@ pub(crate) fn defaults(id: &str) -> Result<MeshBuilder, String> {
     Ok(builder)
 }
 
-/// Applies the settings file, then the environment, then the flags. An error names its source. The node is
-/// called `id` unless one of the sources names it, and an empty id is generated.
-/// Also returns the commands from the settings file.
+/// Applies the settings file, then the environment, then the flags. An error says which of the
+/// three supplied the invalid value. Also returns the shell commands from the settings file.
+///
+/// `id` is the node's default id. If the final id is empty, one is generated.
 pub(crate) fn configure(
     id: &str,
     config: Option<&Path>,
     flags: &SettingFlags,
 ) -> Result<(MeshBuilder, RunSettings), String> {
-    // The default address depends on whether a source names the node.
+    // Leave the bind address empty for now, because its default depends on whether the settings
+    // give the node an id.
     let (mut builder, mut run) = (defaults(id)?.bind(""), RunSettings::default());
     if let Some(path) = file(config) {
         let read = commands::settings_file(builder, &path, &mut |key, text| run.set(key, text));

@@ -25,7 +25,8 @@ impl ShutdownSignals {
         })
     }
 
-    /// Hands SIGHUP to the caller, even under `nohup`. It then no longer requests a shutdown.
+    /// Hands the SIGHUP listener to the caller, even under `nohup`. From then on, SIGHUP no longer
+    /// requests a shutdown.
     pub(crate) fn take_hangup(&mut self) -> io::Result<Signal> {
         self.hangup.take().map_or_else(|| Signal::new(SignalKind::Hangup), Ok)
     }

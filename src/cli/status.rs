@@ -131,7 +131,8 @@ fn table(status: &ControlStatus) -> String {
     text
 }
 
-/// Returns a paragraph for each problem, except for the kinds that have exact counts of their own.
+/// Returns a paragraph for each problem that needs attention. Skips unserved jobs and halted flows,
+/// which the status already shows with exact counts.
 fn attention(status: &ControlStatus) -> String {
     let problems = status.attention.as_deref().unwrap_or_default();
     let counted = [AttentionKind::Unserved, AttentionKind::HaltedFlow].map(AttentionKind::name);
@@ -146,7 +147,8 @@ fn attention(status: &ControlStatus) -> String {
     text
 }
 
-/// Returns the line with the affinity hit rate, or nothing if the node has run no job with a key.
+/// Returns the line with the affinity hit rate, or an empty string if the node has run no job with
+/// a routing key.
 fn affinity(status: &ControlStatus) -> String {
     let count = |name: &str| status.counters.get(name).copied().unwrap_or_default();
     let (hits, jobs) = (count("keyed_jobs_on_owner"), count("keyed_jobs"));

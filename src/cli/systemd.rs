@@ -10,17 +10,18 @@ use actix_rt::time::sleep;
 use meshwork::Mesh;
 use meshwork_actors::platform::network::send_local_datagram;
 
-/// The variables with which systemd addresses this process. A child that inherited them would take
-/// itself for the service.
+/// The environment variables that systemd sets for this service. A child process that inherited
+/// them would act as if it were the service.
 pub(crate) const VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
-/// Liveness checks per watchdog timeout, so that a single failed check does not restart the node.
+/// The number of liveness checks per watchdog timeout. There are several, so that a single failed
+/// check does not restart the node.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// Reports that the node has started, and feeds the watchdog until the node has stopped.
 ///
-/// This does not wait for [`Mesh::readiness`]. The first node of a mesh runs jobs although none of its
-/// seeds answers, and systemd would kill it at the start timeout.
+/// This does not wait for [`Mesh::readiness`]. The first node of a mesh runs jobs although none of
+/// its seeds answers. If it waited for readiness, systemd would kill it at the start timeout.
 pub(crate) fn started(mesh: &Mesh) {
     notify(&format!(
         "READY=1\nSTATUS=running as {}, generation {}\n",
@@ -46,7 +47,7 @@ pub(crate) fn stopping(limit: Duration) {
 
 /// Reports the error with which the process exits, for `systemctl status`.
 pub(crate) fn failed(error: &str) {
-    // Each line of a notification is an assignment of its own.
+    // Remove line breaks, because systemd parses each line as a separate assignment.
     notify(&format!("STATUS={}\n", error.replace(['\n', '\r'], " ")));
 }
 

@@ -21,8 +21,8 @@ use crate::durable::calls::{CallError, StateError, may_await, state};
 use crate::follow::tail::{TailEvents, events};
 use crate::follow::{JobUpdate, updates};
 
-/// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
-/// same name. Except for `rewind`, it is safe to repeat after a store error.
+/// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with
+/// the same name. All except `rewind` are safe to call again after a store error.
 impl Client {
     /// Sends a signal to a job, like [`Mesh::signal`](crate::Mesh::signal).
     ///
@@ -33,7 +33,7 @@ impl Client {
         self.admin()?.signal(signal).await
     }
 
-    /// Signals a flow and starts it if there is none, like
+    /// Signals a flow, and starts the flow if it does not exist, like
     /// [`Mesh::signal_or_start`](crate::Mesh::signal_or_start).
     pub async fn signal_or_start<J: Job>(
         &self,
@@ -104,8 +104,8 @@ impl Client {
     /// Cancels a job. Returns `false` if the job has already finished or is not in the store.
     ///
     /// A job that has not started is cancelled immediately. The node of a running job is notified
-    /// through PostgreSQL. On SQLite or behind a pooler, it notices at its next lease renewal, within
-    /// 5 s by default. It then proceeds as for
+    /// through PostgreSQL. On SQLite or behind a connection pooler, that node detects the
+    /// cancellation at its next lease renewal, within 5 s by default. The node then proceeds as for
     /// [`Mesh::cancel`](crate::Mesh::cancel).
     pub async fn cancel<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         Ok(!self.cancel_all(vec![ticket.id()]).await?.is_empty())
@@ -115,7 +115,8 @@ impl Client {
     pub async fn cancel_all(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         let cancelled = self.admin()?.apply(BulkAction::Cancel, jobs).await?;
         for job in &cancelled {
-            // If the queue is full, the next poll answers this client's waiting callers.
+            // Notify the callers that await this job. If the channel is full, they get the outcome
+            // from the next poll instead.
             let _ = self.0.connection.cancelled.try_send(*job);
         }
         Ok(cancelled)
@@ -196,7 +197,8 @@ impl Client {
         self.admin()?.limits(None).await
     }
 
-    /// Sets how long some finished jobs are kept. Returns `false` if exactly this rule was set already.
+    /// Sets how long the finished jobs that match `selector` are kept. Returns `false` if exactly
+    /// this rule was set already.
     pub async fn set_retention(
         &self,
         selector: &str,

@@ -29,9 +29,10 @@ pub(super) struct ClientConnection {
     pub(super) live: ClientLive,
     pub(super) poller: OutputPoller,
     pub(super) awaits: mpsc::Sender<Awaited>,
-    /// The jobs that this client has cancelled, which its callers may await.
+    /// Sends the thread the jobs that this client has cancelled, so that it can answer the callers
+    /// that await them.
     pub(super) cancelled: mpsc::Sender<JobId>,
-    /// The thread drops the receiver once it has closed the store.
+    /// Set to `true` to stop the thread, which drops the receiver once it has closed the store.
     is_closing: watch::Sender<bool>,
 }
 
@@ -67,7 +68,8 @@ impl ClientConnection {
                 Err(error) => return drop(opened.send(Err(error))),
             };
             let (live, route) = ClientLive::start(&store, &name, notices.is_some());
-            // If the caller has given up, the channels below are closed too.
+            // If the caller has stopped waiting, the channels below are closed too, so the thread
+            // ends.
             drop(opened.send(Ok((store.clone(), live, OutputPoller::start(&store)))));
             tokio::select! {
                 () = outcomes::serve(&store, name, notices, &route, awaited, cancellations) => {}
@@ -95,7 +97,8 @@ impl ClientConnection {
     }
 }
 
-/// Opens the store. Without `may_upgrade`, its option `upgrade` only permits creating a missing schema.
+/// Opens the store. If `may_upgrade` is `false`, the store's `upgrade` option permits creating a
+/// missing schema, but not upgrading an older one.
 #[cfg_attr(
     not(feature = "postgres"),
     allow(unused_variables, reason = "only a server is waited for")

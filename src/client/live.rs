@@ -1,4 +1,4 @@
-//! Runs a client's hub of subscriptions, whose frames travel through the store.
+//! Runs a client's subscription hub, which exchanges frames with the nodes through the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,12 +35,13 @@ pub(crate) struct ClientLive {
 }
 
 impl ClientLive {
-    /// Shares the hub of a node in this process.
+    /// Uses the subscription hub of a node in this process.
     pub(super) fn of_node(live: Live) -> Self {
         Self { live, peers: None }
     }
 
-    /// Starts a hub and its route on this thread. Neither makes a request before it is used.
+    /// Starts a subscription hub on this thread, and the actor that relays its frames through the
+    /// store. Neither sends a store request before it is first used.
     pub(super) fn start(
         store: &StoreHandle,
         name: &NodeId,
@@ -61,8 +62,8 @@ impl ClientLive {
                 Recipients { dispatch: ctx.address().recipient(), read: store.read_actors.clone() };
             let hub = LiveHub::new(commands, find_peers, recipients).start_fair().into_addr();
             let mut route = StoreRoute::new(name.clone(), fastrand::u64(..), Clock.now());
-            // The route can assume that the client is listening, because the hub learns of no node
-            // before then.
+            // The route can assume that the client is listening for store notifications, because
+            // the hub learns of no node until the client listens.
             route.handle(Clock.now(), Input::Listening(true));
             ClientRoute { driver: Driver::new(route), store: store.clone(), hub }
         });
@@ -166,7 +167,8 @@ impl Carrier for ClientRoute {
                 let sent = self.store.call(hints).into_actor(self);
                 ctx.spawn(sent.map(|_, route, ctx| route.input(Input::Notified, ctx)));
             }
-            // This route is given only payloads.
+            // These effects cannot occur, because a client sends only application payloads over
+            // this route.
             Effect::Body(..) | Effect::Watched(..) => {}
         }
     }

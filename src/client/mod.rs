@@ -33,14 +33,16 @@ use crate::outcome::Outcome;
 /// How long the list of nodes is used for placing jobs before it is read again.
 const NODES_FRESH_FOR: Duration = Duration::from_secs(1);
 
-/// A job whose id is younger than this has just been enqueued, and is not worth an immediate lookup.
+/// The age below which a job counts as just enqueued, judged by the timestamp in its id. Such a job
+/// is unlikely to have finished, so its outcome is not looked up immediately.
 const NEW_FOR_MS: u64 = 25;
 
 /// A connection to a mesh's store, for a program that enqueues jobs but runs none.
 ///
-/// A client is not a member of the mesh. It opens no port, needs no key and holds no lease, and it
-/// works while no node is running. Its futures are `Send` and run on any tokio runtime; the
-/// database work happens on one background thread. Clones share that thread and its connections.
+/// A client is not a member of the mesh. It opens no port, needs no encryption key and holds no
+/// lease, and it works while no node is running. Its futures are `Send` and run on any tokio
+/// runtime; the database work happens on one background thread. Clones share that thread and its
+/// connections.
 ///
 /// A job gets the queue and the number of attempts that its handler was registered with, unless
 /// the job or its [`Job::QUEUE`] names its own. The client does not check that a handler exists. A
@@ -67,7 +69,8 @@ pub struct Client(Arc<Inner>);
 
 struct Inner {
     connection: ClientConnection,
-    /// The latest placer, and when its nodes were read.
+    /// The `Placer` that assigns new jobs to nodes, and the time at which its list of nodes was
+    /// read.
     placer: Mutex<(Arc<Placer>, Instant)>,
 }
 
@@ -104,7 +107,8 @@ impl Client {
         Self::over(ClientConnection::open(store, false, wait).await?).await
     }
 
-    /// Connects, and with `may_upgrade` treats the schema as a node does. For the binary's commands.
+    /// Connects on behalf of the binary's commands. If `may_upgrade` is set, upgrades an older
+    /// schema as a node would.
     #[doc(hidden)]
     pub async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
         Self::over(ClientConnection::open(store, may_upgrade, Duration::ZERO).await?).await
@@ -199,13 +203,13 @@ impl Client {
     ///
     /// On PostgreSQL, the node that finishes the job notifies the client.
     ///
-    /// On SQLite or behind a pooler, the client polls the store.
-    /// It first looks up a job that has just been enqueued after about the
-    /// time that jobs of its type have recently taken, or 25 ms at most, and any other job at once. It
-    /// then polls less and less often, down to once per second.
+    /// On SQLite or behind a connection pooler, the client polls the store. If the job has just
+    /// been enqueued, the first poll waits about as long as jobs of its type have recently taken,
+    /// but at most 25 ms. Any other job is polled at once. The interval between polls then grows,
+    /// up to one second.
     ///
-    /// All waiting callers share these queries, 512 jobs to each. The wait continues
-    /// while the database is unavailable. Dropping the future does not affect the job.
+    /// All waiting callers share these queries, and each query covers up to 512 jobs. The wait
+    /// continues while the database is unavailable. Dropping the future does not affect the job.
     ///
     /// # Errors
     ///
@@ -291,7 +295,8 @@ impl Client {
         if self.0.connection.is_closed() { Err(StoreError::Stopped) } else { Ok(self.store()) }
     }
 
-    /// Returns a recent placer. One caller renews it, while the others keep using the old one.
+    /// Returns a `Placer` with a recent list of nodes. When the list is stale, one caller rereads
+    /// it while the others keep using the old one.
     async fn placer(&self) -> Result<Arc<Placer>, StoreError> {
         {
             let (placer, read_at) = &mut *self.0.placer.lock().await;

@@ -99,7 +99,7 @@ pub(super) async fn serve(
             match effect {
                 Effect::Answer { waiter, answer } => {
                     if let Some(caller) = callers.remove(&waiter) {
-                        // The caller may have given up.
+                        // The caller may have stopped waiting.
                         drop(caller.send(match answer {
                             AwaitReply::Outcome(recorded) => Ok(recorded),
                             AwaitReply::NoSuchJob(job) => Err(OutcomeError::NoSuchJob(job)),
@@ -134,8 +134,8 @@ async fn finished(
     loop {
         match notices.next().await? {
             Notice::Hint(_, Hint::Finished(jobs)) => return Some(jobs),
-            // The hint can be dropped if the actix mailbox is full, because the queued messages
-            // already lead to a parcel swap.
+            // The hint can be dropped if the route's actix mailbox is full, because the queued
+            // messages will make the route fetch its parcels anyway.
             Notice::Hint(from, Hint::Parcels) => drop(route.try_send(ParcelsStored(from))),
             _ => {}
         }

@@ -187,7 +187,8 @@ impl RunLedger {
         }
     }
 
-    /// Reverses the count of jobs that `node` did not accept, so that they can be sent again.
+    /// Subtracts the jobs that `node` did not accept from its enqueued count, so that they can be
+    /// sent again.
     pub(crate) fn undo_sent(&mut self, node: usize, jobs: usize) {
         self.nodes[node].enqueued -= jobs as u64;
     }
@@ -199,8 +200,9 @@ impl RunLedger {
                 let Some(seq) = self.by_id.get(job) else { return };
                 let job = &mut self.jobs[*seq];
                 job.ran = Some((node, *stolen));
-                // A node withdraws a start if the handler's thread is stalled before it begins. Unless
-                // jobs were requeued, that is the only way for an attempt's number to repeat.
+                // Ignore a repeated start of the same attempt. A node withdraws a start if the
+                // handler's thread stalls before the handler begins. Unless jobs were requeued,
+                // that is the only way for an attempt number to repeat.
                 if *attempt <= job.starts && job.outcomes == 0 && self.requeued == 0 {
                     return;
                 }

@@ -261,10 +261,11 @@ fn setups(
     folder: &Path,
     db: &Database,
 ) -> Vec<Setup> {
-    // The name is fixed, because a reused database belongs to one mesh. Concurrent demos are kept
-    // apart by their databases.
+    // The mesh name is fixed, because a reused database belongs to one mesh. Concurrent demos stay
+    // separate because they use different databases.
     let mesh = "demo".to_owned();
-    // Make room for bursts in the deque, where their jobs can be stolen.
+    // Size the deque to hold the extra jobs that the web page's burst button adds, so that other
+    // nodes can steal them.
     let bursts = if args.page { 8 * plan::BURST_JOBS_MAX } else { 0 };
     let setup = |(index, id): (usize, &NodeId)| Setup {
         id: id.clone(),

@@ -1,5 +1,5 @@
-//! Connects the demo to the live web page. The page reads the nodes' latest figures from here, and button
-//! presses are forwarded to the run.
+//! Connects the demo to the live web page. The page reads the nodes' latest metrics from here, and
+//! button presses are forwarded to the `DemoRun`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

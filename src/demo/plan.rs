@@ -15,9 +15,10 @@ pub(crate) const SLOTS: usize = 4;
 const LEASE: Duration = Duration::from_secs(3);
 /// The number of nodes for which `LEASE` is long enough on a two-core machine.
 const LEASE_NODES: usize = 10;
-/// The number of jobs per request, which keeps its line to tens of kilobytes.
+/// The maximum number of jobs per enqueue request. It keeps the request's line of JSON to tens of
+/// kilobytes.
 const BATCH_JOBS: usize = 100;
-/// The maximum number of jobs in a burst.
+/// The maximum number of jobs that the web page's burst button adds at once.
 pub(crate) const BURST_JOBS_MAX: usize = 2_000;
 /// The minimum capacity of a deque.
 const BUFFER_MIN: usize = 64;
@@ -25,7 +26,8 @@ const BUFFER_MIN: usize = 64;
 const STEAL_THRESHOLD: usize = 2;
 const STEAL_BATCH: usize = 16;
 /// The maximum number of steals per second from one peer. It is ten times the default, because a
-/// thief needs several requests to fill its deque, and the demo has only two victims.
+/// thief needs several requests to fill its deque, and the demo has only two busy nodes to steal
+/// from.
 const STEAL_RATE_LIMIT: u32 = 100;
 /// The maximum number of jobs per steal over a slow link.
 const STEAL_BATCH_MAX: usize = 256;
@@ -39,7 +41,8 @@ pub(crate) struct PlannedBatch {
     pub(crate) seqs: Vec<usize>,
 }
 
-/// Returns how many nodes share 80% of the jobs: two, or one if two would leave no thief.
+/// Returns the number of busy nodes, which share 80% of the jobs. It is two, or one if two would
+/// leave no other node to steal from them.
 pub(crate) fn busy_nodes(nodes: usize) -> usize {
     nodes.saturating_sub(1).clamp(1, 2)
 }
@@ -75,8 +78,8 @@ pub(crate) fn batches(
     batches
 }
 
-/// Returns the size of a burst: enough jobs of duration `work` to keep one node busy for ten
-/// seconds.
+/// Returns the number of jobs that the web page's burst button adds: enough jobs of duration `work`
+/// to keep one node busy for ten seconds.
 pub(crate) fn burst(work: Duration) -> usize {
     (SLOTS * 10_000 / work.as_millis().max(1) as usize).clamp(2 * SLOTS, BURST_JOBS_MAX)
 }
@@ -90,8 +93,9 @@ pub(crate) fn at_once(seqs: Range<usize>) -> Vec<PlannedBatch> {
 /// Returns the lease term for a mesh of this size. Renewals are serialized by one database file, so
 /// with many nodes, the wait for its write lock could exceed a short term.
 ///
-/// A node waits only a third of the term for the write lock, which a few preempted writers can use up. So the
-/// term is shorter than the default only in a run that `shows_kills`.
+/// A node waits only a third of the lease term for the write lock, and a few preempted writers can
+/// hold the lock that long. The term is therefore shorter than the default only if `shows_kills`
+/// says that a node may be killed.
 pub(crate) fn lease(nodes: usize, shows_kills: bool) -> Duration {
     let short = LEASE * nodes.div_ceil(LEASE_NODES) as u32;
     if shows_kills { short } else { short.max(LEASE_TERM_DEFAULT) }

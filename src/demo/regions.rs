@@ -6,14 +6,14 @@ use std::time::Duration;
 pub(crate) const REGIONS: [&str; 5] =
     ["us-east-1", "us-west-2", "eu-west-1", "ap-southeast-1", "sa-east-1"];
 
-/// The position of each region on the page, as fractions of its width and height. The layout
-/// follows a map, but is spread out.
+/// The position of each region on the web page, as fractions of the page's width and height. The
+/// layout follows a world map, but is spread out.
 pub(crate) const POSITIONS: [(f64, f64); 5] =
     [(0.36, 0.0), (0.0, 0.36), (0.78, 0.04), (1.0, 0.76), (0.4, 1.0)];
 
-/// One-way latency in milliseconds from each region to each: half of the usual round trip between
-/// the two over the public Internet, as the operators of such regions publish it. Within a region,
-/// between two zones, half a millisecond rounds up to one.
+/// The one-way latency between each pair of regions, in milliseconds. It is half of the typical
+/// round trip over the public Internet, as published by the regions' operators. Between two zones
+/// of one region, half a millisecond is rounded up to one.
 pub(crate) const ONE_WAY_MS: [[u32; 5]; 5] = [
     //           us-east  us-west  eu-west  ap-south  sa-east
     /* us-east */

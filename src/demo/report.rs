@@ -52,7 +52,7 @@ pub(crate) struct DemoReport {
     pub(crate) problems: Vec<String>,
     /// The wait times per tenant, with `--tenants`.
     pub(crate) tenants: Option<TenantsReport>,
-    /// The number of jobs added by bursts from the web page.
+    /// The number of jobs added with the web page's burst button.
     pub(crate) added: u64,
     /// The number of jobs cancelled from the web page.
     pub(crate) cancelled: u64,

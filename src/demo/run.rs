@@ -115,9 +115,10 @@ pub(crate) struct DemoRun {
     killed: Option<usize>,
     /// The node whose view of the members the page shows.
     observer: usize,
-    /// The switches for stealing and latency, as all nodes have applied them. The page shows these.
+    /// Whether stealing and emulated latency are on, as the web page shows them. This changes only
+    /// after all nodes have applied the new values.
     switches: (bool, bool),
-    /// When nodes were last asked for their figures.
+    /// When the nodes' metrics were last requested.
     read: Instant,
     /// A node with unreported events, because it was killed or fell behind.
     unreported: Option<usize>,
@@ -152,13 +153,13 @@ impl ProcessStatus {
 #[derive(Default)]
 struct DemoNode {
     process_status: ProcessStatus,
-    /// Whether a request for the node's figures is in flight. `last_read` is the id of the latest
+    /// Whether a request for the node's metrics is in flight. `last_read` is the id of the latest
     /// such request.
     is_read: bool,
     last_read: u64,
     addresses: Option<(SocketAddr, SocketAddr)>,
     joining: bool,
-    /// The request id of the latest arrangement, until the node has applied it.
+    /// The id of the latest `Arrange` request to this node, or `None` once the node has applied it.
     arranging: Option<u64>,
     present: usize,
     /// The time since which this node has seen all nodes.
@@ -309,8 +310,8 @@ impl DemoRun {
         }
     }
 
-    /// Handles a signal. A run that stays open ends gracefully at the first signal. Any other
-    /// signal interrupts the run.
+    /// Handles a shutdown signal. If `--page` keeps the run open, the first signal ends it
+    /// gracefully. In all other cases, the signal interrupts the run.
     async fn signalled(&mut self, signal: i32) -> Result<(), RunError> {
         if !(self.working && std::mem::take(&mut self.parts.lingers)) {
             return Err(RunError::Interrupted(signal));
@@ -532,8 +533,8 @@ impl DemoRun {
             return Ok(());
         }
         self.parts.screen.flush_steals()?;
-        // Send batches on the tick and not when a job finishes, so that arrivals do not coincide
-        // with free slots.
+        // Send batches on a timer and not when a job finishes. Otherwise new jobs would always
+        // arrive just as a slot becomes free.
         for node in self.up() {
             self.send_batches(node);
         }
@@ -551,7 +552,7 @@ impl DemoRun {
         Ok(())
     }
 
-    /// Reads the outcomes that a node did not report from the database.
+    /// Looks up in the database the outcomes that a node did not report.
     async fn look_up_unreported(&mut self, node: usize) -> Result<(), RunError> {
         let ids: Vec<_> = self.parts.ledger.unfinished().collect();
         for row in self.look_up(&ids).await? {

@@ -3,7 +3,8 @@
 
 use meshwork::Tenant;
 
-/// The number of the large tenant's jobs per concurrent job of the small tenant.
+/// The number of jobs that the large tenant runs for each job that the small tenant runs alongside
+/// it.
 const SKEW: usize = 100;
 /// The minimum number of jobs. It gives the small tenant one job alone, and one during the large
 /// tenant's flood.
@@ -12,11 +13,11 @@ pub(crate) const JOBS_MIN: usize = SKEW + 2;
 /// The group of the workload to which a job belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JobGroup {
-    /// The small tenant's jobs before the flood.
+    /// The jobs that the small tenant runs before the large tenant starts.
     Alone,
     /// The large tenant's jobs.
     Flood,
-    /// The small tenant's jobs during the flood.
+    /// The jobs that the small tenant runs alongside the large tenant's.
     Beside,
 }
 
@@ -34,7 +35,8 @@ impl JobGroup {
 /// The assignment of jobs to tenants, and their enqueue schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TenantPlan {
-    /// The number of jobs that the small tenant runs alone. It runs as many again during the flood.
+    /// The number of jobs that the small tenant runs alone. It runs the same number again alongside
+    /// the large tenant.
     pub(crate) small: usize,
     /// The number of the large tenant's jobs.
     pub(crate) large: usize,
@@ -53,15 +55,15 @@ impl TenantPlan {
             _ if seq < self.small => JobGroup::Alone,
             _ if seq < self.small + self.large => JobGroup::Flood,
             _ if seq < 2 * self.small + self.large => JobGroup::Beside,
-            // Later jobs come from bursts on the web page.
+            // Later jobs were added with the web page's burst button.
             _ => JobGroup::Flood,
         }
     }
 
     /// Returns how many jobs must finish before job number `seq` is enqueued.
     ///
-    /// The small tenant's jobs are spread between 10% and 90% of the flood's progress. By 10%, the
-    /// whole flood has been accepted.
+    /// The small tenant's second set of jobs is enqueued gradually, while 10% to 90% of the large
+    /// tenant's jobs have finished. By 10%, all of the large tenant's jobs have been accepted.
     pub(crate) fn after(&self, seq: usize) -> usize {
         match self.part(seq) {
             JobGroup::Alone => seq,

@@ -14,7 +14,7 @@ use crate::demo::ledger::{DigestOutcome, RunLedger};
 /// The maximum number of problems that are printed. The rest are only counted.
 const PROBLEMS_MAX: usize = 20;
 
-/// The reference digests, computed directly and not by jobs.
+/// The expected file digests, which the parent process computes itself to check the jobs' results.
 #[derive(Debug)]
 pub(crate) struct ReferenceDigests {
     files: Vec<PathBuf>,

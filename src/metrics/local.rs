@@ -53,7 +53,7 @@ fn actors<'a>(mesh: &Mesh, value: fn((Duration, u64)) -> MetricValue<'a>) -> Vec
 
 fn prune_lags(mesh: &Mesh) -> Vec<Series<'_>> {
     let pruner = &mesh.instruments().pruner;
-    // A node that has stopped leaves the pruning to another.
+    // A stopped node reports no lag, because another node takes over the pruning.
     let has_stopped = pruner.has_changed().is_err();
     let series = [JobState::Succeeded, JobState::Cancelled, JobState::Dead].map(|state| {
         let lag_s = if has_stopped { 0 } else { pruner.borrow().lag(state, Clock.now()).as_secs() };

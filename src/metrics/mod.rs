@@ -7,9 +7,9 @@
 //! their own label values, and later ones are aggregated under `other`. Values are computed only when
 //! the registry is encoded.
 //!
-//! The series of queues describe the whole mesh and have no `node` label. They come from the cached
-//! [overview](crate::Mesh::overview), so encoding never waits for the store. The first encoding starts
-//! the counting, and these series appear from the second on.
+//! The series about queues describe the whole mesh and have no `node` label. They come from the
+//! cached [overview](crate::Mesh::overview), so encoding never waits for the store. The first
+//! scrape starts counting the jobs, so these series appear from the second scrape on.
 //!
 //! # Examples
 //!

@@ -1,4 +1,5 @@
-//! The metrics that come from the overview: queues, attention and the store's health.
+//! The metrics that come from the mesh overview: queues, problems that need attention, and the
+//! store's health.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ fn groups(overview: &Overview) -> Vec<QueueGroup<'_>> {
         } else if overview.labels.len() >= LABELS_MAX || row.queue.as_str() == OTHER_LABEL {
             other.rows.push(row);
         }
-        // Any other queue is newer than the last census, and gets its label with the next one.
+        // A queue that matches neither branch is newer than the last census. It is left out until
+        // the next census gives it a label.
     }
     groups.extend((!other.rows.is_empty()).then_some(other));
     groups

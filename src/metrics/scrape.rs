@@ -38,7 +38,7 @@ const BUCKETS_US: [u64; 21] = [
 #[derive(Clone, Copy)]
 pub(super) enum MetricValue<'a> {
     Counter(u64),
-    /// A counter of time.
+    /// A counter of accumulated time, exported in seconds.
     Spent(Duration),
     Gauge(u64),
     Times(&'a Histogram),

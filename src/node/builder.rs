@@ -117,7 +117,7 @@ impl MeshBuilder {
         }
     }
 
-    // Starting.
+    // Methods that check and start the node.
 
     /// Checks whether a node with this configuration could start and join its mesh, as
     /// `meshwork doctor` does.
@@ -195,7 +195,8 @@ impl MeshBuilder {
         let has_periodic = !periodic.is_empty();
         #[cfg(feature = "periodic")]
         mesh.start_scheduler(periodic);
-        // If this future is dropped, the caller has no handle with which to stop the node.
+        // Shut the node down if this future is dropped, because the caller would have no handle
+        // with which to stop it.
         let given_up = ShutdownOnDrop(Some(mesh.clone()));
         if has_seeds {
             mesh.await_joined().await?;

@@ -44,8 +44,9 @@ pub fn watch_drain(mesh: &Mesh) -> DrainWatch {
     mesh.watch_drain()
 }
 
-/// Generates an id if the builder's is empty. An empty `bind` becomes `named_bind`, or a free port if
-/// the id was generated, so that several such nodes can share a machine.
+/// Fills in the node's id and bind address if they are empty. An empty id is generated. The address
+/// defaults to `named_bind`, or to a free port if the id was generated, so that several unnamed
+/// nodes can share a machine.
 pub fn fill_defaults(mut builder: MeshBuilder, named_bind: &str) -> MeshBuilder {
     let config = &mut builder.config;
     if config.bind.is_empty() {
@@ -62,7 +63,8 @@ pub fn store_file(builder: &MeshBuilder) -> Option<String> {
     builder.config.store.text().filter(|_| builder.config.store.is_sqlite())
 }
 
-/// Returns a flag that is set while the node's start waits for its database or for its id.
+/// Returns a flag that is set while the starting node waits for its database, or for another
+/// process's lease on the same node id to end.
 pub fn watch_start(builder: &MeshBuilder) -> tokio::sync::watch::Receiver<bool> {
     builder.program.waiting.0.subscribe()
 }
@@ -85,8 +87,8 @@ pub fn node_error(delay: Duration, error: String) -> JobError {
     JobError::not_started(delay, error)
 }
 
-/// Returns the timeout of an attempt: the job's override, or else the handler's timeout `handlers`,
-/// or else the default.
+/// Returns the timeout of an attempt: the job's own timeout, or else the handler's timeout (passed
+/// as `handlers`), or else the default.
 pub fn timeout(cx: &JobContext, handlers: Option<Duration>) -> Duration {
     let default = crate::handler::options::TIMEOUT_DEFAULT;
     cx.0.job.spec.overrides.timeout.or(handlers).unwrap_or(default)

@@ -28,9 +28,9 @@ impl MeshBuilder {
     /// Registers a batch handler, which receives several jobs in one call.
     ///
     /// [`JobOptions::chunk`] sets the number of jobs per call. Jobs are enqueued as usual, and each
-    /// keeps its own result, attempts, limits and cancellation. A call uses one slot, and none
-    /// while its jobs are being batched. If a whole call fails, a job is retried alone before it
-    /// can become dead. The handler has no steps and no `PgTransaction`.
+    /// keeps its own result, attempts, limits and cancellation. A call uses one slot, and jobs use
+    /// no slot while they wait for their batch to fill. If a whole call fails, each job is retried
+    /// alone before it can become dead. The handler cannot use steps or a `PgTransaction`.
     ///
     /// # Examples
     ///
@@ -73,10 +73,12 @@ impl MeshBuilder {
         self
     }
 
-    /// Registers the handler of the [durable actors](DurableActor) `A` for the messages `M`.
+    /// Registers the handler with which [durable actors](DurableActor) of type `A` process messages
+    /// of type `M`.
     ///
-    /// A failing message blocks its actor, so it gets 5 attempts of 30 s, with a backoff from 50 ms
-    /// to 1 s. The message is then dead, and the actor continues with the next one.
+    /// A failing message blocks its actor, so it gets only 5 attempts, with a timeout of 30 s each
+    /// and a backoff from 50 ms to 1 s. If all fail, the message is dead, and the actor continues
+    /// with the next one.
     ///
     /// # Examples
     ///
@@ -128,9 +130,10 @@ fn is_message(job: &UntypedEnqueue) -> bool {
 impl Mesh {
     /// Sends a [message](DurableActor::message) or enqueues any other job, and waits for its result.
     ///
-    /// A message goes straight to the node that has its actor, and is stored together with its result. It
-    /// needs no slot, so a job's handler can call an actor too. If it fails or takes over a second, it is
-    /// stored like an enqueued one. Until then, it cannot be looked up or cancelled.
+    /// A message goes straight to the node that hosts its actor, and is stored only afterwards,
+    /// together with its result. It needs no slot, so a job's handler can call an actor too. If
+    /// handling fails or takes over a second, the message is stored as if it had been enqueued.
+    /// Until it is stored, it cannot be looked up or cancelled.
     ///
     /// A draining node accepts only calls to actors, and only from its handlers and singletons.
     ///
@@ -163,8 +166,8 @@ impl Mesh {
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
         let Some(message) = job.request().filter(|it| is_message(it)) else {
-            // Reject the job during a drain. The node would not start it, so the drain could wait
-            // for this caller in vain.
+            // Reject an ordinary job during a drain, even from a handler. The node would not start
+            // the job, so the waiting handler could hold up the drain.
             let ticket = self.accept_job(job, false).await?;
             _ = self.stored_calls().send(ticket.id());
             return Ok(self.outcome(&ticket).await?.into_result()?);
@@ -187,8 +190,9 @@ impl Mesh {
         Box::pin(self.await_message(&ticket, is_shared)).await
     }
 
-    /// Awaits the reply to a stored message, unless the calling job is deadlocked with it. The message is
-    /// then withdrawn, except if it `is_shared` with other producers.
+    /// Awaits the reply to a stored message. If the calling job and the message are deadlocked on a
+    /// limit, withdraws the message and fails. The message is not withdrawn if `is_shared` says
+    /// that other producers can enqueue the same one.
     async fn await_message<J: Job>(
         &self,
         ticket: &Ticket<J>,
@@ -210,7 +214,8 @@ impl Mesh {
                 if is_shared || watch.withdraw().await {
                     return Err(CallError::Deadlock(limit));
                 }
-                // The message has started, or is cancelled but not deleted. Its outcome shows which.
+                // The message could not be withdrawn: it has either started, or was cancelled but
+                // not deleted. Keep waiting, because its outcome distinguishes the two cases.
                 deadlock = Some(limit);
             }
         }

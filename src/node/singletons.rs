@@ -21,7 +21,8 @@ use crate::handler::Data;
 use crate::handler::effects::is_in_actor;
 use crate::wiring::singletons::SingletonDefinition;
 
-/// The default timeout of a call. It covers a takeover after a crash, with the default lease term.
+/// The default timeout of a call to a singleton. With the default lease term, it is long enough for
+/// another node to take over after a crash.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An actix actor that runs on one node of the mesh at a time, with the messages that it accepts.
@@ -72,8 +73,9 @@ impl<A: Actor<Context = Context<A>>> Singleton<A> {
 
     /// Sets the revision of the actor's code. Defaults to 0.
     ///
-    /// Raise it when you deploy a fix. If the singleton is halted or in a backoff, a node whose revision is
-    /// higher than that of the latest start then starts it at once. A running singleton does not move.
+    /// Raise it when you deploy a fix. A node whose revision is higher than the one that last ran
+    /// starts the singleton at once, even if it is halted or in a backoff. A singleton that is
+    /// already running stays on its node.
     pub fn revision(mut self, revision: u32) -> Self {
         self.revision = revision;
         self
@@ -120,17 +122,20 @@ impl fmt::Debug for SingletonContext {
 impl MeshBuilder {
     /// Runs an actix actor on one node at a time, among the nodes that register this `name`.
     ///
-    /// `create` gets a fencing token, which is greater for each start. The actor runs on a handlers'
-    /// thread, without a slot. A second registration of a name replaces the first.
+    /// `create` gets a fencing token, which is greater for each start. The actor runs on one of the
+    /// threads that run handlers, but uses no slot. A second registration of a name replaces the
+    /// first.
     ///
-    /// If the actor stops or panics, it is created again after a backoff, and on another node if that
-    /// repeats. It moves when its node loses its lease or shuts down. A shutdown calls `stopping`, and waits
-    /// for the actor until its deadline. The [crash budget](Self::crash_budget) halts a singleton whose
-    /// nodes keep crashing.
+    /// If the actor stops or panics, it is created again after a backoff. If it fails repeatedly,
+    /// it is created on another node. It also moves when its node loses its lease or shuts down. A
+    /// shutdown calls the actor's `stopping` method, and waits for the actor until the shutdown
+    /// deadline. The [crash budget](Self::crash_budget) halts a singleton whose nodes keep
+    /// crashing.
     ///
-    /// The actor is polled only while its node's lease is valid, and once more to stop it. Two can still
-    /// overlap if a process is paused during a poll, or if the database loses commits. So send the token
-    /// with each external write, and let the receiver refuse lower ones.
+    /// The actor is polled only while its node's lease is valid, and once more to stop it. Two
+    /// instances can still overlap if a process is paused during a poll, or if the database loses
+    /// commits. So send the fencing token with each external write, and let the receiver refuse
+    /// lower tokens.
     ///
     /// # Examples
     ///

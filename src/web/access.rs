@@ -30,8 +30,8 @@ use crate::web::user::{Principal, Role, User};
 /// The maximum number of wrong tokens per second from one machine. Beyond it, even a correct token
 /// is rejected, because the response would otherwise still confirm a guess.
 const WRONG_TOKENS_MAX: u32 = 5;
-/// The number of recent wrong tokens that are remembered. Repeating one is not a new guess, so a client
-/// with an outdated token does not lock out the others behind its proxy.
+/// The number of recent wrong tokens that are remembered. Repeating one does not count as a new
+/// guess, so a client with an outdated token does not lock out other clients behind the same proxy.
 const KNOWN_TOKENS_MAX: usize = 64;
 /// The headers that mark a request as forwarded by a proxy.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
@@ -246,12 +246,13 @@ impl Access {
     /// The closure receives the name of the job's handler, the part of the job, and the value. Several
     /// rules are applied in order. Stored jobs are not changed.
     ///
-    /// With any rule, searching by arguments is refused, because a search would reveal hidden values.
-    /// The details of decoding errors and panics are hidden too, as is a command's stderr. Other error
-    /// messages, progress notes and keys are not redacted.
+    /// If any redaction rule is set, searching by arguments is refused, because a search would
+    /// reveal hidden values. The details of decoding errors and panics are hidden too, as is a
+    /// command's stderr. Other error messages, progress notes and keys are not redacted.
     ///
-    /// A child's result among the steps of its parent is first passed as the child's
-    /// [`Result`](JobPart::Result). It is hidden if the child's handler is not known.
+    /// When a child's result appears among its parent's steps, the rule first receives it as the
+    /// child's [`Result`](JobPart::Result). The value is hidden entirely if the child's handler is
+    /// not known.
     ///
     /// # Examples
     ///
@@ -352,8 +353,8 @@ impl Access {
 
     pub(super) async fn may_view(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
         self.check_host(request)?;
-        // A cross-origin page could not read the response, but could exhaust the limit on
-        // concurrent readers.
+        // Reject cross-origin reads. Such a page could not see the response, but could exhaust the
+        // limit on concurrent readers.
         if matches!(header(request, "sec-fetch-site"), Some("cross-site" | "same-site"))
             && header(request, "sec-fetch-dest") != Some("document")
         {
@@ -385,7 +386,8 @@ impl Access {
         }
         let caller = self.authenticate(request).await?;
         audit::identify(request, &caller);
-        // A browser adds cookies to a forged request by itself, but never a token.
+        // Only token clients may omit the origin. A browser automatically adds login cookies to a
+        // forged request, but never a token.
         if is_same_origin.is_none() && matches!(caller, Principal::Login(_)) {
             return Err(forgery());
         }
@@ -467,7 +469,8 @@ fn with_token_of(
     make(text.trim()).map_err(|error| wrong(error.to_string()))
 }
 
-/// Returns `None` if the request does not state its origin, as is usual for clients other than browsers.
+/// Returns whether the request comes from the dashboard's own origin. Returns `None` if it does not
+/// state its origin, as is usual for clients other than browsers.
 fn is_same_origin(request: &HttpRequest) -> Option<bool> {
     if let Some(site) = header(request, "sec-fetch-site") {
         return Some(site == "same-origin");

@@ -28,9 +28,10 @@ struct AuditEntry {
     is_written: Cell<bool>,
 }
 
-/// Writes an entry unless it was written before. A macro, because a target has to be a constant.
+/// Writes an audit entry unless it was written before. This is a macro because a `tracing` target
+/// has to be a constant.
 ///
-/// Every text is a field of type `str`, which subscribers quote and escape.
+/// All text is logged in fields of type `str`, which `tracing` subscribers quote and escape.
 macro_rules! write_entry {
     ($target:literal, $entry:expr, $status:expr, $result:expr) => {
         if let Some(caller) = $entry.caller.get()
@@ -81,8 +82,9 @@ pub(super) fn describe(request: &HttpRequest, detail: String) {
     }
 }
 
-/// Writes the entry of an enqueued job now, because the response may wait for the job and contain its
-/// result. These entries have their own target, so that a busy service can turn them off.
+/// Writes the audit entry for an enqueued job immediately, because the response may wait for the
+/// job and contain its result. These entries have their own `tracing` target, so that a busy
+/// service can turn them off.
 pub(super) fn enqueued(request: &HttpRequest, status: StatusCode, result: &str) {
     if let Some(entry) = entry_of(request) {
         write_entry!("meshwork::audit::enqueue", entry, Some(status), result);
@@ -149,7 +151,8 @@ mod tests {
     async fn an_abandoned_change_is_logged_with_its_user() {
         let file = Arc::new(tempfile::tempfile().unwrap());
         let log = tracing_subscriber::fmt().with_writer(file.clone()).with_ansi(false);
-        // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+        // Create a second subscriber. With only one, another test's thread could disable a
+        // `tracing` callsite for all threads.
         let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         let _default = tracing::subscriber::set_default(log.without_time().finish());
         let app = App::new().default_service(web::to(stall)).wrap(from_fn(log_changes));

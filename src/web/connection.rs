@@ -15,7 +15,7 @@ use rustix::fd::AsFd;
 use rustix::net::Shutdown;
 use tokio::net::TcpStream;
 
-/// The time for a client to send the head of its request.
+/// The timeout for a client to send its request line and headers.
 const HEAD_LIMIT: Duration = Duration::from_secs(2);
 /// `HEAD_LIMIT` is split into this many sleeps, so that a stall of the server uses up only one of
 /// them.
@@ -100,7 +100,8 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
     });
 }
 
-/// Keeps the request's socket open for reading for another [`BODY_LIMIT`]. Does nothing in other servers.
+/// Keeps the request's socket open for reading for another [`BODY_LIMIT`]. Does nothing if the
+/// dashboard is mounted in the application's own server.
 pub(super) fn await_body(request: &HttpRequest) {
     if let Some(connection) = request.conn_data::<Rc<HttpConnection>>() {
         connection.awaits_body.set(true);
@@ -122,7 +123,8 @@ impl ClientWatch {
         )
     }
 
-    /// Completes once the client has closed its side. Never completes in other servers.
+    /// Completes once the client has closed its side of the connection. Never completes if the
+    /// dashboard is mounted in the application's own server.
     pub(super) async fn closed(&self) {
         let Some(connection) = &self.0 else { return std::future::pending().await };
         while !connection.is_closed_by_client() {

@@ -30,8 +30,8 @@ const HEALTH_CACHE_TTL: Duration = Duration::from_millis(100);
 /// The maximum number of requests of each [kind](WaiterKind) that wait for a job's outcome. Each holds
 /// a connection.
 const WAITERS_MAX: usize = 64;
-/// The maximum number of running or queued searches and bulk actions. It allows three each for ten
-/// open pages.
+/// The maximum number of running or queued searches and bulk actions. It is enough for ten open
+/// dashboard pages with three searches each.
 const SEARCHERS_MAX: usize = 32;
 
 /// A node's web dashboard, together with its HTTP API, metrics and health endpoints.
@@ -74,11 +74,12 @@ pub(super) struct Shared {
     pub(super) liveness: CachedHealth,
     pub(super) readiness: CachedHealth,
     pub(super) is_closed: watch::Sender<bool>,
-    /// Reads whose cost grows with the number of jobs.
+    /// Throttles the reads whose cost grows with the number of jobs.
     scans: ReadThrottle,
-    /// Reads of single jobs and small tables, which do not queue behind the scans.
+    /// Throttles the reads of single jobs and small tables. It is separate so that they do not
+    /// queue behind scans.
     lookups: ReadThrottle,
-    /// Reads of the history, which can be large and must not delay the others.
+    /// Throttles the reads of the history, which can be large and must not delay other reads.
     charts: ReadThrottle,
     /// Serializes bulk actions. They need no throttle, because each paces itself.
     pub(super) bulk: Mutex<()>,
@@ -104,8 +105,8 @@ impl Shared {
         jobs: Vec<JobId>,
     ) -> StoreResult<Vec<JobId>> {
         let changed = match action {
-            // Retries and cancellations go through the source, so that the demo can record them in
-            // its ledger.
+            // Retries and cancellations go through the dashboard's `Source`, so that the demo can
+            // record them in its ledger.
             BulkAction::Retry => self.source.retry(jobs).await,
             BulkAction::Cancel => self.source.cancel(jobs).await,
             _ => self.admin().apply(action, jobs).await,
@@ -150,7 +151,8 @@ impl Shared {
         self.charts.run(Some(PAUSE_MAX), read).await
     }
 
-    /// Runs a read of the older routes, which may visit every job, in the queue of the [scans](Self::scan).
+    /// Runs a read that may visit every job, for the routes that predate `/api/v1`. It uses the
+    /// same throttled queue as the [scans](Self::scan).
     pub(super) async fn scan_all<T: 'static>(
         &self,
         read: impl AsyncFnOnce(Admin<'_>) -> StoreResult<T> + 'static,

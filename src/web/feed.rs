@@ -41,7 +41,7 @@ pub(super) struct WatchFeed;
 #[rtype(result = "Vec<SeriesPoint>")]
 pub(super) struct ReadPoints(pub(super) String);
 
-/// Requests the owner of a key on the hash ring.
+/// Requests the node that owns a routing key on the hash ring.
 #[derive(Message)]
 #[rtype(result = "Option<NodeId>")]
 pub(super) struct FindOwner(pub(super) String);

@@ -77,7 +77,8 @@ impl PointSum {
 #[derive(Default)]
 pub(super) struct RecentSeries {
     series: BTreeMap<String, VecDeque<SeriesPoint>>,
-    /// The tenants that have their own series. This keeps the set of tenants under `other` stable.
+    /// The tenants that have their own series. Remembering them keeps a tenant from moving in or
+    /// out of the combined series `other`.
     tenants: ByName<()>,
     last: Readings,
 }

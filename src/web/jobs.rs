@@ -25,7 +25,7 @@ const LISTED: usize = 50;
 pub(super) type ChangeResponse = Result<Json<Value>, ApiError>;
 
 /// The query parameters that select jobs. Unknown parameters are rejected, because ignoring a
-/// misspelled one would widen a manual retry.
+/// misspelled filter would retry more jobs than intended.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct JobParams {

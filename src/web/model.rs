@@ -15,8 +15,8 @@ use crate::web::source::Observation;
 
 /// The maximum number of membership changes that are shown.
 const LOG_MAX: usize = 50;
-/// The maximum number of links that flash with gossip per observation. If there are more, a random
-/// sample is shown.
+/// The maximum number of links on which the dashboard animates gossip traffic per observation. If
+/// there are more, a random sample is shown.
 const PULSES_MAX: usize = 48;
 /// The number of positions at which the hash ring is sampled for drawing.
 const RING_POSITIONS: u64 = 720;
@@ -62,8 +62,8 @@ impl DashboardModel {
             let inward = |(peer, n): (&NodeId, u64)| (peer.clone(), node.clone(), n);
             moved.gossip.extend(now.gossip.heard_from.since(&before.gossip.heard_from).map(inward));
             moved.steals.extend(now.jobs.stolen_from.since(&before.jobs.stolen_from).map(inward));
-            // Use the victim's count only for thieves without readings, so that no steal is counted
-            // twice.
+            // Use the victim's count of stolen jobs only if the thief has reported no metrics, so
+            // that no steal is counted twice.
             let is_silent =
                 |thief| !seen.readings.contains_key(thief) && !self.last.contains_key(thief);
             let given =

@@ -12,12 +12,15 @@ pub enum JobPart {
     Result,
     /// The result of one of the job's [steps](crate::JobContext::step).
     Step,
-    /// The job's [metadata](crate::Enqueue::metadata). It is left out unless it remains an object of strings.
+    /// The job's [metadata](crate::Enqueue::metadata). It is omitted from the response unless it is
+    /// still an object of strings after redaction.
     Metadata,
-    /// The state of a [durable actor](crate::DurableActor), whose name is given instead of a handler's.
+    /// The state of a [durable actor](crate::DurableActor). The closure receives the actor's name
+    /// in place of a handler's name.
     ActorState,
-    /// The log of a failed attempt: an array of events, each with an object `fields` of strings. It is
-    /// hidden as a whole if anything was hidden in another part of the job, apart from its output.
+    /// The log of a failed attempt: an array of events, each with a `fields` object whose values
+    /// are strings. The whole log is hidden if anything was redacted in another part of the job,
+    /// not counting its output.
     Log,
     /// An item of the job's [output](crate::JobContext::emit).
     Output,

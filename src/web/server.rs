@@ -23,8 +23,9 @@ use crate::web::routes::scope;
 
 /// The maximum number of open connections. Further ones wait in the kernel's backlog.
 ///
-/// Each connection takes two of a process's usual 1,024 file descriptors. Long requests have their
-/// own limits, which leaves 32 connections for health checks and other short requests.
+/// Each connection takes two of a process's usual 1,024 file descriptors. Event streams and API
+/// requests have their own limits, so 32 connections remain for health checks and other short
+/// requests.
 const CONNECTIONS_MAX: usize = READERS_MAX + REQUESTS_MAX + 32;
 /// The number of connections that may wait in the kernel.
 const BACKLOG: i32 = 1_024;

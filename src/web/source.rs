@@ -1,9 +1,9 @@
 //! The data source of a dashboard: either one node and its view of the others, or all nodes of the demo.
 //! This module is not part of the stable API.
 //!
-//! A node's dashboard sends no queries to other nodes. It learns their load from gossip and their jobs
-//! from the store. Collecting their metrics would put work for every viewer on the failure detector's
-//! arbiter, and is better left to a monitoring system.
+//! A node's dashboard sends no queries to other nodes. It learns their load from gossip and their
+//! jobs from the store. If it collected their metrics, every viewer would add work to the failure
+//! detector's arbiter. That is better left to a monitoring system.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -10,10 +10,12 @@ use super::error::ApiError;
 
 /// Reads may take at most 1/`PARTS` of the time.
 const PARTS: u32 = 4;
-/// The maximum idle time that is saved up, so that a user's first few searches run without delay.
+/// The maximum idle time that counts as credit for later reads. The credit lets a user's first few
+/// searches run without delay.
 const SAVED_MAX: Duration = Duration::from_secs(4);
 /// The maximum delay after a read whose work is bounded. Such a read takes seconds only during a
-/// store outage, which must not then block reads for three times as long.
+/// store outage. Without this cap, reads would stay blocked for three times as long as the outage
+/// lasted.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A queue of reads, which run one at a time.

@@ -1,4 +1,5 @@
-//! Connects the courier and the relay, which carry traffic between nodes by the network and by the store.
+//! Connects the courier, which carries traffic between nodes over the network, and the relay, which
+//! carries it through the store.
 
 use actix::prelude::*;
 use meshwork_actors::courier::relay::{self, Relay};

@@ -1,4 +1,4 @@
-//! Connects and starts the actors that run durable actors.
+//! Connects and starts the actix actors that host durable actors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
 use crate::wiring::unstarted::{self, UnstartedNode};
 
-/// The recipients of the host, and of each shard.
+/// The recipients to which the `ActorHost` and each `ActorShard` send messages.
 pub(super) struct Recipients {
     pub(super) host: actor_host::Recipients,
     shards: Recipient<TurnsRan>,

@@ -217,8 +217,8 @@ impl JobWiring {
     /// Starts the job actors, beginning with the deque owner and the collector, to which the others
     /// send messages. `before_handlers` then starts any other actors that handlers need.
     ///
-    /// Returns its result and the lease keeper, which is kept out of `running` because it stops
-    /// first.
+    /// Returns the result of `before_handlers`, and the lease keeper. The lease keeper is not added
+    /// to `running`, because it must stop first.
     pub(super) fn start<T>(
         self,
         w: &mut Wiring,

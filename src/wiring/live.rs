@@ -13,7 +13,8 @@ use crate::wiring::unstarted::UnstartedNode;
 
 const HUB: &str = "LiveHub";
 
-/// The name of the lease under which `TestMesh` claims jobs. It has no hub, so it is not a peer.
+/// The node name under which `TestMesh` takes a lease to claim jobs. No subscription hub runs under
+/// that name, so it is excluded from the peers.
 pub(crate) const TEST_LEASE: &str = "TestMesh::drain";
 
 /// Returns the function that builds the hub on its arbiter.

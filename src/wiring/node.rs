@@ -136,7 +136,8 @@ pub(crate) struct DrainRecipients {
     pub(crate) retire: Recipient<Call<Retire>>,
     /// Closes the store. Used only if this node started it.
     pub(crate) close: Recipient<Close>,
-    /// The node's identity, whose lease the drain ends after the last handler.
+    /// The node's identity, through which the drain ends the lease after the last handler has
+    /// finished.
     pub(crate) identity: Arc<Identity>,
 }
 
@@ -274,7 +275,8 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
         #[cfg(feature = "postgres")]
         schema: parts.schema,
     };
-    // Add these before any actor starts, because handlers may run before `start` returns.
+    // Add the handlers' extensions before any actor starts, because handlers may run before `start`
+    // returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
     let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());

@@ -84,8 +84,8 @@ impl UnstartedPasses {
                     expect: w.recipient("PassSubmitter", collector),
                     expect_all: w.recipient("PassSubmitter", collector),
                 };
-                // The client's collector thread sends these messages. They are bounded, because
-                // each expected pass completes at most once.
+                // The pass client's collector thread sends these messages. Their number is bounded,
+                // because each expected pass completes at most once.
                 let completed: Recipient<Completed> = w.recipient("PassSubmitter", collector);
                 client.route_to(Box::new(move |ends| completed.do_send(Completed(ends))))?;
                 Some((submitter, client, recipients))

@@ -17,7 +17,7 @@ const TENANT_ARBITERS_MAX: usize = 1_024;
 /// | `control` | time-critical work, such as failure detection and lease renewal |
 /// | `work` | the deque (the node's local run queue), prefetching and work stealing |
 /// | `tenant-0`, `tenant-1`, ... | async job handlers; there is one per CPU, plus one |
-/// | `actors-0`, `actors-1`, ... | the handlers of durable actors, if the node has any; as many again |
+/// | `actors-0`, `actors-1`, ... | the handlers of durable actors, if the node has any; one per `tenant` arbiter |
 /// | `store` | the embedded store |
 ///
 /// # Examples
@@ -162,7 +162,7 @@ impl Arbiters {
             tenants = (0..n).map(|_| of_handlers.place(None)).collect::<Result<_, _>>()?;
         }
         // Give durable actors separate arbiters, so that a job that keeps its thread busy cannot
-        // delay a call.
+        // delay a call to an actor.
         let has_own_for_actors = has_actors && placement.tenants.is_empty();
         let shared = tenants.iter().take(if has_actors { usize::MAX } else { 1 });
         let actors = shared

@@ -56,7 +56,7 @@ pub(super) struct UnstartedJobs {
     pub(super) stealer: Unstarted<Stealer>,
     pub(super) listener: Unstarted<StealListener>,
     pub(super) executor: Unstarted<TenantExecutor>,
-    /// One for each arbiter of handlers.
+    /// One shard for each arbiter that runs job handlers.
     pub(super) shards: Vec<Unstarted<TenantShard>>,
 }
 

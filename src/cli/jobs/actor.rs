@@ -17,7 +17,8 @@ use crate::cli::jobs::args::StoreArgs;
 use crate::cli::jobs::spec::compact;
 use crate::cli::text::print;
 
-/// Room for the largest state, even if it is indented.
+/// The maximum size of the input to `--replace`. It fits the largest actor state, even as indented
+/// JSON.
 const INPUT_BYTES_MAX: usize = 16 * STATE_BYTES_MAX;
 
 #[derive(Args, Clone, Debug)]

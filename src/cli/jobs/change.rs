@@ -52,8 +52,8 @@ pub(super) async fn report(
     print(format!("{result}\n").as_bytes())?;
     let mut seen: HashSet<&JobId> = done.iter().collect();
     let mut left: Vec<JobId> = ids.iter().filter(|id| seen.insert(id)).copied().collect();
-    // If an id names a duplicate from the inbox, `done` has the id of the job that holds its unique
-    // key instead.
+    // A requested id may belong to a duplicate job from the store's inbox. `done` then lists the
+    // job that holds its unique key instead.
     for (id, _) in admin.resolve(&left).await?.iter().filter(|(_, job)| done.contains(&job.id)) {
         left.retain(|it| it != id);
     }
@@ -132,7 +132,8 @@ pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
     status
 }
 
-/// Rewrites a file that was created without the ability to shrink, if that is quick.
+/// Rewrites a SQLite file that was created without the ability to shrink, unless the file is too
+/// large to rewrite quickly.
 fn shrink_older_file(path: &Path) {
     match make_shrinkable(path, REWRITE_BYTES_MAX) {
         Ok(Rewrite::NotNeeded | Rewrite::Done) => {}

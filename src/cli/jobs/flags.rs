@@ -7,7 +7,8 @@ use meshwork_protocol::options::{Fields, JobOption, OPTIONS, OptionKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The options of `meshwork enqueue`, or of `meshwork schedules add`. They serialize to the JSON form.
+/// The job options of `meshwork enqueue`, or of `meshwork schedules add` if `OF_SCHEDULE` is set.
+/// They serialize to the fields of a job's JSON form.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct JobFlags<const OF_SCHEDULE: bool>(Map<String, Value>);
 
@@ -24,7 +25,8 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
             .conflicts_with_all(excluded.map(|other| other.name))
             .conflicts_with_all((option.identifies_job && !OF_SCHEDULE).then_some("from"));
         let text = move |text: &str| match option.kind {
-            // `schedules add` reports a bad duration with the schedule's other errors, and status 1.
+            // Do not validate here: `schedules add` reports an invalid duration together with the
+            // schedule's other errors, and exits with status 1.
             OptionKind::Duration if OF_SCHEDULE => Ok(text.into()),
             _ => checked(option.name, text),
         };
@@ -52,7 +54,7 @@ impl<const OF_SCHEDULE: bool> JobFlags<OF_SCHEDULE> {
     }
 }
 
-/// Returns `text` as the JSON value of the option `name`, if the JSON form accepts it.
+/// Validates `text` as the value of the job option `name`, and returns it as JSON.
 fn checked(name: &str, text: &str) -> Result<Value, String> {
     let object = json!({ name: text });
     let options = Fields::deserialize(&object).map_err(|e| e.to_string())?.into_options();

@@ -31,11 +31,12 @@ pub(crate) fn run(args: &JobsArgs) -> ExitCode {
 }
 
 async fn show_one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode> {
-    // The text lists the prerequisites only once, with their states.
+    // Request no prerequisites for the text output, which lists them separately with their states.
     let found = admin.inspect(job, if json { usize::MAX } else { 0 }).await?;
     let found = found.ok_or_else(|| format!("the store has no job {job}"))?;
     let summary = &found.job.summary;
-    // The record does not say why a job was cancelled, and the job may have been retried since it was read.
+    // Look up the outcome, because the job's details do not say why it was cancelled. Ignore the
+    // outcome if the state has changed since the details were read, as it does after a retry.
     let row = admin.lookup(vec![summary.id]).await?.pop();
     let outcome = row.filter(|row| row.state == summary.state).and_then(|row| row.recorded);
     let after =

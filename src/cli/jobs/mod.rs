@@ -4,9 +4,9 @@
 //! transaction. They do not join a mesh, never assign the database to a mesh (`Identify`), and leave schema
 //! migrations to the nodes.
 //!
-//! A job enqueued here has no origin node to notify. The store announces it to the running
-//! nodes. Its preferred node is the owner of its key, or of its id if
-//! it has no key, on the hash ring of the nodes that hold a lease.
+//! A job enqueued here has no origin node to notify, so the store announces it to the running
+//! nodes. Its preferred node is chosen from a hash ring of the nodes that hold a lease, by the
+//! job's routing key or else by its id.
 
 pub(crate) mod actor;
 pub(crate) mod actors;

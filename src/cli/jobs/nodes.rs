@@ -16,7 +16,7 @@ use crate::cli::jobs::show;
 use crate::cli::output;
 use crate::cli::text::{align, new_table, push};
 
-/// The time between two checks of `--wait`.
+/// How often `drain --wait` checks whether the node has stopped.
 const WAIT_POLL: Duration = Duration::from_millis(250);
 
 #[derive(Args, Clone, Debug)]

@@ -56,7 +56,8 @@ async fn count(admin: Admin<'_>) -> StoreResult<(Vec<QueueLine>, u64)> {
 pub(crate) fn run_queues(args: &QueuesArgs) -> ExitCode {
     database::with_admin(args.store.db.as_ref(), async |admin| {
         let (mut lines, now_ms) = count(admin).await?;
-        // Scripts may take an empty list to mean that the backlog is gone.
+        // By default, the JSON output lists only paused queues and those with waiting jobs, because
+        // scripts may treat an empty list as an empty backlog.
         lines.retain(|it| args.all || it.is_waiting() || !args.store.json && it.has_jobs());
         let none = "no queue is paused or has waiting jobs";
         show::list(&lines, args.store.json, none, || table(&lines, now_ms))

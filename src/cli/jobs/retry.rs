@@ -14,7 +14,8 @@ use crate::cli::jobs::change;
 use crate::cli::output;
 use crate::cli::text::print;
 
-/// The number of refusals that are explained for jobs that the user did not name.
+/// The maximum number of refused retries that are explained, in addition to those of jobs that the
+/// user named by id.
 const REFUSALS_SHOWN: usize = 20;
 /// The maximum number of cancelled dependants that are counted when suggesting `--dependants`.
 const OFFERED_MAX: usize = 1_000;
@@ -83,8 +84,9 @@ fn selection(args: &RetryArgs) -> RetrySelection {
     }
 }
 
-/// Returns a line for each job of `left` that the user expected to be requeued. Debounced jobs
-/// with outdated arguments are only counted, unless the user named them.
+/// Returns an explanation for each job in `left` that the user expected to be requeued. Also
+/// returns the number of debounced jobs that newer ones replaced, which get an explanation only if
+/// the user named them.
 fn explain(args: &RetryArgs, left: Vec<(JobId, Option<Skipped>)>) -> (Vec<String>, usize) {
     let mut replaced = 0;
     let is_sweep = args.ids.is_empty() && !args.dead;

@@ -80,7 +80,8 @@ pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("names, numbers and texts are JSON")
 }
 
-/// Prints `items` as JSON lines or as a table. Prints `none` instead of an empty table.
+/// Prints `items` as JSON lines or as a table. If the table would be empty, prints the message in
+/// `none` instead.
 pub(crate) fn list(
     items: &[impl Serialize],
     json: bool,

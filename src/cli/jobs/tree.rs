@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use super::show::{clean, error_line, one_line, short, to_json};
 
-/// The maximum number of children and groups to expand. Each costs several requests.
+/// The maximum number of child jobs and groups of children to expand in the tree. Each costs
+/// several store requests.
 const EXPANDED_MAX: usize = 25;
 /// The maximum number of children listed per step.
 const SIBLINGS_MAX: usize = 5;
@@ -20,7 +21,7 @@ struct Tree<'a> {
     admin: Admin<'a>,
     accepted_ms: u64,
     now_ms: u64,
-    /// The number of bars that could have been expanded.
+    /// The number of expandable trace entries seen so far, including those beyond `EXPANDED_MAX`.
     branches: usize,
     text: String,
 }
@@ -42,7 +43,8 @@ pub(super) async fn read(admin: Admin<'_>, job: &JobSummary, trace: &Trace) -> S
 }
 
 impl Tree<'_> {
-    /// Adds bars of `flow` with their descendants, and a line for `omitted` further ones.
+    /// Adds a line for each trace entry in `bars`, followed by its descendants. A final line counts
+    /// the `omitted` entries.
     async fn add(
         &mut self,
         flow: JobId,
@@ -68,7 +70,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Reads the bars below `bar`. Returns them with their flow, and the number of omitted ones.
+    /// Reads the trace entries nested under `bar`. Returns the flow that they belong to, the
+    /// entries, and the number of omitted entries.
     async fn below(
         &mut self,
         flow: JobId,

@@ -1,6 +1,7 @@
 //! Runs a shell command so that its processes can be stopped together.
 //!
-//! Invariant: no process of a [`Group`] outlives that value or this process, however this process ends.
+//! Invariant: every process of a [`Group`] ends when the group is dropped, or when this process
+//! ends for any reason.
 
 #[cfg(unix)]
 mod unix;

@@ -17,8 +17,9 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
 /// The script of the group's leader, which kills the group when its stdin is closed.
 const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
-/// Makes Linux kill a command rather than the node when memory runs out, and does nothing elsewhere. The
-/// shell does this itself, so that no child of it can start earlier.
+/// A script prefix that makes Linux kill the command rather than the node when memory runs out. It
+/// has no effect on other systems. The shell sets the score itself, so that none of its children
+/// can start before it is set.
 const EXPENDABLE: &str = "{ echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null;";
 
 /// The initial delay between checks of whether a group is empty. It doubles after each check.
@@ -71,12 +72,13 @@ impl Group {
         self.child.wait().await
     }
 
-    /// Waits until the command's descendants have exited too. This polls, because the kernel has no
-    /// such event.
+    /// Waits until the command's descendants have exited too. This polls, because the kernel sends
+    /// no event when a process group becomes empty.
     pub(crate) async fn wait_for_all(&mut self) {
         let leader = self.id.as_raw_nonzero().get().to_string();
         let mut checks = 0_u32;
-        // One listing can miss a process whose parent forks and exits during it.
+        // Require two empty listings in a row, because one listing can miss a process whose parent
+        // forks and exits meanwhile.
         let mut was_empty = false;
         loop {
             let is_empty = has_only_leader(&leader).await;
@@ -100,7 +102,7 @@ impl Group {
     }
 
     fn signal(&self, signal: Signal) {
-        // All processes may have exited.
+        // Ignore the error, because all processes may have exited already.
         let _ = kill_process_group(self.id, signal);
     }
 }
@@ -111,7 +113,8 @@ impl Drop for Group {
     }
 }
 
-/// Returns `true` if no other process is in the group of `leader`, and `false` if that is unknown.
+/// Returns `true` if `leader` is the only process in its group. Returns `false` if the group's
+/// processes cannot be listed.
 async fn has_only_leader(leader: &str) -> bool {
     let group = leader.to_owned();
     let listed = actix_rt::task::spawn_blocking(move || procfs::group_members(&group)).await;

@@ -1,4 +1,5 @@
-//! Job objects on Windows. The kernel kills an object's processes when its last handle is closed.
+//! Process groups on Windows, implemented as Win32 job objects. The kernel kills a job object's
+//! processes when its last handle is closed.
 
 use std::io;
 use std::process::ExitStatus;
@@ -9,7 +10,8 @@ use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 /// Separates a process from this console, whose Ctrl-C and Ctrl-Break would otherwise reach it.
 const CREATE_NO_WINDOW: u32 = 0x0800_0000;
 
-/// `cmd.exe` runs only the first line of its argument, and then reports success.
+/// Whether the shell runs every line of a script. `cmd.exe` runs only the first line, and then
+/// reports success.
 pub(crate) const RUNS_MANY_LINES: bool = false;
 
 /// Returns a command that runs `script` in the system's shell.
@@ -53,7 +55,7 @@ impl Group {
     }
 
     pub(crate) fn kill(&mut self) {
-        // All processes may have exited.
+        // Ignore the error, because all processes may have exited already.
         let _ = self.0.start_kill();
     }
 }

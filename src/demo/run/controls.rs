@@ -66,8 +66,8 @@ impl DemoRun {
         }
     }
 
-    /// Sends each running node its peers' addresses and the stealing and latency switches. `seed`
-    /// chooses the node through which it joins.
+    /// Sends each running node its peers' addresses, and whether stealing and emulated latency are
+    /// on. `seed` returns the node through which a given node joins, if any.
     pub(super) fn arrange(&mut self, seed: impl Fn(usize) -> Option<usize>) {
         let peer = |(node, name): (&DemoNode, &String)| {
             node.addresses.map(|(gossip, steal)| DemoPeer { region: name.clone(), gossip, steal })

@@ -1,7 +1,7 @@
 //! Collects the data that the demo's web page shows.
 //!
-//! Each node reports its own figures. Membership is shown as one observer node sees it, so a killed node
-//! appears dead only after the gossip protocol has detected the failure.
+//! Each node reports its own metrics. Membership is shown as one observer node sees it, so a killed
+//! node appears dead only after the gossip protocol has detected the failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,13 @@ use serde_json::json;
 use super::{DemoRun, ProcessStatus};
 use crate::demo::regions;
 
-/// How often each of up to [`NODES_READ`] nodes is asked for its figures; more nodes are asked less often.
+/// The interval at which metrics are requested from up to [`NODES_READ`] nodes. In a larger mesh,
+/// the nodes take turns.
 const READ_EVERY: Duration = Duration::from_millis(200);
 const NODES_READ: usize = 16;
 
 impl DemoRun {
-    /// Requests the nodes' figures, with at most one such request in flight per node.
+    /// Requests the nodes' metrics, with at most one such request in flight per node.
     pub(super) fn ask_readings(&mut self) {
         if self.parts.page.is_none() || self.read.elapsed() < READ_EVERY {
             return;
@@ -56,8 +57,8 @@ impl DemoRun {
                 json!({ "life": status.name(), "region": regions::region_of(name) }),
             )
         };
-        // Take the totals from the ledger. A killed node's last counts are missing, which would
-        // look like lost jobs.
+        // Take the totals from the ledger and not from the nodes' metrics. Those lack a killed
+        // node's last counts, which would look like lost jobs.
         let ledger = &self.parts.ledger;
         let mut seen = page.seen();
         seen.readings.retain(|name, _| statuses.get(name.as_str()) == Some(&ProcessStatus::Up));

@@ -230,7 +230,8 @@ impl MeshBuilder {
     /// The worker program registers the handler with
     /// [`register_job`](crate::passes::RegisterJob::register_job), and the node needs
     /// [`passes`](Self::passes). If a worker dies, the attempt fails and is retried according to
-    /// `options`. If an attempt times out, its worker process is killed if it is disposable.
+    /// `options`. When an attempt times out, its worker process is killed, provided that the worker
+    /// is disposable.
     ///
     /// If the node dies or loses its lease, the attempt keeps running in the worker until its
     /// timeout, possibly at the same time as the next attempt. Guard its writes with
@@ -245,8 +246,8 @@ impl MeshBuilder {
     ///
     /// A tick is a time that matches the schedule, by the store's clock. Even if several nodes have
     /// the schedule, each tick creates only one job, which is due at the time of the tick. `name`
-    /// must be unique among this node's periodic jobs. If nodes declare different timetables for
-    /// the same name and job type, that of the node that started last applies.
+    /// must be unique among this node's periodic jobs. If nodes declare different schedules for the
+    /// same name and job type, the schedule of the most recently started node applies.
     ///
     /// `make` receives the time of the tick and returns the job. It may be called more than once
     /// for a tick, and an id that it sets is replaced. A tick is skipped if `make` panics. If no
@@ -274,8 +275,8 @@ impl MeshBuilder {
     ///
     /// These jobs get 5 attempts unless you set another limit in each job's
     /// [options](crate::Enqueue). The `max_attempts` option of the handler on the other nodes does
-    /// not apply, because the limit is fixed when a job is enqueued. It does apply to a flow's children
-    /// and compensations, and to the jobs that a durable actor sends.
+    /// not apply, because the limit is fixed when a job is enqueued. The handler's option does
+    /// apply to a flow's children and compensations, and to the jobs that a durable actor sends.
     pub fn job_elsewhere<J: Job>(mut self) -> Self {
         self.program.handlers.elsewhere.insert(J::NAME.into());
         self

@@ -126,17 +126,18 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets the file from which the node reads the mesh's keys at startup. See
+    /// Sets the file from which the node reads the mesh's encryption keys at startup. See
     /// [`read_key_file`](crate::read_key_file) for the format.
     ///
-    /// With a key, all traffic between nodes is encrypted and authenticated, and the node may bind
-    /// any address. By default there is no key, and only loopback addresses are allowed.
+    /// If an encryption key is set, all traffic between nodes is encrypted and authenticated, and
+    /// the node may bind any address. By default there is no key, and only loopback addresses are
+    /// allowed.
     pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.config.key_file = Some(path.into());
         self
     }
 
-    /// Sets the mesh's keys directly, as an alternative to [`key_file`](Self::key_file).
+    /// Sets the mesh's encryption keys directly, as an alternative to [`key_file`](Self::key_file).
     ///
     /// Supply 1 to 8 keys. The node encrypts with the first key and accepts messages encrypted with
     /// any of them.
@@ -165,8 +166,8 @@ impl MeshBuilder {
         keys::keyring(&self.config)
     }
 
-    /// Allows the node to bind a non-loopback address without a key. Any process that can reach the
-    /// address can then join the mesh.
+    /// Allows the node to bind a non-loopback address without an encryption key. Any process that
+    /// can reach the address can then join the mesh.
     pub fn insecure(mut self) -> Self {
         self.config.insecure = true;
         self
@@ -175,8 +176,8 @@ impl MeshBuilder {
     /// Adds a seed: the `host:port` gossip address of a node through which this node joins the
     /// mesh.
     ///
-    /// Host names are resolved again at each connection attempt. A node with a key needs no seed,
-    /// because it finds the other nodes through the store.
+    /// Host names are resolved again at each connection attempt. A node with an encryption key
+    /// needs no seed, because it finds the other nodes through the store.
     pub fn seed(mut self, seed: impl Into<String>) -> Self {
         self.config.seeds.push(seed.into());
         self
@@ -336,8 +337,8 @@ impl MeshBuilder {
     /// Limits the jobs of `queue` to `slots` of this node's [slots](Self::slots). By default a queue
     /// may use all of them.
     ///
-    /// The cap reserves nothing for the queue. While it is reached, the queue's jobs are left to
-    /// other nodes, and the other queues use the remaining slots.
+    /// The cap reserves no slots for the queue. While the queue is at its cap, its remaining jobs
+    /// are left to other nodes, and the other queues use the remaining slots.
     ///
     /// Startup fails unless `slots` is 1 to 65536 and the node [serves](Self::queues) the queue.
     ///
@@ -449,11 +450,12 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets how long a job with a key waits for the key's owner while another node has a free slot.
+    /// Sets how long a job with a routing key waits for the node that owns the key, even though
+    /// another node has a free slot.
     ///
-    /// After half of this time, the next two nodes on the hash ring may take the job. After all of
-    /// it, any node may. Choose about the time that a cache miss costs, and use the same value on
-    /// every node. With zero, any node takes any job at once. Defaults to 50 ms.
+    /// After half of this time, the next two nodes on the hash ring may take the job. After the
+    /// full time, any node may take it. Choose about the time that a cache miss costs, and use the
+    /// same value on every node. With zero, any node takes any job at once. Defaults to 50 ms.
     ///
     /// Range: 0s to 1m.
     ///
@@ -567,8 +569,10 @@ impl MeshBuilder {
     /// Sets how long finished jobs stay in the store. Defaults to 7 days for succeeded and
     /// cancelled jobs, and 30 days for dead jobs.
     ///
-    /// The node stores the periods that you set for the whole mesh. Those that you leave out keep their stored
-    /// values. While nodes disagree, the longer period applies. [`Mesh::set_retention`](crate::node::handle::mesh::Mesh::set_retention) takes precedence.
+    /// The node writes the periods that you set to the store, and they apply to the whole mesh.
+    /// Periods that you leave out keep their stored values. While nodes disagree, the longer period
+    /// applies. [`Mesh::set_retention`](crate::node::handle::mesh::Mesh::set_retention) takes
+    /// precedence.
     ///
     /// # Examples
     ///
@@ -632,7 +636,7 @@ impl MeshBuilder {
         self
     }
 
-    // Settings as text.
+    // Methods that read and write settings as text.
 
     /// Applies the settings in a TOML file, overriding values that were set earlier.
     ///

@@ -4,8 +4,8 @@ use std::hash::{BuildHasher, RandomState};
 
 use meshwork_actors::platform::procfs;
 
-/// The length of the random part, in base-36 digits. Departed nodes stay in the store, so it has to
-/// be unique over all of them.
+/// The length of an id's random suffix, in base-36 digits. The id must also differ from those of
+/// all departed nodes, which stay in the store.
 const RANDOM_DIGITS: usize = 8;
 /// The maximum number of bytes taken from the host name.
 const HOST_BYTES_MAX: usize = 40;
@@ -21,7 +21,8 @@ fn of_host(host: &str) -> String {
     let host = host.trim_start_matches('-').chars();
     let host = host.take_while(|c| c.is_ascii_alphanumeric() || *c == '-');
     let host: String = host.take(HOST_BYTES_MAX).collect();
-    // This seed comes from the operating system. The default one can be equal in identical replicas.
+    // Seed the generator from the operating system, because fastrand's default seed can be the same
+    // in identical replicas.
     let mut rng = fastrand::Rng::with_seed(RandomState::new().hash_one(0_u8));
     let suffix: String = (0..RANDOM_DIGITS).map(|_| rng.digit(36)).collect();
     format!("{}-{suffix}", if host.is_empty() { "node" } else { host.as_str() })

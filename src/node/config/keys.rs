@@ -88,8 +88,8 @@ pub(crate) fn check_private(metadata: &Metadata) -> Result<(), String> {
     ))
 }
 
-/// Rejects a key that was mistakenly given as the value of `what`, which errors and logs would
-/// print.
+/// Rejects an encryption key that was mistakenly given as the value of the setting `what`. Errors
+/// and logs would print that value.
 pub(crate) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), ConfigError> {
     let is_key = text.split([',', ' ', '\n']).any(|part| part.parse::<Key>().is_ok());
     if is_key { Err(ConfigError::MisplacedKey { what }) } else { Ok(()) }
@@ -115,7 +115,7 @@ pub(crate) fn keyring(config: &Config) -> Result<Keyring, ConfigError> {
     Ok(keyring.with_encryption(config.encryption.unwrap_or_default()))
 }
 
-/// Whether other machines can reach a node, and whether that is allowed without a key.
+/// Whether other machines can reach a node, and whether that is allowed without an encryption key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exposure {
     /// The first setting whose address is not loopback.
@@ -128,8 +128,8 @@ impl Exposure {
         Self { reachable: binds.into_iter().find(|(_, addr)| !addr.ip().is_loopback()), insecure }
     }
 
-    /// Returns the setting and address through which other machines could join without a key, if
-    /// any.
+    /// Returns the setting and address through which other machines could join without an
+    /// encryption key, if any.
     pub(crate) fn open_at(&self, keyring: &Keyring) -> Option<(&'static str, SocketAddr)> {
         self.reachable.filter(|_| keyring.accepts(None))
     }

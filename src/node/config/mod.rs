@@ -40,7 +40,7 @@ use crate::node::config::store::{Store, StoreSettings};
 #[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) id: String,
-    /// The id that was generated, which a setting may have replaced since.
+    /// The generated node id, if any. It differs from `id` if a setting has replaced it since.
     pub(crate) generated_id: Option<String>,
     pub(crate) mesh_name: String,
     pub(crate) bind: String,
@@ -222,7 +222,7 @@ pub enum ConfigError {
         /// The name of the setting.
         what: &'static str,
     },
-    /// The node would listen on a non-loopback address without requiring a key.
+    /// The node would listen on a non-loopback address without requiring an encryption key.
     #[error(
         "{what}: {addr} is not a loopback address and the node does not require a key, so any \
          process that reaches it could join the mesh. Create a key with `meshwork keygen --out \
@@ -284,8 +284,8 @@ pub enum ConfigError {
     Other(String),
 }
 
-/// Returns a rejected value for use in an error message, or `***` if it may be a key or a database
-/// URL with a password.
+/// Returns a rejected value for use in an error message, or `***` if it may be an encryption key or
+/// a database URL with a password.
 pub(crate) fn redacted(text: &str) -> String {
     let has_password = text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
         || text.to_lowercase().contains("password") && text.contains('=');

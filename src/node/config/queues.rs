@@ -1,4 +1,5 @@
-//! Validates the queues that a node is restricted to, and their caps.
+//! Validates the queues that a node is restricted to, and the cap on the slots that each queue may
+//! use.
 
 use meshwork_protocol::id::QueueName;
 use meshwork_protocol::queue::NODE_QUEUES_MAX;
@@ -7,16 +8,17 @@ use meshwork_protocol::store::{QueueSet, unless_default};
 
 use crate::node::config::{Config, ConfigError, redacted};
 
-/// The maximum cap of a queue, which equals a node's maximum number of slots.
+/// The highest value allowed in `queue_slots`. It equals a node's maximum number of slots.
 const CAP_MAX: usize = 1 << 16;
 
-/// Returns the queues that the node serves, or none if it serves all.
+/// Returns the queues that the node serves. An empty set means all queues.
 pub(super) fn served(names: &[String]) -> Result<QueueSet, ConfigError> {
     check_number("the number of queues", names.len())?;
     names.iter().map(|name| queue("queues", name)).collect()
 }
 
-/// Returns the cap of each queue. If a queue is listed twice, the last cap wins.
+/// Returns the maximum number of slots for each queue. If a queue is listed twice, the last entry
+/// wins.
 pub(super) fn caps(
     caps: &[(String, usize)],
 ) -> Result<SortedMap<Option<QueueName>, u32>, ConfigError> {

@@ -15,7 +15,7 @@ impl Config {
     }
 }
 
-/// Returns the period that was given for a state, or else the built-in one.
+/// Returns the retention period that is configured for a job state, or else the built-in default.
 pub(super) fn period(config: &Config, state: &str) -> Option<Duration> {
     let built_in = Retention::new().ages().find(|(it, _)| it.name() == state).map(|(_, age)| age);
     config.retention.get(state).copied().unwrap_or(built_in)

@@ -9,7 +9,7 @@ use crate::node::schedules::cron::Schedule;
 use crate::node::schedules::declaration::ScheduleDeclaration;
 use crate::node::schedules::template::Template;
 
-/// The keys that describe the timetable. All others describe the job.
+/// The TOML keys that say when a schedule ticks. All other keys describe its job.
 const TIMETABLE: [&str; 3] = ["cron", "zone", "catch_up"];
 
 /// The offset of an error in the file, and its reason.
@@ -97,7 +97,7 @@ fn read_one(name: &str, start: usize, table: &DeTable<'_>) -> Result<ScheduleSet
     Ok(ScheduleSetting { name: name.into(), schedule, job, values })
 }
 
-/// Makes `reason` start with the key that it concerns.
+/// Prefixes the error message `reason` with the TOML key that it concerns.
 fn about(key: &str, reason: &str) -> String {
     if reason.contains("unknown field") {
         let timetable = TIMETABLE.join(", ");
@@ -134,7 +134,7 @@ fn json(value: &DeValue<'_>) -> Result<Value, String> {
     })
 }
 
-/// Renders a value that [`json`] has returned.
+/// Converts a value that [`json`] has returned back to TOML.
 fn toml(value: &Value) -> String {
     let pair = |(key, it): (&String, _)| format!("{} = {}", toml(&key.as_str().into()), toml(it));
     match value {

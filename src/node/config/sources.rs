@@ -25,11 +25,12 @@ const PREFIX: &str = "MESHWORK_";
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
 /// The prefix of the per-tenant tables, `tenant.NAME`.
 const TENANT: &str = "tenant";
-/// The table of default options for all other tenants.
+/// The table of default options for tenants that have no table of their own.
 const TENANTS: &str = "tenants";
-/// The tables of schedules, by name: `schedule.NAME`.
+/// The prefix of the per-schedule tables, `schedule.NAME`.
 const SCHEDULE: &str = "schedule";
-/// The keys of the shell commands that `meshwork node` runs. An embedded node has no such settings.
+/// The TOML keys that configure the shell commands of `meshwork node`. An embedded node has no such
+/// settings.
 const RUN: &str = "run";
 const RUN_TIMEOUT: &str = "run_timeout";
 

@@ -62,7 +62,8 @@ pub(crate) struct StoreSettings {
     pub(crate) busy_wait: Duration,
     #[cfg(feature = "postgres")]
     pub(crate) connections: usize,
-    /// `None` leaves the store's own sources of the password in place.
+    /// The file with the PostgreSQL password. If it is `None`, the store's options decide where the
+    /// password comes from.
     #[cfg(feature = "postgres")]
     pub(crate) password_file: Option<PathBuf>,
     #[cfg(any(feature = "sqlite", feature = "postgres"))]
@@ -168,7 +169,8 @@ impl Store {
     /// in `PRAGMA user_version`. The application's migrations can therefore run before or after the
     /// node starts. The file is created if it is missing, and is switched to WAL mode.
     ///
-    /// A store that [`sqlite`](Self::sqlite) has created keeps its names, such as `jobs`.
+    /// A store that [`sqlite`](Self::sqlite) has already created keeps its unprefixed table names,
+    /// such as `jobs`.
     ///
     /// # Examples
     ///

@@ -210,7 +210,7 @@ pub struct ControlStatus {
     pub health: LocalHealth,
     #[serde(default)]
     pub keys: KeyringSummary,
-    /// Whether other machines can join without a key.
+    /// Whether other machines can join without an encryption key.
     #[serde(default)]
     pub insecure: bool,
     pub load: Load,
@@ -234,7 +234,8 @@ pub struct ControlStatus {
     pub tenants: Vec<TenantMetrics>,
 }
 
-/// An item of the overview. Its kind is text, because the node may be newer than the command.
+/// A problem from the overview that needs attention. Its kind is a string and not an enum, because
+/// a newer node may report kinds that the command does not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     pub kind: String,

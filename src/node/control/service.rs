@@ -29,8 +29,8 @@ use crate::node::control::protocol::{
 const EVENTS_MAX: usize = 1 << 16;
 /// The maximum number of job events in one line.
 const EVENTS_PER_LINE_MAX: usize = 128;
-/// How long events are batched before they are sent. A line costs the watcher more than an event
-/// does.
+/// How long events are batched before they are sent. Batching helps because the watcher's overhead
+/// per line exceeds its cost per event.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The timeout for the store to count its jobs.
 const COUNT_LIMIT: Duration = Duration::from_secs(2);
@@ -298,7 +298,7 @@ fn take(delivery: JobDelivery, pending: &mut Vec<ControlJobEvent>) -> u64 {
     let event = match delivery {
         Delivery::Event(event) => event,
         Delivery::Missed(events) => return events,
-        // Clients that need the counters request them explicitly.
+        // Skip the snapshot of the counters. Clients that need them request them explicitly.
         Delivery::Snapshot(_) => return 0,
     };
     let at_us = now_us();

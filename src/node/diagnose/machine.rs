@@ -11,8 +11,8 @@ use crate::node::control::socket::runtime_folder;
 
 /// The start of 2025. A clock that shows an earlier time was never set.
 const PLAUSIBLE_FROM_MS: u64 = 1_735_689_600_000;
-/// The file descriptors that the node itself needs, with streams to a few hundred peers or
-/// dashboard clients.
+/// The number of file descriptors that the node itself needs, allowing for connections to a few
+/// hundred peers or dashboard clients.
 const OWN_FILES: u64 = 768;
 /// The file descriptors that one slot needs to run a command.
 const FILES_PER_SLOT: u64 = 6;

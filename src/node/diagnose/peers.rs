@@ -41,7 +41,7 @@ pub(super) fn keys(CheckedConfig { keyring, exposure, .. }: &CheckedConfig) -> F
 }
 
 /// Describes the links that the running nodes have reported. Also compares their lease terms with
-/// this node's, because unlinked nodes have no handshake that would.
+/// this node's, because unlinked nodes perform no handshake that would detect a mismatch.
 fn links(config: &Config, nodes: &[NodeStatus]) -> Vec<Finding> {
     let texts =
         nodes.iter().filter_map(|it| linking::describe(it, nodes)).chain(linking::advice(nodes));

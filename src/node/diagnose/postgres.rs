@@ -9,17 +9,19 @@ use super::finding::{Finding, Severity};
 /// The oldest major version of PostgreSQL that is supported.
 const MAJOR_MIN: i32 = 13;
 
-/// The connections that a node needs besides those for its handlers' transactions.
+/// The number of connections that a node needs besides those for its handlers' transactions.
 const OWN_CONNECTIONS: usize = 3;
 
-/// The connections without which a node cannot start: one for jobs and one for leases.
+/// The minimum number of connections that a node needs to start: one for jobs and one for leases.
 const START_CONNECTIONS: i64 = 2;
 
-/// A snapshot is reported once it is this many transactions old. Claims have to skip the row versions
-/// that vacuum cannot remove, and a busy node leaves several of them per transaction.
+/// The age, in transactions, at which an open PostgreSQL snapshot gets a warning. It keeps vacuum
+/// from removing old row versions, which claims then have to skip. A busy node leaves several such
+/// versions per transaction.
 const SNAPSHOT_TRANSACTIONS_MAX: i32 = 50_000;
 
-/// A snapshot is also reported once it has been open this long, which is rarely intentional.
+/// The time after which an open PostgreSQL snapshot gets a warning. Holding one this long is rarely
+/// intentional.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// Returns the findings about a server. An error among them means that no node can use the server.
@@ -89,7 +91,8 @@ pub(super) fn judge(options: &PostgresOptions, facts: &ServerFacts) -> Vec<Findi
              not checked",
         ),
         Some(activity) => {
-            // A pooler's connections to the server are shared, and count as used even when idle.
+            // Skip this check behind a pooler, whose connections to the server are shared and count
+            // as used even when idle.
             let connections = connections(options, activity).filter(|_| !facts.is_pooled);
             found.extend(
                 [connections, replication(activity), snapshot(activity)].into_iter().flatten(),
@@ -112,8 +115,9 @@ fn clock(offset: Duration) -> Finding {
     }
 }
 
-/// Returns an error if no node could start. A smaller shortage is only a warning, because the node may
-/// be running and holding its connections already.
+/// Checks the number of free connections. It is an error if there are too few for a node to start.
+/// A smaller shortage is only a warning, because the node may be running and holding its
+/// connections already.
 fn connections(options: &PostgresOptions, activity: &ServerActivity) -> Option<Finding> {
     let ServerActivity { free_connections, connection_limit, .. } = activity;
     if *free_connections < START_CONNECTIONS {

@@ -161,7 +161,8 @@ async fn postgres(
         }
     };
     let opened = open_postgres(options, &facts, found).await;
-    // An older schema cannot be opened, but the handshake with its running nodes needs the store's id.
+    // A store with an older schema cannot be opened. Take its id from the server facts instead,
+    // because the handshake with its running nodes needs it.
     read(config, opened, found).await.or_else(|| {
         let mesh = MeshIdentity::new(&config.mesh_name, facts.store_id?, config.virtual_nodes);
         let mesh = mesh.with_lease_term(config.lease_term).with_version(config.wire_version);
@@ -201,7 +202,8 @@ async fn open_postgres(
         Err(ConnectError::Older { found: 0, .. }) => {
             Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        // Migrations after version 2 are purely additive.
+        // Migrations after version 2 are purely additive, so older nodes need not be stopped for
+        // them.
         Err(ConnectError::Older { found, .. }) => outdated(found.into(), found < 2),
         Err(error) => return Err(error.to_string()),
     });

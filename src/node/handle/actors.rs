@@ -15,9 +15,9 @@ use crate::node::handle::mesh::Mesh;
 impl Mesh {
     /// Lists one page of the durable actors that have a state or waiting messages.
     ///
-    /// A page has up to `max` actors, which is kept between 1 and 500. It ends early after a bounded amount
-    /// of work, so continue until [`ActorPage::next`] is `None`. An actor that exists throughout is listed
-    /// exactly once.
+    /// A page has up to `max` actors, and `max` is clamped to between 1 and 500. A page can be
+    /// shorter, because the work per request is bounded, so continue until [`ActorPage::next`] is
+    /// `None`. An actor that exists during the whole listing appears exactly once.
     ///
     /// # Errors
     /// Returns [`StoreError`] if a store request fails.
@@ -48,7 +48,8 @@ impl Mesh {
 
     /// Reads the actor with the address `NAME/KEY`, or `None` if it has no state.
     ///
-    /// The state is returned as JSON, so this also works if no type can read it.
+    /// The state is returned as JSON, so this also works if the actor's Rust type cannot
+    /// deserialize it.
     ///
     /// # Errors
     /// Returns [`StoreError`] if a store request fails or the actor's record is damaged.
@@ -60,7 +61,8 @@ impl Mesh {
         self.admin().actor(tenant, address).await
     }
 
-    /// Like [`actor_state`](Self::actor_state), but also returns the version, which a change requires.
+    /// Like [`actor_state`](Self::actor_state), but also returns the state's version, which you
+    /// need to replace or delete the state.
     ///
     /// # Errors
     /// Returns a [`StateError`] if the store fails or the state cannot be decoded.
@@ -108,8 +110,8 @@ impl Mesh {
 
     /// Like [`replace_actor`](Self::replace_actor), for the address `NAME/KEY` and any JSON value.
     ///
-    /// Without a `format`, the stored format number stays. Nothing checks that the actor's type can read
-    /// the state.
+    /// If `format` is `None`, the stored format number is kept. This does not check that the
+    /// actor's type can deserialize the new state.
     ///
     /// # Errors
     /// Returns an [`ActorError`] as `replace_actor` does, or if a new actor is given no format.
@@ -163,10 +165,12 @@ impl Mesh {
         self.admin().singletons().await
     }
 
-    /// Forgets the crashes and failures of a singleton, which ends its halt or backoff. Returns `false` if it
-    /// had none or is unknown. A singleton that is running is not interrupted.
+    /// Resets a singleton's counts of crashes and failures, which ends its halt or backoff. Returns
+    /// `false` if both counts were zero or the singleton is unknown. A running singleton is not
+    /// interrupted.
     ///
-    /// If the singleton only lacks a node, this dismisses the warning about that and returns `true`.
+    /// If the singleton's only problem is that no node runs it, this dismisses the warning about
+    /// that and returns `true`.
     ///
     /// # Errors
     /// Returns [`StoreError`] if a store request fails. It is safe to call again.

@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 use crate::handler::{JobContext, JobError};
 use crate::node::handle::mesh::Mesh;
 
-/// The node's own handle. It is set right after the actors start, with no await in between.
+/// The node's own handle. Readers wait for it only briefly, because it is set right after the
+/// actors start, with no await in between.
 #[derive(Default)]
 pub(crate) struct OwnMesh(pub(crate) OnceLock<Mesh>);
 

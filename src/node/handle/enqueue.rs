@@ -14,7 +14,7 @@ use crate::handler::effects::may_send;
 use crate::outcome::Outcome;
 
 impl Mesh {
-    // Jobs and queues.
+    // Methods that enqueue jobs and await their outcomes.
 
     /// Enqueues a job and returns its ticket. The job is in the store when this returns.
     ///

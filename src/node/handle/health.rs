@@ -75,7 +75,8 @@ pub(super) async fn liveness(
     HealthReport::from_iter([HealthCheck { name: "arbiters", ok, reason }])
 }
 
-/// Returns the reason of the `mesh` check of readiness, which always passes: a node needs no peer.
+/// Returns the explanation for the `mesh` readiness check. That check always passes, because a node
+/// can work without peers.
 pub(super) fn membership(
     is_isolated: bool,
     has_unlinked: bool,
@@ -95,7 +96,8 @@ pub(super) fn membership(
     }
 }
 
-/// Probes the store and the `work` arbiter, and reports them after the result of [`membership`].
+/// Probes the store and the `work` arbiter, and builds the readiness report. `mesh` is the text
+/// that [`membership`] returned.
 pub(super) async fn readiness(
     mesh: &'static str,
     store: &StoreHandle,

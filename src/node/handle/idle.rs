@@ -11,12 +11,13 @@ use crate::node::handle::mesh::Mesh;
 impl Mesh {
     /// Waits until this node runs no job and none is due for it, or until it has stopped.
     ///
-    /// Use this in a worker that cron or CI starts. Jobs that running jobs enqueue are awaited too.
-    /// Jobs that are due later stay in the store, including retries and sleeping flows; see
-    /// [`idle_for`](Self::idle_for). So do the jobs of paused queues and of other handlers.
+    /// Use this in a worker that cron or CI starts. It also waits for follow-up jobs that running
+    /// jobs enqueue. Jobs that are due later stay in the store, including retries and sleeping
+    /// flows; see [`idle_for`](Self::idle_for). So do the jobs of paused queues, and of handlers
+    /// that this node does not have.
     ///
-    /// This also waits until each other node has renewed or lost its lease, so that it recovers the
-    /// jobs of a worker that has crashed. It keeps waiting through an outage of the store.
+    /// This also waits until every other node has renewed or lost its lease, so that it recovers
+    /// the jobs of a worker that has crashed. It keeps waiting through an outage of the store.
     ///
     /// The node keeps running afterwards. This method is cancel safe.
     ///
@@ -33,7 +34,7 @@ impl Mesh {
         self.idle_for(Duration::ZERO).await;
     }
 
-    /// Waits like [`idle`](Self::idle), until no job becomes due within `horizon` either.
+    /// Waits like [`idle`](Self::idle), and also waits for jobs that become due within `horizon`.
     ///
     /// This covers retries, sleeping flows, timers and jobs that wait for a mesh-wide rate limit, but
     /// not the future ticks of schedules. It never returns while a timer repeats within `horizon`.
@@ -42,7 +43,8 @@ impl Mesh {
             #[cfg(feature = "periodic")]
             self.sweep_schedules(None).await;
             let mut watch = IdleWatch::new(horizon);
-            // Store errors are only retried here. The lease keeper reports them.
+            // Retry silently after a store error, because the lease keeper already reports such
+            // errors.
             while self.load().running > 0
                 || !self.read_work().await.is_ok_and(|reading| watch.observe(&reading))
             {
@@ -55,8 +57,8 @@ impl Mesh {
         }
     }
 
-    /// Reads the remaining work in the order in which a job moves: other nodes' leases, then the
-    /// queue, then this node's claims.
+    /// Reads the remaining work in the order in which a job moves between owners: other nodes'
+    /// leases, then the jobs waiting in the store, then this node's claims.
     async fn read_work(&self) -> Result<IdleReading, StoreError> {
         let (store, me) = (self.store(), self.id());
         let leases = store.call(Leases).await?;

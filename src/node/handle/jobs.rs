@@ -71,9 +71,9 @@ impl Mesh {
     /// cancelled because of it stay cancelled until they are retried too.
     ///
     /// Returns `false` if the job is in another state or is not in the store. It also returns
-    /// `false` if another job has taken its [unique key](Enqueue::unique), if a prerequisite that
-    /// must succeed is dead, cancelled or missing, or if the job would wait for a prerequisite ahead
-    /// of younger jobs with its serial key.
+    /// `false` if another job has taken its [unique key](Enqueue::unique), or if a prerequisite
+    /// that must succeed is dead, cancelled or missing. The same holds if the job would have to
+    /// wait for a prerequisite, and would meanwhile block newer jobs with the same serial key.
     ///
     /// The job keeps its [steps](crate::JobContext::step), and resumes after the last finished one.
     ///
@@ -208,10 +208,11 @@ impl Mesh {
         asked.unwrap_or(Err(StoreError::Stopped))
     }
 
-    /// Returns the jobs that this node leaves to its peers, because they fail here but succeed there.
+    /// Returns the kinds of jobs for which this node is quarantined. It leaves them to its peers,
+    /// because they fail here but succeed there.
     ///
-    /// The node runs one such job now and then, and ends the quarantine by itself once they succeed.
-    /// The list is empty after the node has stopped.
+    /// The node occasionally runs one such job as a test, and ends the quarantine by itself once
+    /// these jobs succeed. The list is empty after the node has stopped.
     #[doc(alias = "circuit_breaker", alias = "outlier")]
     pub async fn quarantined(&self) -> Vec<JobScope> {
         self.0.wired.deque.send(ReadQuarantined).await.unwrap_or_default()

@@ -46,8 +46,9 @@ impl Mesh {
 
     /// Removes the limit that has exactly this target. Returns `false` if there was none.
     ///
-    /// A [default](crate::MeshBuilder::limit) returns when a node that has it starts. To lift a
-    /// default permanently, set [`Limit::new()`] instead, which restricts nothing.
+    /// A removed [default](crate::MeshBuilder::limit) is restored when a node that declares it
+    /// starts. To lift a default permanently, set [`Limit::new()`] instead, which restricts
+    /// nothing.
     ///
     /// # Errors
     ///

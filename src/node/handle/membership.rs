@@ -1,4 +1,4 @@
-//! The methods of [`Mesh`] that join the mesh, observe its members and change its keys.
+//! The methods of [`Mesh`] that join the mesh, observe its members and change its encryption keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::mesh::{EVENTS_CAPACITY, Mesh};
 use crate::node::config::{ConfigError, check_seed};
 
 impl Mesh {
-    // Membership and keys.
+    // Methods for membership and encryption keys.
 
     /// Adds seeds, each given as `host:port`, and tries to join the mesh through them in the
     /// background.
@@ -71,14 +71,15 @@ impl Mesh {
 
     /// Returns a snapshot of the mesh's members as this node sees them.
     ///
-    /// This is the view of gossip. A node that shares only the store with this one is missing, or shows
-    /// as dead after a partition. [`nodes`](Self::nodes) lists every node.
+    /// The snapshot contains only what the node has learned by gossip. A node that shares only the
+    /// store with this one is missing, or shows as dead after a partition. [`nodes`](Self::nodes)
+    /// lists every node.
     pub fn members(&self) -> Arc<MemberTable> {
         self.0.wired.table.load_full()
     }
 
-    /// Returns a snapshot of the consistent hash ring, which maps job keys to nodes. It includes the
-    /// nodes that this one reaches only through the store.
+    /// Returns a snapshot of the consistent hash ring, which maps routing keys to nodes. It
+    /// includes the nodes that this one reaches only through the store.
     pub fn hash_ring(&self) -> Arc<HashRing> {
         self.0.wired.ring.load_full()
     }
@@ -120,8 +121,8 @@ impl Mesh {
         self.0.wired.keyring.load_full()
     }
 
-    /// Replaces the node's keys. The new keys are in effect when this returns, including on open
-    /// connections.
+    /// Replaces the node's encryption keys. The new keys are in effect when this returns, including
+    /// on open connections.
     ///
     /// See [`Keyring`] for the steps that rotate a key without disconnecting any member. Does
     /// nothing if the node has stopped.
@@ -139,7 +140,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Returns `true` if other machines can join through this node without a key, which
+    /// Returns `true` if other machines can join through this node without an encryption key, which
     /// [`insecure`](crate::MeshBuilder::insecure) permits.
     pub fn is_insecure(&self) -> bool {
         self.0.exposure.open_at(&self.keyring()).is_some()

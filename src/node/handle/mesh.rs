@@ -106,7 +106,8 @@ pub(super) struct Inner {
     pub(super) started: Instant,
     /// The `control` and `work` arbiters, followed by the handlers' arbiters.
     pub(super) arbiters: Vec<(String, ArbiterHandle)>,
-    /// Keeps the connections that handlers have opened alive after a graceful shutdown.
+    /// Keeps the handlers' threads running after a graceful shutdown, so that the connections that
+    /// handlers have opened stay usable.
     _handler_arbiters: Arc<OwnedArbiters>,
     drain_limit: Duration,
     pub(super) exposure: Exposure,
@@ -322,7 +323,8 @@ impl Mesh {
         scheduler.get_or_init(|| SchedulerHandle::spawn(node, declarations, stop));
     }
 
-    /// Makes the scheduler read the store now. `settings` replaces the schedules of the settings file.
+    /// Makes the scheduler reread the schedules in the store now. If `settings` is given, it
+    /// replaces the schedules that came from the settings file.
     #[cfg(feature = "periodic")]
     pub(crate) async fn sweep_schedules(&self, settings: Option<Vec<ScheduleDeclaration>>) {
         if let Some(scheduler) = self.0.scheduler.get() {
@@ -362,7 +364,8 @@ impl Mesh {
         &self.0.enqueuer
     }
 
-    /// Announces the stored jobs and messages that callers await, so that a `TestMesh` can run them.
+    /// Returns the channel that broadcasts the id of each stored job or message that a `call`
+    /// awaits, so that a `TestMesh` can run it.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
         &self.0.stored_calls
     }
@@ -376,7 +379,8 @@ impl Mesh {
         Admin::new(&self.0.store, Some(&self.0.local))
     }
 
-    /// Makes the next overview show a change, if there was one. Returns `has_changed`.
+    /// Invalidates the cached overview if `has_changed` is set, so that the next overview shows the
+    /// change. Returns `has_changed`.
     pub(super) fn invalidate_overview_if(&self, has_changed: bool) -> bool {
         if has_changed {
             self.overviews().invalidate();
@@ -474,7 +478,7 @@ impl Mesh {
     }
 
     /// Returns the address of the actor that handles [`OwnerOf`](crate::OwnerOf), which looks up
-    /// the node that owns a key on the hash ring.
+    /// the node that owns a routing key on the hash ring.
     pub fn ring_keeper(&self) -> Addr<RingKeeper> {
         self.0.wired.ring_keeper.clone()
     }

@@ -14,7 +14,7 @@ use crate::node::handle::sample::Sample;
 use crate::wiring::record::WiringRecord;
 
 impl Mesh {
-    // Monitoring.
+    // Methods that report load, metrics and health.
 
     /// Returns this node's current load.
     pub fn load(&self) -> Load {

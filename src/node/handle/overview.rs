@@ -9,15 +9,15 @@ use crate::node::handle::mesh::Mesh;
 impl Mesh {
     /// Returns every queue's jobs and rates, the nodes, and what needs attention, for the whole mesh.
     ///
-    /// One node counts the jobs and shares the result through the store, so calling this often or on
-    /// many nodes is cheap. The counts are normally up to 3 seconds old, and older under a large
+    /// One node counts the jobs and shares the result through the store, so calling this often or
+    /// on many nodes is cheap. The counts are normally up to 3 seconds old, and older under a large
     /// backlog; see [`Overview::counted_ms`]. Numbers above about 5,000 are
-    /// [estimates](crate::Workload::estimated). A queue that was paused through this node shows at
-    /// once, and so does a limit, unless it is one of a long series of changes.
+    /// [estimates](crate::Workload::estimated). Pausing a queue through this node shows in the
+    /// overview at once. So does changing a limit, except during a long series of changes.
     ///
-    /// The first call, and one after a pause of some seconds, waits up to 2.5 seconds for a current
-    /// count. Other calls return immediately. If the store is unavailable, the result has the last
-    /// known figures, and the error is in [`Overview::store`].
+    /// The first call waits up to 2.5 seconds for a current count, and so does a call after several
+    /// seconds without any. Other calls return immediately. If the store is unavailable, the result
+    /// has the last known figures, and the error is in [`Overview::store`].
     ///
     /// # Examples
     ///

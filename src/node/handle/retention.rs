@@ -8,7 +8,8 @@ use meshwork_protocol::store::jobs::retention::policy::{RetentionError, Retentio
 use crate::node::handle::mesh::Mesh;
 
 impl Mesh {
-    /// Sets how long the mesh keeps some finished jobs. Returns `false` if exactly this rule was set already.
+    /// Sets how long the mesh keeps the finished jobs that match `selector`. Returns `false` if
+    /// exactly this rule was set already.
     ///
     /// The selector is `succeeded`, `cancelled` or `dead`, alone or followed by `:queue:NAME` or
     /// `:handler:NAME`. The age is at least 1 minute, or `None` for forever. It takes precedence over

@@ -36,9 +36,10 @@ impl Mesh {
 
     /// Stores a schedule that enqueues a copy of `job` at each tick, until it is removed.
     ///
-    /// The schedule outlasts restarts, and any node with the `periodic` feature runs it. It replaces
-    /// an added schedule of the same name, which stays paused if it was. Returns `false` if the
-    /// schedule already existed in this form, so it is safe to call this at every start.
+    /// The schedule survives restarts, and any node with the `periodic` feature runs it. It
+    /// replaces a previously added schedule of the same name, and stays paused if that one was
+    /// paused. Returns `false` if the schedule already existed in this form, so it is safe to call
+    /// this at every start.
     ///
     /// Each copy gets its own id and is due at its tick, regardless of the id and due time of
     /// `job`.
@@ -47,9 +48,9 @@ impl Mesh {
     ///
     /// Returns [`ScheduleChangeError`] if `name` is not 1 to 64 bytes of visible text, if a running
     /// node declares that name, or if the store has 1,000 schedules or fails. The job must not
-    /// exceed 16 KiB as JSON, wait for other jobs, or expire at a fixed time. An expression with a
-    /// step that exceeds its field, such as `*/90` for minutes, is refused unless the stored schedule
-    /// already has it.
+    /// exceed 16 KiB as JSON, wait for other jobs, or expire at a fixed time. A cron step that
+    /// exceeds its field's range, such as `*/90` for minutes, is refused unless the stored schedule
+    /// already has the same expression.
     ///
     /// # Examples
     ///
@@ -83,7 +84,8 @@ impl Mesh {
 
     /// Removes a schedule, and returns `false` if there was none. Jobs that it has enqueued stay.
     ///
-    /// If several handlers have a schedule of this name, those that a running node declares stay too.
+    /// If several handlers have a schedule of this name, only those that no running node declares
+    /// are removed.
     ///
     /// # Errors
     ///
@@ -133,12 +135,14 @@ impl Mesh {
         self.applied(ScheduleAdmin(self.store()).set_paused(name.as_ref(), false).await).await
     }
 
-    /// Runs a schedule once more, even if it is paused, and returns the id of that job. If an
-    /// unfinished job has the unique key, nothing is enqueued, and the id is that job's.
+    /// Runs a schedule once more, even if it is paused, and returns the id of the new job. If an
+    /// unfinished job already holds that job's unique key, nothing is enqueued, and the existing
+    /// job's id is returned.
     ///
-    /// Only a node that declares a schedule in code can create its job, so this waits up to 30 seconds
-    /// for such a node if one is running. Otherwise the request stays in the store, and the id names a
-    /// job only once a node has enqueued it. Further requests until then return the same id.
+    /// If the schedule is declared in code, only a node with that code can create its job. This
+    /// method waits up to 30 seconds for such a node if one is running. Otherwise the request stays
+    /// in the store, and the returned id refers to no job until a node has enqueued it. Further
+    /// requests until then return the same id.
     ///
     /// # Errors
     ///

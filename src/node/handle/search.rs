@@ -60,9 +60,9 @@ impl Mesh {
     /// An idle node starts the jobs without waiting for its next poll. Limits and paused queues still
     /// apply.
     ///
-    /// A job is left alone if it waits for a prerequisite or for another job of its serial or
-    /// debounce key, or if it is due, running or finished. So is a flow that waits for a signal or
-    /// for children and has no sleep to end.
+    /// A job is left unchanged if it waits for a prerequisite or for another job with its serial
+    /// key or debounce key, or if it is due, running or finished. So is a flow that waits only for
+    /// a signal or for children, and not for a sleep.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ use crate::node::lifecycle::serve;
 use crate::node::lifecycle::shutdown::ShutdownReport;
 
 impl Mesh {
-    // Shutdown.
+    // Methods that shut the node down.
 
     /// Runs `server` alongside the node until the process is asked to exit, then shuts both down
     /// gracefully.
@@ -33,10 +33,12 @@ impl Mesh {
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
     /// first, which aborts every running handler.
     ///
-    /// Stopping an actix-web server closes the pooled connections that its requests have opened. With such
-    /// a server, or in an actix `System`, the node therefore stops starting jobs and lets the running ones
-    /// finish before it calls `stop`. That pause ends after three quarters of `deadline`, or when a caller
-    /// awaits an outcome. [`AppRuntime::enter`](crate::AppRuntime::enter) covers those cases too.
+    /// Stopping an actix-web server closes the pooled connections that its requests have opened,
+    /// which running jobs may be using. With such a server, or in an actix `System`, the node
+    /// therefore stops starting jobs and lets the running ones finish before it calls `stop`. It
+    /// stops waiting for them after three quarters of `deadline`, or when a caller awaits an
+    /// outcome. [`AppRuntime::enter`](crate::AppRuntime::enter) keeps the connections open in those
+    /// two cases as well.
     ///
     /// Returns the server's output, or `None` if the server did not finish in time, together with
     /// the shutdown report.

@@ -41,7 +41,8 @@ impl Mesh {
         self.admin().signal(signal).await
     }
 
-    /// Sends a signal to the flow that holds a unique key, and starts `job` if there is none.
+    /// Sends a signal to the flow that holds a unique key, and starts `job` if there is no such
+    /// flow.
     ///
     /// The job and the signal are stored in one commit. Concurrent callers start one flow, which
     /// gets all their signals, and a [repeated](SendSignal::id) signal starts nothing. The ticket
@@ -84,7 +85,7 @@ impl Mesh {
         Ok(Ticket::of_request(id, holder))
     }
 
-    /// Checks that a job that a signal may start would be accepted by `enqueue`.
+    /// Checks that `enqueue` would accept the job that `signal_or_start` may start.
     pub(crate) async fn check_start(&self, job: &NewJob) -> Result<(), EnqueueError> {
         let checked = self.enqueuer().deque.send(CheckJob((*job.spec).clone())).await;
         checked.unwrap_or(Err(EnqueueError::Stopping))
@@ -92,10 +93,11 @@ impl Mesh {
 
     /// Runs a flow again from `step`, by discarding that step and all that were stored after it.
     ///
-    /// The flow may be waiting, halted, dead or cancelled. It is due at once, in a new run and with all
-    /// its attempts, and keeps its id, keys, arguments and version. The signals that the discarded steps
-    /// received are unread again, and their attached children are cancelled. Their effects are not
-    /// undone, and their compensations stay registered.
+    /// The flow may be waiting, halted, dead or cancelled. It becomes due at once, starts a new run
+    /// with its full number of attempts, and keeps its id, keys, arguments and version. The signals
+    /// that the discarded steps received become unread again, and the children attached to those
+    /// steps are cancelled. The steps' side effects are not undone, and their compensations stay
+    /// registered.
     ///
     /// # Errors
     ///
@@ -118,9 +120,9 @@ impl Mesh {
 
     /// Returns a stream of a job's states and progress, which ends with its outcome or an error.
     ///
-    /// The job may run on any node. That node announces each start, end and progress report. Polls of the
-    /// store find what was not announced, so the stream can skip values. To get every one, use
-    /// [`output`](Self::output).
+    /// The job may run on any node. That node sends a notification for each start, end and progress
+    /// report. Missed notifications are covered by polling the store, so the stream can skip
+    /// intermediate values. To receive every value, use [`output`](Self::output).
     ///
     /// # Examples
     ///

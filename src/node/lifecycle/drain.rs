@@ -116,7 +116,8 @@ impl StopTask {
             self.recipients.identity.end_lease();
         }
         let is_crash = match &reason {
-            // The watchdog reports a removed pass directory, which is no fault of a running job.
+            // The `Watchdog` actor dies if the pass directory is removed. No running job is to
+            // blame for that, so it does not count as a crash.
             StopReason::ActorDied { actor, .. } => actor != "Watchdog",
             other => matches!(other, StopReason::ArbiterBlocked { .. }),
         };
@@ -159,7 +160,8 @@ impl StopTask {
         self.stopped.send_replace(Some(NodeStopped { reason, shutdown }));
     }
 
-    /// Declares to the store how the lease will end.
+    /// Records in the store whether the end of this node's lease counts as a crash or as a
+    /// deliberate stop.
     fn declare_lease_end(&self, end: LeaseEnd) -> impl Future + use<> {
         let owner = self.recipients.identity.owner();
         self.recipients.declare_lease_end.call(DeclareLeaseEnd { owner, end })
@@ -254,7 +256,8 @@ impl StopTask {
                     let live = it.live.clone();
                     async move {
                         keeper.stop().await;
-                        // Subscribers need the last positions before they see the lease end.
+                        // Close the subscription hub now, so that subscribers receive its last
+                        // messages and positions before they see this node's lease end.
                         live.close().await;
                         Input::Answered(PhaseResult::Done(step))
                     }
@@ -262,7 +265,7 @@ impl StopTask {
                 }
                 None => Self::nothing(step),
             },
-            // If the announcement is lost, the other members detect the departure by probing.
+            // If the leave message is lost, the other members detect the departure by probing.
             DrainPhase::AnnounceLeave => answer(step, it.leave.send(Leave), done),
             DrainPhase::Retire => {
                 let retire = it.retire.call(Retire { owner: it.identity.owner() });

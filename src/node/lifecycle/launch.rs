@@ -112,7 +112,8 @@ pub(crate) struct NodeRunners {
     pub(crate) set: HandlerSet,
     pub(crate) handlers: Arc<Handlers>,
     pub(crate) extensions: Extensions,
-    /// The settings of a host that runs all messages, without limits.
+    /// The settings for a host of durable actors that handles every registered message type,
+    /// without limits.
     pub(crate) host: HostConfig,
     pub(crate) host_store: StoreRecipients,
     pub(crate) codecs: Arc<Codecs>,
@@ -133,7 +134,8 @@ pub(crate) struct StartedNode {
     pub(crate) gossip: SocketAddr,
     pub(crate) steal: SocketAddr,
     pub(crate) store: StoreHandle,
-    /// Lets the node send itself the notices that a shared store does not send.
+    /// The sender with which the node creates its own store notices. It is set if the store sends
+    /// none, as with `Store::shared`.
     pub(crate) notify: Option<mpsc::Sender<Notice>>,
     /// The store, if this node started one of its own.
     pub(crate) own_store: Option<RunningActor>,
@@ -241,7 +243,8 @@ pub(crate) async fn start_actors(
     if config.store.is_memory() {
         extensions = extensions.with(HasEphemeralStore);
     }
-    // A shared store has no listener, so the node writes its own notices.
+    // A store from `Store::shared` sends no notices, so the node creates a channel and sends them
+    // itself.
     let (notify, notices) = match notices {
         Some(notices) => (None, Some(notices)),
         None => Some(Notices::new()).unzip(),
@@ -264,8 +267,8 @@ pub(crate) async fn start_actors(
             &config.store,
         );
         let (registered, at) = registered.await?;
-        // Declare retention only after registering, because only the holder of a node id may
-        // replace its declaration.
+        // Store the retention settings only after registering, because only the process that holds
+        // a node id may replace that node's stored settings.
         if !retention.is_empty()
             && let Err(error) =
                 Admin::new(&store, None).declare_retention(&checked.id, &retention).await

@@ -25,7 +25,7 @@ use crate::node::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
 
 /// Builds the membership state machines, which initially know only this node and its seeds. A node
-/// with a key also dials the nodes that the store lists.
+/// with an encryption key also connects to the nodes that the store lists.
 pub(crate) fn membership(
     config: &Config,
     identity: &Identity,
@@ -58,7 +58,7 @@ pub(crate) fn host(
     (handlers, types): (&Handlers, SortedMap<HandlerName, Arc<str>>),
     sharing: Sharing,
 ) -> HostConfig {
-    // Timers fire at half of the wait, so a wait below 2 ms would make them spin.
+    // Timers fire after half of `affinity_wait`, so a value below 2 ms would cause a busy loop.
     let affinity_wait = match config.affinity_wait {
         Duration::ZERO => Duration::ZERO,
         wait => wait.max(Duration::from_millis(2)),

@@ -1,7 +1,9 @@
-//! Lets a node's running jobs finish while the node still accepts new ones.
+//! Pauses the starting of jobs, so that running jobs can finish while the node still accepts new
+//! ones.
 //!
-//! Each worker of actix-web has a runtime that ends with the server, and closes the pooled connections
-//! that its requests have opened. `serve` therefore stops such a server while no job is running.
+//! Each actix-web worker has a runtime that ends with the server. That closes the pooled
+//! connections that the worker's requests have opened, even if a job is using them. `serve`
+//! therefore stops such a server while no job is running.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use meshwork_protocol::time::Instant;
 
 use crate::node::lifecycle::shutdown::Shutdown;
 
-/// How often a pause checks for running handlers and waiting callers.
+/// How often a `StartPause` checks for running handlers and for callers that await an outcome.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Keeps a node from starting jobs, from [`begin`](Self::begin) until it ends or is dropped.
@@ -37,8 +39,9 @@ impl StartPause<'_> {
         }
     }
 
-    /// Ends the pause once a caller awaits an outcome, because no other node may be there to run its
-    /// job. Also ends it after `limit`, for requests that await a job in some other way.
+    /// Lets jobs start again once a caller awaits an outcome, because there may be no other node to
+    /// run that job. Also does so after `limit`, in case an HTTP request awaits a job in some other
+    /// way.
     pub(super) async fn end_on_demand(&self, limit: Duration) {
         let demand = async {
             while !self.has_callers() {

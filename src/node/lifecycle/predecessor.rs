@@ -1,4 +1,4 @@
-//! Waits for the end of an earlier lease of this node's id, by driving a [`Succession`].
+//! Waits until an earlier process's lease on this node's id has ended, by driving a [`Succession`].
 
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::process;
@@ -6,13 +6,13 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::jobs::lease::{LeaseConfig, Predecessor, Succession};
 use meshwork_protocol::store::{LeaseOf, LeaseRow, Reap, Reaped, StoreError};
 
-/// Returns whether the process of a lease has exited, if that is known.
+/// Returns whether the process that holds a lease has exited, or `None` if that is unknown.
 pub(super) fn has_exited(lease: &LeaseRow) -> Option<bool> {
     lease.process.as_deref().and_then(process::has_ended)
 }
 
-/// Waits until `lease` may be replaced, and returns the jobs that this has released. Returns `None`
-/// if the holder is alive. `config` applies if the holder's term is unknown.
+/// Waits until `lease` may be replaced, and returns the jobs that were released by reaping it.
+/// Returns `None` if its holder is alive. `config` applies if the holder's lease term is unknown.
 pub(super) async fn await_predecessor(
     store: &StoreHandle,
     lease: &LeaseRow,
@@ -35,7 +35,8 @@ pub(super) async fn await_predecessor(
             Predecessor::Gone => return Ok(Some(Reaped::default())),
             Predecessor::Undecided(pause) => actix_rt::time::sleep(pause).await,
             Predecessor::Expired => {
-                // A restart under the same id is the sign of a crash, unless the process still exists.
+                // A restart under the same id indicates that the previous process crashed, unless
+                // that process is known to still exist.
                 let ended = has_exited(lease).unwrap_or(true);
                 let reap = Reap { owner: owner.clone(), renewals: *renewals, ended };
                 if let Some(reaped) = store.call(reap).await? {

@@ -24,7 +24,8 @@ use crate::handler::middleware::{Layer, Wrapped};
 use crate::handler::steps::attempt;
 use crate::node::lifecycle::error::StartError;
 
-/// The longest wait for a chunk to fill. Its jobs are claimed meanwhile, and cannot be stolen.
+/// The maximum time that a batch handler may wait for a chunk to fill. It is bounded because the
+/// waiting jobs are claimed, and cannot be stolen.
 const CHUNK_WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) struct HandlerRegistration {
@@ -36,7 +37,8 @@ pub(crate) struct HandlerRegistration {
     pub(crate) needs: Vec<DataType>,
 }
 
-/// The kind of a handler whose jobs do not take one slot each.
+/// Marks a batch handler or a durable actor's handler. Unlike ordinary jobs, their jobs do not take
+/// one slot each.
 pub(crate) enum HandlerGroup {
     Chunks(ChunkRule),
     /// The jobs are messages to the actors with this name and type.
@@ -66,7 +68,7 @@ pub(crate) struct Registrations {
     pub(crate) here: Vec<HandlerRegistration>,
     /// The names of the handlers that only other nodes run.
     pub(crate) elsewhere: SortedSet<String>,
-    /// The types of the values that are provided after the start.
+    /// The types of the shared values that `Mesh::provide` supplies after startup.
     pub(crate) later: SortedSet<TypeId>,
     /// The middleware, outermost first.
     pub(crate) layers: Vec<Layer>,

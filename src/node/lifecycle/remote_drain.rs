@@ -1,8 +1,8 @@
 //! Shuts the node down when an operator requests that through the store.
 //!
-//! Some programs have work to do first: `Mesh::serve` stops a server, and the binary allows time to
-//! signal its commands. They hold a [`DrainWatch`] and request the shutdown themselves. While there
-//! is no watch, the node does so.
+//! Some programs have work to do before the shutdown: `Mesh::serve` stops a server, and the binary
+//! allows time to send SIGTERM to its shell commands. They hold a [`DrainWatch`] and request the
+//! shutdown themselves. If no `DrainWatch` exists, the node requests it.
 
 use std::time::Duration;
 

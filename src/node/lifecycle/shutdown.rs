@@ -69,7 +69,8 @@ pub(crate) struct NodeStopped {
 pub(crate) struct Shutdown {
     /// The earliest deadline that any caller has requested for running handlers.
     pub(crate) requested: watch::Sender<Option<Instant>>,
-    /// The deadline as handlers and the readiness check see it. `serve` may set it before the request.
+    /// The shutdown deadline that handlers and the readiness check see. `serve` may set it before
+    /// it requests the shutdown.
     pub(crate) announced: watch::Sender<Option<Instant>>,
     pub(crate) stopped: watch::Receiver<Option<NodeStopped>>,
 }
@@ -109,7 +110,8 @@ impl Shutdown {
         self.announce(None);
     }
 
-    /// Notifies handlers of the requested deadline, or else of the `expected` one.
+    /// Notifies handlers of the requested shutdown deadline, or of `expected` if no shutdown has
+    /// been requested yet.
     pub(crate) fn announce(&self, expected: Option<Instant>) {
         self.announced.send_modify(|it| *it = self.requested.borrow().or(expected));
     }
@@ -118,7 +120,7 @@ impl Shutdown {
     pub(crate) async fn wait(&self) -> NodeStopped {
         let mut stopped = self.stopped.clone();
         let stopped = stopped.wait_for(Option::is_some).await.ok().and_then(|s| s.clone());
-        // Without a value, the task that publishes it was dropped with the `System`.
+        // If no stop reason was published, the `StopTask` was dropped together with the `System`.
         stopped.unwrap_or(NodeStopped { reason: StopReason::SystemEnded, shutdown: None })
     }
 

@@ -1,12 +1,14 @@
 //! The individual steps of startup: binding the ports, opening the store and registering a new
 //! lease.
 //!
-//! The store may hold an earlier lease under this node's name whose process is still alive. Before
-//! replacing that lease, the node connects to the recorded address and asks whether the name is
-//! still in use. Meanwhile it answers the same question from others, so two nodes that restart on
-//! each other's addresses do not wait for each other. A listener that accepts the connection but
-//! stays silent gets half a second plus four round trips, or longer if the earlier process is known
-//! to be alive. Silence proves nothing, so the node then waits for the lease to be renewed or to expire.
+//! The store may hold an earlier lease on this node's id, whose process may still be alive. Before
+//! replacing that lease, the node connects to the recorded address to check whether the id is still
+//! in use. Meanwhile it answers such checks from other nodes, so two nodes that restart on each
+//! other's addresses do not wait for each other.
+//!
+//! The check times out after half a second plus four round trips, or later if the earlier process
+//! is known to be alive. A timeout proves nothing, so the node then waits for the lease to be
+//! renewed or to expire.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -46,12 +48,13 @@ use crate::wiring::record::STORE_BOUND;
 /// dialled like any other.
 const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
 
-/// How long the previous holder of this node id has to respond, plus a few round trips, if its
-/// process is not known to be alive. The address may now belong to another program that never
-/// responds.
+/// The timeout for the previous holder of this node id to respond, if its process is not known to
+/// be alive. A few round trips are added to it. It is short because the address may now belong to
+/// another program that never responds.
 const HOLDER_WAIT: Duration = Duration::from_millis(500);
 
-/// Shows whether a start is in a long wait, during which it holds no lease and can simply be dropped.
+/// A flag that is set while startup waits for the database or for an earlier lease to end. The node
+/// holds no lease then, so the startup future can safely be dropped.
 #[derive(Default)]
 pub(crate) struct StartupWait(pub(crate) watch::Sender<bool>);
 
@@ -182,8 +185,8 @@ pub(crate) async fn identify(
     Ok(mesh.with_lease_term(config.lease_term).with_version(config.wire_version))
 }
 
-/// Registers a new generation, unless the previous one is alive. Also returns the time before the
-/// request, from which the lease counts.
+/// Registers a new generation of this node, and fails if the previous one is alive. Also returns
+/// the time just before the request was sent, at which the lease term starts.
 pub(crate) async fn register(
     store: &StoreHandle,
     CheckedConfig { id, keyring, lease, .. }: &CheckedConfig,
@@ -200,8 +203,9 @@ pub(crate) async fn register(
         if let Some(row) = last.as_ref().filter(|it| !it.reaped && has_exited(it) != Some(true)) {
             let (holder, is_running) = (row.gossip.unwrap_or(gossip), has_exited(row).is_some());
             let in_use = || StartError::IdInUse { id: id.clone(), holder };
-            // Another process registered this id concurrently. But if the lease has this node's own
-            // address, it may instead be a predecessor's delayed commit.
+            // The last registration conflicted, so another process has registered this id
+            // concurrently. The exception is a lease with this node's own address, which may be the
+            // previous process's delayed commit.
             if was_overtaken && (is_running || holder != gossip) {
                 return Err(in_use());
             }
@@ -219,8 +223,8 @@ pub(crate) async fn register(
                 if holder != gossip && is_id_in_use_at(&me, holder, connector, is_running).await {
                     return Ok(None);
                 }
-                // With SQLite and no process identity, the holder ran on this machine, on a system
-                // without Linux's namespaces. Its silence therefore means that it is gone.
+                // A SQLite lease without a process identity was taken on this machine, on a system
+                // without Linux's namespaces. Its holder did not respond, so it must be gone.
                 if kind.is_sqlite() && row.process.is_none() {
                     return Ok(Some(Reaped::default()));
                 }
@@ -273,8 +277,8 @@ async fn is_id_in_use_at(
     match actix_rt::time::timeout(wait + 4 * round_trip, me.identify(stream)).await {
         // A peer without a generation is this process itself, reached through the old address.
         Ok(Ok(peer)) => peer.node == me.identity.node && peer != me.identity.sender(),
-        // These errors are not authenticated, so trust them only if the kernel confirms that the
-        // holder is alive.
+        // These errors about encryption keys are not authenticated, so trust them only if the
+        // kernel confirms that the holder's process is alive.
         Ok(Err(LinkError::Stream(StreamError::KeyRefused(_) | StreamError::KeyRequired))) => {
             process_lives
         }

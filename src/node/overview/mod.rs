@@ -1,8 +1,9 @@
-//! Keeps a node's copy of the [`Overview`], for all of its viewers and scrapes.
+//! Caches a node's copy of the [`Overview`], which all dashboard viewers and metrics scrapes share.
 //!
-//! While there is a viewer or scraper, a thread reads the shared census once per second, and counts
-//! the jobs when this node wins the claim to do so. Callers only read the thread's latest result,
-//! so their number does not affect the store. An unmonitored node has no such thread.
+//! While there is a viewer or scraper, a thread reads the shared census once per second. When a new
+//! census is due, the nodes compete for the right to take it, and the winner's thread counts the
+//! jobs. Callers only read the thread's latest result, so their number does not affect the store.
+//! An unmonitored node has no such thread.
 
 mod refresh;
 mod shared;
@@ -38,8 +39,8 @@ impl Overviews {
         self.current(OverviewConsumer::Viewer).await
     }
 
-    /// Returns an overview of the latest census, which can be a minute old. It causes no count, so a health
-    /// check can call it all the time.
+    /// Returns an overview based on the latest census, which can be a minute old. It never triggers
+    /// a new census, so a health check can call it frequently.
     pub async fn peek(&self) -> Option<Overview> {
         refresh::peek(&self.0).await
     }
@@ -57,16 +58,18 @@ impl Overviews {
 
     /// Makes the next overview count the jobs again. Call this after an operator's change.
     ///
-    /// If changes keep coming, they show only with the next regular count.
+    /// Forced counts are rate limited, so during a long series of changes, some appear only with
+    /// the next regular count.
     pub fn invalidate(&self) {
         self.0.invalidate();
     }
 
-    /// Forgets the viewers and scrapes so far, and waits until the thread and its count have ended.
+    /// Forgets all viewers and scrapers, and waits until the refresh thread has finished any count
+    /// in progress and exited.
     ///
     /// This lets a benchmark compare a watched node with the same node unwatched.
     pub async fn unwatch(&self) {
-        // Only the thread has a weak reference.
+        // Only the refresh thread holds a weak reference, so the count drops to zero when it exits.
         while Arc::weak_count(&self.0) > 0 {
             self.0.unwatch();
             sleep(Duration::from_millis(1)).await;
@@ -84,7 +87,8 @@ impl Overviews {
         let (changes, mut published) = (self.0.changes(), self.0.published.subscribe());
         let is_current =
             |it: &Option<Published>| it.as_ref().is_some_and(|it| it.is_current(changes));
-        // After a timeout, an old overview is better than none. It shows its age.
+        // After a timeout, return the old overview, which is better than none and includes its own
+        // age.
         let _ = timeout(WAIT_MAX, published.wait_for(is_current)).await;
         let latest = published.borrow().as_ref().map(|it| it.overview.clone());
         latest.unwrap_or_else(|| {

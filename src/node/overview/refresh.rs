@@ -1,5 +1,5 @@
-//! The thread that reads the shared census, counts the jobs when this node wins the claim, and
-//! publishes overviews.
+//! The thread that reads the shared census and publishes overviews. It also takes the next census
+//! if this node wins the right to do so.
 //!
 //! It is a thread of its own because a scrape may come from outside any runtime, and because adding
 //! up a census should not delay the node's actors.
@@ -26,13 +26,16 @@ use super::shared::{OverviewConsumer, Published, Shared};
 /// The interval between reads of the shared census row, which also lists the paused queues.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// The read interval while callers may be waiting for another node's count.
+/// The shorter interval between reads of the census row while callers may be waiting for another
+/// node to finish counting.
 const AWAIT_EVERY: Duration = Duration::from_millis(100);
 
-/// How often the nodes are read if there is no viewer. Their reports change no more often.
+/// How often the list of nodes is read if there are only scrapers and no viewer. It matches the
+/// interval at which nodes write their reports.
 const NODES_EVERY: Duration = Duration::from_secs(5);
 
-/// A store that takes longer for a small read counts as unavailable, as in the readiness check.
+/// The timeout for a small read, after which the store counts as unavailable. The readiness check
+/// uses the same value.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The backoff after a failed count, which may have been expensive.
@@ -42,7 +45,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 pub(super) fn spawn(shared: &Arc<Shared>) {
     let (weak, changes) = (Arc::downgrade(shared), shared.counted_changes());
     let mut refresher = Refresher { facts: shared.kept().clone(), changes, ..Refresher::default() };
-    // A problem may have ended and recurred while the thread was not running.
+    // Forget when each problem began, because it may have ended and recurred while the thread was
+    // not running.
     refresher.facts.onsets.clear();
     let thread = std::thread::Builder::new().name("overview".into()).spawn(move || {
         match tokio::runtime::Builder::new_current_thread().enable_time().build() {
@@ -55,7 +59,8 @@ pub(super) fn spawn(shared: &Arc<Shared>) {
     }
 }
 
-/// Makes an overview of the latest census, unless there is no recent one. This only reads.
+/// Builds an overview from the latest census, or returns `None` if there is no recent census. This
+/// never writes to the store.
 pub(super) async fn peek(shared: &Shared) -> Option<Overview> {
     let mut reader = Refresher::default();
     reader.facts.census.clone_from(&shared.kept().census);
@@ -64,13 +69,14 @@ pub(super) async fn peek(shared: &Shared) -> Option<Overview> {
     (expired_for_ms < ABANDONED_MS).then(|| compose(&reader.facts, &(shared.view)()))
 }
 
-/// A census and the result of sharing it, or `None` if another node won the claim.
+/// A new census and the result of writing it to the store, or `None` if another node won the right
+/// to take it.
 type CountResult = StoreResult<Option<(Census, StoreResult<()>)>>;
 
 #[derive(Default)]
 struct Refresher {
     facts: Facts,
-    /// The number of invalidations that need no further count.
+    /// The number of `invalidate` calls that have been handled, and so need no new census.
     changes: u64,
     /// The version of the shared row that was read last.
     version: i64,
@@ -112,12 +118,13 @@ impl Refresher {
                 }
             }
         }
-        // Finish the count in progress. Otherwise other nodes would have to wait for its claim to
-        // expire.
+        // Finish the census in progress. Otherwise other nodes could not take one until this node's
+        // right to count had expired.
         self.counting.join_next().await;
     }
 
-    /// Reads the shared row, and the nodes if they were last read `nodes_age_max` ago.
+    /// Reads the shared census row. Also reads the list of nodes if it is at least `nodes_age_max`
+    /// old.
     async fn read(&mut self, store: &StoreHandle, nodes_age_max: Duration) -> Option<CensusRow> {
         let wants_nodes = self.nodes_read.is_none_or(|at| at.elapsed() >= nodes_age_max);
         let read = timeout(RESPONSE_TIMEOUT, async {
@@ -144,7 +151,7 @@ impl Refresher {
         (self.version, self.clock_read) = (row.version, Some(Instant::now()));
         (self.facts.now_ms, self.facts.kind) = (row.now_ms, Some(row.kind));
         self.facts.paused = std::mem::take(&mut row.paused);
-        // A record that this release cannot read is replaced like a missing one.
+        // A census that this release cannot parse is treated as missing, and so gets replaced.
         let census = row.record.take().and_then(|json| serde_json::from_str::<Census>(&json).ok());
         if let Some(mut census) = census
             && self.facts.census.as_ref().is_none_or(|held| census.replaces(held, row.now_ms))
@@ -158,7 +165,8 @@ impl Refresher {
         }
     }
 
-    /// Starts a count if the census has expired, or if one of the `changes` on this node forces it.
+    /// Starts counting the jobs if the census has expired, or if a new invalidation on this node
+    /// forces a count. `changes` is the total number of invalidations.
     fn count_if_due(&mut self, shared: &Shared, row: &CensusRow, changes: u64) {
         let has_failed =
             self.count_error.as_ref().is_some_and(|(_, at)| at.elapsed() < RETRY_AFTER);
@@ -199,8 +207,8 @@ impl Refresher {
             None => unix_ms(),
         };
         let is_outdated = facts.census.as_ref().is_none_or(|it| it.is_outdated(facts.now_ms));
-        // Report a count error only if the census is outdated. Until then the count may not be
-        // retried, so the error may be stale.
+        // Report a failed count only if the census is outdated. Before that, the count might not
+        // have been retried, so its error could be stale.
         let count_error = self.count_error.as_ref().filter(|_| is_outdated).map(|(error, _)| error);
         facts.error = self.read_error.as_ref().or(count_error).cloned();
         let view = (shared.view)();

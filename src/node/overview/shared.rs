@@ -11,12 +11,12 @@ use tokio::sync::{Notify, watch};
 /// How long the overview is kept fresh after a viewer's request. Pages poll more often than this.
 const VIEWED_FOR: Duration = Duration::from_secs(6);
 
-/// How long the overview is kept fresh after a scrape. A registry is encoded synchronously, so the
-/// next scrape cannot wait for a count.
+/// How long the overview is kept fresh after a metrics scrape. It must last until the next scrape,
+/// which encodes its registry synchronously and so cannot wait for a count.
 const SCRAPED_FOR: Duration = Duration::from_secs(330);
 
-/// The maximum age of a current overview. An older one means that the thread had stopped, so
-/// callers wait for a new one.
+/// The age up to which a cached overview counts as current. An older one means that the refresh
+/// thread had stopped, so callers wait for a new one.
 const CURRENT_FOR: Duration = Duration::from_secs(4);
 
 /// The kind of caller that wants overviews.

@@ -26,7 +26,7 @@ use super::template::{self, Template};
 /// The maximum number of attempts at a change that conflicts with concurrent changes.
 const TRIES: usize = 50;
 
-/// The poll interval while a trigger waits for a node.
+/// How often a manual trigger polls the store while it waits for a node to enqueue the job.
 const TRIGGER_READ_EVERY: Duration = Duration::from_millis(100);
 
 type ChangeResult<T> = Result<T, ScheduleChangeError>;
@@ -36,7 +36,7 @@ type ChangeResult<T> = Result<T, ScheduleChangeError>;
 pub enum Triggered {
     /// This job was stored.
     Enqueued(JobId),
-    /// Nothing was stored, because this unfinished job has the unique key.
+    /// Nothing was stored, because this unfinished job already holds the new job's unique key.
     Duplicate(JobId),
     /// The request waits for a node that declares the schedule. Its job will have this id.
     Pending(JobId),
@@ -104,7 +104,8 @@ impl ScheduleAdmin<'_> {
         let definition =
             schedule.define(name.into(), job.handler, ScheduleSource::Added, Some(job.json));
         let (rows, mut namesakes, now_ms) = self.named(name).await?;
-        // A program that adds its schedules at every start must still start if one of them is flawed.
+        // Accept a flawed cron expression if it is already stored, so that a program that adds its
+        // schedules at every start can still start.
         let is_stored = namesakes.iter().any(|it| it.definition.cron == definition.cron);
         let has_ended = schedule.after(now_ms).is_none().then(|| "its last tick has passed".into());
         if let Some(reason) = schedule.flaw().or(has_ended).filter(|_| !is_stored) {
@@ -116,8 +117,8 @@ impl ScheduleAdmin<'_> {
         if let (_, Some(refusal)) = self.undeclared(&namesakes).await? {
             return Err(refusal);
         }
-        // Changing a schedule's handler changes its key, so carry the record's state over to the
-        // new key.
+        // A schedule's row key includes its handler. If the handler changes, carry the record's
+        // state over to the new row.
         let key = definition.key();
         namesakes.retain(|record| record.definition.key() != key);
         let define = |stored: Option<ScheduleRecord>, now_ms| {
@@ -156,8 +157,9 @@ impl ScheduleAdmin<'_> {
 
     /// Runs a schedule once outside its timetable.
     ///
-    /// A job that is stored with its schedule is enqueued here. Any other job is created by a node
-    /// that declares it, so this awaits `wake_node`, and then waits for that node if one is running.
+    /// If the schedule's record contains its job, that job is enqueued here. Otherwise only a node
+    /// that declares the schedule in code can create the job. This method then awaits `wake_node`,
+    /// and waits for such a node if one is running.
     pub async fn trigger(self, name: &str, wake_node: impl Future) -> ChangeResult<Triggered> {
         let mut records = self.existing(name).await?;
         let leases = self.0.call(Leases).await?;
@@ -179,8 +181,8 @@ impl ScheduleAdmin<'_> {
         }
     }
 
-    /// Enqueues the stored job of a schedule, or else stores a trigger. Returns `None` if the schedule
-    /// has been removed.
+    /// Enqueues the job that a schedule's record contains. If it contains none, stores a trigger
+    /// request for a node to handle. Returns `None` if the schedule has been removed.
     async fn request_run(
         self,
         key: &str,
@@ -255,8 +257,8 @@ impl ScheduleAdmin<'_> {
         Ok(self.0.call(Leases).await?.into_iter().map(|lease| lease.owner.node).collect())
     }
 
-    /// Returns all rows, the schedules called `name`, and the time. Several programs may declare one
-    /// name for different handlers.
+    /// Returns all schedule rows, the schedules called `name`, and the store's current time. There
+    /// can be several matches, because programs may declare one name for different handlers.
     async fn named(self, name: &str) -> StoreResult<(Vec<ScheduleRow>, Vec<ScheduleRecord>, u64)> {
         let read = self.0.call(ReadSchedules::default()).await?;
         let rows = read.rows;
@@ -280,8 +282,9 @@ impl ScheduleAdmin<'_> {
         }
     }
 
-    /// Returns the records that no running node declares, and the error for changing the others. A
-    /// node that declares a schedule right after this check writes its declaration again.
+    /// Returns the records that no running node declares, and a `Declared` error if any record is
+    /// declared. If a node declares a schedule right after this check, no harm results, because the
+    /// node writes its declaration again.
     async fn undeclared(
         self,
         records: &[ScheduleRecord],

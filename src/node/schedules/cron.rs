@@ -1,7 +1,7 @@
 //! [`Schedule`], which computes the ticks of a cron expression in a time zone.
 //!
-//! The cron library only matches local times here. It would treat lists and steps of hours like
-//! wildcards at a clock change, so this module maps local times to instants itself.
+//! The cron library is used only to match local times, and this module maps them to instants. At a
+//! daylight saving change, the library would treat lists and steps of hours like wildcards.
 
 use std::str::FromStr;
 
@@ -24,7 +24,8 @@ const FIELDS: [(&str, Option<u16>); 7] = [
     ("year", None),
 ];
 
-/// Returns the fields of an expression, starting with the second.
+/// Splits a cron expression into its fields, starting with the seconds field, which defaults to
+/// `0`.
 fn fields(expression: &str) -> Vec<&str> {
     let mut fields: Vec<&str> = expression.split_whitespace().collect();
     if fields.len() == 5 {
@@ -97,10 +98,11 @@ impl Schedule {
     /// sixth field at the start gives the second. For example, `0 3 * * MON-FRI` means 03:00 from
     /// Monday to Friday.
     ///
-    /// As in cron, a day must match both day fields if one of them starts with `*`, and otherwise
-    /// either of them. A step that exceeds its field, such as `*/90` for minutes, parses and selects
-    /// one value. [`Mesh::add_schedule`](crate::Mesh::add_schedule) refuses it, and a node that
-    /// declares it logs a warning.
+    /// As in cron, if the day-of-month or the weekday field starts with `*`, a day must match both
+    /// fields. Otherwise it must match either. A step that exceeds its field's range, such as
+    /// `*/90` for minutes, parses but selects only one value.
+    /// [`Mesh::add_schedule`](crate::Mesh::add_schedule) refuses it, and a node that declares it
+    /// logs a warning.
     ///
     /// # Errors
     ///
@@ -213,8 +215,8 @@ impl Schedule {
         }
     }
 
-    /// Returns the first instant after `time` at which the local clock reaches or passes a matching
-    /// time for the first time.
+    /// Returns the next tick after `time`, counting each matching local time once. A repeated local
+    /// time ticks only at its first occurrence, and a skipped one ticks when the clock changes.
     fn next_once(&self, time: Timestamp) -> Option<Timestamp> {
         let mut local = self.zone.to_datetime(time);
         loop {

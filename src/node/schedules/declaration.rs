@@ -25,7 +25,8 @@ impl ScheduleDeclaration {
         schedule: &Schedule,
         make: impl Fn(SystemTime) -> Enqueue<J> + Send + 'static,
     ) -> Self {
-        // With an invalid name, the job of each tick is refused, and that error is logged.
+        // Replace an invalid handler name with a placeholder. The job of each tick is then refused,
+        // and that error is logged.
         let handler = HandlerName::new(J::NAME).or_else(|_| HandlerName::new("(invalid)"));
         let handler = handler.expect("the replacement is visible text");
         let make =

@@ -13,7 +13,7 @@ pub enum ScheduleChangeError {
     /// The name of the new schedule is invalid.
     #[error("schedule name: {0}")]
     BadName(#[from] NameError),
-    /// The job is invalid, too large, or has an option that cannot repeat.
+    /// The job is invalid, too large, or has an option that a recurring job cannot have.
     #[error("the job cannot be scheduled: {0}")]
     BadJob(String),
     /// The cron expression has a step that exceeds its field, such as `*/90` for minutes, or its
@@ -26,7 +26,7 @@ pub enum ScheduleChangeError {
         /// A description of the problem and its remedy.
         reason: String,
     },
-    /// A node took the trigger of this schedule, but stored no job.
+    /// A node handled the manual trigger of this schedule, but stored no job.
     #[error("a node took the trigger of `{0}`, but stored no job; see the logs of the nodes")]
     NotEnqueued(String),
     /// No schedule has this name.

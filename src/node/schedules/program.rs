@@ -15,7 +15,7 @@ use super::declaration::MakeJob;
 use super::template;
 
 pub(super) struct NodeProgram {
-    /// The functions of the schedules that are declared in code, by key.
+    /// The functions that create the jobs of schedules declared in code, by the schedule's row key.
     pub(super) functions: BTreeMap<String, MakeJob>,
     pub(super) max_attempts: Arc<BTreeMap<HandlerName, u32>>,
 }

@@ -1,4 +1,4 @@
-//! The task that drives a node's [`Scheduler`]. It owns no rules.
+//! The task that drives a node's [`Scheduler`]. All scheduling rules are in that state machine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +64,8 @@ impl SchedulerHandle {
         Self(sender)
     }
 
-    /// Waits for a sweep that starts after this call, whether or not it succeeds.
+    /// Requests a sweep, in which the scheduler rereads and advances the schedules. Waits until a
+    /// sweep that started after this call has ended, whether or not it succeeded.
     pub(crate) async fn sweep(&self, settings: Option<Vec<ScheduleDeclaration>>) {
         let (swept, done) = oneshot::channel();
         if self.0.send(SweepRequest { settings, swept }).await.is_ok() {

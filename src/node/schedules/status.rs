@@ -28,7 +28,8 @@ pub struct ScheduleStatus {
     pub zone: String,
     /// The policy for missed ticks.
     pub catch_up: CatchUp,
-    /// The options of its jobs. They are empty if the schedule is declared in code, which creates each job.
+    /// The options of the schedule's jobs. They are empty for a schedule that is declared in code,
+    /// because a function creates each of its jobs.
     pub options: EnqueueOptions,
     /// Where the schedule is defined.
     pub source: ScheduleSource,
@@ -39,7 +40,8 @@ pub struct ScheduleStatus {
     pub paused_ms: Option<u64>,
     /// The time of the latest tick or manual trigger that stored a job.
     pub last_run_ms: Option<u64>,
-    /// The id of that job, or `None` if it is no longer in the store.
+    /// The id of the job that was stored at `last_run_ms`, or `None` if it is no longer in the
+    /// store.
     pub last_job: Option<JobId>,
     /// The time of the latest tick, if it stored nothing because an unfinished job had its unique key.
     pub duplicate_ms: Option<u64>,
@@ -92,7 +94,8 @@ impl ScheduleStatus {
         }
     }
 
-    /// Describes a schedule of which only the key can be read.
+    /// Returns the status of a schedule whose record is unreadable, so that only its name and
+    /// handler are known.
     pub(super) fn unreadable(name: String, handler: HandlerName) -> Self {
         Self {
             name,

@@ -6,7 +6,8 @@ use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::Due;
 use meshwork_protocol::options::EnqueueOptions;
 
-/// The largest job that is stored with a schedule, as JSON. It is rewritten at each tick.
+/// The maximum JSON size of a job that is stored with a schedule. It is kept small because each
+/// tick rewrites it.
 const STORED_JOB_BYTES_MAX: usize = 16 << 10;
 
 /// A validated job that can be enqueued repeatedly.
@@ -34,7 +35,8 @@ impl Template {
         if matches!(job.terms.expires, Some(Due::At { .. })) {
             return Err("a job that repeats cannot expire at a fixed time; use `expires_in`".into());
         }
-        // Equal jobs must give equal text, so that nodes recognize their own declaration.
+        // Clear the fields that vary. Equal jobs must serialize to equal JSON, so that a node
+        // recognizes its own declaration in the store.
         (job.id, job.due, job.terms.trace) = (JobId::from_parts(0, [0; 10]), Due::AtOnce, None);
         let json = write_job(&job).map_err(|error| error.to_string())?;
         if json.len() > STORED_JOB_BYTES_MAX {
@@ -53,7 +55,7 @@ pub(super) fn decode(json: &str) -> Result<UntypedEnqueue, String> {
     read(json)?.into_request().map_err(|error| error.to_string())
 }
 
-/// Returns the options of a stored template, or none if it is unreadable.
+/// Returns the job options of a stored template, or empty options if it is unreadable.
 pub(super) fn options(json: &str) -> EnqueueOptions {
     let mut options = read(json).map(|job| job.options).unwrap_or_default();
     options.id = None;

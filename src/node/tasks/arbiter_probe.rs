@@ -66,7 +66,8 @@ mod tests {
         blocked.spawn_fn(move || assert!(held.recv().is_err()));
         let named = |name: &str, arbiter: &Arbiter| (name.to_owned(), arbiter.handle());
         let arbiters = vec![named("a", &free), named("b", &free), named("c", &blocked)];
-        // Time passes only after the free arbiter has answered, however late its thread runs.
+        // Pause the clock, and advance it only after the unblocked arbiter has responded, however
+        // late its thread runs.
         tokio::time::pause();
         let mut found = pin!(first_blocked(arbiters, Duration::from_millis(80)));
         let mut name = None;

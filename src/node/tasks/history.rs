@@ -1,7 +1,7 @@
 //! Adds the node's figures to the mesh's [history](meshwork_protocol::history) every 20 s.
 //!
-//! The node that prunes also takes an overview once a minute. That records the backlog and the
-//! onset of problems, even while there is no viewer.
+//! The node that prunes old jobs also takes an overview once a minute. That records the backlog and
+//! the start of each problem, even while nobody views the dashboard.
 
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -27,12 +27,14 @@ use crate::node::overview::Overviews;
 /// behind that request.
 const INTERRUPTED_PER_READ: usize = 100;
 
-/// The maximum random delay of a write, which makes conflicts between nodes rare.
+/// The maximum random delay before a write to the history. It makes write conflicts between nodes
+/// rare.
 const SPREAD_MS: u64 = 5_000;
 /// How long a shutdown or a viewer waits for the node's latest figures to be stored.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
 
-/// Whether to measure the store's clock offset before timestamping an addition.
+/// Whether to measure the offset of the store's clock again before timestamping new history
+/// figures.
 #[derive(Clone, Copy, PartialEq)]
 enum Offset {
     Measure,
@@ -43,11 +45,13 @@ pub(crate) struct HistoryRecorder {
     node: NodeId,
     store: StoreHandle,
     metrics: Arc<Metrics>,
-    /// The marks that have not been collected yet, timestamped by this machine's clock.
+    /// The chart marks, such as node starts, that `collect` has not taken yet. They are timestamped
+    /// by this machine's clock.
     marks: Mutex<Rollup>,
     /// The store's clock minus this machine's.
     offset_ms: AtomicI64,
-    /// The writer of pending additions, and the time of the last collection.
+    /// The writer, which holds the figures that are not stored yet, and the time of the last call
+    /// to `collect`.
     writer: tokio::sync::Mutex<(RollupWriter, Instant)>,
 }
 
@@ -84,8 +88,8 @@ impl HistoryRecorder {
     pub(crate) async fn run(self: Arc<Self>, overviews: Overviews, ring: Arc<ArcSwap<HashRing>>) {
         self.mark(MarkKind::Start, format!("node {} started", self.node));
         self.catch_up().await;
-        // Skip the first write, but collect its figures, so that they are not charted with the next
-        // minute's.
+        // At the first write time, collect the figures without storing them. Otherwise they could
+        // be charted together with those of the next minute.
         let first_interval = sleep(Duration::from_millis(WRITE_EVERY_MS));
         sleep(self.until_next_write()).await;
         self.collect(Offset::Reuse).await;
@@ -113,7 +117,8 @@ impl HistoryRecorder {
         local_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
     }
 
-    /// Turns the figures since the last call into an addition. An idle node sends no request.
+    /// Timestamps the figures gathered since the last call, and queues them for writing. If there
+    /// are none, this sends no store request.
     async fn collect(&self, offset: Offset) {
         let (writer, taken) = &mut *self.writer.lock().await;
         self.attribute_interrupted().await;
@@ -137,7 +142,8 @@ impl HistoryRecorder {
 
     /// Counts interrupted attempts under their handlers and queues, which only the store knows.
     ///
-    /// The caller holds the writer's lock. After an outage or a cancellation, the jobs wait for the next call.
+    /// The caller must hold the writer's lock. If the store is unavailable or this future is
+    /// dropped, the remaining attempts are counted by the next call.
     async fn attribute_interrupted(&self) {
         loop {
             let jobs: Vec<_> =

@@ -3,7 +3,7 @@
 //! `JobContext::progress` puts a report into a table that all handlers of the node share, and
 //! returns. The first report wakes this task, which writes all pending reports in one request and
 //! then sleeps for a second. Frequent reports therefore cause one write per second, unless a job
-//! needs its report written before it snoozes. The task is idle if there are none.
+//! needs its report written before it snoozes. The task is idle while there are no reports.
 
 use std::sync::Arc;
 use std::time::Duration;

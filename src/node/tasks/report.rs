@@ -25,7 +25,8 @@ pub(crate) async fn publish(lease_term: Duration, recipients: ReportRecipients) 
         let exclusions = exclusions.send(ReadExclusions).await.unwrap_or_default();
         let owner = identity.owner();
         let generation = owner.generation;
-        // The load also counts the jobs that are started ahead and wait for a slot.
+        // Cap the count at the number of slots, because the load includes jobs that are marked as
+        // started but still wait for a slot.
         let running = load.load().running.min(identity.slots);
         let attempts = std::mem::take(&mut *metrics.attempts());
         let known = identity.links();

@@ -1,12 +1,13 @@
 //! Deletes finished jobs from the store when their retention period is over.
 //!
-//! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
-//! which deletes at most 512 jobs per request and normally uses a third of the store's time. Unless
-//! pruning is behind, the store releases the freed disk space after each batch, at the same pace.
+//! Only the node that owns `PRUNE_KEY` on the hash ring does this. It drives [`Pruner`], which
+//! deletes at most 512 jobs per request and normally keeps the store busy a third of the time.
+//! Unless pruning has fallen behind, the freed disk space is released after each batch, throttled
+//! in the same way.
 //!
-//! The stored rules are read before each batch. If they have changed, the node first declares its
-//! own periods again, because the store may have lost them. Every node also repeats its declaration
-//! once a minute, which resolves any disagreement with a departed node.
+//! The stored retention rules are read before each batch. If they have changed, the node first
+//! writes its own configured periods again, because the store may have lost them. Every node also
+//! rewrites its periods once a minute, which resolves any disagreement with a node that has left.
 
 use std::collections::HashSet;
 use std::time::Duration;

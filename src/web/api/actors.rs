@@ -95,14 +95,16 @@ fn refusal(error: ActorError) -> ApiError {
 }
 
 pub(super) async fn replace(call: ApiRequest) -> ApiResult {
-    /// `RequestFields` treats `null` as absent, but `null` is a valid actor state.
+    /// Parse `state` separately. `RequestFields` treats `null` as absent, but `null` is a valid
+    /// actor state.
     #[derive(Deserialize)]
     struct Body {
         state: Box<RawValue>,
     }
 
     let (tenant, address) = target(&call)?;
-    // The parser's error would quote a body that was encoded twice, and the audit log would keep it.
+    // Check this before parsing. For a body that was JSON-encoded twice, the parser's error would
+    // quote the actor's state, which would end up in the audit log.
     if !call.body.trim_ascii_start().starts_with(b"{") {
         return Err(ApiError::new(StatusCode::BAD_REQUEST, "the body must be a JSON object"));
     }

@@ -15,8 +15,8 @@ use super::request::{ApiRequest, ApiResult, ok};
 use crate::web::audit;
 use crate::web::error::ApiError;
 
-/// The maximum number of waiting jobs counted when listing limits. Operators tend to edit a limit
-/// just when its backlog is longest.
+/// The maximum number of waiting jobs that are counted when listing limits. It keeps the listing
+/// fast under a long backlog, which is just when operators tend to edit a limit.
 const WAITING_MAX: u32 = 20_000;
 
 pub(super) async fn pause_queue(call: ApiRequest) -> ApiResult {
@@ -86,7 +86,7 @@ fn limit(body: &RequestFields) -> Result<Limit, ApiError> {
         (None, None) => Limit::new(),
     };
     (limit.concurrency, limit.burst) = (count("concurrency")?, count("burst")?);
-    // The ranges are checked above, which leaves only a burst without a rate.
+    // The ranges were checked above, so the only remaining error is a `burst` without a `rate`.
     limit.check().map_err(|error| body.bad("burst", error))?;
     Ok(limit)
 }

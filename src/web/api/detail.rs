@@ -185,8 +185,8 @@ fn body(stored: &JobWithRelations) -> JobBody<'_> {
     }
 }
 
-/// Returns all options. For compatibility, the route's original keys are present even if they are
-/// not set.
+/// Returns all options of a job as JSON. For compatibility, the fields that this route has always
+/// returned are present even if they are not set.
 fn options(JobDetails { options, origin, .. }: &JobDetails) -> Value {
     let ms =
         |time: Option<Duration>| time.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));

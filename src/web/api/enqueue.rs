@@ -40,7 +40,8 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
         && job.terms.serial.is_none()
         && job.terms.after.is_none();
     check_prerequisites(node, &job).await?;
-    // Admit the waiter before storing the job, so that a rejection means that nothing was stored.
+    // Check the limit on waiting requests before storing the job, so that a rejected request stores
+    // nothing.
     let waiter = OutcomeWaiter::admit(&call, WaiterKind::Producer)?;
     let Accepted { id, duplicate, .. } = store(node, job).await.map_err(refusal)?;
     let (code, verb) = match duplicate {
@@ -56,8 +57,8 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
     if duplicate || !is_due {
         outcome = match OutcomeBody::read(node.admin(), id).await {
             Ok(stored) => stored,
-            // Redaction depends on the existing job's handler, which may differ and is unknown
-            // without this read.
+            // Fail for a duplicate. Redacting the response needs the existing job's handler, which
+            // may differ from the requested one and is unknown without this read.
             Err(refusal) if duplicate => return Err(refusal),
             Err(_) => outcome,
         };
@@ -68,7 +69,8 @@ pub(super) async fn enqueue(call: ApiRequest) -> ApiResult {
     Ok(ApiResponse::json(code, call.page.redact(EnqueueResponse { outcome, duplicate })))
 }
 
-/// Refuses a job that names an unknown prerequisite, as an import does. The store would cancel it.
+/// Refuses a job that names an unknown prerequisite, as `meshwork enqueue --from` does. The store
+/// would otherwise cancel the job.
 async fn check_prerequisites(node: &Mesh, job: &UntypedEnqueue) -> Result<(), ApiError> {
     let after: BTreeSet<_> = job.terms.prerequisites().iter().map(|it| it.job).collect();
     let look_up = |jobs| node.admin().lookup(jobs);
@@ -92,8 +94,8 @@ async fn store(node: &Mesh, job: UntypedEnqueue) -> Result<Accepted, EnqueueErro
     let mut batch = Batch::new();
     batch.push_untyped(job);
     let tickets = match node.enqueue_batch(batch.clone()).await {
-        // A client behind a load balancer cannot choose a node that knows the handler. The job is stored
-        // as the command line would store it.
+        // Accept a handler that this node does not know, because a client behind a load balancer
+        // cannot choose its node. The job is stored as the command line would store it.
         Err(EnqueueError::UnknownHandler(_)) => {
             Placer::new(node.store().call(Leases).await?).enqueue(node.store(), batch).await?
         }

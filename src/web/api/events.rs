@@ -22,7 +22,8 @@ use crate::web::access;
 use crate::web::dashboard::{Shared, WaiterKind};
 use crate::web::request_limiter::RequestGuard;
 
-/// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
+/// The interval at which an idle event stream sends a comment line. This keeps proxies from closing
+/// the stream, and detects a client that has disconnected.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The id of the event with the outcome, which an `EventSource` sends back when it reconnects.
 const OUTCOME_ID: &str = "outcome";
@@ -45,11 +46,13 @@ classify! { Emitted: public(handler), item => item(handler.as_str()) }
 pub(super) async fn follow(call: ApiRequest) -> ApiResult {
     let (id, from) = (call.job()?, call.query.number("from", 0..=u64::MAX)?);
     let last = access::header(&call.request, "last-event-id");
-    // This status stops an `EventSource`, which otherwise reconnects whenever a stream ends.
+    // The client already has the outcome. Status 204 stops an `EventSource`, which otherwise
+    // reconnects whenever a stream ends.
     if last == Some(OUTCOME_ID) {
         return Ok(ApiResponse::no_content());
     }
-    // An `EventSource` reconnects with its first URL, so the header wins.
+    // `Last-Event-ID` overrides the `from` parameter, because an `EventSource` reconnects with its
+    // original URL.
     let from = last.and_then(|id| id.parse::<u64>().ok()?.checked_add(1)).or(from).unwrap_or(0);
     let page = call.page;
     let guards = (page.admit_waiter(WaiterKind::Reader)?, RequestGuard::of(&call.request));

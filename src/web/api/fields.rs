@@ -43,7 +43,7 @@ impl<'de> Visitor<'de> for JsonMembers<'de> {
 
 /// Named values, none of which is unknown or repeated. A JSON `null` counts as absent.
 pub(super) struct RequestFields {
-    /// Precedes the names in errors, such as `filter.`.
+    /// The prefix of field names in error messages, such as `filter.`.
     prefix: String,
     /// A query's values as they were given, or an object's values as JSON text.
     values: Vec<(String, String)>,
@@ -54,7 +54,8 @@ impl RequestFields {
     pub(super) fn of_query(query: &str, known: &[&str]) -> Result<Self, ApiError> {
         let Query::<Vec<(String, String)>>(mut values) =
             Query::from_query(query).map_err(|e| ApiError::bad("query", e))?;
-        // Some generated clients repeat the parameter of a list, whatever the OpenAPI file says.
+        // Merge repeated `status` parameters. Some generated clients send a list that way,
+        // regardless of the OpenAPI file.
         let items: Vec<_> =
             values.extract_if(.., |(name, _)| name == LIST).map(|(_, it)| it).collect();
         values.extend((!items.is_empty()).then(|| (LIST.into(), items.join(","))));
@@ -84,8 +85,8 @@ impl RequestFields {
                 return Err(self.bad(name, "given more than once"));
             }
         }
-        // Sort in the order of `known`, so that the audit log's truncation cannot cut off an action
-        // that follows many ids.
+        // Sort the fields in the order of `known`. The audit log truncates long text, and would
+        // otherwise lose an `action` field that follows many ids.
         self.values.sort_by_key(|(name, _)| known.iter().position(|it| it == name));
         Ok(self)
     }
@@ -141,7 +142,8 @@ impl RequestFields {
         chosen.ok_or_else(|| self.expected(name, format!("one of {}", names.join(", "))))
     }
 
-    /// Reads a condition that is `true` or absent. Ignoring a `false` would widen a filter.
+    /// Reads a filter condition that must be `true` or absent. `false` is rejected, because
+    /// ignoring it would make the filter match more jobs than intended.
     pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.given(name) {
             None => Ok(false),
@@ -182,8 +184,8 @@ impl RequestFields {
         items.iter().map(|item| self.parse(name, item)).collect::<Result<_, _>>().map(Some)
     }
 
-    /// Reads a nested JSON object. A `null` in it is refused, because a client's unset variable must not
-    /// widen a filter.
+    /// Reads a nested JSON object. A `null` value in it is refused, because an unset variable in a
+    /// client must not make a filter match more jobs.
     pub(super) fn object(&self, name: &str, known: &[&str]) -> Result<Option<Self>, ApiError> {
         let Some(given) = self.given(name) else { return Ok(None) };
         let members = serde_json::from_str(given).map_err(|_| self.expected(name, "an object"))?;

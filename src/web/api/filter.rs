@@ -70,7 +70,7 @@ fn short_text(fields: &RequestFields, name: &str) -> Result<Option<String>, ApiE
     match fields.text::<String>(name)? {
         Some(text) if bytes(&text) > KEY_BYTES_MAX => Err(fields
             .bad(name, format!("has {} bytes, at most {KEY_BYTES_MAX} are allowed", text.len()))),
-        // PostgreSQL would reject the statement.
+        // PostgreSQL rejects text that contains a NUL character.
         Some(text) if text.contains('\0') => {
             Err(fields.bad(name, "contains a NUL character; remove it"))
         }

@@ -1,7 +1,7 @@
 //! The stable HTTP API under `/api/v1`, which `openapi.json` describes.
 //!
-//! `routes` holds the table of routes. It authenticates each request and reads its input, so a handler
-//! receives a `Call` that has passed those checks.
+//! `routes` holds the table of routes. It authenticates each request and reads its input, so a
+//! handler receives an `ApiRequest` that has passed those checks.
 
 mod actors;
 mod changes;

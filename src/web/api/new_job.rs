@@ -12,8 +12,9 @@ use serde_json::Value;
 use super::fields::JsonMembers;
 use crate::web::error::ApiError;
 
-/// The maximum number of members examined. It exceeds the number of valid fields, so a longer
-/// object has an unknown or repeated field within this prefix.
+/// The maximum number of JSON members that are examined to find the invalid field. It exceeds the
+/// number of valid fields, so in a longer object, one of the examined members must be unknown or
+/// repeated.
 const MEMBERS_MAX: usize = OPTIONS.len() + 3;
 
 pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, ApiError> {
@@ -21,8 +22,8 @@ pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, ApiError> {
         let refusal = |status| ApiError::new(status, error.to_string());
         let members = match serde_json::from_slice(body) {
             Ok(JsonMembers(members)) => members,
-            // The parser's error would quote a doubly encoded job, which would then end up in the
-            // log.
+            // Do not return the parser's error. It would quote a job that was JSON-encoded twice,
+            // which would then end up in the log.
             Err(error) if error.is_data() => {
                 return ApiError::new(StatusCode::BAD_REQUEST, "the body must be a JSON object");
             }

@@ -55,7 +55,8 @@ impl OutcomeBody {
 
     pub(super) async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, ApiError> {
         let mut job = admin.describe(Describe::Jobs(vec![id])).await?.pop();
-        // The id of a duplicate from the inbox is an alias of another job.
+        // The id may be an alias. A job from the store's inbox that turned out to be a duplicate
+        // refers to the existing job.
         if job.is_none()
             && let Some(record) = admin.record(id).await?
         {
@@ -127,7 +128,7 @@ impl<'a> OutcomeWaiter<'a> {
             () = self.page.closed() => {}
             () = actix_rt::time::sleep(self.limit) => {}
         }
-        // Each waiter reads at most once per second, so this read needs no throttling.
+        // A waiting request gets here at most once per second, so this read needs no throttling.
         OutcomeBody::read(self.node.admin(), known.id).await.unwrap_or(known)
     }
 }

@@ -25,8 +25,8 @@ use super::task::{MovableTask, TaskKind, TenantQueue, next_poll};
 /// stock `HttpServer`, socket work is not isolated.
 ///
 /// actix-web runs middleware in reverse order of registration. Register `Tenants` after the
-/// middleware that tenants should be charged for, and before any that its key depends on, such as
-/// authentication.
+/// middleware that tenants should be charged for, and before any that is needed to identify the
+/// tenant, such as authentication.
 ///
 /// # Examples
 ///
@@ -119,8 +119,9 @@ pub struct TenantsService<K, S> {
     key: KeyFn<K>,
     /// Runs requests, from the call of the wrapped service to the end of the response's body.
     serving: FairExecutor<K>,
-    /// Runs connections between requests, under the tenant of the previous request. A proxy may
-    /// send another tenant's request next, which must not queue behind this tenant's handlers.
+    /// Runs connections between requests, under the tenant of the previous request. It is separate
+    /// from `serving` because a proxy may send another tenant's request next, which must not queue
+    /// behind this tenant's handlers.
     reading: FairExecutor<K>,
 }
 

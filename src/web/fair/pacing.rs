@@ -1,7 +1,7 @@
 //! Makes request and response bodies yield when their task has used up its time slice.
 //!
-//! actix-http polls a body that is always ready until the socket's buffer is full, which can take
-//! seconds. An executor cannot interrupt that poll, so the body has to end it.
+//! If a body is always ready, actix-http keeps polling it until the socket's buffer is full, which
+//! can take seconds. An executor cannot interrupt that, so the body itself has to yield.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ pub(super) type NextPiece<E = Box<dyn Error>> = Option<Result<Bytes, E>>;
 struct Pacer {
     /// The part of the latest chunk that has not been passed on.
     rest: Bytes,
-    /// The number of the task poll in which the body was last polled.
+    /// The value of `poll_number` when the body was last polled.
     last_poll: u64,
 }
 

@@ -37,7 +37,8 @@ const BACKLOG: i32 = 1_024;
 ///   in front of it, or use `Tenants` on an `HttpServer`.
 /// - `TCP_NODELAY` is always set, because a body that yields is written in several parts.
 /// - `HttpRequest::app_config` returns actix-web's default, `localhost:8080`, because actix-web has
-///   no public way to set it. It is the host of an HTTP/1.0 request without a `Host` header.
+///   no public way to set it. That value is used as the host of an HTTP/1.0 request without a
+///   `Host` header.
 ///
 /// See the [module documentation](super) for an example.
 #[must_use = "a server does nothing until `run` is called"]
@@ -47,7 +48,8 @@ pub struct FairServer {
     builder: ServerBuilder,
     addresses: Vec<SocketAddr>,
     settings: ConnectionSettings,
-    /// The settings as of [`run`](Self::run), so that they also apply to earlier listeners.
+    /// The settings at the time [`run`](Self::run) is called. Listeners read these, so that a
+    /// setting also applies to listeners that were added before it.
     final_settings: Arc<OnceLock<ConnectionSettings>>,
 }
 

@@ -85,13 +85,14 @@ pub(super) enum TaskKind {
 /// A future that runs in a [`TenantQueue`].
 pub(super) struct MovableTask {
     pub(super) kind: TaskKind,
-    /// Empty during a poll, so that a future that panics is never polled again.
+    /// The future is taken out during each poll, so that one that panics is never polled again.
     future: Cell<Option<LocalBoxFuture<'static, ()>>>,
     queue: RefCell<TenantQueue>,
     /// The number of moves so far. Only the carrier with this number may poll the future.
     moves: Cell<u64>,
     poll_started: Cell<Instant>,
-    /// Wakes the current carrier, so that it ends even if the task moves between polls.
+    /// The waker of the current `TaskCarrier`. A move wakes that carrier, so that it exits even if
+    /// the move happens between polls.
     waker: Cell<Option<Waker>>,
 }
 

@@ -1,8 +1,8 @@
 //! Tracks the jobs whose prerequisites are not stored yet, and maps the ids of duplicates to the
 //! jobs that hold their unique keys.
 //!
-//! Both can grow with the input, so they are kept in a temporary SQLite database. SQLite holds it in a
-//! small cache, and creates a file only when that is full.
+//! Both collections can grow with the input, so they are kept in a temporary SQLite database.
+//! SQLite keeps the database in a small cache, and creates a file only when the cache is full.
 
 use meshwork::JobId;
 use rusqlite::{Connection, OptionalExtension, Result, Row};
@@ -28,8 +28,8 @@ const STILL_HELD: &str = "
 
 pub(super) struct ImportBacklog {
     db: Connection,
-    // The number of held records. With `has_holders`, this avoids queries while the tables are
-    // empty, as they are in most imports.
+    // The number of records that are held back for missing prerequisites. This count and
+    // `has_holders` avoid queries while the tables are empty, as they are in most imports.
     held: u64,
     has_holders: bool,
 }
@@ -41,8 +41,8 @@ impl ImportBacklog {
         Ok(Self { db, held: 0, has_holders: false })
     }
 
-    /// Records that the job `id` was not stored because `holder` has its unique key. With `None`, records
-    /// that `id` is in the store itself.
+    /// Records that the job `id` was not stored because `holder` has its unique key. If `holder` is
+    /// `None`, records that the job was stored under its own id.
     pub(super) fn set_holder(&mut self, id: JobId, holder: Option<JobId>) -> Result<()> {
         if let Some(holder) = holder {
             self.has_holders = true;
@@ -57,7 +57,8 @@ impl ImportBacklog {
         Ok(())
     }
 
-    /// Returns the job that `id` stands for, which is normally `id` itself.
+    /// Returns the job that holds the unique key if `id` was a duplicate, and otherwise `id`
+    /// itself.
     pub(super) fn resolve(&self, id: JobId) -> Result<JobId> {
         if !self.has_holders {
             return Ok(id);

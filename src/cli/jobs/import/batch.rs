@@ -4,8 +4,8 @@ use meshwork_protocol::store::NewJob;
 
 use super::record::RecordLocation;
 
-/// The number of jobs in a full batch. Commits then cost little, and nodes that share the database are
-/// not kept waiting.
+/// The number of jobs in a full batch. It is large enough to spread the cost of a commit, and small
+/// enough not to delay nodes that share the database.
 const BATCH_JOBS_MAX: usize = 1_000;
 /// The size of the JSON text at which a batch is full.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -27,7 +27,7 @@ pub(super) struct ImportBatch {
     pub(super) invalid: Vec<(RecordLocation, String)>,
     /// The position up to which the input has been read.
     pub(super) end: u64,
-    /// Positions count the items of an array, rather than lines.
+    /// Whether positions count the items of a JSON array, rather than lines.
     pub(super) counts_items: bool,
     bytes: usize,
 }

@@ -9,7 +9,8 @@ use super::record::{InputRecord, RECORD_BYTES_MAX};
 use super::table::{CsvLayout, DELIMITERS};
 use crate::cli::jobs::args::InputFormat;
 
-/// The number of non-blank lines that are examined. An import stops after as many invalid lines.
+/// The number of non-blank lines that are sampled to detect the format. It equals the number of
+/// invalid lines at which an import stops.
 const SAMPLE_LINES: usize = 101;
 /// The maximum size of the sample, which may end within a line.
 const SAMPLE_BYTES: usize = 2 * RECORD_BYTES_MAX;
@@ -65,7 +66,8 @@ pub(super) fn detect(
             // An array starts after some other text, so the following objects are its items, not
             // separate records.
             (_, true) => (may_be_json, has_late_array) = (false, true),
-            // An invalid first line does not invalidate the other lines.
+            // A JSON object on a later line decides the format, even though the first line was
+            // invalid.
             (_, false) if sample[start] == b'{' && starts_object(line) => {
                 return Ok((Format::Objects, sample));
             }
@@ -112,7 +114,7 @@ fn confirm_objects(input: &mut impl BufRead, sample: &mut Vec<u8>) -> io::Result
             None => [objects.finish(), None],
         };
         for InputRecord { location, json, .. } in records.into_iter().flatten() {
-            // The import reports a record that is too long or is not text.
+            // A record that is too long or is not text is reported later, during the import.
             let Ok(json) = json else { return Ok(()) };
             match serde_json::from_slice::<IgnoredAny>(&json) {
                 Ok(_) if json.trim_ascii_start().starts_with(b"{") => return Ok(()),

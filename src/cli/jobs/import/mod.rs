@@ -1,8 +1,9 @@
 //! Implements `meshwork enqueue --from`, which imports jobs from a file or stdin in bounded memory.
 //!
-//! A [`ImportReader`] on its own thread decodes the text, detects its format, and splits it into jobs. A
-//! [`ImportWriter`] stores them in batches. JSON objects are stored as they arrive, and an invalid one is
-//! skipped. A JSON array or a CSV file is first read to its end, so that a malformed one stores nothing.
+//! An [`ImportReader`] on its own thread decodes the text, detects its format, and splits it into
+//! jobs. An [`ImportWriter`] stores them in batches. JSON objects are stored as they arrive, and an
+//! invalid one is skipped. A JSON array or a CSV file is first read to its end, so that nothing is
+//! stored if it is malformed.
 
 mod array;
 mod backlog;

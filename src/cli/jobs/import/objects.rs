@@ -18,7 +18,7 @@ pub(super) struct Objects {
 struct OpenRecord {
     line: u64,
     indent: usize,
-    /// The first line has only the opening brace.
+    /// Whether the record is pretty-printed, with only the opening brace on its first line.
     is_pretty: bool,
     depth: usize,
     /// One bit per open bracket, set for `[`. The lowest bit is the innermost bracket.
@@ -28,8 +28,8 @@ struct OpenRecord {
 }
 
 impl Objects {
-    /// Takes the next line, and returns the records that it completes. A line that `is_cut` was longer
-    /// than [`RECORD_BYTES_MAX`].
+    /// Takes the next line, and returns the records that it completes. `is_cut` means that the line
+    /// was truncated at [`RECORD_BYTES_MAX`].
     pub(super) fn push(&mut self, line: &[u8], is_cut: bool) -> [Option<InputRecord>; 2] {
         let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
         let (content, indent) = (line.trim_ascii(), line.len() - line.trim_ascii_start().len());
@@ -77,7 +77,7 @@ impl Objects {
         Some(InputRecord { location: RecordLocation::line(line), end: self.line, json })
     }
 
-    /// Returns the last line that is not part of an unfinished record.
+    /// Returns the number of the last line that is not part of an unfinished record.
     pub(super) fn end(&self) -> u64 {
         self.open.as_ref().map_or(self.line, |open| open.line - 1)
     }

@@ -36,7 +36,8 @@ impl ImportReader {
     /// Reads until the input ends or fails, or until the import has stopped.
     pub(super) fn run(&self, source: ImportSource) {
         if let Err(error) = self.read(source) {
-            // An import that has stopped does not need the error.
+            // Sending fails only if the import has already stopped, and then the error is not
+            // needed.
             let _ = self.batches.blocking_send(Err(error));
         }
     }

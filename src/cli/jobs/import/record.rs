@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-/// The longest text of one job: the largest arguments, with room for the job's options.
+/// The maximum size of one job's JSON text. It fits the largest arguments plus the job's options.
 pub(super) const RECORD_BYTES_MAX: usize = 2 << 20;
 
 /// The error for text that cannot be decoded.

@@ -17,7 +17,7 @@ pub(super) struct ImportReport {
     pub(super) done: u64,
     /// No record after this position has been sent to the store.
     pub(super) begun: u64,
-    /// Positions count the items of an array, rather than lines.
+    /// Whether positions count the items of a JSON array, rather than lines.
     pub(super) counts_items: bool,
 }
 

@@ -1,10 +1,12 @@
 //! Splits CSV text into rows of values.
 //!
 //! A quoted value is kept exactly, including its line ends and the whitespace within its quotes. An
-//! unquoted value loses the whitespace around it. `csv` and `csv-core` do not report which of the two a
-//! value was, and reject no input: they drop a quote that was not doubled, and let an unclosed one take
-//! the rest of the file. They also split `a, "b,c"` into three values. Correcting that takes the same
-//! state machine as splitting does.
+//! unquoted value loses the whitespace around it.
+//!
+//! The crates `csv` and `csv-core` are not used, because they do not report whether a value was
+//! quoted, and never reject input. They drop a quote that was not doubled, let an unclosed quote
+//! consume the rest of the file, and split `a, "b,c"` into three values. Correcting their output
+//! would need the same state machine as splitting the text here.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead};
@@ -22,7 +24,7 @@ pub(super) fn invalid(line: u64, error: &str) -> io::Error {
 #[derive(Default)]
 pub(super) struct CsvRow {
     pub(super) line: u64,
-    /// The last line, which is later if a value contains line breaks.
+    /// The row's last line. It differs from `line` if a value contains line breaks.
     pub(super) end: u64,
     pub(super) cells: Vec<Vec<u8>>,
     /// A line on which text follows the closing quote of a value.
@@ -51,7 +53,7 @@ impl CsvRow {
 /// The position within a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CellState {
-    /// No more than whitespace has been read.
+    /// Nothing but whitespace has been read so far.
     Start,
     Unquoted,
     Quoted,
@@ -103,7 +105,7 @@ impl<R: BufRead> CsvRows<R> {
 
     /// Adds a value to `row`, and returns `true` if another one follows.
     fn read_cell(&mut self, row: &mut CsvRow, room: &mut usize) -> io::Result<bool> {
-        // `plain` is the value if it turns out to be unquoted.
+        // `plain` collects the raw bytes, which become the value if it turns out to be unquoted.
         let (mut state, mut plain, mut quoted) = (CellState::Start, Vec::new(), Vec::new());
         let (mut indent, mut has_more) = (0, false);
         let is_comment =

@@ -1,9 +1,10 @@
 //! Detects table rows that look like totals or units instead of data.
 //!
-//! These are guesses, and a customer can be called Total. Such a row therefore gets a warning, and is
-//! imported like any other.
+//! Detection is only a guess, since a customer can be named "Total". A suspect row therefore gets a
+//! warning, but is imported like any other.
 
-/// The number of rows that get a warning of their own. A report can have a subtotal on every page.
+/// The maximum number of totals rows that each get a warning. It is bounded because an exported
+/// report can have a subtotal on every page.
 const WARNINGS_MAX: usize = 10;
 
 /// The words with which spreadsheets label a sum.
@@ -50,7 +51,8 @@ impl CellKind {
     }
 }
 
-/// Reads `$1,234.50` and `1.234,5 €` alike. A separator before exactly three digits groups thousands.
+/// Parses an amount in either notation, `$1,234.50` or `1.234,5 €`. A separator followed by exactly
+/// three digits is taken as a thousands separator.
 fn amount(value: &str) -> Option<f64> {
     let (whole, fraction) = match value.rsplit_once(['.', ',']) {
         Some((whole, rest)) if rest.matches(char::is_numeric).count() != 3 => (whole, rest),
@@ -89,15 +91,15 @@ impl Column {
     }
 }
 
-/// A row's line, and the kinds of its values.
+/// A row's line number, and the kinds of its values.
 type Shape = (u64, Vec<CellKind>);
 
 /// Examines the rows of one table, in bounded memory.
 #[derive(Default)]
 pub(super) struct SuspectRows {
     first: Option<Shape>,
-    /// The latest row other than the first, and whether it has a label from `LABELS`, either as a
-    /// whole value or at the start of its only text value.
+    /// The most recent row after the first, and whether it is labelled as a sum. It is labelled if
+    /// a word from `LABELS` is one of its values, or starts its only text value.
     latest: Option<(Shape, bool)>,
     columns: Vec<Column>,
     /// Column statistics since the last row of totals.
@@ -171,8 +173,8 @@ impl SuspectRows {
         }
         let numeric = self.columns.iter().zip(&first).filter(|(column, _)| column.is_numeric());
         let numeric: Vec<CellKind> = numeric.map(|(_, cell)| *cell).collect();
-        // A `1` may be the unit of a ratio or the first id. Count it as a unit only beside at least
-        // two textual units.
+        // A `1` in the first row may be the unit of a ratio, or simply the first id. Count it as a
+        // unit only if the row also has at least two units written as text.
         let texts = numeric.iter().filter(|it| **it == CellKind::Text).count();
         let is_unit = |cell: &CellKind| !matches!(cell, CellKind::Number(it) if *it != Some(1.0) || texts < 2);
         let is_units = texts > 0 && numeric.iter().all(is_unit);
@@ -190,8 +192,9 @@ impl SuspectRows {
         warnings.chain(rest).collect()
     }
 
-    /// Returns `true` if `last` adds up the rows above it. Ids such as 1, 2, 3 do that by chance, so a
-    /// short table also needs a gap or a label where the other rows have none.
+    /// Returns `true` if the row `last` is the sum of the rows above it. Ids such as 1, 2, 3 add up
+    /// by chance. In a short table, the last row must therefore also differ from the others by an
+    /// empty value or a label.
     fn is_sum(&self, first: &[CellKind], last: &[CellKind]) -> bool {
         let (mut sums, mut others, mut is_irregular) = (0, 0, false);
         for ((mut column, first), last) in self.columns.iter().copied().zip(first).zip(last) {

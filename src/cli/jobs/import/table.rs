@@ -25,12 +25,12 @@ pub(super) struct CsvLayout {
     header_line: u64,
     /// Another line that could be the header. If there is one, the file is rejected.
     other_header_line: Option<u64>,
-    /// A title or comments precede the header.
+    /// Whether a title or comments precede the header.
     has_title: bool,
     /// Whether to accept the header even if its names look like data.
     trusts_header: bool,
-    /// The sample has several columns and a row that matches the header, so it is a table whatever the
-    /// file's name.
+    /// Whether the sample is clearly a table, whatever the file's name. It is if it has several
+    /// columns and a row that matches the header.
     pub(super) is_evident: bool,
 }
 
@@ -63,7 +63,8 @@ impl CsvLayout {
                 trusts_header,
                 is_evident: named.is_some() || columns > 1 && matching > 1,
             };
-            // A delimiter that does not occur gives one column. The comma is the default then.
+            // A delimiter that does not occur in the sample yields one column. If all delimiters
+            // do, prefer the comma.
             let is_default = delimiter == b',';
             let score = if columns > 1 { (matching, columns) } else { (0, is_default.into()) };
             Some((score, layout))
@@ -82,8 +83,8 @@ impl CsvLayout {
 /// Returns the index of the header, and that of another row that could just as well be the header.
 ///
 /// A row with one value may be a title, or part of a single-column table. It counts as a title if
-/// it starts with `#` or is padded with delimiters. At most one unmarked row also counts as a
-/// title, if a blank line follows it.
+/// it is marked, which means that it starts with `#` or is padded with delimiters. At most one
+/// unmarked row also counts as a title, if a blank line follows it.
 fn find_header(rows: &[CsvRow]) -> (usize, Option<usize>) {
     let follows_blank = |at: usize| rows[at - 1].end + 1 < rows[at].line;
     let first = rows.iter().take_while(|row| is_comment(row)).count();

@@ -1,8 +1,9 @@
 //! Stores the batches of an import.
 //!
-//! Invariant: a job is inserted only if each of its prerequisites is in the store or earlier in the same
-//! insert. The store would otherwise cancel the job, and a corrected input could not replace it. Such a job
-//! is held in the [`ImportBacklog`] instead, and is rejected if the input ends without its prerequisites.
+//! Invariant: a job is inserted only if each of its prerequisites is in the store or earlier in the
+//! same insert. The store would otherwise cancel the job, and a corrected input could not replace
+//! it. A job with a missing prerequisite is held back in the [`ImportBacklog`], and is rejected if
+//! the prerequisite is still missing when the input ends.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -42,7 +43,8 @@ pub(super) struct ImportWriter<'a> {
     pub(super) maker: Arc<JobFactory>,
     pub(super) bar: ProgressBar,
     pub(super) signals: ShutdownSignals,
-    /// A signal that arrived during a request, and stops the import before the next one.
+    /// An operating-system signal that arrived during a store request. It stops the import before
+    /// the next request.
     pub(super) signal: Option<i32>,
     pub(super) backlog: ImportBacklog,
     /// The records that have left the backlog but are not stored yet, by position.
@@ -195,8 +197,8 @@ impl ImportWriter<'_> {
         {
             self.released.insert(location.position(), location);
             let job = self.maker.of_line(&json).map_err(ImportStopped::Failed)?;
-            // This lets a chain of jobs share one insert. If the job is rejected after all, its
-            // dependants are held again.
+            // Mark the job as available before it is stored, so that a chain of dependent jobs can
+            // share one insert. If the job is then rejected, its dependants are held back again.
             self.backlog.supply(job.spec.id)?;
             batch.push(ImportEntry { location, json, job });
         }
@@ -221,8 +223,8 @@ impl ImportWriter<'_> {
         Ok(())
     }
 
-    /// Reports the jobs that an early stop leaves unstored. All of them are named, because they precede
-    /// the position at which the import is resumed.
+    /// Reports the held-back jobs that remain unstored when the import stops early. All of them are
+    /// listed, because a resumed import starts after their positions and would miss them.
     pub(super) fn abandon_held(&mut self) {
         let done = self.report.done;
         for location in std::mem::take(&mut self.released).into_values() {
