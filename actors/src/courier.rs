@@ -43,7 +43,7 @@ pub struct Setup {
     pub table: Arc<ArcSwap<MemberTable>>,
     /// Opens the connections.
     pub connector: Arc<dyn Connector>,
-    /// `Relay`. Without it, a peer that is not a member is unreachable.
+    /// `Relay`. If this is `None`, peers that are not in the member table are unreachable.
     pub relay: Option<Recipient<Dispatch>>,
     /// `LeaseKeeper`, which is notified of failed connections.
     pub links: Option<Recipient<LinkObserved>>,
@@ -78,7 +78,8 @@ impl Courier {
             && !self.setup.endpoint.identity.links().is_unlinked(node)
     }
 
-    /// Returns the queue for `to`, unless that peer is absent or in backoff.
+    /// Returns the queue for `to`, and opens a stream if needed. Returns `None` if that peer is not
+    /// a live member, or if the backoff after a failed stream has not elapsed.
     fn queue(&mut self, to: &NodeId, ctx: &mut FairContext<Self>) -> Option<Rc<PeerQueue>> {
         let table = self.setup.table.load();
         let peer = table.get(to).filter(|peer| peer.is_present())?;
@@ -139,7 +140,7 @@ impl Courier {
         self.notify_peer(peer);
     }
 
-    /// Reports a loss to the peer, which may be waiting for replies.
+    /// Notifies the peer that payloads for it were lost, because it may be waiting for replies.
     fn notify_peer(&self, peer: &NodeId) {
         if let Some(losses) = self.incoming.get(peer) {
             // A failure is harmless: either a loss report is already pending, or the stream has
@@ -190,7 +191,8 @@ impl Handler<Attach> for Courier {
         }
         let (report, losses) = mpsc::channel(1);
         self.incoming.retain(|_, stream| !stream.is_closed());
-        // The peer has given up its older stream, whose remaining payloads would arrive out of order.
+        // A new stream means that the peer has abandoned its older one. Payloads still on the older
+        // stream would arrive out of order, so they are reported as lost.
         if self.incoming.insert(peer.node.clone(), report).is_some() {
             self.services.report_loss(&peer.node);
         }

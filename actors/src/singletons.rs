@@ -41,7 +41,7 @@ use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCaus
 pub struct Setup {
     /// This node.
     pub identity: Arc<Identity>,
-    /// The members.
+    /// The member table of the mesh.
     pub table: Arc<ArcSwap<MemberTable>>,
     /// `Courier`.
     pub dispatch: Recipient<Dispatch>,

@@ -56,8 +56,9 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
     /// The name under which the actors of this type are stored: 1 to 64 bytes of visible text without `/`.
     const NAME: &'static str;
 
-    /// The format number of the state. Raise it for a change that needs an [`upgrade`](Self::upgrade), or
-    /// that older nodes must not overwrite. They leave a newer state to other nodes.
+    /// The format number of the state. Raise it for a change that needs an
+    /// [`upgrade`](Self::upgrade), or that older nodes must not overwrite. A node that finds a
+    /// higher format number than its own leaves that actor to other nodes.
     const FORMAT: u32 = 0;
 
     /// Converts a state from a lower format number. The result is stored with the next message that
@@ -148,7 +149,7 @@ pub struct DurableContext<A> {
     pub(super) jobs: Vec<NewJob>,
     pub(super) signals: Vec<PostSignal>,
     pub(super) is_deleted: bool,
-    /// The size of the jobs and signals, in the units of a commit.
+    /// The size of the jobs and signals, in the units that count towards `BATCH_UNITS_MAX`.
     units: usize,
     actor: PhantomData<fn() -> A>,
 }
@@ -187,7 +188,8 @@ impl<A: DurableActor> DurableContext<A> {
         &self.address()[A::NAME.len() + 1..]
     }
 
-    /// Returns the context of the message's job, for its shared data, tenant and metadata. It has no steps.
+    /// Returns the context of the message's job, which gives access to its shared data, tenant and
+    /// metadata. That context does not support steps.
     pub fn job(&self) -> &JobContext {
         &self.job
     }
@@ -241,9 +243,10 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Sends a signal to a flow when this message is committed.
     ///
-    /// A unique key is looked up in this actor's tenant, unless the signal names another. If the flow is
-    /// unknown or has finished, the message still succeeds, and the node logs a warning. If the flow has
-    /// too many unread signals, the message fails and is retried.
+    /// If the signal addresses its flow by a unique key, the key is looked up in this actor's
+    /// tenant, unless the signal names another tenant. If the flow is unknown or has finished, the
+    /// message still succeeds, and the node logs a warning. If the flow has too many unread
+    /// signals, the message fails and is retried.
     ///
     /// # Errors
     /// Returns a permanent error if the signal is invalid, or exceeds the limit on jobs and signals

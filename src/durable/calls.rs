@@ -37,7 +37,7 @@ pub enum CallError {
     ///
     /// A message with an explicit id or a unique key stays queued and will run, because another
     /// producer may rely on it. Any other message is withdrawn without changing its actor, so it
-    /// can be sent again. Its clones are the same message, and are withdrawn with it.
+    /// can be sent again. Clones of an `Enqueue` are the same message, so they are withdrawn too.
     #[error(
         "the call gave up to end a deadlock: all places under the concurrency limit of {0} are \
          held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \

@@ -52,7 +52,7 @@ impl DeadlockWatch {
     pub(crate) async fn check(&mut self) -> Option<LimitTarget> {
         let limits = self.store.call(ListLimits { waiting_max: Some(1) }).await.ok()?;
         self.check_delay = next_check_delay(&limits, &self.caller, self.check_delay);
-        // The message matters only if one of the caller's own limits is reached.
+        // Read the message from the store only if one of the caller's own limits is exhausted.
         if shared_limits(&limits, &self.caller, &self.caller).is_empty() {
             return None;
         }
@@ -81,8 +81,8 @@ impl DeadlockWatch {
             }
             store.call(Delete { jobs: vec![job] }).await.ok()?.pop()
         };
-        // Spawn the task so that it completes even if the call is dropped. Otherwise a repeated
-        // call would find a cancelled message.
+        // Spawn the task so that it completes even if the call is dropped. Otherwise the message
+        // could be cancelled but not deleted, and a repeated call would find it.
         let task = task.boxed().shared();
         if let Some(arbiter) = Arbiter::try_current() {
             arbiter.spawn(task.clone().map(drop));

@@ -17,11 +17,12 @@ use meshwork_protocol::output::entry::{ChunkBody, OutputEntry};
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::JobRow;
 
-/// How long a reader prefers an announced report to the stored one, which lags by about a second.
+/// How long a follower prefers announced progress to the progress in the store, which lags by about
+/// a second.
 const REPORT_FRESH_FOR: Duration = Duration::from_secs(3);
 
 pub(crate) enum TailEvent {
-    /// The row has changed. If it has an outcome, this is the last event.
+    /// The job's row in the store has changed. If it has an outcome, this is the last event.
     Row(JobRow),
     Entry(OutputEntry),
     /// This many entries were skipped, because the store no longer has them.
@@ -30,7 +31,8 @@ pub(crate) enum TailEvent {
 
 pub(crate) type TailEvents = BoxStream<'static, Result<TailEvent, OutcomeError>>;
 
-/// Follows a job until its outcome, and its output if `from` is set. The stream rides out outages.
+/// Follows a job until it finishes. If `from` is set, the stream includes the job's output from
+/// that offset. The stream rides out store outages.
 pub(crate) fn events(
     poller: OutputPoller,
     live: Option<Live>,
@@ -136,8 +138,8 @@ impl Tail {
                 if row.recorded.is_some() {
                     (self.polls, self.announcements) = (None, None);
                 }
-                // The job was deleted during the poll. Yielding its outcome could hide that unread
-                // items are gone.
+                // The job was deleted during the poll. Report that instead of its outcome, which
+                // could hide that unread output is gone.
                 if polled.end.is_none() && self.seen.from.is_some() {
                     return Err(OutcomeError::NoSuchJob(self.job));
                 }
@@ -164,7 +166,8 @@ impl Tail {
 
 impl TailState {
     fn polled(&mut self, row: JobRow, end: u64) {
-        // If the poll has overtaken an announcement, wait for the announcement until the next poll.
+        // If the poll found output whose announcement has not arrived yet, wait for the
+        // announcement until the next poll before reading the store.
         let due = match &mut self.awaited_end {
             Some(awaited) if row.recorded.is_none() => std::mem::replace(awaited, end),
             _ => end,

@@ -52,9 +52,10 @@ impl AppRuntime {
 
     /// Runs `work` as a task of this runtime, and returns its result. A panic is passed on to the caller.
     ///
-    /// Unlike a task from `tokio::spawn`, it remains part of the calling attempt. It has the attempt's span
-    /// and log, can enqueue jobs during a shutdown, and is polled only after its caller was. A timeout, a
-    /// cancellation or an expired lease therefore stops it at its next `.await`.
+    /// Unlike a task from `tokio::spawn`, this task remains part of the calling attempt. It has the
+    /// attempt's span and log, and can enqueue jobs during a shutdown. It is polled only after each
+    /// poll of its caller, so a timeout, a cancellation or an expired lease stops it at its next
+    /// `.await`.
     ///
     /// In a flow, pass the returned future to a [step](crate::JobContext::step), and keep steps out of
     /// `work`. Your own task-local values are not passed on.

@@ -79,7 +79,8 @@ impl JobContext {
     /// ```
     #[must_use = "the child is not enqueued yet"]
     pub fn child<J: Job>(&self, name: impl AsRef<str>, job: Enqueue<J>) -> Enqueue<J> {
-        // A rewind repeats the code outside steps, which must not enqueue its jobs again.
+        // Derive the id from `fresh_run`, which a rewind does not change. A rewind repeats the code
+        // outside steps, and that code must not enqueue its jobs again.
         let parent = match self.fresh_run() {
             1 => self.id(),
             run => self.id().child(&format!("\nrun {run}")),
@@ -135,8 +136,9 @@ impl JobContext {
         }
     }
 
-    /// Validates and places a job that the store inserts as part of another write, which can neither
-    /// refuse the job nor wait for another job's row.
+    /// Validates a job and chooses its affinity, for insertion as part of another store write. Such
+    /// a write can neither refuse the job nor wait for another job's row, so options that need
+    /// either are rejected.
     pub(crate) fn place(
         &self,
         request: Result<UntypedEnqueue, EnqueueError>,
@@ -160,8 +162,8 @@ impl JobContext {
                 "such a job cannot have a unique key, a debounce key or prerequisites".into()
             );
         }
-        // Validate by a round trip through the JSON form, because every store can hold the jobs
-        // that it accepts.
+        // Validate the job by writing it as JSON and reading it back. Every store can hold any job
+        // that `read_jobs` accepts.
         let json = write_spec(&spec).map_err(|error| error.to_string())?;
         read_jobs(json.as_bytes()).map_err(|error| error.to_string())?;
         Ok(NewJob { spec: spec.into(), affinity, claim: false, start: false })

@@ -157,8 +157,9 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
                 for (attempt, to) in waiting.into_iter().filter(|(_, to)| !to.is_closed()) {
                     let is_wanted = !*attempt.cancelled.borrow();
                     let end = match is_shared && is_wanted && attempt.job.needs_own_call(&shared) {
-                        // Several jobs timed out on their own, so no single job is the cause. Do
-                        // not hold the slot for one timeout per job.
+                        // Several jobs have timed out even when run alone, so no single job is the
+                        // cause. Snooze the rest, instead of holding the slot for one timeout per
+                        // job.
                         true if timeouts > 1 && !attempt.job.spec.terms.at_most_once => {
                             AttemptEnd::Snoozed {
                                 reason: "other jobs of its chunk timed out".into(),
@@ -193,7 +194,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         let contexts: Vec<_> = jobs.iter().map(|(_, cx)| cx.clone()).collect();
         let call = Guarded::new(async {
             let results = self.handler.call(jobs, &first).await.map_err(JobError::into_end)?;
-            // Surplus results are kept, so that they are reported below.
+            // `cycle` keeps any surplus results, so that the wrong count is reported below.
             let results = contexts.iter().cycle().zip(results);
             Ok(results.map(|(cx, result)| checked_end_of::<J>(cx, result)).collect::<Vec<_>>())
         });

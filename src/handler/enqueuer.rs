@@ -94,7 +94,7 @@ impl Enqueuer {
         Ok(Ticket::of_request(spec.id, id))
     }
 
-    /// Returns the affinity and the job of a request that is inserted in a transaction.
+    /// Converts a request into its affinity and its job, for insertion in a transaction.
     pub(crate) fn place(
         &self,
         request: UntypedEnqueue,

@@ -175,7 +175,8 @@ impl JobError {
         }
     }
 
-    /// Tags the error with the number of its observed failure, just before the handler gets it.
+    /// Tags the error with the number under which the flow's journal has recorded the failure.
+    /// Called just before the handler gets the error.
     pub(super) fn of(self, observed_failure: usize) -> Self {
         polling::attribute(Some(observed_failure));
         Self { origin: Tag(Origin::Setback(observed_failure)), ..self }
@@ -244,8 +245,8 @@ impl fmt::Display for JobError {
     }
 }
 
-/// A `JobError` as a standard error. The original is its source, because `anyhow` hides the type of the
-/// outermost error when it is boxed.
+/// Wraps a `JobError` as a standard error. The `JobError` is exposed through `source`, because
+/// `anyhow` hides the type of the outermost error when it is boxed.
 #[derive(Debug)]
 struct Standard(Original);
 
@@ -274,7 +275,7 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
             if let Some(Original(original)) = cause.downcast_ref::<Original>() {
                 return Self { error: text, ..*original };
             }
-            // Some errors repeat their cause.
+            // Some errors already include their cause in their own message.
             if !text.contains(&cause.to_string()) {
                 text = format!("{text}: {cause}");
             }

@@ -13,7 +13,8 @@ use tokio::sync::watch;
 
 use super::not_started::not_started;
 
-/// How long an attempt keeps its slot while it waits for a value.
+/// How long an attempt keeps its slot while it waits for `Mesh::provide` to supply a value that it
+/// needs.
 const WAIT: Duration = Duration::from_secs(5);
 
 /// The values that were provided so far.

@@ -228,7 +228,7 @@ impl JobContext {
         *self.0.cancelled.borrow()
     }
 
-    /// Returns the key that was used to place the job on the hash ring, if the job has one.
+    /// Returns the routing key that was used to place the job on the hash ring, if the job has one.
     pub fn key(&self) -> Option<&str> {
         self.0.job.spec.key.as_deref()
     }
@@ -248,7 +248,8 @@ impl JobContext {
         &self.0.node
     }
 
-    /// Returns the tick that this job is for, or `None` if no schedule enqueued the job.
+    /// Returns the scheduled time, or *tick*, that this job is for. Returns `None` if no schedule
+    /// enqueued the job.
     ///
     /// The tick is the same for every attempt, however late the job runs. Use it instead of the current
     /// time to decide which period to process. For a manual trigger, it is the time of the trigger.
@@ -299,8 +300,9 @@ impl JobContext {
     /// [shutting down](Self::shutting_down). Other nodes run them.
     ///
     /// # Errors
-    /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails. A job with
-    /// steps cannot enqueue one with its own unique key: use [`continue_with`](Self::continue_with).
+    /// Returns an [`EnqueueError`] if the job is invalid or rejected, or if the store fails. A flow
+    /// cannot enqueue a job that has the flow's own unique key. Use
+    /// [`continue_with`](Self::continue_with) for that.
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         let job = job.descend_from(&self.0.job.spec.terms);
         let enqueuer = self.enqueuer()?;
@@ -489,7 +491,8 @@ pub(crate) fn end_of<J: Job>(returned: Result<J::Output, JobError>) -> AttemptEn
     returned.map_or_else(JobError::into_end, |output| encode(&output))
 }
 
-/// Like [`end_of`], and notes whether JSON changes the result, which is an error for a child.
+/// Like [`end_of`], but also records whether a round trip through JSON would change the result.
+/// That is an error if the job is a child of a flow.
 pub(crate) fn checked_end_of<J: Job>(
     cx: &JobContext,
     returned: Result<J::Output, JobError>,

@@ -136,8 +136,8 @@ impl JobOptions {
         self
     }
 
-    /// Sets the version of the handler. Defaults to 0. Raise it with a change that flows in flight must
-    /// not see.
+    /// Sets the version of the handler. Defaults to 0. Raise it when you make a change that must
+    /// not affect flows that have already started.
     ///
     /// A flow keeps the version with which its run began, and reads it with
     /// [`JobContext::version`](crate::JobContext::version). Storing it takes one commit per run. A node
@@ -216,8 +216,9 @@ impl JobOptions {
 
     /// Limits how many jobs of this type run concurrently on each node. Must be at least 1.
     ///
-    /// By default, only the node's number of [`slots`](crate::MeshBuilder::slots) limits them. For a batch
-    /// handler, it counts each job in a filling or running chunk.
+    /// By default, only the node's number of [`slots`](crate::MeshBuilder::slots) limits them. For
+    /// a batch handler, each job counts while it waits for its chunk to fill, and while the chunk
+    /// runs.
     #[must_use]
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.limits.concurrency = Some(jobs);

@@ -15,7 +15,8 @@ struct CurrentPoll {
 
 tokio::task_local!(static POLLING: CurrentPoll);
 
-/// Runs one poll of a handler. A *probe* finds out whether the handler awaits anything but its steps.
+/// Runs one poll of a handler. A *probe* is an extra poll that finds out whether the handler awaits
+/// anything other than its steps.
 pub(super) fn scope<T>(is_probe: bool, poll: impl FnOnce() -> T) -> T {
     POLLING.sync_scope(CurrentPoll { origin: Cell::default(), is_probe }, poll)
 }
@@ -39,7 +40,8 @@ pub(super) fn read(error: Origin) {
     }
 }
 
-/// Hides a future from probes, so that it does not delay a suspension.
+/// Skips polling `future` during a probe. It then does not count as something awaited outside a
+/// step, which would delay a suspension.
 pub(super) async fn hide_from_probes(future: impl Future<Output = ()>) {
     let (mut future, mut has_waker) = (pin!(future), false);
     poll_fn(|task| {

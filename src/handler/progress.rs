@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 
 use super::JobContext;
 
-/// How long a snoozing job waits for its last report to be written, if the store is unavailable.
+/// How long a job that is about to snooze waits for its last progress report to be written, if the
+/// store is unavailable.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The latest report of each running handler, until it is written.
@@ -30,7 +31,7 @@ pub(crate) struct ProgressBoard {
 struct ProgressReports {
     unwritten: SortedMap<Claim, Progress>,
     in_flight: SortedSet<Claim>,
-    /// The number of reports that each attempt has made for followers since the last write.
+    /// The number of progress reports that each attempt has tried to announce since the last write.
     announced: SortedMap<Claim, usize>,
     /// The attempts whose latest report exceeded the announcement limit. That report is announced
     /// with the next write, or when the attempt finishes.
@@ -56,7 +57,8 @@ impl ProgressBoard {
         self.changed.notify_one();
     }
 
-    /// Announces the last report of an attempt that has ended, if it was withheld.
+    /// Announces the last progress report of an attempt that has ended, if the announcement limit
+    /// held it back.
     pub(crate) fn announce_last(&self, claim: Claim) {
         let mut reports = self.reports();
         if let Some(live) = reports.withheld.remove(&claim)
@@ -74,8 +76,8 @@ impl ProgressBoard {
             let mut reports = self.reports();
             reports.announced.clear();
             let taken = std::mem::take(&mut reports.unwritten);
-            // Announce the withheld reports, because followers prefer the last announced report to
-            // the stored one.
+            // Announce the withheld reports, because callers that follow a job show the last
+            // announced progress instead of the stored progress.
             for (claim, live) in std::mem::take(&mut reports.withheld) {
                 if let Some(progress) = taken.get(&claim) {
                     JobAnnouncement::Progress(&progress.to_string()).announce(&live, claim.job);

@@ -1,5 +1,8 @@
 //! Runs [serial chunks](meshwork_protocol::store::chunks): the chunks of a batch handler whose jobs
 //! share a serial key.
+//!
+//! The node has claimed only the first job of such a chunk, its *leader*. The other jobs are its
+//! *followers*.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,7 +34,8 @@ struct SerialChunks {
     handlers: Arc<Handlers>,
     hooks: Hooks,
     sharing: Sharing,
-    /// The followers that recently failed in a chunk. The store does not record those failures.
+    /// The jobs that recently failed in a chunk without being its first job. The store does not
+    /// record those failures.
     failed: Mutex<VecDeque<JobId>>,
     exclusive_keys: Mutex<ExclusiveKeys>,
 }
@@ -39,12 +43,14 @@ struct SerialChunks {
 /// The serial keys that were recently running when a node crashed, each with the number of jobs
 /// that must still run alone.
 ///
-/// The store suspects only the leader, but any job of its chunk may be the cause.
+/// The store marks only the first job of a chunk as a crash suspect, but any job of that chunk
+/// might be the cause.
 #[derive(Default)]
 struct ExclusiveKeys(VecDeque<(StateKey, usize)>);
 
 impl ExclusiveKeys {
-    /// Counts the start of a leader, and returns `true` if it must have no followers.
+    /// Counts the start of a chunk with the serial key `key`. Returns `true` if its first job must
+    /// run alone.
     fn must_run_alone(&mut self, key: &StateKey, is_suspect: bool, max_jobs: usize) -> bool {
         let at = self.0.iter().position(|(it, _)| it == key);
         let left = at.and_then(|at| self.0.remove(at)).map_or(0, |(_, left)| left);
@@ -118,7 +124,7 @@ impl SerialChunks {
         run_attempt(self.handlers.clone(), attempt, Duration::MAX).await
     }
 
-    /// Runs the leader or one of its followers.
+    /// Runs one job of the chunk that begins with `leader`.
     async fn run(
         &self,
         leader: &Attempt,
@@ -139,8 +145,9 @@ impl SerialChunks {
         hooked(&self.hooks, attempt.clone(), self.attempt(attempt)).await
     }
 
-    /// Returns whether none of the node's rate limits applies to `job`. Only such a job can be a
-    /// follower, because followers bypass the dispatcher, which enforces the rates.
+    /// Returns whether none of the node's rate limits applies to `job`. Only such a job can join
+    /// another job's serial chunk, because it then bypasses the dispatcher, which enforces the
+    /// rates.
     fn is_unmetered(&self, job: &JobSpec) -> bool {
         let of_handler = self.sharing.handlers.get(&job.handler);
         of_handler.is_none_or(|it| it.rate.is_none())
@@ -148,7 +155,7 @@ impl SerialChunks {
     }
 
     /// Runs a serial chunk, and commits the jobs before the first failure. The rest run again
-    /// later, which preserves the key's order.
+    /// later, so that the jobs of the serial key stay in order.
     async fn chunk(
         &self,
         store: &StoreHandle,
@@ -164,8 +171,8 @@ impl SerialChunks {
         let has_failed = leader.job.attempt > 1 || is_suspect || failed().contains(&own.id);
         let concurrency = self.sharing.handlers.get(&own.handler).and_then(|it| it.concurrency);
         let size = concurrency.map_or(rule.max_jobs, |it| rule.max_jobs.min(it as usize));
-        // A job that has failed runs alone. Otherwise each of its retries would rerun its
-        // followers.
+        // A job that has failed runs alone. Otherwise each of its retries would also rerun the jobs
+        // behind it.
         let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
         let (_, next) = store
             .call(ReadSerialChunk { max, ..ReadSerialChunk::state(key) })

@@ -107,7 +107,8 @@ async fn run_in(
                 Err(error) => retry(format!("failed to commit the transaction: {error}")),
             }
         }
-        // A clone is still alive. After a commit, its statements would run outside the transaction.
+        // Do not commit while a clone of the transaction is still alive. The clone's later
+        // statements would run outside the transaction.
         (AttemptEnd::Succeeded(_), None) => {
             let error = "the transaction was not committed because it was still in use after the handler returned; drop every clone of the PgTransaction before returning";
             retry(error.into())

@@ -51,8 +51,8 @@ impl Mesh {
     /// call returns once it has the snapshot, so it waits while the store is unavailable.
     ///
     /// # Errors
-    /// Returns a [`LiveError`] if the key is too long, the state cannot be decoded, or the node has too many
-    /// subscriptions or has stopped.
+    /// Returns a [`LiveError`] if the actor key is too long, the state cannot be decoded, or the
+    /// node has too many subscriptions or has stopped.
     ///
     /// # Examples
     ///
@@ -79,8 +79,8 @@ impl Mesh {
 }
 
 impl Client {
-    /// Like [`Mesh::watch_actor`]. On SQLite and behind a pooler, the client polls once per second, and each
-    /// change arrives as `Missed` and a snapshot.
+    /// Like [`Mesh::watch_actor`]. On SQLite and behind a connection pooler, the client polls once
+    /// per second, and each change arrives as `Missed`, followed by a snapshot.
     ///
     /// # Errors
     /// Returns the same errors as [`Mesh::watch_actor`].

@@ -35,7 +35,8 @@ type DeliveryPoll<E, S> = Poll<Option<Delivery<E, S>>>;
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E, S = ()> {
     reader: FeedReader,
-    /// Hides the [`Decoder`] from the public type, at the cost of one call per delivery.
+    /// A function pointer that keeps the [`Decoder`] out of the public type, at the cost of one
+    /// indirect call per delivery.
     poll: fn(&mut Self, &mut Context<'_>) -> DeliveryPoll<E, S>,
     /// The item to deliver next, as a snapshot.
     held: Option<FeedItem>,

@@ -170,7 +170,7 @@ impl Client {
     /// Like [`Mesh::subscribe_to`]. The messages travel through the database.
     ///
     /// # Errors
-    /// Also returns [`LiveError::NoRoute`] on SQLite and behind a pooler.
+    /// Also returns [`LiveError::NoRoute`] on SQLite and behind a connection pooler.
     pub async fn subscribe_to<T>(&self, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
     where
         T: DeserializeOwned + Clone + Send + Sync + 'static,

@@ -25,7 +25,8 @@ pub(super) async fn run(
         host.handle(Instant::ZERO, input);
         while let Some(effect) = host.poll_effect() {
             match effect {
-                // The test claims messages together with its other jobs.
+                // Ignore the host's claim requests, because the test driver claims messages along
+                // with all other jobs.
                 Effect::Store(HostRequest::Claim(_)) => {}
                 Effect::Store(request) => {
                     inputs.push_back(Input::Response(store.send(request).await));

@@ -112,7 +112,7 @@ impl ContextBuilder {
         self
     }
 
-    /// Sets the job's placement key. By default the job has no key.
+    /// Sets the job's routing key. By default the job has none.
     pub fn key(mut self, key: &str) -> Self {
         self.spec.key = Some(key.into());
         self

@@ -134,7 +134,8 @@ impl TestDriver {
                     _ = &mut ended => return,
                     call = calls.recv() => call,
                 };
-                // Lagging is harmless: the missed calls are due, so they run with the next call.
+                // Ignore the error of a lagging receiver. The jobs of the missed calls are due, so
+                // they run while the next call is answered.
                 if let Ok(called) = call {
                     self.answer(called, &callers, ends).await;
                 }

@@ -85,7 +85,7 @@ pub struct TestMesh {
 pub struct Enqueued<J> {
     /// The job's deserialized arguments.
     pub job: J,
-    /// The job's metadata, including its id, key, tenant, priority and due time.
+    /// The job's metadata, including its id, routing key, tenant, priority and due time.
     pub summary: JobSummary,
 }
 
@@ -133,7 +133,7 @@ impl TestMesh {
         builder.config = Config {
             slots: 0,
             memory_clock: StoreClock::new(read.clone(), read),
-            // The test's own lease is never renewed.
+            // Use a long term, because the test's own lease is never renewed.
             lease_term: Duration::from_secs(86_400),
 
             ..Config::new(builder.node_id())

@@ -16,7 +16,8 @@ use meshwork_actors::jobs::attempt::TEST_TIMER;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
-/// The real time without a wake-up after which an attempt counts as stuck under a paused clock.
+/// Under a paused tokio clock, an attempt counts as stuck if it is not woken for this much real
+/// time.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs `work` so that `spawn_local` works, `block_in_place` panics, and a paused clock causes no false timeouts.

@@ -1,14 +1,15 @@
-//! Kills a process at every instruction boundary of every operation on the pass memory.
+//! Kills a process at every instruction boundary of every operation on the shared memory of passes.
 //!
 //! A victim process stops itself, runs one operation of the production code, and signals itself.
 //! The test single-steps it and kills it after `k` machine instructions, for every `k` or for a
 //! sample (see `kills_max`). After each kill the survivors recover, and the test checks that:
 //!
 //! - each pass of the victim was either never accepted, or runs and is delivered exactly once to a
-//!   client with the victim's name; a slot that the victim collected is freed only after the victim
-//!   has received the outcome;
+//!   client with the victim's name; if the victim was collecting a pass, its memory slot is freed
+//!   only after the victim has received the outcome;
 //! - each pass of the survivors is delivered exactly once, with the right result;
-//! - no row is leaked, and the rings still work for three more laps.
+//! - no worker or client row in the shared memory is leaked, and the ring buffers still work for
+//!   three more laps.
 //!
 //! A system call counts as one step, because the kernel completes it as a whole. Single-stepping to
 //! each `k` would be slow, so the test records the steps of one victim. Later victims run at full
@@ -55,7 +56,8 @@ use crate::transfers;
 const GEOMETRY: Geometry =
     Geometry { clients: 2, slots_per_client: 64, workers: 64, payload_bytes: 4_096 };
 
-/// The number of passes that must still run after a kill: three laps of a ring.
+/// The number of passes that must still run after a kill. It is enough to wrap around a ring buffer
+/// three times.
 const PASSES_AFTER_KILL: u64 = 3 * 256;
 
 /// An upper bound on the number of instructions in any operation.
@@ -82,7 +84,8 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("a_kill_at_any_instruction_of_reporting_progress_harms_nobody", || run(&REPORT)),
 ];
 
-/// Tests that only `./tests/run --full` runs. Without its optimisations, they take too many steps.
+/// Tests that only `./tests/run --full` runs. Without its compiler optimisations, they have too
+/// many instructions to single-step.
 pub(crate) const LONG_TESTS: &[Named<fn()>] = &[
     ("a_kill_at_any_instruction_of_a_full_scan_harms_nobody", || run(&FULL_SCAN)),
     ("a_kill_at_any_instruction_of_joining_as_client_harms_nobody", || run(&JOIN_CLIENT)),
@@ -95,10 +98,12 @@ pub(crate) const ROLES: &[Named<Role>] = &[
     ("both sides", |words: &[&str]| transfers::play(words[0].as_ref(), words[1].parse().unwrap())),
 ];
 
-/// Checks the cache-line transfers and locked instructions per pass. Two cache lines of a pass's
-/// slot move to the worker and back. So do a line that 8 hints share, and a line that one
-/// iteration's completions share. A lone pass has the line of hints to itself, and needs no
-/// completion.
+/// Checks the number of cache-line transfers and locked instructions per pass.
+///
+/// These cache lines move to the worker and back: two lines of the pass's memory slot, one line
+/// that the ring buffer hints of 8 passes share, and one line that the completions of one iteration
+/// share. If only one pass is in flight, it has the line of hints to itself, and needs no line of
+/// completions.
 fn lines_of_a_pass() {
     let cases = [("512", 4.25..=4.5, 2.5), ("1", 6.0..=6.0, 5.2)];
     std::thread::scope(|scope| {
@@ -127,7 +132,8 @@ fn cpus() -> Vec<usize> {
 
 /// Pins this thread, and the processes that it starts, to one CPU.
 ///
-/// A tracer and its tracee alternate at every step. On one CPU that is several times faster than waking another.
+/// A tracer and its tracee take turns at every step. That is several times faster on one CPU than
+/// if each has to wake the other's CPU.
 fn pin_to(cpu: usize) {
     let mut one = CpuSet::new();
     one.set(cpu).unwrap();
@@ -140,7 +146,8 @@ struct Operation {
     prepare: fn(&mut Fixture),
     /// Runs in the victim: joins the host, and returns the operation to single-step.
     victim: fn(&Arc<PassHost>) -> Box<dyn FnOnce()>,
-    /// The tags of the victim's passes that must be delivered, and of those that may be.
+    /// `must` has the tags of the victim's passes that have to be delivered, and `may` those whose
+    /// delivery is optional.
     must: &'static [u64],
     may: &'static [u64],
 }
@@ -186,7 +193,8 @@ const SUBMIT_LONG: Operation = Operation {
     may: &[FIRST_VICTIM_TAG],
 };
 
-/// Any subset may have been submitted, because the call has not returned.
+/// After a kill, any subset of the three passes might have been submitted, because the call has not
+/// returned.
 const SUBMIT_TOGETHER: Operation = Operation {
     name: "submit three together",
     prepare: |fixture| fixture.submit(4),
@@ -255,7 +263,7 @@ const COLLECT: Operation = Operation {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
         Box::new(move || {
             client.poll(|end| {
-                // Report the tag to the test before the slot is freed.
+                // Report the tag to the test before the pass's memory slot is freed.
                 let _ = nix::unistd::write(std::io::stdout(), &end.tag.to_le_bytes());
             });
         })
@@ -282,7 +290,8 @@ const REPORT: Operation = Operation {
             Ok::<_, String>(())
         });
         let mut worker = ManuallyDrop::new(Worker::join(host, registry, "victim").unwrap());
-        // The first pass also reads the registry.
+        // Run one pass before single-stepping begins, because the first pass also reads the
+        // registry.
         assert!(echo.is_ok() && worker.run_next(|| {}));
         Box::new(move || assert!(worker.run_next(|| {})))
     },
@@ -296,7 +305,7 @@ const RECOVER: Operation = Operation {
     victim: |host| {
         let reclaimer = ManuallyDrop::new(Reclaimer::new(host, ReclaimerOptions::default()));
         let mut report = ManuallyDrop::new(ReclaimReport::default());
-        // The survivor has the first row.
+        // The crashed worker has index 1, because the surviving worker has index 0.
         Box::new(move || reclaimer.probe_worker(WorkerIndex(1), &mut report).unwrap())
     },
     must: &[],
@@ -355,12 +364,13 @@ const JOIN_CLIENT: Operation = Operation {
     may: &[],
 };
 
-/// Every row is in use, so the victim evicts a dead client with a different name.
+/// Every client row in the shared memory is in use, so the victim evicts a dead client with a
+/// different name.
 const EVICT: Operation = Operation {
     name: "join as client, in the row of one of another name",
     prepare: |fixture| {
-        // Leave no waiting pass: searching for its hint hashes with a random key, so the
-        // instructions would differ in each run. The client is unnamed, because otherwise every
+        // Leave no waiting pass. The search for such a pass's hint uses a randomly seeded hash, so
+        // the instructions would differ in each run. The client is unnamed, because otherwise every
         // round would log its dropped results.
         fixture.leave("", 3, 0);
         fixture.submit(4);
@@ -384,8 +394,8 @@ const LEAVE_CLIENT: Operation = Operation {
     may: &[],
 };
 
-/// Simulates a worker that dies with passes that have attempts left, one that has none, and one
-/// that is done.
+/// Simulates a worker that dies after finishing one pass, while it holds several passes with
+/// attempts left and one on its last attempt.
 fn simulate_worker_crash(fixture: &mut Fixture) {
     fixture.submit(4);
     let last_try = pass(fixture.take_tag()).attempts(1);
@@ -444,7 +454,7 @@ struct Fixture {
     /// Passes of the surviving client that are in flight.
     submitted: Vec<u64>,
     poisoned_at_most: usize,
-    /// How many victims left each combination of slot states.
+    /// For each combination of the memory slots' states, how many killed victims left it behind.
     left: BTreeMap<String, u64>,
     faults: Vec<String>,
     boundaries: usize,
@@ -672,13 +682,13 @@ fn tags(mut told: PipeReader) -> Vec<u64> {
 struct Trace {
     /// The victim's instruction pointer after each number of steps.
     at: Vec<u64>,
-    /// For each step, the cheapest breakpoint at or before it: the breakpoint's step, and how many
-    /// times its instruction has been reached by then.
+    /// For each step, the breakpoint from which that step is reached fastest. Each entry has the
+    /// breakpoint's step number, and how many times its instruction has been reached by then.
     anchors: Vec<(usize, usize)>,
 }
 
-/// How many victims may diverge from the recorded path before one is single-stepped from the start.
-/// Hashing with a random key causes such divergence.
+/// How many victims are allowed to diverge from the recorded path before one is single-stepped from
+/// the start. Randomly seeded hashing causes such divergence.
 const TRIES: usize = 4;
 
 /// The cost of running to a breakpoint, in single steps.
@@ -698,7 +708,7 @@ impl Trace {
             let hits = visits.entry(here).or_default();
             *hits += 1;
             cost += 1;
-            // The first instruction cannot be an anchor, because a breakpoint there would fire
+            // Never choose the first instruction for a breakpoint, because it would fire
             // immediately.
             if here != start && *hits * HIT_COST < cost {
                 cost = *hits * HIT_COST;
@@ -734,7 +744,7 @@ impl Trace {
     }
 }
 
-/// `int3`.
+/// The opcode of the x86 breakpoint instruction, `int3`.
 const BREAKPOINT: i64 = 0xcc;
 
 /// Executes one instruction of the victim. Returns `false` if the operation has finished.
@@ -795,7 +805,8 @@ fn kills_max() -> usize {
 /// `share`.
 fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Fixture {
     pin_to(cpu);
-    // Victims inherit this, so that their instructions are all at the same addresses.
+    // Disable address randomisation. Victims inherit the setting, so their instructions are all at
+    // the same addresses.
     personality::set(personality::get().unwrap() | Persona::ADDR_NO_RANDOMIZE).unwrap();
     let mut fixture = Fixture::new();
     let trace = fixture.try_victim(operation, 0, Trace::record);

@@ -34,8 +34,9 @@ impl History<'_> {
 
 /// Returns the history of each order, by its number.
 ///
-/// A call is a harmless repeat only if it has the same key and no later action has begun. Otherwise it counts as a
-/// second effect, so a finished step that runs again is noticed.
+/// A call is a harmless repeat only if it has the same idempotency key as the order's previous
+/// call, and no later action has begun. Otherwise it counts as a second effect, so a finished step
+/// that runs again is noticed.
 pub(crate) fn histories(entries: &[Entry]) -> Vec<History<'_>> {
     let mut histories = Vec::new();
     for (ms, event) in entries {

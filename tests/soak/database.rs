@@ -46,7 +46,7 @@ pub(crate) enum Database {
 impl Database {
     pub(crate) fn postgres() -> Self {
         let server = Server::start(false);
-        // Commits then survive a crash of the server, even without fsync.
+        // With this setting, commits survive a crash of the server, even without fsync.
         server.set(&[("synchronous_commit", "on")]);
         Self::Postgres(server)
     }
@@ -75,7 +75,7 @@ impl Database {
         }
     }
 
-    /// Records the size of every table and index, and the rows of every table.
+    /// Records the size of every table and index, and the number of rows in every table.
     pub(crate) fn measure(&self) {
         let (sizes, schema, size_of) = match self {
             Self::Sqlite => (SQLITE_SIZES, "main", "length"),
@@ -84,7 +84,8 @@ impl Database {
         let (mut tables, mut indexes, mut counts) = (0.0, 0.0, Vec::new());
         for (kind, name, bytes) in self.query(sizes) {
             let (mut own_bytes, mut rows) = (bytes, format!("{schema}.{name}"));
-            // The charts have a fixed number of rows, which take a week to fill. They are shown separately.
+            // The history charts are stored in a fixed number of rows, which keep growing for a
+            // week. Their size is therefore reported separately.
             if name.trim_start_matches("meshwork_") == "states" {
                 let sum = format!("SELECT '||' || coalesce(sum({size_of}(record)), 0)");
                 let charts = self.query(&format!("{sum} FROM {rows} WHERE {IS_CHART}"))[0].2;
@@ -113,7 +114,7 @@ impl Database {
     /// Runs a query whose rows have the form `KIND|NAME|NUMBER`.
     fn query(&self, sql: &str) -> Vec<(String, String, f64)> {
         let rows = match self {
-            // The bundled SQLite is built without `dbstat`.
+            // Use the `sqlite3` program, because the bundled SQLite is built without `dbstat`.
             Self::Sqlite => {
                 let options = ["-init", "/dev/null", "-readonly", "-cmd", ".timeout 60000"];
                 let output = Command::new("sqlite3").args(options).args([FILE, sql]).output();

@@ -15,7 +15,8 @@ use crate::ledger::{Event, measure};
 use crate::node::{LEASE, Setup};
 use crate::shop::Release;
 
-/// The sampling interval. It is coprime with the 60 s period of pruning and autovacuum.
+/// The sampling interval. It is coprime with the 60 s period of pruning and autovacuum, so that
+/// samples cover all phases of that period.
 const SAMPLE_EVERY: Duration = Duration::from_secs(13);
 
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use meshwork::JobId;
 use serde::{Deserialize, Serialize};
 
-/// Relative to the run's folder, which is the working directory of every process.
+/// The ledger's path, relative to the run's folder, which is the working directory of every
+/// process.
 const PATH: &str = "ledger";
 
 /// How the external services treat an order, which decides its outcome.
@@ -73,7 +74,8 @@ pub(crate) enum Event {
     },
     /// A fault or an operator's action took effect this many times.
     Met(String, usize),
-    /// Fails the test at its end, so that the run still yields its figures.
+    /// A problem that fails the test. The test fails only at its end, so that the run still yields
+    /// its measurements.
     Problem(String),
 }
 

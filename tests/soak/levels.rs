@@ -7,13 +7,14 @@ use crate::audit::histories;
 use crate::ledger::{Action, Entry, Event, OrderScenario};
 
 const GROWTH_MAX: f64 = 1.2;
-/// Actors' messages are kept for 10 minutes, and pruning and autovacuum each take up to a minute more.
+/// The time until the store's size levels off. Actors' messages are kept for 10 minutes, and
+/// pruning and autovacuum each take up to a minute more.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(12 * 60);
 /// Smaller tables and indexes are not checked, because the timing of one vacuum changes their size
 /// by over 20 %.
 const SMALL_KIB: f64 = 256.0;
-/// Tables with fewer rows are not checked, because one outage's backlog or the new node names
-/// change them by over 20 %.
+/// Tables with fewer rows are not checked, because one outage's backlog, or the names of newly
+/// deployed nodes, change their row count by over 20 %.
 const FEW_ROWS: f64 = 100.0;
 
 type Quarters = [Vec<f64>; 4];
@@ -57,7 +58,7 @@ pub(crate) fn check(entries: &[Entry], began_ms: u64, quarter: Duration) -> Vec<
             let is_small = (name.starts_with("KiB of") && means[3] < SMALL_KIB)
                 || (name.starts_with("rows of") && means[3] < FEW_ROWS);
             if !is_small {
-                // A figure in parentheses is only for information.
+                // A figure whose name is in parentheses is printed, but not checked.
                 row(name, means, (!name.starts_with('(')).then_some(GROWTH_MAX));
             }
         }

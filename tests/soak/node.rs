@@ -79,7 +79,8 @@ async fn timed<T>(name: &str, request: impl Future<Output = T>) -> T {
 
 /// Does a fixed amount of work without meshwork. Like a request, it computes and waits for other threads.
 async fn baseline() {
-    // The default pool grows on a busy machine, which would look like a leak of threads and memory.
+    // Use a single thread, because tokio's default blocking pool grows on a busy machine, which
+    // would look like a leak of threads and memory.
     static ONE_THREAD: LazyLock<Runtime> = LazyLock::new(|| {
         Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime starts")
     });

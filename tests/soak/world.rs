@@ -19,7 +19,8 @@ pub(crate) async fn customers(client: &Client, length: Duration, rate: f64, mut 
     let (began, mut fates) = (Instant::now(), Vec::new());
     for number in 0..(length.as_secs_f64() * rate) as u64 {
         sleep_until(began + Duration::from_secs_f64((number as f64 + rng.f64()) / rate)).await;
-        // Every stretch of the run gets the same mix.
+        // Draw from shuffled sets of 16, so that every part of the run gets the same mix of
+        // scenarios.
         if fates.is_empty() {
             fates = vec![
                 OrderScenario::LostReply,
@@ -57,7 +58,8 @@ pub(crate) async fn provider(client: Client) {
 }
 
 async fn after_payment(client: Client, order: Order, flow: JobId) {
-    // A webhook arrives before or after the flow begins to wait, and then once more.
+    // Each webhook is sent twice. The first copy can arrive before or after the flow begins to
+    // wait.
     for _ in 0..2 {
         sleep(Duration::from_millis(order.cents % 500)).await;
         retry_until_ok(async || {

@@ -90,7 +90,8 @@ async fn deliver(
     }
 }
 
-/// Reports a loss even if the listener aborts the task to make room.
+/// Reports a loss when dropped, so that the services are notified even if the listener aborts the
+/// task to make room for another connection.
 struct ReportOnDrop<'a>(Option<(&'a Services, &'a NodeId)>);
 
 impl ReportOnDrop<'_> {

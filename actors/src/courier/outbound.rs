@@ -156,7 +156,8 @@ impl Outbound {
             if session.progress.borrow().is_stalled(session.now()) {
                 return LinkError::ResponseTimeout;
             }
-            // The stream may have become idle or outdated.
+            // Wake the writer, so that it closes the stream if it has become idle or its encryption
+            // key is outdated.
             self.queue.wake_writer.notify_one();
         }
     }

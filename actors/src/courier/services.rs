@@ -21,7 +21,7 @@ impl Services {
         }
     }
 
-    /// Notifies only the services that do not accept [`Unsent`].
+    /// Reports a loss to those services that do not accept [`Unsent`].
     pub(super) fn report_unsent_as_loss(&self, peer: &NodeId) {
         for (_, lost, _) in self.0.values().filter(|(_, _, unsent)| unsent.is_none()) {
             lost.do_send(LinkLost(peer.clone()));

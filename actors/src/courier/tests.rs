@@ -167,7 +167,8 @@ fn stop_clock() -> std::sync::mpsc::Sender<()> {
 
 #[actix::test]
 async fn key_rotation_under_load_loses_and_reorders_nothing() {
-    // Both nodes encrypt on this thread, which on a busy machine can outlast the timeout for receipts.
+    // Stop the clock, because both nodes encrypt on this thread. On a busy machine, that can take
+    // longer than the timeout for receipts.
     let _stopped = stop_clock();
     let [a, mut b] = pair().await;
     let sizes = [1, 3 * PARCEL_FRAME_BYTES, 0, PARCEL_FRAME_BYTES + 1, 300];

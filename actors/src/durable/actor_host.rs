@@ -68,7 +68,7 @@ struct Flush;
 pub struct ActorShardHandle {
     /// Receives the turns to run.
     pub run: Recipient<RunTurns>,
-    /// Receives peers' requests to check whether a record is readable.
+    /// Receives peers' requests to check whether this node can decode an actor's stored record.
     pub inspect: Recipient<InspectRecord>,
     /// Shows whether a handler blocks the shard's thread.
     pub polling: Arc<Polling>,
@@ -212,7 +212,7 @@ impl Carrier for ActorHost {
             }
             Effect::Nudge(node, nudge) => self.nudges.push((node, nudge)),
             Effect::Shed(late) => self.recipients.shed.do_send(ShedMessages(late)),
-            // The callers may have given up.
+            // Send errors are ignored, because a caller may have stopped waiting.
             Effect::Reply(caller, reply) => {
                 let Some((sender, handler)) = self.callers.remove(&caller) else { return };
                 if let Some(left) = handler.filter(|_| !matches!(reply, Reply::Done(_))) {

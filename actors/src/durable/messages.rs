@@ -32,7 +32,7 @@ pub struct NewTurn {
     pub(super) task: TurnTask,
     pub(super) cancelled: watch::Receiver<bool>,
     pub(super) registration: AbortRegistration,
-    /// Dropped after the turn's handler.
+    /// Dropped after the turn's handler, which lets the host wait until aborted handlers are gone.
     pub(super) alive: mpsc::Sender<()>,
 }
 
@@ -41,7 +41,8 @@ pub struct NewTurn {
 #[rtype(result = "()")]
 pub struct TurnsRan(pub Vec<(u64, TurnOutcome)>);
 
-/// Asks an `ActorShard` whether a type can read a record without ignoring any field.
+/// Asks an `ActorShard` whether an actor type can decode a stored record without ignoring any
+/// field.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct InspectRecord {

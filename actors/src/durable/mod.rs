@@ -1,4 +1,4 @@
-//! The actors that run durable actors.
+//! The actix actors that run durable actors.
 
 pub mod actor_host;
 pub mod actor_shard;

@@ -30,7 +30,7 @@ tokio::task_local! {
     pub static TURN_DATA: RefCell<TurnData>;
 }
 
-/// The types of a node's durable actors, by name.
+/// The codec of each durable actor type of a node, by type name.
 pub type Codecs = SortedMap<Arc<str>, Arc<dyn Codec>>;
 
 /// The codecs, handlers and settings needed to run turns.
@@ -38,7 +38,7 @@ pub type Codecs = SortedMap<Arc<str>, Arc<dyn Codec>>;
 pub struct TurnRunner {
     /// The node id that handlers see.
     pub node: NodeId,
-    /// The types of the actors.
+    /// The codec of each actor type.
     pub codecs: Arc<Codecs>,
     /// All handlers of the node, including those of the actors' messages.
     pub handlers: Arc<Handlers>,

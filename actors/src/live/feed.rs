@@ -55,7 +55,8 @@ impl FeedItem {
         &self.batch[self.at].bytes
     }
 
-    /// Clones the `T` that another subscriber has decoded, or else decodes the contents.
+    /// Returns the contents as a `T`. If another subscriber has already decoded them, clones that
+    /// value instead of decoding again.
     #[inline]
     pub fn decoded<T: Clone + Send + Sync + 'static>(
         &self,
@@ -119,7 +120,8 @@ impl SubjectFeed {
         state.backlog.leave(&position.cursor);
         state.free_indexes.push(position.index);
         let _waker = state.wakers[position.index].take();
-        // A waker may own a task with another subscriber, so it is dropped without the lock.
+        // Unlock before the waker is dropped. It may own a task with another subscriber, whose drop
+        // takes this lock.
         drop(state);
     }
 
@@ -149,7 +151,7 @@ impl SubjectFeed {
         wake(state);
     }
 
-    /// Ends each subscriber's stream after its unread updates.
+    /// Ends each subscriber's stream once the subscriber has read its remaining updates.
     pub(super) fn close(&self) {
         let mut state = self.lock();
         state.is_closed = true;

@@ -23,17 +23,20 @@ use super::quota::{Quota, QuotaGuard};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::Delivery;
 
-/// The maximum size of one tenant's announcements that wait for the hub. It fits the states of
-/// several full commits.
+/// The maximum total size of one tenant's commit announcements in the hub's queue. It is large
+/// enough for the actor states of several full commits.
 const ANNOUNCE_QUEUE_BYTES: usize = 16 << 20;
 
-/// How long a stopping node waits for its last messages to arrive. A dead peer delays it by this much.
+/// The longest that a stopping node waits for its last messages to reach its peers. If a peer is
+/// dead, the node waits this whole time.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
-/// A task has 128 units of tokio's budget, so a subscriber yields within 1,024 events.
+/// The number of events that consume one unit of tokio's cooperative budget. A task has 128 units,
+/// so a subscriber yields within 1,024 events.
 const EVENTS_PER_UNIT: usize = 8;
 
-/// A request to the hub. Each command holds or releases a share of a quota, which bounds the queue.
+/// A request to the hub. The channel is unbounded, but quotas bound its length, because each
+/// command holds or releases a share of one.
 pub(super) enum HubCommand {
     Subscribe(Subject, Arc<SubjectFeed>, QuotaGuard),
     Unsubscribe(Subject),
@@ -47,7 +50,7 @@ pub(super) enum HubCommand {
 struct WantedSubjects {
     here: HashMap<Subject, Arc<SubjectFeed>>,
     elsewhere: HashSet<Subject>,
-    /// The hashes of the topics whose use the hub has recorded.
+    /// The hashes of the topics that the hub has already recorded as published on.
     used: HashSet<u16>,
     is_closing: bool,
 }
@@ -113,7 +116,8 @@ impl Live {
         error
     }
 
-    /// Ends publishing on topics, and waits briefly until the peers have the last messages.
+    /// Rejects further messages on topics, and waits briefly until the peers have received the last
+    /// accepted ones.
     pub async fn close(&self) {
         self.wanted_mut().is_closing = true;
         let (caller, closed) = oneshot::channel();
@@ -163,7 +167,8 @@ impl Live {
         message: LivePayload,
         room: QuotaGuard,
     ) -> Result<(), LiveError> {
-        // The lock keeps every accepted message ahead of `HubCommand::Close`.
+        // Holding the lock ensures that every accepted message is queued ahead of
+        // `HubCommand::Close`.
         let wanted = self.wanted();
         if wanted.is_closing {
             return Err(LiveError::Stopped);
@@ -220,7 +225,7 @@ impl Live {
         }
     }
 
-    /// Announces the states of those turns that the store has committed.
+    /// Announces the new actor state of each turn that the store has committed.
     pub fn announce_turns(&self, turns: &[Arc<CloseTurn>], responses: &[CloseOutcome]) {
         if self.is_idle() {
             return;
@@ -276,7 +281,7 @@ impl HubCommands {
     }
 }
 
-/// Commands that were dequeued together. Their messages share frames.
+/// Commands that were dequeued together, so that their messages can be sent in the same frames.
 pub(super) struct CommandBatch(pub(super) Vec<HubCommand>);
 
 impl Drop for HubCommands {
@@ -322,7 +327,8 @@ impl Stream for FeedReader {
 
     fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        // Under a flood, a subscriber that never yields would starve the others on its thread.
+        // While events keep arriving, a subscriber that never yields would starve the other tasks
+        // on its thread.
         let budget = ready!(coop::poll_proceed(task));
         let delivery = loop {
             if let Some(snapshot) = this.snapshot.take() {

@@ -1,5 +1,5 @@
-//! Announcements of a job's changes. They only reduce latency: a follower that misses one reads the
-//! store.
+//! Announces changes of a job to its followers, which are the callers that stream its output.
+//! Announcements only reduce latency: a follower that misses one reads the change from the store.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::live::subject::Subject;
@@ -9,11 +9,11 @@ use crate::live::handle::Live;
 /// An announcement to the followers of a job.
 #[derive(Clone, Copy, Debug)]
 pub enum JobAnnouncement<'a> {
-    /// The chunk with this body is stored.
+    /// A chunk of output with this body has been stored.
     Chunk(&'a str),
     /// The handler has reported this progress.
     Progress(&'a str),
-    /// The job's row has changed.
+    /// The job's row in the store has changed.
     Changed,
 }
 

@@ -18,17 +18,17 @@ use super::announcement::JobAnnouncement;
 use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
 
-/// The size at which a write takes no more chunks, so that it does not delay the starts and
-/// completions of jobs.
+/// Once a write has reached this size, no more output chunks are added to it. A larger write would
+/// delay the starts and completions of jobs.
 const WRITE_BYTES: usize = 1 << 20;
-/// The interval between a node's writes, unless a handler waits for one. It trades some latency for
-/// fewer commits, and is shorter than one frame of a display.
+/// The interval between a node's writes of output, unless a handler is waiting for a flush. It
+/// trades some latency for fewer commits, and is shorter than one screen refresh.
 const WRITE_EVERY: Duration = Duration::from_millis(15);
 
 /// A handle to the node's writer task. The task ends when the last handle is dropped.
 #[derive(Clone)]
 pub struct Appender {
-    /// An attempt is in the queue at most once.
+    /// The attempts that have unstored output. Each is in the queue at most once.
     queue: mpsc::UnboundedSender<Queued>,
     hurry: Arc<Notify>,
 }
@@ -65,7 +65,8 @@ pub struct AttemptOutput {
 struct OutputState {
     writer: OutputWriter,
     is_queued: bool,
-    /// Each sender is dropped once the output is stored up to its offset, or has failed.
+    /// The callers that wait for a flush, each with an offset. A sender is dropped once the output
+    /// is stored up to that offset, or storing has failed.
     waiters: Vec<(u64, oneshot::Sender<()>)>,
     failure: Option<String>,
 }
@@ -134,7 +135,8 @@ impl AttemptOutput {
         state.waiters.clear();
     }
 
-    /// Notes that a chunk is stored. Returns `true` if the attempt stays in the queue.
+    /// Records that the output is stored up to the offset `next`. Returns `true` if the attempt has
+    /// more to store, and so stays in the queue.
     fn confirm(&self, next: u64) -> bool {
         let state = &mut *self.state();
         state.writer.confirm(next);

@@ -1,6 +1,7 @@
-//! Reads the store for all followers of a process, in one request at a time.
+//! Polls the store on behalf of all callers in this process that follow a job's output. It sends
+//! one request at a time.
 //!
-//! Followers of the same job share each read. The task is idle while there are none.
+//! Followers of the same job share each read. The task is idle while no job is followed.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ use crate::store::messages::StoreHandle;
 pub struct PolledJob {
     /// `None` if the store has no such job.
     pub row: Option<JobRow>,
-    /// The end offset of the output, or `None` if the job was deleted. It is read after the row, so
-    /// if the row has an outcome, the offset covers all items.
+    /// The end offset of the output, or `None` if the job was deleted. It is read after `row`, so
+    /// if `row` has an outcome, this is the end of the complete output.
     pub end: Option<u64>,
 }
 
@@ -177,9 +178,9 @@ impl PollerTask {
         Ok(())
     }
 
-    /// Resends the result of a job's last poll. A follower waits for the next result before it
-    /// gives up on an announcement, and a slow follower may start waiting after the job has become
-    /// idle.
+    /// Resends the result of a job's last poll. A follower that expects an announcement waits for
+    /// it until the next poll result. A slow follower may start that wait after the job has become
+    /// idle, when no new result would come.
     fn repeat_result(&self, job: JobId) {
         if let Some(polls) = self.jobs.get(&job) {
             polls.send_modify(|_| {});

@@ -1,4 +1,5 @@
-//! The task that drives one singleton's [`SingletonCandidate`] and polls its actor, on a handlers' arbiter.
+//! The task that drives one singleton's [`SingletonCandidate`] and polls its actor. It runs on one
+//! of the arbiters that run handlers.
 //!
 //! The actor is polled only while the lease named in the singleton's record is valid. Other nodes
 //! take over only after that lease has ended.
@@ -45,11 +46,11 @@ const LEASE_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// One store recipient for each type of request that a singleton's host sends.
 #[derive(Clone)]
 pub struct StoreRecipients {
-    /// Reads the record.
+    /// Reads the singleton's record.
     pub read: Recipient<Call<ReadSerialChunk>>,
-    /// Replaces the record.
+    /// Replaces the singleton's record.
     pub commit: Recipient<Call<CommitSerialChunk>>,
-    /// Reads the holder's lease.
+    /// Reads the lease of the node that holds the singleton.
     pub lease_of: Recipient<Call<LeaseOf>>,
 }
 
@@ -113,9 +114,9 @@ impl SingletonHost {
                     Effect::Done => break 'compete,
                 }
             }
-            // A busy actor exhausts the task's cooperative budget, so the later `select!` branches
-            // ignore the budget. Each iteration is charged here instead, so that a flood of calls
-            // cannot block the thread.
+            // A busy actor exhausts the task's cooperative budget, so the `select!` branches after
+            // the actor's are exempt from the budget. Each iteration consumes budget here instead,
+            // so that a flood of calls cannot block the thread.
             consume_budget().await;
             let check_at = run.as_ref().map(|_| Clock.now() + LEASE_CHECK_EVERY);
             let wake_at = check_at.or(candidate.poll_timeout());

@@ -1,7 +1,8 @@
 //! One running instance of a singleton's actor, whose panics are caught.
 //!
-//! A panic during the unwinding of another aborts the process. Polling the actor, its `stopping` and
-//! `stopped`, and its destructor therefore each run under a guard of their own.
+//! A panic that occurs while another panic unwinds aborts the process. Panics are therefore caught
+//! separately for polling the actor, for its `stopping` and `stopped` methods, and for its
+//! destructor.
 //!
 //! Calls wait in an inbox, because actix's mailbox does not show which messages were never handled.
 
@@ -120,7 +121,8 @@ impl<A: Actor<Context = Context<A>>> Drop for TypedInstance<A> {
         RefCell::take(&self.inbox).into_iter().for_each(drop_guarded);
         let Some(mut future) = self.future.take() else { return };
         if future.alive() {
-            // If `stopping` asks to continue, this keeps messages and timers from running.
+            // Block the context, so that no message or timer runs even if `stopping` returns
+            // `Running::Continue`.
             future.ctx().wait(actix::fut::wrap_future(pending()));
             future.ctx().stop();
             let mut cx = task::Context::from_waker(Waker::noop());
@@ -132,7 +134,7 @@ impl<A: Actor<Context = Context<A>>> Drop for TypedInstance<A> {
                 );
             }
         }
-        // Otherwise the destructor of actix's future would poll the actor again.
+        // Without `terminate`, the destructor of actix's future would poll the actor again.
         future.ctx().terminate();
         drop_guarded(future);
     }

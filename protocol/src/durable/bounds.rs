@@ -3,40 +3,45 @@
 
 use std::time::Duration;
 
-/// The maximum number of actors that have a turn on a node at once. Most only wait for a commit.
+/// The maximum number of actors that have a turn in progress on a node at once. Most of them are
+/// only waiting for their commit.
 pub const TURNS_MAX: usize = 1_024;
 
-/// How long repeated calls are treated as possible causes of a crash after a node's start, a lost
-/// link or a membership change. At other times they share turns, because most look like repeats
-/// only because the caller chose their id.
+/// For this long after a node's start, a lost link or a membership change, a repeated call is
+/// suspected of having caused a crash. At other times, repeated calls share turns with other
+/// messages, because most of them look like repeats only because the caller chose their id.
 pub const REPEATS_SUSPECTED_FOR: Duration = Duration::from_secs(60);
 
 /// How long a node sends no calls to a peer that has lost, refused or ignored one.
 pub const PEER_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The maximum size of two caches: the clearances of messages, and the peers' answers about which
-/// states they can read.
+/// The maximum number of entries in each of two caches: which kinds of message are neither paused
+/// nor under a mesh-wide limit, and which actor states the peers can read.
 pub const VERDICTS_MAX: usize = 4_096;
 
-/// How long a stored message is reserved for its key's owner beyond `affinity_wait`. Waiting out a short
-/// delay is cheaper than moving the actor, which costs a read on each of two nodes and a wasted turn.
+/// The time, in addition to `affinity_wait`, for which a stored message is reserved for the node
+/// that owns its actor key. Waiting out a short delay is cheaper than moving the actor, which costs
+/// a read on each of two nodes and a wasted turn.
 pub const MESSAGE_WAIT: Duration = Duration::from_millis(250);
 
-/// The maximum number of missing fields that are probed individually. Each probe decodes the state.
+/// The maximum number of fields of a state that are tested one by one, to find out whether the
+/// actor's type reads them. Each test decodes the whole state.
 pub const PROBED_FIELDS_MAX: usize = 32;
 
 /// The maximum number of messages that an actor commits together. More would save little per message.
 pub const TURN_MESSAGES_MAX: usize = 256;
 
-/// The time after which a follower's handler is dropped, so that the earlier messages can commit.
-/// That follower then leads the next turn.
+/// The time limit for handling a message that is not the first of its turn. After it, the handler
+/// is dropped so that the earlier messages can commit, and the message becomes the first of the
+/// next turn.
 pub const FOLLOWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of an actor's state as JSON. Each message decodes it, and each commit writes it.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
 
-/// An actor is evicted after one to about two of these periods without a message.
+/// An actor is evicted from the cache once it has received no message for between this long and
+/// about twice this long.
 pub const CACHED_IDLE: Duration = Duration::from_secs(300);
 
-/// The delay of a message whose actor's state this node cannot read.
+/// How long a message is postponed if this node cannot read its actor's state.
 pub const UNREADABLE_STATE_DELAY: Duration = Duration::from_secs(2);

@@ -6,7 +6,8 @@ use super::bounds::CACHED_IDLE;
 use crate::store::actors::state::StateKey;
 use crate::time::Instant;
 
-/// The maximum number of actors that a node keeps in memory. Small ones then take about 6 MB.
+/// The maximum number of actors that a node keeps in memory. That many small actors take about 6
+/// MB.
 const CACHED_STATES_MAX: usize = 24_000;
 
 /// The total size of cached actor states at which a node starts evicting actors early.
@@ -25,7 +26,8 @@ pub struct Cache<T> {
 }
 
 impl<T> Cache<T> {
-    /// Creates one of `parts` caches that share the node's bounds.
+    /// Creates a cache that gets an equal share of the node's bounds, which are split among `parts`
+    /// caches.
     pub fn new(parts: usize) -> Self {
         let (young, old) = Default::default();
         Self { young, old, young_bytes: 0, young_since: Instant::ZERO, parts }

@@ -15,18 +15,20 @@ use crate::store::JobRow;
 use crate::store::actors::state::{State, StateKey};
 use crate::store::limits::rules::{LimitScope, LimitStatus, LimitTarget};
 
-/// How often, on average, a job that awaits a stored message checks for a deadlock. Most calls end earlier.
+/// How often, on average, a job checks for a deadlock while it awaits the result of a stored
+/// message. Most calls finish before the first check.
 pub const DEADLOCK_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The maximum interval between deadlock checks. The interval doubles while the job has no
 /// concurrency limit, because only a newly set limit could cause a deadlock.
 const DEADLOCK_CHECK_EVERY_MAX: Duration = Duration::from_secs(30);
 
-/// The maximum number of calls that are recorded as waiting for one limit. Each check reads all their jobs.
+/// The maximum number of calls that are recorded as waiting for one limit. It is bounded because
+/// each deadlock check reads the jobs of all recorded calls.
 pub const WAITING_CALLS_MAX: usize = 256;
 
-/// Returns the concurrency limits that apply to both jobs and may be exhausted, each with its
-/// number of permits.
+/// Returns the concurrency limits that apply to both `caller` and `message` and that might be
+/// exhausted, each with its number of permits.
 pub fn shared_limits(
     limits: &[LimitStatus],
     caller: &JobSpec,
@@ -87,7 +89,7 @@ impl WaitingCalls {
         (!self.calls.is_empty()).then(|| serde_json::json!(self).to_string().into())
     }
 
-    /// Adds a call, unless its job has one already.
+    /// Adds a call, unless the calling job already has one in the record.
     pub fn add(&mut self, call: WaitingCall) {
         let is_new = self.calls.iter().all(|it| it.caller != call.caller);
         if is_new && self.calls.len() < WAITING_CALLS_MAX {

@@ -15,25 +15,25 @@ use super::fields::{self, ShelvedFields, StateField};
 use super::record::{StoredActor, Timers};
 use crate::sorted::SortedSet;
 
-/// How long shelved fields are kept while no node knows them. It is long enough for a rollback that
-/// is fixed after a weekend.
+/// How long shelved fields are kept. These are stored fields that were set aside because no node's
+/// code knows them. The time is long enough for a rollback that lasts over a weekend.
 const SHELVED_FIELDS_TTL: Duration = Duration::from_secs(7 * 86_400);
 
 /// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
 /// never panic.
 #[allow(clippy::missing_errors_doc, reason = "described above")]
 pub trait Codec: Send + Sync {
-    /// Returns the format number that this type writes.
+    /// Returns the format number with which this actor type writes its states.
     fn format(&self) -> u32;
     /// Returns the state of a new actor.
     fn initial(&self) -> Result<Box<dyn Any>, String>;
     /// Decodes a state of this type's format, or upgrades one of a lower format.
     fn decode(&self, format: u32, json: &str) -> Result<Box<dyn Any>, String>;
-    /// Encodes a state. It fails if JSON would turn a `Some` into `None`.
+    /// Encodes a state. Fails if a `Some` would be read back from the JSON as `None`.
     fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String>;
 }
 
-/// A record in the form that a turn works on.
+/// An actor's record, decoded so that a turn can work on it.
 #[derive(Debug)]
 pub struct Decoded {
     /// The record, unless the actor has none.
@@ -46,7 +46,7 @@ pub struct Decoded {
     unknown: Option<UnknownFields>,
 }
 
-/// The fields that the type ignores.
+/// The stored fields that the actor's type ignores.
 #[derive(Debug)]
 struct UnknownFields {
     fields: Vec<StateField>,
@@ -79,8 +79,8 @@ impl Decoded {
         if format == codec.format() {
             let recode = |json: &str| codec.encode(&*codec.decode(format, json).ok()?).ok();
             let fields = fields::unknown(&within, &decoded.json, &recode);
-            // Shelved fields cannot be the result of a rename, because the last writer did not know
-            // them.
+            // Exclude shelved fields from the rename check. The node that last wrote the state did
+            // not know them, so it cannot have renamed a field to one of them.
             let shelved = shelf.as_ref().map(|it| names(&it.fields)).unwrap_or_default();
             let written: Vec<_> = fields.iter().filter(|it| !shelved.contains(&*it.name)).collect();
             if guarded
@@ -125,8 +125,8 @@ impl Decoded {
     }
 
     /// Returns a hash of the names of the stored fields that the type ignores, if there are any.
-    /// The hash also covers whether the last writer shelved fields, because that node's code then
-    /// does not match the state either.
+    /// The hash also covers whether the node that last wrote the state shelved fields, because if
+    /// it did, its code does not know all fields either.
     pub fn unknown_fields(&self) -> Option<u64> {
         let UnknownFields { fields, has_shelf, .. } = self.unknown.as_ref()?;
         Some(xxh3_64_with_seed(

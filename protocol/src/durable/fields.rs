@@ -22,17 +22,19 @@ use crate::sorted::{OrderBy, SortedMap, SortedSet};
 /// a parcel.
 const SHELVED_BYTES_MAX: usize = 2 << 20;
 
-/// The depth to which a state is searched for unknown fields. Each level parses its part again.
+/// The nesting depth to which a state is searched for unknown fields. It is bounded because nested
+/// JSON is parsed again at each level.
 const FIELD_DEPTH_MAX: usize = 24;
 
-/// The probe value. A typed field rejects it, and an untyped field writes `MARK` back.
+/// The value that is put into a field to test whether a type reads that field. A typed field
+/// rejects it. An untyped field keeps it, so `MARK` appears in the re-encoded state.
 const NONSENSE: &str = r#"[{"meshwork probe":[]},-0.5,true]"#;
 const MARK: &str = "meshwork probe";
 
 /// A field identifies a list item if its name ends in one of these words.
 const KEY_WORDS: [&str; 5] = ["id", "uuid", "key", "sku", "name"];
 
-/// The fields that the last writer of a state did not know.
+/// The fields of a state that were unknown to the node that last wrote it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShelvedFields {
     /// When the newest field was shelved, in milliseconds since the Unix epoch.
@@ -125,7 +127,7 @@ impl<'a> JsonTree<'a> {
         }
     }
 
-    /// Adds the fields of `self` that `other` lacks to `found`.
+    /// Collects in `found` the fields that `self` has and `other` lacks.
     fn missing_in(
         &self,
         other: &JsonTree<'_>,
@@ -176,8 +178,8 @@ impl<'a> JsonTree<'a> {
     }
 
     /// Returns the identity by which a list item is tracked across a change. This is its `id` if it
-    /// has one. Otherwise it is its key fields, plus its other string fields if `with_texts` is
-    /// set.
+    /// has one. Otherwise it consists of the fields that `is_key` accepts, plus the other string
+    /// fields if `with_texts` is set.
     fn identity(&self, with_texts: bool) -> Option<String> {
         let Self::Object(fields) = self else { return None };
         let (mut identity, mut has_key) = (String::new(), false);
@@ -309,14 +311,15 @@ fn depth_of(fields: &[StateField]) -> usize {
     fields.iter().map(|it| it.path.len() + 1).max().unwrap_or(0).min(FIELD_DEPTH_MAX)
 }
 
-/// Returns the fields of `stored` that a type ignores. `recode` decodes and encodes a text with that type,
-/// and `recoded` is its result for `stored`.
+/// Returns the fields of `stored` that a type ignores. `recode` decodes JSON as that type and
+/// encodes it again, and `recoded` is the result of `recode(stored)`.
 pub(super) fn unknown(
     stored: &RawValue,
     recoded: &RawValue,
     recode: &dyn Fn(&str) -> Option<Box<RawValue>>,
 ) -> Vec<StateField> {
-    // Compare byte counts, because re-encoding a hash map may reorder an otherwise equal text.
+    // Compare how often each byte value occurs, because re-encoding a hash map can reorder its
+    // entries without changing them.
     let byte_counts = |text: &RawValue| {
         let mut counts = [0_u32; 256];
         text.get().bytes().for_each(|byte| counts[usize::from(byte)] += 1);
@@ -351,9 +354,9 @@ pub(super) fn unknown(
     missing.iter().filter(|field| is_ignored(field)).cloned().collect()
 }
 
-/// Finds a field that may have been renamed, which the type would reset to its default. Returns two
-/// names: an `ignored` field of `stored`, and a missing field of the same object that accepts its
-/// value.
+/// Finds a field that might have been renamed, in which case the type would reset it to its
+/// default. Returns two names: an `ignored` field of `stored`, and a field that the same object
+/// lacks and that would accept the ignored field's value.
 pub(super) fn renamed(
     stored: &RawValue,
     recoded: &RawValue,

@@ -1,4 +1,4 @@
-//! The messages between the hosts of two nodes.
+//! The messages that the durable actor hosts of two nodes send each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub enum HostFrame {
         number: u64,
         /// How many times the call has been forwarded to another node.
         hops: u8,
-        /// Whether the call is known not to be a repeat.
+        /// Whether the call is known not to repeat an earlier call with the same id.
         is_new: bool,
         /// The message.
         message: Box<WireMessage>,
@@ -50,7 +50,8 @@ impl HostFrame {
         codec::encode(self)
     }
 
-    /// Decodes a payload, and ignores what a newer version has appended. Returns `None` for an unknown kind.
+    /// Decodes a payload, and ignores any bytes that a newer version has appended. Returns `None`
+    /// for an unknown kind of frame.
     pub fn decode(payload: &[u8]) -> Option<Self> {
         codec::decode_first::<_, { 2 * PARCEL_BYTES_MAX }>(payload).ok().map(|(frame, _)| frame)
     }
@@ -65,8 +66,8 @@ pub enum Reply {
     Stored,
     /// The host declines the message, so the caller has to enqueue it.
     Declined,
-    /// The message is rejected because its actor's messages wait longer than the tenant's maximum.
-    /// The value is their waiting time.
+    /// The message is rejected because its actor's messages are waiting longer than the tenant's
+    /// `wait_max`. The value is how long they wait.
     Overloaded(Duration),
     /// The store has failed, and may or may not have the message. A remote caller gets `Declined`
     /// instead.

@@ -7,8 +7,9 @@
 //! | `commits.rs` | what is written when a turn ends or a timer fires |
 //! | `state_mismatch.rs` | what happens to a state that this node cannot read in full |
 //!
-//! Invariants: an actor has one turn at a time on a node. A result is sent only after its commit. A call
-//! leaves a mailbox only with its result, or together with all calls behind it, so their order is kept.
+//! Invariants: an actor has one turn at a time on a node. A result is sent only after its commit.
+//! Calls keep their order, because a call leaves an actor's mailbox only when it is answered, or
+//! together with all calls behind it.
 
 mod actor;
 mod calls;
@@ -48,17 +49,20 @@ use crate::store::actors::turns::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
 use crate::store::{AttemptDetails, Finish, FinishedAttempt, NextDue, Start};
 use crate::time::Instant;
 
-/// The maximum number of messages in one claim. A larger one would delay the calls that share its commit.
+/// The maximum number of messages in one claim request. A larger request would delay the calls that
+/// the store commits together with it.
 const CLAIMED_MESSAGES_MAX: usize = 128;
 
-/// The maximum number of messages in one claim on a node with its own limits, where a claimed
-/// message may have to wait.
+/// The maximum number of messages in one claim request on a node that has per-node limits. It is
+/// small, because a claimed message might have to wait for those limits.
 const CLAIMED_UNDER_LIMITS_MAX: usize = 16;
 
-/// The number of busy actors at which a node claims no more messages. Most of them wait for a limit.
+/// The number of busy actors at which a node stops claiming messages. At that point, most of them
+/// are waiting because of a limit.
 const BUSY_ACTORS_MAX: usize = 4 * TURNS_MAX;
 
-/// How often a node with busy actors checks the deadlines above.
+/// How often a node with busy actors checks its deadlines, such as those for storing slow calls and
+/// for replies from peers.
 const SWEEP_EVERY: Duration = Duration::from_millis(100);
 
 /// The settings of a [`Host`].
@@ -66,17 +70,17 @@ const SWEEP_EVERY: Duration = Duration::from_millis(100);
 pub struct HostConfig {
     /// All handlers that the node runs, and its queues.
     pub here: HandlerSet,
-    /// The handlers that callers on this node may name.
+    /// The handlers that callers on this node are allowed to send jobs to.
     pub known: KnownHandlers,
     /// The handlers of messages, each with the name of its actors' type.
     pub types: SortedMap<HandlerName, Arc<str>>,
     /// The retry policy of each message handler.
     pub policies: SortedMap<HandlerName, RetryPolicy>,
-    /// The node's own limits.
+    /// The limits that apply to this node alone.
     pub sharing: Sharing,
-    /// The settings of polling.
+    /// The settings for polling the store.
     pub polling: PollConfig,
-    /// How long a job is reserved for the owner of its key.
+    /// How long a job is reserved for the node that owns its routing key.
     pub affinity_wait: Duration,
 }
 
@@ -87,7 +91,7 @@ struct PendingFinish {
     run: AttemptDetails,
     /// The node that should run the message next.
     next_node: Option<NodeId>,
-    /// Whether the store has rejected the original error.
+    /// Whether the error text has been replaced because the store rejected the original.
     is_replaced: bool,
 }
 
@@ -101,14 +105,15 @@ pub struct Host {
     owner: Owner,
     is_leased: bool,
     is_draining: bool,
-    /// A draining host is closed, except while a handler awaits a stored message.
+    /// Whether the host has stopped accepting messages. A draining host is closed, except while a
+    /// handler awaits the result of a stored message.
     is_closed: bool,
     is_idle_awaited: bool,
     now: Instant,
     unix_ms: u64,
     rng: fastrand::Rng,
-    /// The counter that numbers calls, tasks and inserts. It starts at a random value, so that
-    /// replies to an earlier process match nothing.
+    /// The counter that numbers calls, tasks and inserts. It starts at a random value, so that a
+    /// reply meant for an earlier process of this node matches no number in use.
     next_number: u64,
 
     // The actors.
@@ -118,16 +123,17 @@ pub struct Host {
     /// are handled.
     ready: VecDeque<StateKey>,
     /// The actors to wake because this node has stored a message for them. Waking is deferred,
-    /// because the receiver may be the sender, which is still being updated.
+    /// because an actor can send a message to itself, and its entry is then still being updated.
     to_wake: Vec<StateKey>,
     turn_slots: TurnSlots,
     tasks: SortedMap<u64, StateKey>,
-    /// The crash suspects that wait to start, with the time they were queued, and the last one
-    /// started, with its start time.
+    /// `suspects` holds the crash suspects that wait to start, each with the time it was queued.
+    /// `last_suspect` is the one that started last, with its start time.
     suspects: VecDeque<(StateKey, Instant)>,
     last_suspect: Option<(StateKey, Instant)>,
     sweep_at: Option<Instant>,
-    /// How long stored messages wait, and whether the last [`Effect::Shed`] named a tenant.
+    /// `overload` tracks how long stored messages wait. `is_shedding` is set if the last
+    /// [`Effect::Shed`] listed any tenant.
     overload: Overload,
     is_shedding: bool,
 
@@ -140,8 +146,8 @@ pub struct Host {
     /// The batches of calls being stored. The flag is set if the batch came from an actor's
     /// mailbox.
     storing: SortedMap<u64, (Vec<ActorCall>, bool)>,
-    /// Caches whether each kind of message is free of pauses and mesh-wide limits, with the entry's
-    /// expiry time.
+    /// Caches, for each tenant, handler and queue, whether its messages are neither paused nor
+    /// under a mesh-wide limit. Each entry has an expiry time.
     clearances: SortedMap<(Tenant, HandlerQueue), (bool, Instant)>,
 
     // The other nodes.
@@ -235,7 +241,7 @@ impl Host {
         self.busy.values().flat_map(|actor| actor.claims())
     }
 
-    /// Removes the claims that the host holds from an audit.
+    /// Confirms to an audit which claims the host still holds, by removing them from it.
     pub fn audit(&mut self, audit: &mut Audit) {
         audit.confirm(&self.claims().collect(), self.opens.in_flight_since());
         self.stranded.audited(self.now, audit.stranded(), self.opens.in_flight_since());
@@ -287,7 +293,8 @@ impl Host {
         if self.kinds.contains(type_of(&key.key)) {
             self.with(key, |_, actor| actor.request_read(ReadNeed::Hinted));
         } else {
-            // An ordinary job can be addressed like a message.
+            // This node has no such actor type. Nudge the dispatcher instead, because an ordinary
+            // job can have keys that look like an actor's address.
             self.effects.push_back(Effect::Nudge(self.owner.node.clone(), Nudge::now(0)));
         }
     }
@@ -306,7 +313,8 @@ impl Host {
     fn claimed(&mut self, job: ClaimedJob) {
         let JobSpec { id, tenant, key, terms, .. } = &*job.spec;
         let is_timer = job.spec.is_timer() && key.is_some();
-        // A message without an address gets an actor of its own, where it fails.
+        // A message without an address is assigned to a placeholder actor named after its job id,
+        // where it then fails.
         let address = if is_timer { key } else { &terms.serial };
         let key = StateKey {
             tenant: tenant.clone(),
@@ -370,7 +378,7 @@ impl Host {
             Response::NextDue(Ok(upcoming)) => {
                 self.intake.handle_next_due(now, &upcoming, &self.mesh)
             }
-            // The next poll finds what is due.
+            // The error can be ignored, because the next poll finds any due messages.
             Response::NextDue(Err(_)) => {}
             Response::Route(routed) => self.intake.routed(now, routed.unwrap_or_default()),
         }

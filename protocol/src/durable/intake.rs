@@ -22,10 +22,11 @@ use crate::store::jobs::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
 
-/// The pause between claims while they find no messages. Most notifications are about ordinary jobs.
+/// The minimum interval between claim requests while they find no messages. Most notifications that
+/// trigger a request are about ordinary jobs.
 const IDLE_CLAIM_PAUSE: Duration = Duration::from_millis(50);
 
-/// For this long after a claim has found messages, claims do not pause.
+/// For this long after a claim request has found messages, `IDLE_CLAIM_PAUSE` does not apply.
 const BUSY_CLAIMS_FOR: Duration = Duration::from_secs(1);
 
 /// An effect of the intake, other than a claim.
@@ -46,9 +47,11 @@ pub(super) struct Intake {
     permits: PermitTracker,
     /// The size and the cause of the claim in flight.
     claim: Option<(usize, ClaimTrigger)>,
-    /// The kinds of message that the last claim skipped for lack of turn slots.
+    /// The kinds of message that the last claim request excluded because the node had no capacity
+    /// for their turns.
     skipped: Option<ClaimFilter>,
-    /// The recently nudged key owners, each with the time of the nudge.
+    /// The nodes that were recently nudged about messages reserved for them, each with the time of
+    /// the nudge.
     nudged: SortedMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
@@ -109,7 +112,8 @@ impl Intake {
         self.claim.is_some()
     }
 
-    /// Returns a claim for up to `max` messages, if one is due. It starts none of them.
+    /// Returns a request to claim up to `max` messages, if it is time for one. The request starts
+    /// none of the messages.
     pub(super) fn poll(
         &mut self,
         now: Instant,
@@ -178,14 +182,15 @@ impl Intake {
             (self.skipped.is_some(), false),
             &mesh.roles,
         );
-        // An owner without capacity reacts to a nudge by waking its peers. Remember recent nudges,
-        // so that this does not cause a loop.
+        // A node that has no capacity for its reserved messages reacts to a nudge by waking its
+        // peers. Remember recent nudges, so that the nodes do not wake each other in a loop.
         self.nudged.retain(|node, at| {
             let since = now.saturating_since(*at);
             since < IDLE_CLAIM_PAUSE
                 && left.iter().any(|it| it.node == *node && it.due_for >= since)
         });
-        // Do not reroute from a busy owner, because that would also move its ordinary jobs.
+        // Do not reroute reserved messages away from a busy node, because that would also move its
+        // ordinary jobs.
         let (mut owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
         owners.retain(|node, _| *self.nudged.entry(node.clone()).or_insert(now) == now);
         self.nudge(owners);

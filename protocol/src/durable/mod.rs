@@ -1,8 +1,9 @@
 //! The rules of durable actors and singletons.
 //!
-//! A node's [`Host`] decides which messages each actor handles next, and commits the results. A [`Turn`]
-//! applies those messages to the decoded state. The ring only decides where that is fastest: every commit
-//! checks the state's version, so a turn on the wrong node is slow but safe.
+//! A node's [`Host`] decides which messages each actor handles next, and commits the results. A
+//! [`Turn`] applies those messages to the decoded state. The hash ring chooses an actor's node only
+//! for speed: every commit checks the state's version, so a turn on the wrong node is slow but
+//! safe.
 //!
 //! `docs/internals/actors.md` explains the design.
 

@@ -1,7 +1,7 @@
 //! Batches one kind of store request for many actors.
 //!
-//! One batch is in flight, and the next one takes whatever has queued up meanwhile. An idle node therefore
-//! waits for nothing, and a busy one shares its commits.
+//! At most one batch is in flight, and the next one takes whatever has queued up meanwhile. On an
+//! idle node a request is therefore sent at once, and on a busy node many requests share a commit.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,8 @@ pub(super) struct StoreOutbox<T> {
     waiting: VecDeque<ActorRequest<T>>,
     in_flight: Option<Vec<ActorRequest<T>>>,
     sent_at: Instant,
-    /// The number of upcoming parts to send individually, because the store rejected their batch.
+    /// How many of the next requests must be sent one at a time, because the store rejected their
+    /// batch.
     alone: usize,
     paused_until: Option<Instant>,
 }
@@ -63,8 +64,8 @@ impl<T: Clone> StoreOutbox<T> {
         Some(parts.iter().map(|part| part.request.clone()).collect())
     }
 
-    /// Returns each part of the batch with its response. Returns an error only if that part alone
-    /// caused it. After any other error, the parts are queued again.
+    /// Returns each request of the batch with its response. A request gets an error only if that
+    /// request alone caused it. After any other error, the requests are queued again.
     pub(super) fn answered<R>(
         &mut self,
         now: Instant,
@@ -90,7 +91,8 @@ impl<T: Clone> StoreOutbox<T> {
             .collect()
     }
 
-    /// Forgets all parts. The response to the batch in flight is still awaited, and then ignored.
+    /// Forgets all requests. The response to the batch in flight is still awaited, and then
+    /// ignored.
     pub(super) fn clear(&mut self) {
         *self = Self { in_flight: self.in_flight.as_ref().map(|_| Vec::new()), ..Self::default() };
     }

@@ -1,8 +1,8 @@
 //! Tracks which peers can read the actor states that this node cannot read in full.
 //!
-//! During a deployment most states have the same mismatch, so one question to each peer covers them
-//! all. A peer that does not answer is asked again for a while, because it may be the only one with
-//! matching code.
+//! During a deployment, most states differ from this node's code in the same way, so one question
+//! to each peer covers them all. A peer that does not answer is asked again for a while, because it
+//! might be the only one with matching code.
 
 use std::time::Duration;
 
@@ -64,7 +64,8 @@ impl Readers {
         let inquiry = self.0.entry(question).or_insert(Inquiry { deadline, ..Inquiry::default() });
         inquiry.waiting.push(key.clone());
         if now >= inquiry.expires_at {
-            // A peer that can never be reached delays only the first round.
+            // Extend the deadline only if some peer could read the state last time. That way, a
+            // permanently unreachable peer causes a delay only when the question is first asked.
             if !std::mem::take(&mut inquiry.readers).is_empty() {
                 inquiry.deadline = deadline;
             }
@@ -86,8 +87,8 @@ impl Readers {
         }
     }
 
-    /// Discards the positive answers of a peer that has lost or declined a frame, so that it is
-    /// asked again.
+    /// Discards a peer's answers that it can read a state, so that it is asked again. Called after
+    /// a frame to that peer was lost or declined.
     pub(super) fn invalidate_peer(&mut self, now: Instant, peer: &NodeId) {
         for inquiry in self.0.values_mut() {
             if inquiry.readers.remove(peer) {
@@ -97,7 +98,8 @@ impl Readers {
         }
     }
 
-    /// Returns the actors whose question is settled, or has to be sent again.
+    /// Removes and returns the waiting actors whose question is answered, has timed out, or has to
+    /// be sent again.
     pub(super) fn take_settled(&mut self, now: Instant) -> Vec<StateKey> {
         let due = self.0.values_mut().filter(|it| it.is_settled(now) || now >= it.repeat_at);
         due.flat_map(|it| it.waiting.drain(..)).collect()

@@ -13,9 +13,9 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::NewJob;
 use crate::store::actors::bounds::LISTED_TIMERS_MAX;
 
-/// The delay of a repeating timer after crashes made its last message a dead letter. It starts
-/// short, because a message with one attempt can be lost to a crash that it did not cause. It grows
-/// tenfold with each consecutive dead letter.
+/// How long a repeating timer is delayed after its last message became a dead letter through node
+/// crashes. The delay starts short, because a message with a single attempt can be lost to a crash
+/// that it did not cause. It grows tenfold with each consecutive dead letter.
 const CRASHED_TIMER_DELAY: Duration = Duration::from_secs(30);
 
 /// The maximum delay of a timer after crashes. Once the cause is fixed, the timer resumes within
@@ -54,7 +54,8 @@ pub struct StoredActor {
     /// The timers. A timer whose job has finished or was deleted is ignored.
     #[serde(default, skip_serializing_if = "Timers::is_empty")]
     pub timers: Timers,
-    /// The fields of an earlier state that the last writer did not know. They are users' data too.
+    /// The fields of an earlier state that were unknown to the node that last wrote the record.
+    /// Like `state`, they hold users' data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shelf: Option<ShelvedFields>,
     /// Whether `state` is checked for renamed fields. Version 0.1.2 ignores and omits this flag.
@@ -134,10 +135,11 @@ impl Timers {
         }
     }
 
-    /// Removes the timer of `message`, which fires `late`. If it repeats, returns its next job for `node`.
+    /// Removes the timer that sends `message`, and that is overdue by `late`. If the timer repeats,
+    /// reschedules it and returns its next job, with affinity to `node`.
     ///
-    /// The next job is created before the message is handled, so no failure can end the series. It
-    /// stays on the original schedule, and missed ticks are skipped.
+    /// The next job is created before the message is handled, so a failing message cannot stop the
+    /// timer. The timer keeps its original schedule, and missed ticks are skipped.
     pub(super) fn fire(
         &mut self,
         message: &JobSpec,
@@ -159,7 +161,7 @@ impl Timers {
         Some(job)
     }
 
-    /// Returns the previous message of the timer that sends `message` next.
+    /// Finds the timer whose next message is `message`, and returns the id of its previous message.
     pub(super) fn previous(&self, message: JobId) -> Option<JobId> {
         match self.0.values().find(|it| it.message() == message)? {
             TimerEntry::Once(_) => None,
@@ -167,8 +169,9 @@ impl Timers {
         }
     }
 
-    /// Delays the repeating timer of `tick` after crashes made its previous message a dead letter.
-    /// Returns the timer's new job for `node`, and the delay.
+    /// Delays the repeating timer that sends `tick`, after its previous message became a dead
+    /// letter through node crashes. Returns the timer's new job, with affinity to `node`, and the
+    /// delay.
     pub(super) fn delay(&mut self, tick: &JobSpec, node: &NodeId) -> Option<(NewJob, Duration)> {
         let timer = self.0.values_mut().find(|it| it.message() == tick.id)?;
         let TimerEntry::Repeating { message, previous, delays, .. } = timer else { return None };

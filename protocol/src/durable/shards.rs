@@ -7,9 +7,9 @@ use crate::store::actors::state::StateKey;
 
 /// Returns the shard for a turn. `blocker` returns the actor whose handler blocks a shard's thread, if any.
 ///
-/// An actor stays on the shard that caches its decoded state, unless that shard is blocked. Each
-/// pair of tenant and type avoids one shard, and uses it only if unrelated actors block all the
-/// others. One pair's handlers can therefore never block every thread.
+/// An actor stays on the shard that caches its decoded state, unless that shard is blocked. The
+/// actors of each tenant and type leave one shard unused, unless unrelated actors block all the
+/// other shards. The handlers of one tenant and type can therefore never block every thread.
 pub fn shard_of<'a>(
     actor: &StateKey,
     shards: usize,

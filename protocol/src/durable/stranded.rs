@@ -1,8 +1,9 @@
-//! Tracks started claims that the host does not hold, and that audits may therefore revoke.
+//! Tracks claims that the store records as started on this node, but that the host does not know
+//! of. An audit can revoke such claims.
 //!
-//! A read returns any message that this node has started, including one whose start reply was lost.
-//! Once two audits have found such a claim untracked, the attempt may be interrupted at any time,
-//! so the host must no longer run it.
+//! Reading an actor from the store returns any message that this node has started, even if the
+//! reply to that start was lost. Once two audits have found that the host does not track such a
+//! claim, its attempt can be interrupted at any time, so the host must no longer run it.
 
 use std::collections::VecDeque;
 
@@ -16,8 +17,8 @@ pub(super) struct Stranded {
     /// The claims that the last audit found untracked, each with the time when that was first
     /// noticed.
     missed: SortedMap<Claim, Instant>,
-    /// The most recently abandoned claims. A late reply can still name one after the store has
-    /// ended it.
+    /// The most recently abandoned claims. They are remembered because a delayed reply can still
+    /// contain a claim that the store has since ended.
     given_up: VecDeque<Claim>,
 }
 

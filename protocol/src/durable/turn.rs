@@ -1,8 +1,8 @@
 //! One turn of a durable actor: some messages are applied to its decoded state, which is encoded once.
 //!
-//! A failing message may already have changed the state. If it is not the turn's first message, the
-//! turn restarts from the committed state and ends before it. The failed message then leads the
-//! next turn.
+//! A failing message might already have changed the state. If it is not the turn's first message,
+//! the turn restarts from the committed state and runs only the earlier messages. The failed
+//! message then becomes the first of the next turn.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -94,11 +94,13 @@ pub enum TurnOutcome {
     Done(TurnEffects),
     /// The first message has failed.
     Failed(MessageFailure),
-    /// The state after this number of messages cannot be stored, and any of them may be the cause.
+    /// The state that resulted from this many messages cannot be stored, and any of those messages
+    /// might be the cause.
     Split(usize),
     /// No handler has run, because this node's state type does not match the record.
     StateMismatch {
-        /// A hash of the mismatch. A peer's answer applies to all states with the same hash.
+        /// A hash that identifies the mismatch. A peer's answer about whether it can read one state
+        /// applies to all states with the same hash.
         mismatch_hash: u64,
         /// Why the state cannot be read, or `None` if it only has unknown fields.
         error: Option<String>,
@@ -172,7 +174,8 @@ impl Turn {
 
     fn next(self: Box<Self>, now: Instant, mut data: TurnData) -> Action {
         let spec = &self.message().0.spec;
-        // Version 0.1.2 fires a timer without looking at the record.
+        // Version 0.1.2 fires a timer without checking that the record still lists it, so such a
+        // message is checked here.
         let is_unchecked = spec.origin == timer_origin();
         // Firing a timer writes a record, so a missing record means that the actor was deleted
         // afterwards.

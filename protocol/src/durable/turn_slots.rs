@@ -1,8 +1,8 @@
 //! Bounds the number of concurrent turns on a node, and applies the node's own limits to them.
 //!
-//! An actor needs a *turn slot* for each turn. Each type and each tenant can use only a share of
-//! the turn slots. Stored messages are fetched only while most of that share is free, so a backlog
-//! cannot crowd out calls.
+//! An actor needs a *turn slot* for each turn. Each actor type and each tenant can use only a share
+//! of the turn slots. Stored messages are fetched only while most of that share is free, so a
+//! backlog cannot crowd out calls.
 //!
 //! The limits of tenants, handlers and queues count turns separately from jobs. Otherwise jobs that
 //! call an actor could use up a limit that the actor needs.
@@ -30,7 +30,7 @@ const TYPE_TURNS_MAX: usize = 512;
 /// Identifies a group of turns that are subject to the same limits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TurnLane {
-    /// The tenant, and the name of the type.
+    /// The tenant, and the name of the actor type.
     kind: (Tenant, Arc<str>),
     /// The handler and queue of the first message, if a limit applies to it.
     limited: Option<HandlerQueue>,
@@ -106,8 +106,9 @@ impl TurnSlots {
             && self.by_kind.get(kind).is_none_or(|taken| taken * parts < TYPE_TURNS_MAX)
     }
 
-    /// Returns `true` if an actor may read its stored messages without waiting for a claim. Claims
-    /// have a higher threshold, so that busy actors cannot starve the others.
+    /// Returns `true` if so few turn slots are in use that an actor can read its stored messages
+    /// itself, without waiting for the host's next claim request. Claim requests continue up to a
+    /// higher usage, so that busy actors cannot starve the others.
     pub(super) fn is_quiet(&self, lane: &TurnLane) -> bool {
         self.is_below(lane, 4)
     }
@@ -188,7 +189,7 @@ impl TurnSlots {
         count(&mut self.by_kind, kind, change);
     }
 
-    /// Returns how many more turn slots claims may fill.
+    /// Returns how many more turn slots can be filled with newly claimed messages.
     pub(super) fn room(&self) -> usize {
         (TURNS_MAX * 3 / 4).saturating_sub(self.taken)
     }

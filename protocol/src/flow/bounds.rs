@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-/// The maximum size of the [notes](crate::flow::notes) of one run, which is several thousand failures.
+/// The maximum size of the [notes](crate::flow::notes) of one run. It is enough to record several
+/// thousand failures.
 pub const NOTES_BYTES_MAX: usize = 4 << 20;
 
-/// How long a flow that waits for a signal or a child stays in memory. A longer wait dwarfs the cost of
-/// a suspension.
+/// How long a flow that waits for a signal or a child stays in memory. Compared with any longer
+/// wait, the cost of a suspension is negligible.
 pub const RESIDENCY: Duration = Duration::from_millis(100);
 
-/// How long suspension is delayed when a combinator may be hiding a branch that awaits something
-/// outside a step. Most wide joins have no such branch.
+/// How long suspension is delayed if a combinator such as `FuturesUnordered` makes it impossible to
+/// see whether a branch awaits something outside a step. The delay is short, because most large
+/// joins have no such branch.
 pub const HIDDEN_GRACE: Duration = Duration::from_secs(2);
 
-/// The maximum size of the results of one job's steps together, as JSON. It equals the largest page
-/// of a listing.
+/// The maximum total size of one job's step results, as JSON. It equals the maximum size of one
+/// page of a listing.
 pub const STEP_RESULTS_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum length of a step's name, which leaves room for an id or a hash after a label.

@@ -12,15 +12,17 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
 
-/// An attempt that has lasted this long is suspended at its next wait, so that a paused queue or a new
-/// limit reaches even a busy flow.
+/// An attempt that has lasted this long is suspended at its next wait, so that pausing its queue or
+/// setting a limit affects even a flow that is always busy.
 const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
 
-/// How long suspension is delayed for a branch that awaits something outside a step. The delay must
-/// be bounded, because the branch may itself be waiting for the code after the sleep.
+/// How long the suspension of a sleeping flow is delayed while another branch awaits something
+/// outside a step. The delay must be bounded, because that branch might be waiting for the code
+/// after the sleep.
 const SUSPEND_GRACE: Duration = Duration::from_secs(30);
 
-/// The rank of a step that has nothing to replay.
+/// The rank of a step that has nothing to replay. A *rank* is a position in the replay order, so
+/// such a step comes last.
 pub(super) const NEW: u64 = u64::MAX;
 
 /// The next action for a handler that cannot make progress by itself.
@@ -52,10 +54,10 @@ pub enum OutsideAwaits {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BranchState {
-    /// The step has this rank, and waits for all steps with a lower one.
+    /// The step has this rank in the replay order, and waits for all steps with a lower rank.
     Queued(u64),
-    /// The event that ends the sleep or wait may already have happened. Earlier missed events are
-    /// delivered first.
+    /// The event that ends the sleep or wait might have happened while the flow was not running.
+    /// The step waits until all earlier such *missed events* have been delivered.
     Expecting,
     Working,
     Waiting,
@@ -75,12 +77,12 @@ pub(super) struct Branch {
     pub(super) expected: Expected,
     /// The order in which the handler reached the step.
     nth: u64,
-    /// The sources that a wait awaits. Empty for a sleep.
+    /// The mailbox sources (signals or children) that a wait awaits. Empty for a sleep.
     sources: Vec<MailSource>,
     /// Whether one of the sources may have become ready since the last poll was sent.
     is_hinted: bool,
-    /// Whether the wait has [skipped](Branches::line_up) its poll, and so might fail to wake a
-    /// suspended flow.
+    /// Whether the wait has [skipped](Branches::line_up) polling the store. Until it polls, its
+    /// signal might fail to wake the flow from a suspension.
     owes_poll: bool,
     /// Whether this is a sleep in a race, which keeps the flow in memory.
     is_racing: bool,
@@ -89,7 +91,7 @@ pub(super) struct Branch {
     length: Duration,
 }
 
-/// The head of each line, by its sources.
+/// The first wait of each line, keyed by the signals that the line waits for.
 type Heads<'a> = SortedMap<&'a [MailSource], &'a Branch>;
 
 impl Branch {
@@ -99,12 +101,13 @@ impl Branch {
             && self.sources.iter().all(|it| it.signal_name().is_some())
     }
 
-    /// Returns the head of this wait's line, if that is another wait.
+    /// Returns the first wait for the same signals, unless this wait is the first.
     fn ahead<'a>(&self, heads: &Heads<'a>) -> Option<&'a Self> {
         heads.get(self.sources.as_slice()).copied().filter(|head| head.nth != self.nth)
     }
 
-    /// Returns `true` if the wait has become a head, and has to poll before the flow is suspended.
+    /// Returns `true` if the wait has skipped its poll and is now first in its line, so that it
+    /// must poll before the flow is suspended.
     fn must_poll(&self, heads: &Heads<'_>) -> bool {
         self.owes_poll && self.ahead(heads).is_none()
     }
@@ -124,8 +127,9 @@ impl Branch {
         match self.ahead(heads) {
             None => alone,
             Some(head) if head.state == BranchState::Waiting => self.left(now),
-            // The head may be stalled in a stream that the handler polls only after this wait has
-            // ended, so wait for it only for a grace period.
+            // The first wait of the line might be stalled in a stream that the handler polls only
+            // after this wait has ended. This wait therefore lets it go first only for a grace
+            // period.
             Some(head) => {
                 let grace = HIDDEN_GRACE.saturating_sub(now.saturating_since(head.since));
                 alone.max(grace).min(self.left(now))
@@ -217,7 +221,7 @@ impl Branches {
         self.all.get_mut(name).into_iter().for_each(|it| it.state = BranchState::Blocked);
     }
 
-    /// Notes that a wait is about to poll these sources.
+    /// Records that a wait is about to poll the store for these mailbox sources.
     pub fn poll(&mut self, name: &str, sources: &[MailSource]) {
         if let Some(branch) = self.all.get_mut(name) {
             (branch.state, branch.sources, branch.is_hinted) =
@@ -226,9 +230,9 @@ impl Branches {
         }
     }
 
-    /// Tries to add an already stored wait to a line, and returns `true` if the wait can then skip
-    /// its poll. The caller parks such a wait until its deadline. It is released earlier if it
-    /// becomes the head.
+    /// Tries to queue an already stored wait behind another wait for the same signals. Returns
+    /// `true` if it succeeds, in which case the wait can skip its poll. The caller then parks the
+    /// wait until its deadline. The wait is released earlier if it becomes first in line.
     pub fn line_up(&mut self, name: &str, sources: &[MailSource]) -> bool {
         let may_skip = self.reopened_wait.as_deref() != Some(name)
             && self.all.values().any(|it| it.sources == sources && it.is_in_line());
@@ -261,7 +265,8 @@ impl Branches {
         }
     }
 
-    /// Notes that the source with this [digest](MailSource::digest) may be ready.
+    /// Records a hint that the mailbox source with this [digest](MailSource::digest) might be
+    /// ready.
     pub fn hint(&mut self, digest: u32) {
         for branch in self.all.values_mut() {
             branch.is_hinted |= branch.sources.iter().any(|it| it.digest() == digest);
@@ -375,9 +380,9 @@ impl Branches {
         self.missed.delay(now, moment, self.all.values().any(is_polling))
     }
 
-    /// Releases the steps that have no missed event. If there are none, delivers the next missed
-    /// event once it is due. After the flow's deadline, missed events come first, because any other
-    /// step would end the flow.
+    /// Releases the `Expecting` steps that turn out to have missed no event. If there are none,
+    /// delivers the next missed event once it is due. After the flow's deadline, missed events come
+    /// first, because starting any other step would end the flow.
     fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<BranchAction> {
         let steps: Vec<_> = self.expecting().map(|(name, it)| (name, &it.expected)).collect();
         if let Some(question) = self.missed.question(&steps) {
@@ -424,8 +429,8 @@ impl Branches {
     }
 
     /// Returns how much longer an idle flow should stay in memory. `limit` is the attempt's
-    /// timeout. Staying to reduce latency may use only a small part of the timeout, and a grace
-    /// period only its first half.
+    /// timeout. A flow stays for lower latency only during a small first part of that timeout, and
+    /// for futures outside its steps only during the first half.
     pub(super) fn idle_timeout(
         &self,
         now: Instant,
@@ -448,8 +453,9 @@ impl Branches {
         idle_timeout.saturating_sub(now.saturating_since(self.moved_at)).min(left)
     }
 
-    /// Returns `true` if the timeout `limit` has cut a branch's grace period short. The flow should
-    /// then resume immediately, with a fresh timeout.
+    /// Returns `true` if the attempt's timeout `limit` has cut short the grace period of a branch
+    /// that awaits something outside a step. The flow should then resume immediately, with a fresh
+    /// timeout.
     pub(super) fn is_out_of_time(&self, now: Instant, limit: Option<Duration>) -> bool {
         self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
     }
@@ -478,7 +484,8 @@ mod tests {
     const NOW: Instant = Instant::ZERO;
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Returns a line of the three waits `z`, `a` and `b`, whose signal has been hinted.
+    /// Returns three waits for one signal, in the order `z`, `a`, `b`, after a hint that the signal
+    /// has arrived.
     fn line(is_resumed: bool) -> Branches {
         let (mut branches, sources) = (Branches::new(), [MailSource("signal go".into())]);
         for name in ["z", "a", "b"] {

@@ -22,8 +22,8 @@ pub const FLOW_CACHE_BYTES_MAX: usize = 20 << 20;
 /// long ones.
 const CACHED_STEPS_MIN: usize = 8;
 
-/// How long an unused flow stays cached, per step of the flow. Rereading evicted flows therefore
-/// costs at most two steps per flow per minute, however long they are.
+/// An unused flow stays cached for this long, multiplied by its number of steps. Rereading an
+/// evicted flow therefore averages at most two steps per minute, however many steps it has.
 pub const CACHED_MS_PER_STEP: u64 = 30_000;
 
 /// The memory that a step uses, excluding its strings.
@@ -102,7 +102,7 @@ struct CachedFlow {
 
 /// A node's cache of flows. Beyond [`FLOW_CACHE_BYTES_MAX`], it evicts the least recently used.
 ///
-/// A flow may finish on any node, so entries also expire.
+/// Entries also expire, because a flow can finish on another node without this node noticing.
 #[derive(Debug, Default)]
 pub struct FlowCache {
     entries: SortedMap<JobId, CachedFlow>,

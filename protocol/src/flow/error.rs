@@ -8,7 +8,7 @@ use crate::store::flows::steps::STEPS_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StepError {
-    /// The name is invalid. The value is its beginning.
+    /// The step's name is invalid. The value is the start of that name.
     #[error(
         "the step name {0:?} is invalid; use 1 to {STEP_NAME_BYTES_MAX} bytes without control \
          characters"
@@ -29,7 +29,7 @@ pub enum StepError {
          begin a new run with JobContext::continue_with"
     )]
     TooMany(String),
-    /// The result does not fit beside the job's other results.
+    /// The result would exceed the total size allowed for the job's step results.
     #[error(
         "the result of the step `{name}` is {bytes} bytes as JSON, but only {left} of the job's \
          {STEP_RESULTS_BYTES_MAX} bytes for steps are left; store large results elsewhere and \
@@ -55,7 +55,7 @@ pub enum StepError {
          work, or let children start their own"
     )]
     TooManyChildren(String),
-    /// The notes of the run have reached their maximum size.
+    /// The run's notes, which record its handled failures, have reached their maximum size.
     #[error(
         "the step `{0}` cannot begin, because the job's handled failures exceed {NOTES_BYTES_MAX} \
          bytes; rewind the job, and let it fail less often or use JobContext::continue_with"

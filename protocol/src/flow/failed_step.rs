@@ -27,7 +27,8 @@ pub struct FailedStep {
 }
 
 impl FailedStep {
-    /// Returns the event for the attempt's log. It is a stored format.
+    /// Returns the event for the attempt's log. The event is stored, so its format must stay
+    /// compatible.
     pub fn event(&self, at_ms: u64) -> String {
         let fields =
             json!({ "message": "failed at a step", "step": self.step, "ran_ms": self.ran_ms });
@@ -36,7 +37,8 @@ impl FailedStep {
 
     /// Returns the step at which a job has stopped, if its last attempt names one.
     pub fn of(job: &JobSummary, attempts: &[AttemptRecord]) -> Option<Self> {
-        // A flow that got past its failure and was cancelled in a wait has no error.
+        // A cancelled job counts only if it has an error. A flow that recovered from its failure
+        // and was then cancelled during a wait has none.
         let has_stopped = matches!(job.state, JobState::Failed | JobState::Dead)
             || job.state == JobState::Cancelled && job.error.is_some();
         let last = attempts.last().filter(|_| has_stopped)?;
@@ -45,7 +47,7 @@ impl FailedStep {
     }
 }
 
-/// The steps at which a running attempt may fail.
+/// Tracks which step to report if the running attempt fails.
 #[derive(Debug, Default)]
 pub struct FailedStepTracker {
     /// The steps whose work has ended without a result.

@@ -29,7 +29,7 @@ pub struct ResidencyPlan {
     /// Set if the flow should release its slot while idle. The value is how long it later waits for
     /// a new slot.
     pub slot_timeout: Option<Duration>,
-    /// Whether the flow stays even if it has to keep its slot.
+    /// Whether the flow stays in memory even if it cannot release its slot.
     pub may_keep_slot: bool,
     /// Whether the flow regularly [polls](Branches::time_until_wake) its waits while idle.
     pub polls: bool,
@@ -43,8 +43,8 @@ impl Branches {
             timeout,
             slot_timeout: match idle.outside_awaits {
                 OutsideAwaits::Absent => idle.has_hints.then_some(RESIDENCY),
-                // A suspension would lose a hidden branch's progress, so wait for a slot
-                // indefinitely.
+                // A combinator might hide a branch that would lose its progress in a suspension, so
+                // wait for a slot indefinitely.
                 OutsideAwaits::Hidden => Some(Duration::MAX),
                 OutsideAwaits::Present => None,
             },
@@ -86,7 +86,8 @@ impl Branches {
             return Some(at_once("catching up with missed events"));
         }
         let (reason, delay) = self.suspension(store_now).filter(|_| self.outlasts_timeout())?;
-        // A branch is unfinished, and must not have to wait for the end of a long sleep.
+        // Cap the delay, so that the branch that the timeout interrupted does not have to wait for
+        // the end of a long sleep.
         Some(AttemptEnd::Snoozed { reason, delay: delay.min(limit) })
     }
 }

@@ -1,7 +1,7 @@
 //! Decides which steps of an attempt are replayed, which run, and which are refused.
 //!
-//! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and the limits
-//! need no query.
+//! Only a job's owner can store steps, so the attempt's [`Journal`] knows all of them, and can
+//! check the limits on steps without querying the store.
 
 pub(super) mod failures;
 
@@ -29,11 +29,12 @@ use crate::time::{Instant, micros};
 /// The name of the step that holds the deadline of a flow.
 pub const DEADLINE_STEP: &str = "(deadline)";
 
-/// The base rank of results that no note mentions. They are replayed after the noted ones, in the
-/// order in which they were stored.
+/// The first rank (position in the replay order) for results whose order the flow's notes do not
+/// record. They are replayed after the results with a recorded order, in the order in which they
+/// were stored.
 const UNNOTED: u64 = 1 << 32;
-/// The base rank of sleeps that have ended since the last attempt. They follow all results, unless
-/// they are [ordered as missed events](Journal::expect).
+/// The first rank for sleeps that have ended since the last attempt. They are replayed after all
+/// results, unless they are [ordered as missed events](Journal::expect).
 const ELAPSED: u64 = 1 << 33;
 
 /// The kind of a step.
@@ -58,7 +59,7 @@ pub enum StepKind {
 pub enum StepLookup {
     /// The step has this result. A sleep's result is empty.
     Result(Arc<str>),
-    /// The step has failed. The number identifies the observed failure.
+    /// The step has failed. The number identifies the failure in `ObservedFailures`.
     Failure(StepFailure, usize),
     /// The sleep is stored, and has this much time left.
     Sleep(Duration),
@@ -78,7 +79,8 @@ pub enum FlowStop {
     Postponed,
     /// The deadline of the flow has passed.
     Deadline,
-    /// A step has an outcome that the handler must not mistake for a failure of its work.
+    /// A step has met an error that is not a failure of its work, and that the handler must not
+    /// mistake for one.
     Fault(Fault, String),
     /// The job has been cancelled.
     Cancelled,
@@ -109,13 +111,14 @@ pub struct Circumstances {
 
 #[derive(Debug)]
 enum JournalEntry {
-    /// An earlier attempt has stored the step at this position, and this attempt has not passed it.
+    /// An earlier attempt has stored the step at this position, and the handler has not yet
+    /// received its result in this attempt.
     Stored(StepRecord, usize),
     /// This attempt is running the step, and has reserved this many bytes for its result.
     Running(usize),
     /// This attempt has sent the step to the store, and does not know whether it was stored.
     InDoubt,
-    /// This attempt has passed the step.
+    /// The handler has received the step's result in this attempt.
     Passed,
 }
 
@@ -142,21 +145,22 @@ pub struct Journal {
     unreplayed: SortedSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
     frontier: Option<usize>,
-    /// The steps that an earlier attempt started after an observed failure. Each is removed when
-    /// the handler reaches it again.
+    /// The steps that an earlier attempt started after its handler had received a failure. Each is
+    /// removed when the handler reaches it again.
     unreached: SortedSet<Arc<str>>,
     /// The wait's name and the error, if a signal fails to decode although an earlier attempt may
     /// have accepted it.
     doubt: Option<(Arc<str>, String)>,
-    /// The wait from `doubt`, if a manual retry may let the handler continue past it.
+    /// The name of the wait from `doubt`, if the replay was stopped because of it and a manual
+    /// retry should let the handler continue past it.
     overruled: Option<Arc<str>>,
     unsent: UnsentNotes,
     observed_failures: ObservedFailures,
-    /// How many failures of each step are in the notes, sent or not.
+    /// The number of failures of each step in the notes, including notes not yet sent to the store.
     failures: SortedMap<Arc<str>, usize>,
     stop: Option<FlowStop>,
-    /// Whether the flow may have missed an event before this attempt. Later waits may then have
-    /// missed theirs too.
+    /// Whether an awaited event might have happened before this attempt began. The events of later
+    /// waits might then have happened already too.
     is_behind: bool,
     has_compensations: bool,
     /// Whether the first step has to store the version.
@@ -217,12 +221,13 @@ impl Journal {
         journal
     }
 
-    /// Returns `true` if a new journal has no step to replay.
+    /// Returns `true` if there is no step to replay. Meaningful only for a newly created journal.
     pub fn is_blank(&self) -> bool {
         self.steps.is_empty() && self.history.failures.is_empty()
     }
 
-    /// Returns `true` if a new journal has the step, or a handled failure of it.
+    /// Returns `true` if the step, or a handled failure of it, will be replayed. Meaningful only
+    /// for a newly created journal.
     pub fn replays(&self, name: &str) -> bool {
         self.steps.contains_key(name) || self.history.failures.contains_key(name)
     }
@@ -277,8 +282,9 @@ impl Journal {
             (Some(failure), _) => (failure.rank, Some(failure.position)),
             (_, Some(JournalEntry::Passed)) => return Err(StepError::Duplicate(name.into())),
             (_, Some(JournalEntry::Stored(step, position))) => {
-                // Store the order explicitly. Once answered, the wait would otherwise be ranked by
-                // its position, ahead of results stored after it.
+                // This wait is unanswered, and other steps were stored after it. Store the replay
+                // order explicitly, or else the wait's answer would be replayed before the results
+                // of those steps.
                 if !step.awaits.is_empty() && self.frontier != Some(*position) {
                     self.unsent.mark_urgent();
                 }
@@ -290,7 +296,8 @@ impl Journal {
                 };
                 (self.rank(step, *position).unwrap_or(unnoted), Some(*position))
             }
-            // The nested steps may have missed events.
+            // This step encloses other steps, whose events might have happened while the flow was
+            // not running.
             _ if self.history.enclosures.contains_key(name) => (ELAPSED, None),
             _ => (self.history.ranks.get(name).copied().unwrap_or(NEW), None),
         };
@@ -311,8 +318,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Orders a newly entered sleep or wait among the flow's missed events, if its own event may
-    /// already have happened. `sources` lists the sources that may be ready.
+    /// If the event of a newly entered sleep or wait might have happened already, queues the step
+    /// so that such missed events are delivered in order. `sources` lists the mailbox sources that
+    /// might be ready.
     pub fn expect(&mut self, name: &str, sources: Vec<MailSource>, unix_ms: u64) {
         let is_late = self.is_late(unix_ms);
         let is_overdue = match self.steps.get(name) {
@@ -350,7 +358,8 @@ impl Journal {
         self.branches.all.get(name)?.event_ms
     }
 
-    /// Returns whether a step that is no longer parked is replayed, and with what, or has to run.
+    /// Looks up a step that is no longer parked. Returns the outcome to replay, or
+    /// `StepLookup::New` if the step has to run.
     ///
     /// # Errors
     /// Returns a [`StepError`] if the step can neither run nor be replayed.
@@ -473,7 +482,7 @@ impl Journal {
         self.bytes += counted_bytes(answer);
     }
 
-    /// Counts the children of a step.
+    /// Adds the children of a step to the job's total number of children.
     ///
     /// # Errors
     /// Returns a [`StepError`] if the job would have too many.
@@ -519,7 +528,8 @@ impl Journal {
         }
     }
 
-    /// Notes that the handler has left a step. If the step was never sent, its name is free again.
+    /// Records that the handler has left a step. If the step was never sent to the store, its name
+    /// can be used again.
     pub fn leave(&mut self, now: Instant, name: &str) {
         self.branches.remove(now, name);
         if let Some(&JournalEntry::Running(reserved)) = self.steps.get(name) {

@@ -43,9 +43,10 @@ fn count(value: &impl Serialize) -> Result<SomeCounter, Error> {
 #[derive(Default)]
 struct SomeCounter {
     somes: usize,
-    /// The number of `Some`s before the latest leaf.
+    /// The value of `somes` when the latest leaf value was serialized.
     settled: usize,
-    /// Whether the first leaf of any `Some` is null. If not, the check need not decode the value.
+    /// Whether the first leaf value inside any `Some` is written as `null`. If not, the check does
+    /// not need to decode the JSON.
     is_suspect: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Orders the events that a flow has missed while it was suspended.
 //!
-//! A flow can wake late, behind a backlog or after a pause. Its sleeps and waits then end in the
-//! order in which their events happened. The events are delivered at their original intervals, or
-//! sooner if the handler is idle.
+//! A flow can resume late, for example because of a backlog or a paused queue. Its sleeps and waits
+//! then end in the order in which their events happened. The events are delivered at their original
+//! intervals, or sooner if the handler is idle.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) type Moment = (u64, usize);
 /// The events that may have ended a sleep or a wait before the handler reached it.
 #[derive(Debug, Default)]
 pub(super) struct Expected {
-    /// The sources that may be ready.
+    /// The mailbox sources that might be ready.
     pub(super) sources: Vec<MailSource>,
     /// Whether the step's own deadline has passed.
     pub(super) is_overdue: bool,
@@ -75,7 +75,8 @@ impl MissedEvents {
         for (nth, (source, at_ms)) in events.arrivals.into_iter().enumerate() {
             self.arrivals.entry(source).or_default().push_back((at_ms, nth));
         }
-        // An arrival wins a tie with a deadline, as it does within a single wait.
+        // If a mailbox entry and a deadline have the same time, the entry comes first, as it does
+        // within a single wait.
         for (step, at_ms) in events.deadlines {
             self.deadlines.insert(step, Some((at_ms, usize::MAX)));
         }
@@ -100,7 +101,8 @@ impl MissedEvents {
         })
     }
 
-    /// Notes that this event is delivered to a step. Only signals are consumed by delivery.
+    /// Records that this event is delivered to a step. If it is a signal, it is removed. Other
+    /// events remain available to further steps.
     pub(super) fn pass(&mut self, now: Instant, expected: &Expected, moment: Moment) {
         self.latest = Some((self.latest.map_or(moment.0, |(ms, _)| ms.max(moment.0)), now));
         for source in expected.sources.iter().filter(|it| it.signal_name().is_some()) {

@@ -4,7 +4,7 @@
 //! [`Journal`] makes that look as if the handler had stayed in memory:
 //!
 //! - Results and handled failures are replayed in the order in which the handler first got them. No
-//!   new work begins while a branch could still replay one (`branches.rs`).
+//!   new work begins while a branch could still replay a result or failure (`branches.rs`).
 //! - Events that happened during a suspension reach the handler in their order (`missed.rs`).
 //! - Before new work begins, everything that led to it is stored (`notes.rs`).
 //! - A failed attempt forgets the failures that caused it, and no others (`observed_failures.rs`).

@@ -13,7 +13,8 @@ use crate::job::Claim;
 use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::{SaveStep, StepRecord, StepValue};
 
-/// A handler cannot use this name, because of its control character.
+/// The name prefix of the steps that hold notes. A handler cannot use such a name, because it
+/// contains a control character.
 const PREFIX: &str = "\u{1}notes ";
 
 /// The fixed overhead counted for each batch, which bounds the number of batches.
@@ -55,15 +56,15 @@ pub enum FailureKind {
     Permanent,
 }
 
-/// The timing of a failed step's work, for operators. The batch's own time is no substitute,
-/// because it may be stored much later.
+/// The timing of a failed step's work, for operators. The time of the batch of notes cannot be used
+/// instead, because the batch might be stored much later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WorkTime {
     pub(super) ended_ms: u64,
     pub(super) ran_ms: u64,
 }
 
-/// One entry of the log. Its JSON form is a stored format.
+/// One note. Notes are stored as JSON, so their serialized form must stay compatible.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Note {
@@ -91,7 +92,7 @@ pub(super) enum Note {
     Reopened { step: Arc<str>, malformed: Option<Arc<str>> },
     /// The signal of this wait did not decode, and that ended an attempt.
     Unhandled(Arc<str>),
-    /// An attempt has failed, and was counted.
+    /// An attempt has failed, and counted towards the job's maximum number of attempts.
     AttemptFailed,
     /// The work of a step with a compensation is about to begin.
     Began(Arc<str>),
@@ -104,7 +105,7 @@ pub(super) enum Note {
 pub(super) struct StoredFailure {
     /// The failure's position in the replay order.
     pub(super) rank: u64,
-    /// The position of the failure's batch among the job's steps.
+    /// The position, among the job's steps, of the batch of notes that holds the failure.
     pub(super) position: usize,
     pub(super) failure: StepFailure,
     pub(super) is_mistake: bool,
@@ -127,7 +128,8 @@ pub(super) struct NoteHistory {
     pub(super) rejected: SortedSet<Arc<str>>,
     /// The position of the last `Unhandled` note of each wait.
     pub(super) unhandled: SortedMap<Arc<str>, usize>,
-    /// For each step without a result, the positions at which it began and did not return.
+    /// For each undoable step without a result, the positions of the batches that record a start of
+    /// its work with no return.
     pub(super) unfinished: SortedMap<Arc<str>, Vec<usize>>,
     /// Whether a batch has a form that this release does not know.
     pub(super) is_unreadable: bool,
@@ -211,7 +213,8 @@ impl UnsentNotes {
         self.notes.push((note, true));
     }
 
-    /// Notes a result. Its order matters only if another step was in progress.
+    /// Records that the handler got a step's result. The note must be stored before new work only
+    /// if another step was in progress, because only then does the order matter.
     pub(super) fn pass(&mut self, step: Arc<str>, is_concurrent: bool) {
         self.notes.push((Note::Passed(step), is_concurrent));
     }
@@ -257,8 +260,8 @@ impl UnsentNotes {
     }
 }
 
-/// Returns the steps as users see them. The batches of notes are replaced by the handled failures, and
-/// by the steps with a compensation that began and did not finish.
+/// Returns the steps as users see them. The batches of notes are left out. In their place come the
+/// handled failures, and the undoable steps that began but did not finish.
 pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
     positioned(steps).into_iter().map(|(_, step, _)| step).collect()
 }

@@ -1,14 +1,15 @@
 //! Finds the failures that have caused an error of the handler.
 //!
-//! An *observed failure* is any failure that the handler received and may have turned into its own
-//! error. Retrying one that the handler has already handled could, for example, pay twice. An
-//! observed failure is therefore blamed only if:
+//! An *observed failure* is any failure that the handler received and might have turned into its
+//! own error. A failure that is blamed for the error is retried, and retrying one that the handler
+//! has already handled could, for example, pay twice. An observed failure is therefore blamed only
+//! if:
 //!
 //! - the handler's error is that same failure, or was created directly after it;
 //! - or the handler has reached no step since the failure;
-//! - or neither rule finds a cause, and it is the latest failure that the error's message quotes. A
-//!   step's failure must also have been formatted just before, because unrelated errors often have
-//!   the same text.
+//! - or neither rule finds a cause, and it is the latest failure that the error's message quotes.
+//!   If it is a step's failure, the handler must also have formatted it just before creating the
+//!   error, because unrelated errors often have the same text.
 
 use std::sync::Arc;
 
@@ -103,11 +104,11 @@ impl ObservedFailures {
         if observed.is_some_and(is_wanted) { origin } else { Origin::Unknown }
     }
 
-    /// Removes and returns the causes of an error. Indirect evidence applies only to failures for
-    /// which `is_suspect` holds.
+    /// Removes and returns the causes of an error. A failure other than the error itself is blamed
+    /// only if `is_suspect` holds for it.
     ///
-    /// A cause still counts as a mistake only if the error quotes it. Otherwise the handler has
-    /// chosen to fail.
+    /// A cause keeps its `is_mistake` flag only if the error's message quotes it. Otherwise the
+    /// handler is taken to have failed on purpose.
     pub(super) fn blame(
         &mut self,
         origin: Origin,
@@ -124,7 +125,8 @@ impl ObservedFailures {
         let mut causes: Vec<usize> = all().filter(is_cause).map(|(nth, _)| nth).collect();
         if causes.is_empty() {
             let is_read = |nth| {
-                // `unwrap` and `{:?}` print the origin.
+                // `unwrap` and `{:?}` include an error's `Origin` in their text, which identifies
+                // the failure.
                 origin == Origin::Quoting(nth)
                     || message.contains(&format!("{:?}", Origin::Setback(nth)))
             };

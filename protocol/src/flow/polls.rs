@@ -1,6 +1,7 @@
 //! Decides which waits can skip their first poll.
 //!
-//! - A [quiet](crate::store::flows::resume) wait is polled only after a hint, or at its deadline.
+//! - A [quiet](crate::store::flows::resume) wait, for which an earlier attempt found nothing ready,
+//!   is polled only after a hint or at its deadline.
 //! - A wait for children that have only just been started is *postponed*, so that one poll usually both
 //!   stores and answers it. Until then the store does not know the wait. If the flow is suspended
 //!   meanwhile, it wakes by itself when the poll is due.
@@ -18,29 +19,32 @@ use crate::time::Instant;
 /// less than [`RESIDENCY`](super::bounds::RESIDENCY), so that the wait is stored before the flow is suspended.
 pub const FIRST_POLL_DELAY: Duration = Duration::from_millis(80);
 
-/// The snooze duration of a wait without a timeout. Every snoozed job needs a due time, and this
-/// one simply resumes waiting afterwards.
+/// How long a job is snoozed for a wait without a timeout. Every snoozed job needs a due time. When
+/// that time comes, the job simply resumes waiting.
 pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 
-/// Tracks the sources that an attempt knows are not ready, by their [digests](MailSource::digest).
+/// Tracks the mailbox sources that an attempt knows are not ready, by their
+/// [digests](MailSource::digest).
 #[derive(Debug, Default)]
 pub struct WaitPolls {
-    /// The open waits that the handler has not reached, quiet or not.
+    /// All stored, unanswered waits that the handler has not reached yet.
     open: SortedMap<Arc<str>, StepRecord>,
-    /// The quiet waits that the handler has not reached.
+    /// The *quiet* waits in `open`: those for which an earlier attempt found nothing ready.
     quiet: SortedMap<Arc<str>, StepRecord>,
-    /// The sources of the quiet waits, except those that have been hinted since.
+    /// The mailbox sources of the waits in `quiet`, except those for which a hint has arrived
+    /// since.
     unready: SortedSet<u32>,
     /// When the first poll is due for the children that this attempt has started.
     children: SortedMap<u32, Instant>,
-    /// One source of each postponed wait.
+    /// For each wait whose first poll is postponed, the digest of one of its mailbox sources.
     postponed: SortedMap<Arc<str>, u32>,
     needs_hold: bool,
 }
 
 impl WaitPolls {
-    /// Creates the state of a resumed attempt. A job with a serial key polls its first wait in any
-    /// case, because that [takes its hold](crate::store::SaveStep::takes_hold).
+    /// Creates the state of a resumed attempt. A job with a serial key always polls its first wait,
+    /// because with that poll the flow [takes its hold](crate::store::SaveStep::takes_hold) on the
+    /// key.
     pub fn new(known: &KnownFlow, is_serial: bool) -> Self {
         let quiet = known.flow.steps.iter().filter(|step| known.quiet.contains(&step.name));
         let sources = quiet.clone().flat_map(|step| &step.awaits);
@@ -60,7 +64,7 @@ impl WaitPolls {
         self.children.insert(children.digest(), now + FIRST_POLL_DELAY);
     }
 
-    /// Notes that a source may be ready.
+    /// Records a hint that the mailbox source with this digest might be ready.
     pub fn hint(&mut self, digest: u32) {
         self.unready.remove(&digest);
         self.children.remove(&digest);
@@ -117,7 +121,8 @@ impl WaitPolls {
         self.postponed.remove(name);
     }
 
-    /// Returns the hints that make the postponed waits poll, for a flow that cannot stay in memory.
+    /// Removes the postponed waits, and returns a source digest for each. A flow that cannot stay
+    /// in memory uses these as hints, so that the waits poll at once.
     pub fn take_postponed(&mut self) -> Vec<u32> {
         std::mem::take(&mut self.postponed).into_values().collect()
     }

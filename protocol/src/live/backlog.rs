@@ -21,7 +21,7 @@ struct BacklogEntry<M> {
 
 /// A subscriber's position in a [`SubjectBacklog`].
 pub struct BacklogCursor<M> {
-    /// The first snapshot, if the subject had one when the subscriber joined.
+    /// The snapshot to deliver first, if the subject had one when the subscriber joined.
     snapshot: Option<Arc<[M]>>,
     next: u64,
     events: u64,
@@ -63,7 +63,7 @@ impl<M: From<LivePayload>> SubjectBacklog<M> {
         self.bytes
     }
 
-    /// Adds a subscriber, whose first update is a reset.
+    /// Adds a subscriber. Its first update is a `SubjectUpdate::Reset`.
     pub fn join(&mut self) -> BacklogCursor<M> {
         self.subscribers += 1;
         let next = self.first + self.entries.len() as u64;

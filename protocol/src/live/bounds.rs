@@ -19,22 +19,25 @@ pub const SUBJECTS_MAX: usize = 16_384;
 /// The maximum size of the announcement of a commit. It fits an actor's state with its timers.
 pub const ANNOUNCEMENT_BYTES_MAX: usize = 2 * STATE_BYTES_MAX;
 
-/// How far the subscribers of one subject may fall behind. It fits two of the largest announcements.
+/// How many bytes of unread messages are kept for the subscribers of one subject. It is enough for
+/// two announcements of the maximum size.
 pub const BACKLOG_BYTES: usize = 2 * ANNOUNCEMENT_BYTES_MAX;
 
 /// The maximum number of messages or subjects in a frame, which keeps each iteration of the hub
 /// short.
 pub const FRAME_ITEMS_MAX: usize = 256;
 
-/// The maximum number of unconfirmed bytes per tenant and peer. All tenants together get twice as
-/// much, so most of the peer's queue stays free for calls to actors.
+/// The flow-control window: how many bytes of one tenant can be sent to a peer without a
+/// confirmation. All tenants together get twice as much, so most of the queue for that peer stays
+/// free for calls to actors.
 pub const WINDOW_BYTES: u64 = PARCEL_QUEUE_BYTES_MAX as u64 / 8;
 
-/// How often a process with subscribers looks for new nodes, and retries after a loss.
+/// How often a process with subscribers looks for new nodes, and retries after frames were lost.
 pub const TICK: Duration = Duration::from_millis(250);
 
 /// How often subscriptions are renewed. Between unlinked nodes, each renewal writes to the store.
 pub const RENEW_EVERY: Duration = Duration::from_secs(10);
 
-/// How long a registration lasts without a renewal. It survives one lost renewal.
+/// How long a node keeps a peer's subscription without a renewal. It is long enough to survive one
+/// lost renewal.
 pub const TERM: Duration = Duration::from_secs(30);

@@ -10,8 +10,9 @@ use crate::store::actors::state::StateKey;
 /// The next deliveries for the subscribers of a subject. `L` is a list of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubjectUpdate<L = Vec<LivePayload>> {
-    /// The start of the subscription, or a gap of at least this many events. The list ends with the
-    /// snapshot, which is the record for an actor and empty for other subjects.
+    /// The start of the subscription, or a gap of at least this many events. The last element of
+    /// the list is the snapshot. For an actor that is its stored record, and for other subjects it
+    /// is empty.
     Reset(u64, L),
     /// The next events, at least one.
     Events(L),
@@ -26,8 +27,9 @@ pub enum Effect {
     Deliver(Subject, SubjectUpdate),
     /// Record whether other processes now subscribe to the subject.
     Wanted(Subject, bool),
-    /// From now on, publishers may discard messages on topics with this [hash](Subject::topic_hash)
-    /// that have no subscribers. Before this effect, the hub must receive every such message.
+    /// From now on, publishers can discard a message without passing it to the hub if its topic has
+    /// this [hash](Subject::topic_hash) and no subscribers. Before this effect, the hub must
+    /// receive every such message.
     Used(u16),
     /// The peers have received this node's last messages, or cannot be reached.
     Closed,

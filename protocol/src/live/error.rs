@@ -3,15 +3,16 @@
 use super::bounds::{BACKLOG_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, TENANT_SHARES};
 use crate::store::StoreError;
 
-/// The maximum number of subscribers to one subject in one process. A batch wakes them all without
-/// yielding.
+/// The maximum number of subscribers to one subject in one process. It is bounded because each
+/// batch of messages wakes them all without yielding.
 pub const SUBSCRIBERS_MAX: usize = 65_536;
 
-/// The maximum size of a topic's message, so that a backlog holds a burst of them.
+/// The maximum size of a topic's message. It is small enough for a subject's backlog to hold many
+/// messages.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-/// The maximum size of one tenant's messages that wait for the hub. It is a quarter of a backlog,
-/// so one burst cannot overrun a subscriber.
+/// The maximum total size of one tenant's messages that wait for the hub. It is a quarter of
+/// `BACKLOG_BYTES`, so publishing a full queue at once cannot overflow a subscriber's backlog.
 pub const PUBLISH_QUEUE_BYTES: usize = BACKLOG_BYTES / 4;
 
 /// The reason why a message was not published, or a subscription did not begin.

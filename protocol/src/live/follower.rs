@@ -1,9 +1,9 @@
 //! Puts the announced changes of one actor into the order of their commits.
 //!
-//! Any node may commit a turn, and versions are random. A change is therefore delivered only if it
+//! Any node can commit a turn, and versions are random. A change is therefore delivered only if it
 //! replaces the version that the subscribers have. All other cases are resolved by reading the
-//! store. Version 0 (no state) can recur, so a change from version 0 is delivered only if it leads
-//! to a state that was read.
+//! store. Version 0 (no state) can occur more than once, so a change from version 0 is delivered
+//! only if it leads to a state that was read from the store.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use super::frame::{ActorStateChange, LivePayload};
 use crate::store::actors::state::State;
 use crate::time::Instant;
 
-/// How long a watcher waits for the announcements of commits that a read has overtaken.
+/// After a read has returned a newer state than the subscribers have, how long to wait for the
+/// announcements of the commits in between.
 const OVERTAKEN_WAIT: Duration = Duration::from_millis(250);
 
-/// The maximum number of one actor's changes that wait for their predecessor. It covers the commits
-/// during a slow read.
+/// The maximum number of one actor's changes that wait for an earlier change to arrive. It is
+/// enough for the commits that happen during a slow read.
 const PENDING_CHANGES_MAX: usize = 1_024;
 
 #[derive(Debug)]
@@ -121,7 +122,8 @@ impl Follower {
         }
     }
 
-    /// Takes the change that follows the subscribers' version. `read` is a later version, or 0.
+    /// Removes and returns the change that follows the subscribers' version. `read` is a later
+    /// version that was read from the store, or 0 if there is none.
     fn next_change(&mut self, read: i64) -> Option<SubjectUpdate> {
         let at = match self.version? {
             0 => self.creation_of(read)?,

@@ -26,10 +26,12 @@ impl LivePayload {
 /// A position in the sequence of messages that one node publishes on one subject for one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessagePosition {
-    /// Identifies the registration. Each process counts up from a random number.
+    /// Identifies the peer's subscription to the subject. Each process numbers these consecutively,
+    /// starting at a random number.
     pub registration: u64,
     /// The number of earlier messages, including those that were not sent. It starts at 1 if the
-    /// process may have published before the registration, so 0 proves that nothing was missed.
+    /// node might have published on the subject before the peer subscribed. A count of 0 therefore
+    /// proves that the peer has missed nothing.
     pub count: u64,
 }
 

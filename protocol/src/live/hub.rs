@@ -66,7 +66,8 @@ impl Hub {
         }
     }
 
-    /// Returns the number of messages dropped since the last call because a peer's window was full.
+    /// Returns the number of messages dropped since the last call because a peer's flow-control
+    /// window was full.
     pub fn take_dropped(&mut self) -> usize {
         std::mem::take(&mut self.remote_subscribers.dropped)
     }

@@ -11,7 +11,8 @@ use crate::id::{Generation, NodeId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// How long a new subscription waits for a silent node. It covers two polls for parcels.
+/// How long a new subscription waits for every node to confirm it. It is long enough for two polls
+/// of the store, through which unlinked nodes receive their frames.
 pub(super) const CONFIRM_WAIT: Duration = Duration::from_secs(3);
 
 /// The receive state for one node and one subject.
@@ -44,11 +45,13 @@ fn reset(subject: &Subject, missed: u64) -> (Subject, SubjectUpdate) {
     (subject.clone(), SubjectUpdate::Reset(missed, vec![LivePayload::default()]))
 }
 
-/// Returns whether a later frame has overtaken the one at `at`, as can happen when the route changes.
+/// Returns whether the frame at position `at` has arrived after a later frame. That can happen when
+/// the route between the processes changes.
 fn is_overtaken(at: MessagePosition, next: MessagePosition) -> bool {
     match next.registration.wrapping_sub(at.registration) {
         0 => at.count < next.count,
-        // The registration numbers of different processes are far apart.
+        // Each process starts its registration numbers at a random value, so a slightly lower
+        // number is an older registration of the same process.
         age => age < u64::from(u32::MAX),
     }
 }
@@ -112,11 +115,13 @@ impl Interests {
         self.begin(now);
     }
 
-    /// Reports a gap for a node that has left or restarted, unless its last position has arrived.
+    /// Reports a gap in the messages of a node that has left or restarted, unless that node has
+    /// sent its final position.
     fn end_generation(&mut self, node: &NodeId, is_gone: bool) {
         for (subject, nodes) in self.subjects.iter_mut() {
             let is_whole = nodes.get_mut(node).is_some_and(|it| std::mem::take(&mut it.is_last));
-            // After a restart, the position may already be that of the new process.
+            // Keep the position of a restarted node, because it might already come from the new
+            // process.
             if is_gone {
                 nodes.remove(node);
             }
@@ -165,8 +170,8 @@ impl Interests {
         });
     }
 
-    /// Handles a possible loss of frames by renewing early, because the reply shows whether
-    /// messages were lost.
+    /// Handles a possible loss of frames by renewing the subscriptions early. The node's reply
+    /// shows whether messages were lost.
     pub(super) fn lost(&mut self, now: Instant, node: &NodeId) {
         if let Some((_, renew_at)) = self.peers.get_mut(node) {
             *renew_at = (*renew_at).min(now + TICK);
@@ -194,7 +199,8 @@ impl Interests {
         let next = MessagePosition { count: at.count.saturating_add(messages.len() as u64), ..at };
         nodes.insert(node.clone(), ReceiveState { next, heard_at: now, is_last: false });
         if let Some(starting) = self.starting.get_mut(&subject) {
-            // Messages may still be arriving for an earlier subscription, so they confirm nothing.
+            // A frame with messages does not confirm the new subscription, because it might belong
+            // to an earlier one.
             let awaited = starting.awaited.as_mut().filter(|_| messages.is_empty());
             if awaited.is_some_and(|it| it.remove(node) && it.is_empty()) {
                 self.starting.remove(&subject);

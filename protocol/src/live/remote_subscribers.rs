@@ -13,7 +13,8 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::codec;
 
-/// A peer confirms after this many bytes, so a steady flow never fills the window.
+/// A peer is asked for a confirmation each time this many bytes have been sent, so that a steady
+/// stream of messages never fills its window.
 const PROBE_BYTES: u64 = WINDOW_BYTES / 16;
 
 #[derive(Debug)]
@@ -36,8 +37,8 @@ struct PeerWindow {
 }
 
 impl PeerWindow {
-    /// Counts a frame as sent. Returns `false` instead if the tenant's unconfirmed bytes have
-    /// reached the free space in the window.
+    /// Counts a frame as sent, and returns `true`. Returns `false` instead if the tenant already
+    /// has at least as many unconfirmed bytes as the window has free.
     fn admit(&mut self, tenant: Option<Tenant>, bytes: u64) -> bool {
         let free = (2 * WINDOW_BYTES).saturating_sub(self.sent_bytes - self.confirmed_bytes);
         if self.unconfirmed_bytes.get(&tenant).copied().unwrap_or(0) >= free {
@@ -143,7 +144,8 @@ impl RemoteSubscribers {
         let nodes: SortedSet<NodeId> = topics.flat_map(|(_, it)| it.keys().cloned()).collect();
         let mut awaited = SortedMap::new();
         for (node, peer) in self.peers.iter_mut().filter(|(it, _)| nodes.contains(*it)) {
-            // The extra byte distinguishes the last echo from earlier ones.
+            // Count one extra byte, so that the `Echo` of the final probe differs from all earlier
+            // ones.
             peer.sent_bytes += 1;
             awaited.insert(node.clone(), peer.sent_bytes);
         }

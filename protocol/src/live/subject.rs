@@ -38,8 +38,8 @@ impl Subject {
         Some(StateKey { tenant: tenant.clone(), key: key.clone() })
     }
 
-    /// Returns the tenant whose limits apply. Job output has `None`, which counts as a tenant of
-    /// its own.
+    /// Returns the tenant whose limits apply to the subject. Returns `None` for job output, all of
+    /// which shares the limits of one extra tenant.
     pub fn tenant(&self) -> Option<Tenant> {
         let (Self::Topic(tenant, _) | Self::Actor(tenant, _)) = self else { return None };
         Some(tenant.clone())

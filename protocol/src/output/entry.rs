@@ -64,14 +64,14 @@ pub fn with_value<T>(item: RawItem, value: T) -> OutputItem<T> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutputEntry {
-    /// An item.
+    /// A value that the handler has emitted.
     Item(RawItem),
-    /// A reset.
+    /// A withdrawal of earlier items.
     Reset(Reset),
 }
 
 impl OutputEntry {
-    /// Returns the position.
+    /// Returns the entry's position in the job's output.
     pub fn offset(&self) -> u64 {
         match self {
             Self::Item(item) => item.offset,
@@ -80,12 +80,12 @@ impl OutputEntry {
     }
 }
 
-/// The contents of a chunk, which stores do not interpret.
+/// The contents of a chunk of output, which stores do not interpret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ChunkBody {
     /// The run that wrote the chunk.
     pub run: u32,
-    /// The offset and the size of the output when the flow last continued.
+    /// The offset and the size in bytes of the output when the flow last continued in a new run.
     pub base: (u64, u64),
     /// Consecutive entries.
     pub entries: Vec<OutputEntry>,

@@ -1,8 +1,9 @@
 //! Decides when a process polls the jobs that it follows.
 //!
-//! A job is *active* for a while after a change or a new follower, and is then polled regularly. Otherwise it
-//! is *idle*, and is polled only if a *check* finds a new [revision](ReadRevisions). Checks need no help from
-//! the writer, so they find every change.
+//! A job is *active* for a while after it changes or gets a new follower, and is then polled
+//! regularly. Otherwise it is *idle*, and is polled only if a cheaper *check* finds a new
+//! [revision](ReadRevisions). Checks do not rely on announcements from the node that changed the
+//! job, so they find every change.
 
 use std::time::Duration;
 
@@ -11,13 +12,15 @@ use crate::sorted::SortedMap;
 use crate::store::jobs::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
-/// The maximum number of jobs in one poll. It bounds the response, whose rows can hold results.
+/// The maximum number of jobs in one poll. It bounds the size of the response, which can include
+/// each job's result.
 pub const POLLED_JOBS_MAX: usize = 128;
 /// The minimum and maximum interval between polls of active jobs. Idle jobs are checked at the
 /// maximum interval.
 pub const POLL_INTERVALS: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
-/// How long a job stays active after a change. It spans a few writes of its progress.
+/// How long a job stays active after a change. A job that reports progress stores it a few times
+/// within this period.
 pub const ACTIVE_FOR: Duration = Duration::from_secs(3);
 /// The maximum number of idle jobs in one check. The store reads their revisions in a few
 /// milliseconds.
@@ -47,8 +50,8 @@ impl PollSchedule {
         self.active_until.insert(job, now + ACTIVE_FOR);
     }
 
-    /// Activates a job and resets the poll interval, for a follower that is new or behind and so
-    /// may get no announcements.
+    /// Activates a job and resets the poll interval to its minimum. Call it for a follower that is
+    /// new or has fallen behind, because that follower might get no announcements.
     pub fn hurry(&mut self, now: Instant, job: JobId) {
         self.pause = POLL_INTERVALS.0;
         self.activate(now, job);
@@ -94,8 +97,9 @@ impl PollSchedule {
         jobs
     }
 
-    /// Makes the next intervals start at `now` for the polls and checks that started at `began`.
-    /// Otherwise a slow store would serve them back to back, and delay the readers' pages.
+    /// Counts the next poll and check intervals from `now` instead of from `began`, when the last
+    /// ones started. Otherwise a slow store would serve polls and checks back to back, which would
+    /// delay reads of output.
     pub fn end_iteration(&mut self, began: Instant, now: Instant) {
         for taken_at in [&mut self.polled_at, &mut self.checked_at] {
             if *taken_at == began {

@@ -1,8 +1,8 @@
 //! Decides what one attempt appends to its job's output.
 //!
-//! A step that runs again replaces its items. Items emitted outside steps are *loose*. That code
-//! runs again whenever a flow resumes, so loose items are compared with the stored ones, and only
-//! differences are written.
+//! A step that runs again replaces its output items. Items emitted outside steps are called
+//! *loose*. The code outside steps runs again whenever a flow resumes, so loose items are compared
+//! with the stored ones, and only differences are written.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub const ITEM_BYTES_MAX: usize = 256 << 10;
 /// The overhead counted for each item, besides its JSON and its step's name. This also bounds the
 /// number of items.
 pub const ITEM_OVERHEAD: usize = 64;
-/// The size at which a chunk takes no more entries. A handler with this many unstored bytes waits
-/// for the store.
+/// Once a chunk of output has reached this size, no more entries are added to it. A handler with
+/// this many unstored bytes waits for the store.
 pub const CHUNK_BYTES: u64 = 256 << 10;
 
 /// The limit that an item exceeds.
@@ -61,9 +61,10 @@ pub struct OutputWriter {
     base: (u64, u64),
     /// The run that wrote the last chunk of earlier attempts.
     last_run: u32,
-    /// The offset of the first current item of each step.
+    /// For each step, the offset of its first output item that has not been replaced.
     steps: SortedMap<Arc<str>, u64>,
-    /// The offsets and digests of the stored loose items that this attempt has not repeated.
+    /// The offsets and hashes of the stored items from outside steps that this attempt has not yet
+    /// emitted again.
     unrepeated: VecDeque<(u64, u64)>,
     unsent: VecDeque<UnsentEntry>,
     /// The chunk in flight. It is resent unchanged until the store confirms it.
@@ -127,9 +128,11 @@ impl OutputWriter {
         }
     }
 
-    /// Replaces the items of each step that will not be replayed, because the handler may not reach it again.
+    /// Withdraws the output items of each step that will not be replayed. This happens now, because
+    /// the handler might not reach the step again.
     ///
-    /// Loose items are replaced if the handler has nothing to replay, or if a rewind has discarded them.
+    /// Items from outside steps are withdrawn if the handler has nothing to replay, or if a rewind
+    /// has discarded them.
     pub fn resume(&mut self, journal: &Journal) {
         let mut discarded = self.steps.clone();
         discarded.retain(|step, _| !journal.replays(step));
@@ -151,7 +154,8 @@ impl OutputWriter {
         }
     }
 
-    /// Notes that the handler has succeeded, which replaces the loose items that it has not repeated.
+    /// Records that the handler has succeeded. This withdraws the stored items from outside steps
+    /// that it has not emitted again.
     pub fn succeed(&mut self) {
         self.replace_loose(0);
     }

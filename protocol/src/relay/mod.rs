@@ -40,8 +40,9 @@ const POLL_MIN: Duration = Duration::from_millis(10);
 /// The longest interval between polls for parcels, which equals that of the polls for jobs.
 const POLL_MAX: Duration = Duration::from_secs(1);
 
-/// How long a node keeps polling after an application's parcel, and allows replies to a sender that
-/// it does not know yet. It covers the default timeout of a call.
+/// For this long after sending or receiving an application's parcel, a node keeps polling for
+/// parcels. It also allows replies to the parcel's sender, even if it does not know that sender
+/// yet. The time is at least the default timeout of a call.
 pub const CONVERSATION: Duration = Duration::from_secs(30);
 
 /// The contents of a parcel.
@@ -110,7 +111,7 @@ pub struct StoreRoute {
     outbox: VecDeque<(NodeId, Vec<u8>)>,
     outbox_bytes: usize,
     next_number: i64,
-    /// The receivers of the swap in flight.
+    /// The receivers of the parcels in the `SwapParcels` request in flight.
     swapping: Option<SortedSet<NodeId>>,
     /// Whether the store may have parcels for this node.
     is_expecting: bool,
@@ -183,7 +184,8 @@ impl StoreRoute {
             peers.extend(self.senders.keys().cloned());
             return self.effects.extend(peers.into_iter().map(Effect::Lost));
         };
-        // A receiver that listens does not poll, so even a sender behind a pooler must notify it.
+        // A receiver that gets notifications does not poll, so notify it even if this node gets
+        // none itself, as is the case behind a connection pooler.
         for peer in peers {
             self.notifier.push(Some(peer), Hint::Parcels);
         }
@@ -203,7 +205,8 @@ impl StoreRoute {
                 (Ok(Contents::Payload(service, bytes)), false) => {
                     self.effects.push_back(Effect::Unreachable(to, service, bytes));
                 }
-                // Ignore returned datagrams, and unknown contents from a newer version.
+                // Ignore datagrams that came back undelivered, and unknown contents from a newer
+                // version.
                 (Ok(Contents::Body(_)), false) | (Err(_), _) => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Merges and paces the hints of one process.
+//! Merges the hints that one process sends through the store, and limits their rate.
 //!
 //! Each notifying transaction takes a server-wide lock and wakes every listening session. A process
 //! therefore has at most one in flight, and under load sends fewer, larger transactions.
@@ -15,11 +15,12 @@ use crate::time::Instant;
 /// The maximum number of hints that wait to be sent. A receiver's connection buffers twice as many.
 const HINTS_MAX: usize = 128;
 
-/// The rate-limiter cost of one hint. It allows 500 transactions per second, which is more than a
-/// single caller needs.
+/// The time that one hint costs in the rate limiter. It allows 500 single-hint transactions per
+/// second, which is more than one caller needs.
 const HINT_COST: Duration = Duration::from_millis(2);
 
-/// The maximum rate-limiter cost of one transaction. A busy process therefore sends 100 per second.
+/// The maximum time that one transaction costs in the rate limiter. A busy process therefore sends
+/// 100 transactions per second.
 const BATCH_COST_MAX: Duration = Duration::from_millis(10);
 
 /// The rate limiter's burst allowance, so that the few hints of one call never wait.
@@ -78,7 +79,8 @@ impl Notifier {
 
 /// Tries to merge `new` into `queued`, and returns whether it did.
 fn merge(queued: &mut Hint, new: &Hint) -> bool {
-    // A receiver treats wakes, due jobs and later jobs differently.
+    // Merge only nudges of the same kind, because a receiver treats `Nudge::WAKE`, nudges for due
+    // jobs and nudges for future jobs differently.
     let kind = |priority: i16, ms: u32| (Nudge::of_peer(priority, ms) == Nudge::WAKE, ms == 0);
     match (queued, new) {
         (Hint::Nudge(priority, ms), &Hint::Nudge(other, other_ms)) => {

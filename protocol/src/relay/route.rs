@@ -8,10 +8,11 @@ use crate::wire::datagram::DatagramBody;
 /// Returns whether to send `body` through the store when datagrams cannot reach `node`.
 pub fn is_relayed(links: &Links, node: &NodeId, body: &DatagramBody) -> bool {
     match body {
-        // Neither is useful: stealing needs a link, and an unlinked node explicitly watches the
+        // An unlinked node needs neither of these: it cannot steal, and it explicitly watches the
         // jobs that it awaits.
         DatagramBody::SurplusHint { .. } | DatagramBody::Finished { .. } => false,
-        // The affinity of a job may name a node that is gone.
+        // Relay a nudge only to a node that is known to be live, because a job's affinity can name
+        // a node that is gone.
         DatagramBody::Nudge { .. } => links.is_unlinked(node),
         _ => true,
     }

@@ -1,4 +1,4 @@
-//! Two ends of the route on the reference model, and the pacing of hints.
+//! Tests two `StoreRoute`s that share the in-memory store, and the rate limit on hints.
 
 use super::*;
 use crate::jobs::deque::fixtures::{at_ms, node, spec};

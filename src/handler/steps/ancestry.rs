@@ -18,12 +18,12 @@ use super::state::flow;
 use super::store::{StepStore, call_with_retries};
 use crate::handler::{JobContext, JobError};
 
-/// The maximum number of attempts to read whether a job is a child, which matters if its result
-/// does not round-trip through JSON. The job holds its slot meanwhile, so it gives up on a failing
-/// store after about 30 s.
+/// The maximum number of times that a node tries to read from the store whether a job is a child.
+/// That matters if JSON would change the job's result. The job holds its slot meanwhile, so the
+/// node gives up on a failing store after about 30 s.
 const RESULT_CHECKS_MAX: usize = 60;
 
-/// The backoff between the attempts of [`RESULT_CHECKS_MAX`].
+/// The backoff between the reads that [`RESULT_CHECKS_MAX`] counts.
 const RESULT_CHECK_BACKOFF: Duration = Duration::from_millis(500);
 
 async fn read(cx: &JobContext, job: JobId) -> StoreResult<Ancestry> {
@@ -84,7 +84,8 @@ async fn check_key(
         )));
     }
     let mut descent = DescendantSearch::new(own.id, &line, key, is_stored);
-    // Only a job between this flow and the ancestor with the key can concurrently add a second key.
+    // An ancestor with this serial key allows a race only if another job lies between it and this
+    // flow. Only such a job can concurrently register a compensation with a second serial key.
     let has_distant_key =
         line.iter().skip(2).any(|it| it.key.as_ref().is_some_and(|it| it.1 == key));
     let may_race = has_distant_key || descent.next_job().is_some();
@@ -139,7 +140,7 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
     let is_cancelled = cx.0.steps.get().is_some_and(|it| {
         matches!(it.journal.stopped(), Some(FlowStop::Cancelled)) || cx.is_cancelled()
     });
-    // If the check fails, the cancellation takes effect.
+    // If `check_undo` fails with a store error, the job is cancelled too.
     if is_cancelled
         && matches!(end, AttemptEnd::Succeeded(_))
         && Box::pin(check_undo(cx)).await != Ok(false)

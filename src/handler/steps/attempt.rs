@@ -50,7 +50,8 @@ pub(crate) fn layer(
 /// Reads the job's steps. Returns the attempt's outcome if the handler must not run.
 async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
     let (job, node) = (&cx.0.job, cx.0.extensions.get::<NodeFlows>());
-    // Subscribe before the read. A quiet wait is not polled, so it must not miss any hint.
+    // Subscribe to hints before reading the steps. A wait that the read reports as quiet is not
+    // polled until a hint arrives, so no hint must be missed.
     let hints = cx.0.extensions.get::<MailRouter>().map(|mailroom| mailroom.subscribe(cx.id()));
     let known = match StepStore::of_job(cx).ok()?.load(job, node.as_deref()).await {
         Ok(known) => known,
@@ -100,8 +101,8 @@ pub(crate) async fn conclude(cx: &JobContext, end: AttemptEnd, policy: RetryPoli
         (Some(end @ (AttemptEnd::Snoozed { .. } | AttemptEnd::Cancelled)), _) => end,
         (Some(end), _) | (None, end) => failed(cx, end, policy).await,
     };
-    // A failed write is harmless: the next attempt only reruns a failed step on which no other step
-    // has depended.
+    // Failing to store the notes is harmless. At worst, the next attempt reruns a failed step on
+    // which no other step has depended.
     let _ = store_notes(cx).await;
     end
 }

@@ -121,7 +121,8 @@ impl JobContext {
                 result = second => result,
             }
         };
-        // The scope has to be taken inside the step, so that the race encloses the steps of its branches.
+        // Create the scope inside the step's work, so that the steps of both branches are nested in
+        // the race.
         self.step(name, async { StepScope::of_race(self).enter(winner).await }).await
     }
 
@@ -133,9 +134,9 @@ impl JobContext {
     /// is repeated unless it is in a step. In a `join`, the other branches go on until each of them
     /// sleeps or waits too.
     ///
-    /// The deadline is stored once. A later retry does not sleep again, and a different `duration` has
-    /// no effect on a sleep that has begun. A sleeping job can be cancelled, does not
-    /// [expire](crate::Enqueue::expires_in), and keeps its unique and serial keys.
+    /// The deadline is stored once. A later retry does not sleep again, and a different `duration`
+    /// has no effect on a sleep that has begun. A sleeping job can be cancelled, does not
+    /// [expire](crate::Enqueue::expires_in), and keeps its unique key and its serial key.
     ///
     /// # Errors
     /// Returns a permanent error for an [at-most-once](crate::Enqueue::at_most_once) job, which could
@@ -143,7 +144,7 @@ impl JobContext {
     ///
     /// Outside of the handler's own future, as in a spawned task or a test that calls the handler
     /// directly, this returns a [snooze](JobError::snooze) until the deadline. The job is suspended
-    /// whether or not you pass that on.
+    /// whether or not the handler returns that error.
     ///
     /// # Examples
     ///

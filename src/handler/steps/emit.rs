@@ -23,8 +23,9 @@ impl JobContext {
     /// [step](Self::step) are stored before its result, and all items before the job's outcome.
     ///
     /// If a step runs again, readers get a [`Reset`](crate::live::Reset) for its items. If the job
-    /// starts over, all items are reset. A flow that resumes and repeats its items outside of steps
-    /// adds no duplicates. A [test context](crate::testing::context) discards the items.
+    /// starts over, all items are reset. If a resumed flow emits the same items again outside its
+    /// steps, they are not duplicated. A [test context](crate::testing::context) discards the
+    /// items.
     ///
     /// # Errors
     /// Returns a permanent error if the item does not serialize or exceeds 256 KiB, if the output exceeds
@@ -32,7 +33,7 @@ impl JobContext {
     /// lost its job.
     ///
     /// # Cancel safety
-    /// The first poll appends the item.
+    /// The item is appended when the future is first polled.
     ///
     /// # Examples
     ///
@@ -49,7 +50,8 @@ impl JobContext {
         self.emitter().emit(item).await
     }
 
-    /// Returns a handle that emits for the current step from another task or from a blocking thread.
+    /// Returns a handle with which another task or a blocking thread can emit output for the
+    /// current step.
     pub fn emitter(&self) -> Emitter {
         let (step, commits_itself) = StepScope::innermost(self);
         Emitter { cx: self.clone(), step, commits_itself }
@@ -71,7 +73,8 @@ impl JobContext {
 pub struct Emitter {
     cx: JobContext,
     step: Option<Arc<str>>,
-    /// Whether the step may be stored at any moment, so that each item has to be stored at once.
+    /// Whether the application commits the step in its own transaction. That can happen at any
+    /// moment, so each item has to be stored at once.
     commits_itself: bool,
 }
 
@@ -101,7 +104,8 @@ impl Emitter {
         self.check()
     }
 
-    /// Returns the write that the caller has to wait for, if any.
+    /// Appends an item. If the caller has to wait for the store, returns a channel that closes when
+    /// the write has ended.
     fn append(
         &self,
         json: serde_json::Result<Box<RawValue>>,
@@ -112,7 +116,8 @@ impl Emitter {
                 "a batch handler or a durable actor has no output; enqueue a job that emits it",
             ));
         }
-        // The serializer's own message could quote the item, which redaction would miss.
+        // Discard the serializer's error message, because it could quote the item, and redaction
+        // would miss that.
         let json = json.map_err(|_| {
             JobError::permanent(
                 "failed to serialize an output item; emit a value that JSON can represent",

@@ -218,11 +218,11 @@ impl JobContext {
     /// have this job's serial key. Two other uses of serial keys are refused, because they can
     /// deadlock:
     ///
-    /// - `undo` has the key of an unfinished ancestor, while this job, a job in between or one of
-    ///   their compensations has a different key.
+    /// - `undo` has the serial key of an unfinished ancestor. At the same time, this job, a job
+    ///   between it and that ancestor, or one of their compensations has a different serial key.
     ///
-    /// - A descendant's compensation has the key of an ancestor of this job, while `undo` has a
-    ///   different key.
+    /// - A descendant's compensation has the serial key of an ancestor of this job, while `undo`
+    ///   has a different serial key.
     ///
     /// # Examples
     ///
@@ -264,8 +264,8 @@ impl JobContext {
     /// Runs a [step](Self::step), and stores a [compensation](Self::compensate) together with its result.
     ///
     /// Use this if the compensation needs the result. If `work` is interrupted and the job does not
-    /// resume, there is no result to undo. The job's [steps](crate::Mesh::steps) then show that the step
-    /// began, which costs one more commit.
+    /// resume, there is no result to undo. The job's [steps](crate::Mesh::steps) then show that the
+    /// step began. Recording that start costs one extra commit.
     ///
     /// # Errors
     /// Fails for the same reasons as `step` and `compensate`.
@@ -289,7 +289,8 @@ impl JobContext {
         work: impl Future<Output = Result<T, JobError>>,
         undo: impl FnOnce(&T) -> Enqueue<J>,
     ) -> Result<T, JobError> {
-        // A job that can have no compensation is refused before the work has any effect.
+        // If this job is not allowed to have compensations, refuse the step now, before its work
+        // has any effect.
         self.prepare_step_jobs::<J>(name, [], ChildKind::Undo)
             .map_err(|error| refusal(self, error))?;
         let step = reach(self, name, StepKind::Undoable).await?;
@@ -301,7 +302,8 @@ impl JobContext {
             Ok(undo) => undo,
             Err(error) => return step.fault(Fault::Mistake, error).await,
         };
-        // The work has had its effect, so its compensation is stored even if it is a mistake.
+        // The work has had its effect, so store the compensation first, even if the deadlock check
+        // then refuses it.
         let spec = undo[0].spec.clone();
         let value = step.store(value, undo, ChildKind::Undo).await?;
         if let KeyCheck::Refused(error) = check_compensation(&step, &spec, true).await? {
@@ -311,7 +313,7 @@ impl JobContext {
         Ok(value)
     }
 
-    /// Validates and places the jobs of a step.
+    /// Validates the children or the compensation of a step, and chooses the affinity of each.
     fn prepare_step_jobs<J: Job>(
         &self,
         name: &str,

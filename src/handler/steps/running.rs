@@ -60,8 +60,8 @@ pub(super) async fn reach_with<'a>(
     sources: &[MailSource],
 ) -> Result<ActiveStep<'a>, JobError> {
     let mut step = ActiveStep::enter(cx, name, kind)?;
-    // A sleep in a race does not queue among the missed events, because an expired timeout must win
-    // before the other branch starts a step.
+    // A sleep in a race is not ordered among the events that the flow missed while suspended. It
+    // acts as a timeout, so if it has expired, it must win before the other branch starts a step.
     if matches!(kind, StepKind::Sleep(_) | StepKind::Wait)
         && step.is_supervised
         && !StepScope::is_racing(cx)
@@ -144,7 +144,8 @@ impl<'a> ActiveStep<'a> {
             self.is_announced = true;
         }
         self.store_notes().await?;
-        // The store may have reported a cancellation.
+        // Check again, because the store might have reported a cancellation while it stored the
+        // notes.
         self.admit().await?;
         self.is_announced = false;
         self.began_ms =
@@ -160,7 +161,8 @@ impl<'a> ActiveStep<'a> {
         };
         let circumstances = Circumstances {
             is_cancelled: cx.is_cancelled(),
-            // Stopping a step in another task would cut the handler's own steps short.
+            // A drain does not stop a step that runs in another task, because that would also
+            // interrupt the handler's own steps.
             is_draining: self.is_supervised && cx.is_shutting_down() && can_resume(),
             unix_ms: now_ms(cx),
         };
@@ -173,8 +175,8 @@ impl<'a> ActiveStep<'a> {
         self.fault(Fault::Store, format!("failed to begin the step `{}`: {error}", self.name)).await
     }
 
-    /// Blocks the step until the attempt ends. An unsupervised step returns the journal's stop
-    /// reason instead.
+    /// Blocks the step until the attempt ends. A step outside the handler's own future instead
+    /// returns the journal's stop reason as an error.
     pub(super) async fn block<T>(&self) -> Result<T, JobError> {
         if !self.is_supervised {
             return Err(state::stop(&mut flow(self.cx)));
@@ -293,7 +295,7 @@ impl<'a> ActiveStep<'a> {
         self.store(value, jobs, tie).await.inspect(|_| self.pass(None))
     }
 
-    /// Like [`save`](Self::save), but the caller has to [pass](Self::pass) the step.
+    /// Like [`save`](Self::save), but the caller has to call [pass](Self::pass) afterwards.
     pub(super) async fn store<T>(
         &self,
         value: T,
@@ -357,8 +359,8 @@ impl<'a> ActiveStep<'a> {
         }
     }
 
-    /// Notes that the handler gets the step's result now. The argument is set if the result is an
-    /// observed failure.
+    /// Records that the handler gets the step's result now. If the result describes a failure, such
+    /// as that of a child, `observed_failure` is its number in the journal.
     pub(super) fn pass(&self, observed_failure: Option<usize>) {
         flow(self.cx).journal.pass(self.name);
         polling::attribute(observed_failure);
@@ -371,7 +373,8 @@ impl<'a> ActiveStep<'a> {
             let flow = &mut *flow(self.cx);
             let (now, is_racing) = (flow.now(), StepScope::is_racing(self.cx));
             flow.journal.wait(now, self.name, left, is_racing);
-            // The event of a wait may depend on another step.
+            // A wait suspends the flow only if no other step is working, because another step might
+            // cause the event that it waits for.
             let may_suspend = || self.kind != StepKind::Wait || flow.journal.branches.is_idle();
             if !self.is_supervised
                 && may_suspend()

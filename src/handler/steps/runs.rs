@@ -87,11 +87,13 @@ impl JobContext {
 
     /// Returns a key by which an external service can recognise a repeat of the step `name`.
     ///
-    /// The key is `ID/name` at first, and `ID.RUN/name` once the flow has [continued](Self::continue_with).
-    /// Without the run, a provider would ignore every month's charge but the first.
+    /// The key is `ID/name` at first, and `ID.RUN/name` once the flow has
+    /// [continued](Self::continue_with). The run number matters for a flow that, say, charges once
+    /// in each monthly run: without it, the payment provider would ignore every charge but the
+    /// first.
     ///
-    /// A [rewind](crate::Mesh::rewind) keeps the keys, so that no charge is repeated. To get a new
-    /// key after a rewind, add [`run`](Self::run) to `name`.
+    /// A [rewind](crate::Mesh::rewind) does not change the idempotency keys, so that no charge is
+    /// repeated. To get a new key after a rewind, add [`run`](Self::run) to `name`.
     ///
     /// # Examples
     ///

@@ -39,7 +39,8 @@ pub(super) fn suspension(cx: &JobContext, flow: &FlowState) -> Option<(String, D
     flow.journal.suspension(store_now(cx, flow))
 }
 
-/// Returns the journal's time by the store's clock, which does not move while a test runs a handler.
+/// Returns the attempt's current time on the store's clock. Under test, that clock is stopped while
+/// a handler runs.
 pub(super) fn store_now(cx: &JobContext, flow: &FlowState) -> Instant {
     if is_under_test(cx) { Instant::ZERO } else { flow.now() }
 }

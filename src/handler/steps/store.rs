@@ -29,7 +29,8 @@ pub(crate) enum StepStore {
 
 /// The state that a node's flows share to reduce the load on the store.
 pub(crate) struct NodeFlows {
-    /// `DequeOwner`, which lets a step store its children already claimed.
+    /// `DequeOwner`. Storing a step through it lets this node claim the step's children in the same
+    /// write.
     pub(super) deque: Recipient<Call<SaveStep>>,
     cache: Mutex<FlowCache>,
 }

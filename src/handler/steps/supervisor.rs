@@ -1,6 +1,8 @@
-//! Polls a handler, releases its steps in their order, and drops it when it is suspended or stopped.
+//! Polls a handler, lets its steps proceed in replay order, and drops the handler when the flow is
+//! suspended or stopped.
 //!
-//! A step that cannot proceed stays pending, so the handler gets no error that it could ignore.
+//! A step that cannot proceed stays pending instead of returning an error, which the handler could
+//! ignore.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -270,7 +272,8 @@ impl Supervisor<'_> {
     }
 }
 
-/// Records how a timeout should end the attempt, while the handler's sleeps and waits still exist.
+/// Records how the attempt should end if this drop is caused by a timeout. That has to be decided
+/// now, while the handler's sleeps and waits still exist.
 impl Drop for Supervisor<'_> {
     fn drop(&mut self) {
         let flow = &mut *flow(self.cx);
@@ -281,7 +284,8 @@ impl Drop for Supervisor<'_> {
 }
 
 fn warn_of(dropped: OutsideAwaits) {
-    // Throttle the warning about hidden branches, because most of those joins await only steps.
+    // Throttle the warning about joins whose branches cannot be inspected, because most such joins
+    // await only steps.
     thread_local!(static HIDDEN: (Throttle, std::time::Instant) = (Throttle::default(), std::time::Instant::now()));
 
     if dropped == OutsideAwaits::Present {

@@ -18,7 +18,7 @@ use super::store::{StepStore, call_with_retries};
 use crate::handler::transaction::PgTransaction;
 use crate::handler::{JobContext, JobError};
 
-/// The shortest delay of a job whose step got no connection.
+/// The minimum delay before a job runs again after its step could not get a database connection.
 const NO_CONNECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// Stands in for the real statement in a test, whose database need not have meshwork's schema.
@@ -162,7 +162,8 @@ impl JobContext {
             running.store_output().await?;
             let recorder = StepRecorder { running: &running, sql: &sql, has_statement };
             match StepScope::of_own_transaction().enter(work(recorder)).await {
-                // The reply to the commit may have been lost.
+                // `work` failed although its step is committed, for example because the reply to
+                // the commit was lost.
                 Err(error)
                     if has_statement.load(Ordering::Relaxed)
                         && committed(&running).await?.is_some() =>
@@ -186,8 +187,8 @@ impl JobContext {
     }
 }
 
-/// Completes a committed step. The step is sent to the store again, which changes nothing but
-/// reveals a cancellation.
+/// Completes a committed step. The step is sent to the store again. That changes nothing, but the
+/// response shows whether the job has been cancelled.
 async fn finish(step: &ActiveStep<'_>, json: Arc<str>) -> Result<(), JobError> {
     step.send(step.request(StepValue::Result(json.clone()))).await?;
     step.renew(json).await;

@@ -20,7 +20,7 @@ use super::store::StepStore;
 use crate::handler::JobContext;
 
 /// Returns the outcome that moves the job to the next node, or `None` if no other node is likely to
-/// run it. `malformed` has the sources of the signals that did not decode.
+/// run it. `malformed` has the mailbox sources of the signals that did not decode.
 pub(super) async fn pass_on(
     cx: &JobContext,
     malformed: &[MailSource],

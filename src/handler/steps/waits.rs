@@ -27,7 +27,7 @@ use crate::outcome::Outcome;
 type EventMapper<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + 'a>;
 type SendEventMapper<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + Send + 'a>;
 
-/// A source that a wait lists, and the function that checks whether its values decode.
+/// A mailbox source that a wait awaits, and the function that checks whether its values decode.
 #[derive(Clone)]
 struct AwaitedEvent {
     source: Result<MailSource, String>,
@@ -208,7 +208,8 @@ fn signal<S: Signal>(values: &[&RawValue]) -> Result<S, String> {
     serde_json::from_str(only(values)?.get()).map_err(|e| e.to_string())
 }
 
-/// The position of the event that has answered a wait, and its values. `None` is a timeout.
+/// The index of the event that has answered a wait, and that event's values. `None` means that the
+/// wait timed out.
 type Winner<'a> = Option<(usize, Vec<&'a RawValue>)>;
 
 fn winner<'a>(events: &[AwaitedEvent], answer: &'a str) -> Result<Winner<'a>, String> {
@@ -245,7 +246,8 @@ async fn poll(
         let delay = flow.polls.delay(now, step.name, sources, limit.is_some());
         (delay, flow.polls.take_open(now, step.name, sources))
     };
-    // Only a supervised wait may skip its poll, because the supervisor delivers the hints.
+    // Only a wait in the handler's own future can skip its poll, because only such a wait gets
+    // hints from the supervisor.
     if step.is_supervised && !delay.is_zero() {
         flow(cx).journal.branches.poll(step.name, sources);
         step.pause(delay).await?;
@@ -461,7 +463,7 @@ impl JobContext {
         Err(JobError::permanent(error).of(observed_failure))
     }
 
-    /// Returns the sources of a wait, or the reason why the wait is not allowed.
+    /// Returns the mailbox sources of a wait, or the reason why the wait is not allowed.
     fn sources(&self, name: &str, events: &[AwaitedEvent]) -> Result<Vec<MailSource>, String> {
         let (terms, is_racing) = (&self.0.job.spec.terms, StepScope::is_racing(self));
         let problems = [
@@ -478,8 +480,9 @@ impl JobContext {
 
     /// Sends a signal once, as a [step](Self::step) with this `name`.
     ///
-    /// Returns `false` if the other job is unknown or has finished. A signal to a unique key stays in this
-    /// job's tenant, unless it [names](SendSignal::tenant) another.
+    /// Returns `false` if the other job is unknown or has finished. If the signal addresses that
+    /// job by a unique key, the key is looked up in this job's tenant, unless the signal
+    /// [names](SendSignal::tenant) another.
     ///
     /// # Errors
     /// Returns a permanent error if the request is invalid, and a retryable one if the other job has too

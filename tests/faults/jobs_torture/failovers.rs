@@ -26,7 +26,8 @@ use super::ledger::Runs;
 use super::node::{Setup, Work};
 use super::{MISCOUNTED, Node};
 
-/// Five seconds, counted in polls so that a busy machine stretches the limit too.
+/// The number of polls within which jobs must resume, which makes five seconds. Counting polls
+/// instead of time extends the limit on a busy machine.
 const RESUME_POLLS: usize = 50;
 const POLL: Duration = Duration::from_millis(100);
 

@@ -81,7 +81,7 @@ async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(
         return cx.continue_with(&Flow { fails, run: 2, is_rewound }).await;
     }
     cx.compensate("undo", entry("undone")).await?;
-    // A rewind keeps this step, so it repeats the call under the same id.
+    // The rewind keeps this step, so a rewound flow repeats the actor call below with the same id.
     let id = cx.step("id", async { Ok(JobId::new()) }).await?;
     // The error text differs in each attempt, which reveals a step that reruns instead of
     // replaying.
@@ -93,7 +93,8 @@ async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(
     {
         cx.start_detached("wrong", entry("diverged")).await?;
     }
-    // The first try has a new id, and so goes straight to the actor.
+    // On the first try, the id is recent, so the call goes straight to the actor without being
+    // stored first.
     let call = Book::message("calls", &Entry(cx.id(), String::new())).id(id);
     cx.step("call", async { Ok(cx.mesh()?.call(call).await?) }).await?;
     // The first signal races with this timeout. If a signal is lost, the job waits for longer than
@@ -120,7 +121,8 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
             .id(id)
             .unique(id.to_string());
         if nth % 5 < 2 {
-            // The enqueue and the first signal below repeat this request, whether or not it fails.
+            // The result can be ignored, because the enqueue and the first signal below repeat this
+            // request anyway.
             let signal = SendSignal::to_unique::<Flow>(id.to_string(), &Number(1)).id("1");
             let _ = front.signal_or_start(signal, job.clone()).await;
         }
@@ -139,7 +141,8 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
                 }
             }
             if nth % 4 == 1 {
-                // The check reads from the job's state whether the cancellation took effect.
+                // The result can be ignored, because `find_wrong` sees from the job's state whether
+                // the cancellation took effect.
                 let _ = front.cancel_all(vec![id]).await;
             }
         };

@@ -14,8 +14,8 @@ enum Gate {
 }
 
 const GATES: [Gate; 3] = [Gate::Key("partner/a"), Gate::Key("partner/b"), Gate::Tenant("limited")];
-/// The concurrency limit of each gate. It is far below a gate's number of callers, and below one
-/// node's slots.
+/// The concurrency limit of each gate. It is far below the number of callers that use the gate, and
+/// below the number of slots of one node.
 const CONCURRENCY: u32 = 2;
 
 /// Returns the gate of a caller's jobs. Most callers have none.

@@ -339,7 +339,8 @@ async fn enqueue(front: &Mesh, part: Part, caller: usize, is_over: &AtomicBool) 
         accepted.push(if part == Part::Torture && nth.is_multiple_of(LONG_EVERY) {
             enqueue_one(front, limits::restrict(Enqueue::new(&Long), caller), is_over).await
         } else {
-            // Runs without a step are too short to overlap.
+            // Give jobs under a limit at least one step. Without a step, runs are too short to
+            // overlap, so they would not test the limit.
             let work = Work { steps: part.work().steps.max(limits::is_limited(caller).into()) };
             enqueue_one(front, limits::restrict(Enqueue::new(&work), caller), is_over).await
         });

@@ -14,7 +14,7 @@ use super::{flows, steps};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(10);
-/// The number of steps that takes one and a half lease terms.
+/// The number of steps of a long job, which together take one and a half lease terms.
 const LONG_STEPS: u32 = 300;
 
 /// The node of this process, once it has started.
@@ -31,8 +31,8 @@ impl Job for Work {
     type Output = String;
 }
 
-/// Like [`Work`], but outlasts a lease term. It has no transaction, because few would survive
-/// PostgreSQL's faults for that long.
+/// Like [`Work`], but outlasts a lease term. It uses no transaction, because few transactions would
+/// survive the injected PostgreSQL faults for that long.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Long;
 

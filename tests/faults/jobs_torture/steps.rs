@@ -1,4 +1,5 @@
-//! A job with steps, which notes in a ledger each time that it runs or passes a step.
+//! A job with steps, which writes a ledger line each time that it runs a step or gets a step's
+//! result.
 //!
 //! Each step returns the fencing token of the attempt that ran it, so its stored result identifies
 //! that run. On PostgreSQL, two steps also insert a row in their transactions.
@@ -35,7 +36,7 @@ impl Job for Staged {
     type Output = ();
 }
 
-/// Returns the points inside and between the steps.
+/// Returns the points inside and between the steps at which a job can kill its node.
 pub(crate) fn points(database: &Database) -> Vec<String> {
     let mut points = STEPS.map(|step| [format!("in {step}"), format!("after {step}")]).concat();
     if let Database::Postgres { .. } = database {
@@ -53,7 +54,7 @@ struct StepTargets {
 pub(crate) fn register(node: MeshBuilder, database: &str, ledger: &Path) -> MeshBuilder {
     let postgres = database.starts_with("postgres:").then(|| database.into());
     let options = JobOptions::new().max_attempts(1_000).backoff(PAUSE, 20 * PAUSE);
-    // The timeout ends an attempt whose own connection has gone silent.
+    // The timeout ends an attempt whose own database connection has stalled.
     node.data(StepTargets { ledger: ledger.with_extension("steps"), postgres })
         .job_with(staged, options.timeout(Duration::from_secs(10)))
 }
@@ -115,7 +116,8 @@ async fn staged(job: Staged, cx: JobContext, targets: Data<StepTargets>) -> Resu
     Ok(())
 }
 
-/// Returns the items of a finished job that were not replaced: two from each step, and one after it.
+/// Returns the output items of a finished job that were not replaced. Each step emits two, and one
+/// more follows each step.
 async fn emitted(front: &Mesh, row: &JobRow) -> Vec<u64> {
     let (mut output, mut items) =
         (front.output::<u64, _>(&Ticket::<Staged>::of(row.id), 0), Vec::new());
@@ -132,7 +134,7 @@ async fn emitted(front: &Mesh, row: &JobRow) -> Vec<u64> {
 /// Checks the finished jobs against the ledger and the effects. Returns how many step runs ended
 /// without a stored result.
 pub(crate) async fn check(front: &Mesh, rows: &[JobRow], database: &Database) -> usize {
-    // For each job and step, the token of the run whose result is stored.
+    // For each job and step, the fencing token of the run whose result is stored.
     let mut stored = BTreeMap::<String, u64>::new();
     for row in rows {
         let steps = front.steps(row.id).await.unwrap();

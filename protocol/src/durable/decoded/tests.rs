@@ -156,7 +156,8 @@ fn undecodable_shelved_field_does_not_block_restoring_others() {
 
 #[test]
 fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
-    // Each item has a quantity and a label. The field of the nth old item has the value n.
+    // A list in which each item has a quantity and a label. The nth item of the old list also gets
+    // an unknown field with the value n.
     type Items<'a> = &'a [(u8, &'a str)];
     let cases: [(&str, Items<'_>, Items<'_>, &[u64]); 9] = [
         ("sku", &[(1, "pen")], &[(1, "laptop")], &[0]),

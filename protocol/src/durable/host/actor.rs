@@ -12,9 +12,9 @@ use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::store::actors::state::{State, StateKey};
 use crate::time::Instant;
 
-/// Marks a stored call that may have crashed a node. This value causes no delay, and every store
-/// preserves it. A marked message always leads its turn, because only a leader is charged with a
-/// crash.
+/// The `Due` value that marks a stored call as a possible cause of a crash. It causes no delay, and
+/// every store preserves it. A marked message is always the first of its turn, because a crash
+/// counts only against the first message.
 pub(super) const MUST_LEAD: Due = Due::After { ms: 0 };
 
 /// A message that is not stored, and whose caller waits.
@@ -24,12 +24,12 @@ pub(super) struct ActorCall {
     pub(super) caller: (Option<NodeId>, u64),
     pub(super) key: StateKey,
     pub(super) job: Arc<JobSpec>,
-    /// Grows with each call that enters a mailbox.
+    /// The call's sequence number, which is assigned when it enters a mailbox.
     pub(super) number: u64,
     /// When the call entered the mailbox or was forwarded.
     pub(super) since: Instant,
     pub(super) hops: u8,
-    /// Whether the call may run before it is stored.
+    /// Whether the call is known not to be a repeat, and so is allowed to run before it is stored.
     pub(super) is_new: bool,
 }
 
@@ -41,12 +41,13 @@ pub(super) struct CachedActor {
     pub(super) timers: Vec<JobId>,
     /// Whether the store had nothing for the actor to do, so that a call can run without a read.
     pub(super) is_clear: bool,
-    /// The number of upcoming messages that each run in a turn of their own, because one of them
-    /// may fail a shared turn or crash the node.
+    /// How many of the next messages must each run in a turn of their own, because one of them
+    /// might fail a shared turn or crash the node.
     pub(super) alone: usize,
     /// The hash that identifies the state's unknown fields.
     pub(super) mismatch_hash: Option<u64>,
-    /// The last stored message that was handed to a peer because of a state mismatch.
+    /// The last stored message that was handed to a peer because this node's code does not match
+    /// the actor's state.
     pub(super) passed: Option<JobId>,
     /// The arrival times of calls that were later stored, oldest first. The store knows only their
     /// insertion times.
@@ -73,7 +74,8 @@ impl CachedActor {
     }
 }
 
-/// Returns a lower bound of the time between two instants by the store's clock, which may run slower.
+/// Returns a lower bound of the milliseconds that passed on the store's clock between two instants.
+/// That clock might run slower than this node's.
 pub(super) fn elapsed_ms(since: Instant, now: Instant) -> u64 {
     let elapsed = now.saturating_since(since);
     (elapsed - elapsed / 500).as_millis() as u64
@@ -90,15 +92,18 @@ pub(super) enum ReadNeed {
     Required,
 }
 
-/// The messages that may follow the leader, according to the last read.
+/// The messages that can join a turn after its first message, according to the last read of the
+/// store.
 #[derive(Debug)]
 pub(super) struct TurnView {
     pub(super) followers: Vec<Arc<JobSpec>>,
-    /// The calls below this number were waiting before the read, and so may come right after the followers.
+    /// Calls with a lower number than this were already waiting before the read, so they can run
+    /// right after `followers`.
     pub(super) calls_below: u64,
 }
 
-/// The messages of a turn: the leader, if there is one, its followers, and then calls.
+/// The messages of a turn, in order: the claimed stored message (the *leader*) if there is one,
+/// further stored messages (its *followers*), and then calls.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TurnBatch {
     pub(super) messages: Vec<Arc<ClaimedJob>>,
@@ -123,19 +128,20 @@ pub(super) enum ActorPhase {
     /// Ready to advance.
     #[default]
     Ready,
-    /// Waiting for a turn slot.
+    /// Waiting until the node's limits allow another turn to start.
     Queued(TurnLane),
-    /// Waiting for a read, which was requested before the call with this number arrived.
+    /// Waiting for a read of the store. Calls with a lower number than this one arrived before the
+    /// read was requested.
     Opening(u64),
     /// Waiting for a write to the store.
     Writing,
-    /// Waiting for earlier crash suspects.
+    /// The first message is a crash suspect, and waits for earlier suspects to run.
     Suspect,
     /// Running as the task with this number.
     Running(u64),
     /// Waiting for peers to answer whether they can read the actor's state.
     Asking,
-    /// Waiting for the next sweep, after repeated failures.
+    /// Backing off after repeated failures, until the host next checks its deadlines.
     BackingOff,
 }
 
@@ -170,14 +176,16 @@ pub(super) struct Actor {
     pub(super) unreported: Option<Instant>,
     pub(super) read_need: ReadNeed,
     pub(super) leader: Option<TurnLeader>,
-    /// A claim that has arrived during a turn. The next read shows whether it still holds.
+    /// A claimed message that arrived during a turn. The next read of the store shows whether the
+    /// claim is still valid.
     pub(super) arrived: Option<ClaimedJob>,
     pub(super) cancelled: Option<Claim>,
     pub(super) view: Option<TurnView>,
     pub(super) batch: TurnBatch,
     pub(super) deferred: Option<DeferredOutcome>,
     pub(super) conflicts: u8,
-    /// How long the leader of the latest turn had waited in the store, or zero if it had no leader.
+    /// How long the first message of the latest turn had waited in the store, or zero if that turn
+    /// had no stored message.
     pub(super) waited: Duration,
 }
 
@@ -217,7 +225,7 @@ impl Actor {
         self.leader.iter().map(|it| &*it.job).chain(&self.arrived).map(ClaimedJob::claim)
     }
 
-    /// Returns `true` if the leader is cancelled.
+    /// Returns `true` if the claimed message in `leader` has been cancelled.
     pub(super) fn is_cancelled(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| Some(leader.job.claim()) == self.cancelled)
     }

@@ -1,7 +1,7 @@
 //! Routes a call to its actor, and stores the call if it cannot be answered soon.
 //!
-//! Storing a call is always safe, even while a turn here or elsewhere is committing it. Both insert the
-//! same id, and only the first has an effect.
+//! Storing a call is always safe, even while a turn on any node is committing the same call. Both
+//! writes insert the same job id, and only the first has an effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,20 +27,21 @@ const CALL_UNITS_MAX: usize = 32_768;
 /// A call is stored once it has waited or run for this long. Operators can then see and cancel it.
 const STORE_CALL_AFTER: Duration = Duration::from_secs(1);
 
-/// The maximum number of stored calls whose arrival times an actor remembers (24 KiB). Timers can
-/// overtake any further calls.
+/// The maximum number of stored calls whose arrival times an actor remembers (24 KiB). A call
+/// beyond that number can be overtaken by a timer that became due after the call arrived.
 const ARRIVALS_MAX: usize = 1_024;
 
 /// How long a node waits for another node to answer or store a call, before it stores the call itself.
 const RELAYED_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A call whose id is older than this may be a repeat. It is stored before it runs, so that a finished
-/// message is not handled again, and one that crashes its node is counted.
+/// A call whose id is older than this might repeat an earlier call, so it is stored before it runs.
+/// That way, a finished message is not handled again, and any crash that the message causes is
+/// counted.
 const NEW_CALL_AGE: Duration = Duration::from_secs(1);
 
-/// How long a node caches the store's answer that no pause or mesh-wide limit applies to a kind of
-/// message. Each commit checks and renews the answer, so this only bounds how long handlers can do
-/// wasted work after a change.
+/// How long a node caches the store's answer that a kind of message is neither paused nor under a
+/// mesh-wide limit. Each commit checks and renews the answer, so this only bounds how long handlers
+/// do wasted work after a new pause or limit.
 const CLEARANCE_TTL: Duration = Duration::from_secs(1);
 
 impl Host {
@@ -97,7 +98,8 @@ impl Host {
         }
     }
 
-    /// Returns the call if it is valid and there is room for it. Otherwise it is declined or refused.
+    /// Returns the call if it is valid and there is room for it. Otherwise replies to the caller
+    /// with `Declined` or `Overloaded`.
     fn admit(
         &mut self,
         caller: (Option<NodeId>, u64),
@@ -170,7 +172,7 @@ impl Host {
             && self.unlinked.get(node).is_none_or(|until| *until <= self.now)
     }
 
-    /// Returns the first node on the ring that can run a message and can be reached.
+    /// Returns the first node on the hash ring that can run a message and can be reached.
     pub(super) fn host_of(&self, job: &JobSpec) -> Option<NodeId> {
         let (router, me, of) = (&self.mesh.router, &self.owner.node, HandlerQueue::of(job));
         let is_able = |node: &NodeId| match node == me {
@@ -181,8 +183,8 @@ impl Host {
         owner.or_else(|| is_able(me).then_some(me)).cloned()
     }
 
-    /// Chooses a job's affinity on the ring. A job without a key stays on `preferred` if that node
-    /// can run it.
+    /// Chooses a job's affinity on the hash ring. A job without a routing key stays on `preferred`
+    /// if that node can run it.
     pub(super) fn place(&self, job: &JobSpec, preferred: &NodeId) -> NodeId {
         let (router, of) = (&self.mesh.router, HandlerQueue::of(job));
         let runs = |node: &NodeId| {
@@ -205,12 +207,12 @@ impl Host {
         self.relayed.insert(number, (node, call));
     }
 
-    /// Stops waiting for a peer, and avoids it for a while.
+    /// Stops waiting for a peer's replies, and sends it no calls for `PEER_BACKOFF`.
     pub(super) fn unlink(&mut self, node: &NodeId) {
         self.suspects_repeats_until = self.now + REPEATS_SUSPECTED_FOR;
         self.unlinked.retain(|_, until| self.now < *until);
         if self.unlinked.insert(node.clone(), self.now + PEER_BACKOFF).is_none() {
-            // The nudge replaces any announcements that the peer has missed.
+            // The nudge makes up for any notifications of stored messages that the peer has missed.
             self.effects.push_back(Effect::Nudge(node.clone(), Nudge::now(0)));
         }
         let calls = self.relayed.take_if(|_, (to, _)| to == node);
@@ -253,8 +255,8 @@ impl Host {
 
     // The store.
 
-    /// Returns whether `job` is free of pauses and mesh-wide limits, or `None` if the store has not
-    /// reported that recently.
+    /// Returns `Some(true)` if jobs like `job` are neither paused nor under a mesh-wide limit, and
+    /// `None` if the store has not been asked recently.
     pub(super) fn clearance(&self, job: &JobSpec) -> Option<bool> {
         let (is_free, until) = self.clearances.get(&(job.tenant.clone(), HandlerQueue::of(job)))?;
         (self.now < *until).then_some(*is_free)
@@ -284,8 +286,8 @@ impl Host {
         self.with_each(is_late, Self::store_mailbox);
     }
 
-    /// Stores all calls in an actor's mailbox. If possible, the first call is also claimed as the
-    /// leader.
+    /// Stores all calls in an actor's mailbox. If possible, the insert also claims the first call,
+    /// so that it can start the next turn.
     pub(super) fn store_mailbox(&mut self, actor: &mut Actor) {
         if actor.mailbox.is_empty() || std::mem::replace(&mut actor.is_storing, true) {
             return;

@@ -1,8 +1,8 @@
 //! Writes the results of a turn, the failure of a message and the firing of a timer.
 //!
 //! Only a stored message can fail, because the store tracks attempts, backoff and dead letters. A
-//! failed call is therefore stored first. Its error is recorded if it then leads a turn on the same
-//! state.
+//! failed call is therefore stored first. Its error is then recorded, provided that it is the first
+//! message of the next turn and the actor's state has not changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +37,8 @@ impl Host {
                 self.defer_outcome(actor, it.answers.len(), TurnOutcome::Done(it))
             }
             TurnOutcome::Failed(failure) if actor.batch.stored > 0 => self.fail(actor, failure),
-            // Store the call, because the period in which other nodes may try to decode it starts
-            // with a stored attempt.
+            // This node could not start the call's handler. Store the call, because the period in
+            // which other nodes may try to decode it begins only with a stored attempt.
             TurnOutcome::Failed(MessageFailure { end: AttemptEnd::NotStarted { .. }, .. }) => {
                 self.store_turn_calls(actor);
             }
@@ -161,8 +161,8 @@ impl Host {
                     .filter(|job| *job != timer.id && !timers.has(*job));
                 turn.deleted_timers = others.chain([timer.id]).collect();
             }
-            // A newer version wrote the record. It leaves no jobs of removed timers behind, so the
-            // timer fires.
+            // The record cannot be parsed, so a newer version wrote it. That version deletes the
+            // jobs of removed timers, so this timer is still live and fires.
             Err(_) => {}
         }
         let message = NewJob { spec: message.into(), affinity, claim: false, start: false };
@@ -171,8 +171,9 @@ impl Host {
         self.close(actor, turn);
     }
 
-    /// Returns a turn that delays the timer that `refused` tried to fire. Without the delay, each
-    /// tick would get a fresh crash budget.
+    /// Returns a commit that delays the timer that the commit `refused` tried to fire. Without the
+    /// delay, each tick would send a new message, which could again crash nodes until it became a
+    /// dead letter.
     fn delay_timer(&mut self, actor: &Actor, refused: &CloseTurn) -> Option<CloseTurn> {
         let ((timer, message), state) = (refused.fires.as_ref()?, &actor.known.state);
         let mut record: StoredActor = serde_json::from_str(state.record.as_deref()?).ok()?;
@@ -249,7 +250,8 @@ impl Host {
         }
         actor.conflicts = 0;
         let Some(first) = actor.batch.messages.first().cloned() else {
-            // A timer has fired, and its message may now be ahead of the leader.
+            // A timer has fired, and its message might now come before the message that this node
+            // has claimed.
             return actor.request_read(ReadNeed::Required);
         };
         actor.batch.messages.iter().rev().for_each(|job| known.forget_arrivals(job.spec.id));
@@ -258,12 +260,12 @@ impl Host {
         self.answer(actor, turn);
         self.wake_permit_waiters(actor);
         self.end_turn(actor);
-        // Stay on this node while messages must run alone, because the key's owner would not know
-        // that they must.
+        // Keep the actor on this node while each of its messages must run in a turn of its own. The
+        // node that owns the actor key does not know of that restriction.
         let may_move = actor.mailbox.is_empty() && actor.known.alone == 0;
         match has_more.then(|| self.host_of(&first.spec)) {
-            // Move the actor back to its key's owner. Calls go there, and would all have to be
-            // stored while the actor is busy here.
+            // Move the actor back to the node that owns its actor key. Calls are routed to that
+            // node, which would have to store them all while the actor is busy here.
             Some(Some(owner)) if owner != self.owner.node && may_move => {
                 self.effects.push_back(Effect::Send(
                     owner,
@@ -305,7 +307,8 @@ impl Host {
         }
     }
 
-    /// Wakes the messages and jobs that may be waiting for the leader's permit.
+    /// Wakes the messages and jobs that might be waiting for the permit that the turn's first
+    /// message held.
     fn wake_permit_waiters(&mut self, actor: &Actor) {
         if let Some(leader) = actor.leader.as_ref().filter(|it| it.job.permit != Permit::None) {
             self.leave_to_claims();
@@ -342,8 +345,8 @@ impl Host {
         self.mesh.router.peers().successor(&JobSpec { pinned: false, ..job.clone() }).cloned()
     }
 
-    /// Finishes the leader's attempt without a result, and optionally names the node that should
-    /// run the message next.
+    /// Finishes the attempt of the turn's first message without a result, and optionally names the
+    /// node that should run the message next.
     pub(super) fn finish(
         &mut self,
         actor: &mut Actor,

@@ -36,7 +36,7 @@ pub enum Input {
     HandlerLeft(u64),
     /// Another node has sent a frame.
     Frame(NodeId, HostFrame),
-    /// Frames to or from this node may have been lost.
+    /// Frames to or from the given peer might have been lost.
     LinkLost(NodeId),
     /// The dispatcher has sent an event.
     HostEvent(HostEvent),
@@ -116,13 +116,13 @@ pub enum Effect {
     Cancel(u64),
     /// Drop the task with this number. It needs no answer.
     Abort(u64),
-    /// Decode a record, and send `peer` a [`Frame::Inspected`].
+    /// Try to decode an actor's record, and send the answer to `peer` as a [`Frame::Inspected`].
     Inspect {
         /// The node that asks.
         peer: NodeId,
         /// Identifies the peer's question.
         question: u64,
-        /// The name of a type that this node hosts.
+        /// The name of an actor type that this node hosts.
         actor: Arc<str>,
         /// The record.
         record: Arc<str>,
@@ -165,8 +165,8 @@ pub enum Event {
     Loaded(StateKey),
     /// Neither this node nor a peer can read an actor's state.
     Unreadable(StateKey),
-    /// A repeating timer was delayed because crashes made its last message a dead letter. The
-    /// values are its new job and the delay.
+    /// A repeating timer was delayed because its last message became a dead letter through node
+    /// crashes. The values are the timer's new job and the delay.
     TimerDelayed(Arc<JobSpec>, Duration),
     /// The receiver of an actor's signal is unknown or has finished.
     Undelivered(StateKey, PostSignal),

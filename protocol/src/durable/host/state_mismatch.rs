@@ -22,18 +22,18 @@ use crate::queue::{HandlerQueue, queue_name};
 use crate::store::AttemptDetails;
 use crate::store::actors::state::StateKey;
 
-/// How many times a call can be forwarded: to the key's owner, and from there to a node that can
-/// read the state.
+/// How many times a call can be forwarded: once to the node that owns the actor key, and from there
+/// to a node that can read the state.
 const HOPS_MAX: u8 = 2;
 
 /// The maximum number of peers that are asked whether they can read a state.
 const READERS_ASKED_MAX: usize = 64;
 
-/// Returns the id of the question whether peers can read the actor's state. Only peers that can run
-/// the message are asked, so the id covers its handler and queue.
+/// Returns the id under which peers are asked whether they can read the actor's state. Only peers
+/// that can run the message are asked, so the id depends on the message's handler and queue.
 ///
-/// If a peer has handed the message back, its cached answer was about a different state. The id
-/// then also covers this state's version, which forces a new question.
+/// If a peer has handed the message back, that peer's cached answer was about a different state.
+/// The id then also depends on this state's version, so that the peers are asked again.
 fn question(Actor { known, .. }: &Actor, mismatch_hash: u64, job: &JobSpec) -> u64 {
     let is_returned = known.passed == Some(job.id);
     let mismatch_hash =

@@ -1,8 +1,9 @@
-//! Advances an actor from acquiring a turn slot to running a task.
+//! Advances an actor through the steps before its turn: acquiring capacity, reading the store, and
+//! starting the task that runs the handlers.
 //!
 //! If an actor's last turn left no messages in the store, a call runs optimistically on the cached
 //! state, and the commit validates that state. Every other turn starts with a read, which also
-//! confirms the claim on its leader.
+//! confirms the claim on the turn's first message, its *leader*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +26,11 @@ use crate::store::{Release, StoreResult};
 const CONFLICTS_MAX: u8 = 3;
 
 /// The delay before rerunning a message that was running when its node crashed. If an ordinary job
-/// caused the crash, that job then crashes first.
+/// caused the crash, the delay lets that job crash the node again before the message starts.
 const SUSPECT_DELAY: Duration = Duration::from_millis(250);
 
-/// The weight of one read. It limits a request to 128 reads, because the response can contain a
-/// state for each.
+/// The units that one read counts towards the size of a store request. This limits a request to 128
+/// reads, because the response can contain a state for each.
 const READ_UNITS: usize = BATCH_UNITS_MAX / 128;
 
 impl Host {
@@ -86,7 +87,8 @@ impl Host {
         let clearance = actor.mailbox.front().and_then(|call| self.clearance(&call.job));
         let must_store =
             !self.is_leased || actor.conflicts >= CONFLICTS_MAX || clearance == Some(false);
-        // A ready leader runs before calls are stored. Otherwise a stream of calls could starve it.
+        // If a stored message is already claimed, it runs before any calls are stored. Otherwise a
+        // stream of calls could starve it.
         if actor.leader.is_none()
             && actor.mailbox.front().is_some_and(|call| must_store || !call.is_new)
         {
@@ -148,8 +150,8 @@ impl Host {
 
     // Reads.
 
-    /// Returns `true` if a store request may start any message of the actor without checking the
-    /// node's own limits first.
+    /// Returns `true` if the host is open and no per-node limit applies to the actor. A store
+    /// request can then claim and start any of the actor's messages.
     pub(super) fn may_claim(&self, Actor { key, kind, .. }: &Actor) -> bool {
         let mut limited = self.config.sharing.handlers.keys();
         self.is_open()
@@ -183,7 +185,8 @@ impl Host {
         let Ok(OpenedTurn { state, timers, next, followers, is_complete, is_restricted }) =
             response
         else {
-            // The insert reports the error to the callers.
+            // The read failed, so store the calls. If that insert fails too, it reports the error
+            // to the callers.
             self.store_mailbox(actor);
             if actor.leader.is_some() {
                 self.start_over(actor);
@@ -222,7 +225,8 @@ impl Host {
             NextWork::Blocked => {
                 self.end_turn(actor);
                 self.store_mailbox(actor);
-                // An ordinary job can have the same serial key.
+                // Nudge the dispatcher, because the job that blocks the actor can be an ordinary
+                // job with the same serial key.
                 self.effects.push_back(Effect::Nudge(self.owner.node.clone(), Nudge::WAKE));
                 return self.leave_to_claims();
             }
@@ -263,7 +267,8 @@ impl Host {
     pub(super) fn started(&mut self, actor: &mut Actor, may_run: bool) {
         match &mut actor.leader {
             Some(leader) if may_run => (leader.is_started, actor.phase) = (true, ActorPhase::Ready),
-            // The claim is gone, or an earlier copy of the request has started it.
+            // The claim is gone, or an earlier copy of the `Start` request has already started the
+            // message.
             _ => {
                 actor.leader = None;
                 self.start_over(actor);

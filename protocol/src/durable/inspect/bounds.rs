@@ -15,8 +15,8 @@ pub const ACTORS_PER_REQUEST: usize = 32;
 /// state.
 pub const BYTES_PER_REQUEST: usize = crate::durable::bounds::STATE_BYTES_MAX;
 
-/// The maximum number of messages counted for one actor. It is enough to tell a backlog from a
-/// burst.
+/// The maximum number of messages counted for one actor. It is enough to distinguish a backlog from
+/// a short spike.
 pub const MESSAGES_COUNTED_MAX: usize = 1_000;
 
 /// The work budget of one page, about a tenth of a second. One unit is a key, a timer, a kilobyte

@@ -37,7 +37,7 @@ pub enum ActorError {
     /// The new state does not survive being stored as JSON. The value is the reason.
     #[error("the state cannot be written as JSON and read back: {0}")]
     NotJson(String),
-    /// No format number was given, and there is no stored one to keep.
+    /// No format number was given, and the actor has no stored state whose format could be kept.
     #[error(
         "the actor has no state whose format could be kept; give the FORMAT of its type, which is 0 by default"
     )]
@@ -65,8 +65,8 @@ pub fn checked_key(tenant: &Tenant, address: &str) -> Result<StateKey, ActorErro
 /// Returns the stored state that replaces `old`. It keeps the timers and, by default, the format.
 /// It drops the shelved fields.
 ///
-/// The version changes even if the state does not. Otherwise it could confirm a guess at a redacted
-/// value.
+/// The version changes even if the state does not. Otherwise an unchanged version would reveal that
+/// an operator has guessed a redacted value correctly.
 ///
 /// # Errors
 /// Returns an [`ActorError`] if the state is too large or has no format.
@@ -86,7 +86,8 @@ pub fn replacement(
         RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
     let old = old.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
-    // An edited state may still have the fields that version 0.1.2 left in it.
+    // Keep the old record's `guarded` flag, because an edited state can still contain the obsolete
+    // fields that version 0.1.2 left in it.
     let guarded = old.as_ref().is_none_or(|it| it.guarded);
     let record = StoredActor {
         format,

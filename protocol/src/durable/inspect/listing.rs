@@ -1,7 +1,7 @@
 //! Plans the requests for one page of actors.
 //!
-//! Keys are ordered by tenant, type and key. Between two requests, the listing jumps over the ranges that
-//! cannot match, so their size does not matter.
+//! Actors are ordered by tenant, type and actor key. Between two requests, the listing skips the
+//! key ranges that cannot match the query, so the size of those ranges does not matter.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -37,7 +37,8 @@ impl<'a> ActorListing<'a> {
         Self { query, max: max.clamp(1, PAGE_MAX), from, unread, actors, units: 0 }
     }
 
-    /// Returns the next request for keys. One key beyond the page shows that another page follows.
+    /// Returns the next request for actor keys. The listing looks for one more key than fits on the
+    /// page, to find out whether another page follows.
     pub fn next_keys(&self) -> Option<ListKeys> {
         let needs_more = self.unread.len() <= self.max && self.units < PAGE_UNITS_MAX / 2;
         Some(ListKeys { from: self.from.clone().filter(|_| needs_more)?, max: KEYS_PER_REQUEST })

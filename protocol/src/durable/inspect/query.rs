@@ -9,7 +9,8 @@ use crate::bounds::{KEY_BYTES_MAX, NAME_BYTES_MAX};
 use crate::id::{HandlerName, Tenant};
 use crate::store::inspect::actors::KeyPosition;
 
-/// Returns the name and the key in an address, or `None` if no actor can have that address.
+/// Splits an address into the type name and the actor key. Returns `None` if no actor can have that
+/// address.
 pub(super) fn split(address: &str) -> Option<(&str, &str)> {
     let is_key = address.len() <= KEY_BYTES_MAX && !address.contains('\0');
     address.split_once('/').filter(|(name, _)| is_key && HandlerName::new(name).is_ok())
@@ -23,7 +24,7 @@ pub struct ActorQuery {
     pub name: Option<String>,
     /// The actors' tenant.
     pub tenant: Option<Tenant>,
-    /// The start of the actors' keys.
+    /// The prefix that the actors' keys must have.
     pub key_prefix: String,
 }
 
@@ -74,9 +75,10 @@ impl ActorQuery {
             _ if start.contains('\0') => return None,
             _ if address < start => start,
             _ if address.starts_with(&start) => address,
-            // The character `0` follows `/`.
+            // Skip the rest of this type. In ASCII, `0` comes right after `/`.
             (None, _) => format!("{name}0"),
-            // This text is longer than any name, and so follows all addresses of the tenant.
+            // Skip the rest of this tenant. This text repeats the highest character and is longer
+            // than any type name, so it sorts after all of the tenant's addresses.
             (Some(_), None) => address.max(char::MAX.to_string().repeat(NAME_BYTES_MAX / 4 + 1)),
             (Some(_), Some(_)) => return None,
         };

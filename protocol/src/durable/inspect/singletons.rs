@@ -34,7 +34,7 @@ pub struct SingletonStatus {
 }
 
 impl SingletonStatus {
-    /// Describes a record, given the leases of the mesh.
+    /// Builds the status from a singleton's record and the leases of the mesh.
     #[doc(hidden)]
     pub fn of(name: String, holder: Holder, leases: &[LeaseRow]) -> Self {
         let Holder {

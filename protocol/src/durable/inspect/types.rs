@@ -23,7 +23,7 @@ struct ActorType {
     exact: bool,
 }
 
-/// A search for types in progress.
+/// A running search for actor types.
 #[derive(Debug)]
 pub struct TypeSearch {
     query: ActorQuery,
@@ -66,13 +66,13 @@ impl TypeSearch {
             && found.actors >= KEYS_PER_REQUEST
         {
             found.exact = false;
-            // The character `0` follows `/`.
+            // Skip the rest of this type. In ASCII, `0` comes right after `/`.
             return Some((tenant, format!("{name}0")));
         }
         Some((tenant, address))
     }
 
-    /// Returns the types by name.
+    /// Returns the types that were found, sorted by name.
     pub fn finish(self) -> ActorTypes {
         let cut_short = self.from.is_some();
         let types =

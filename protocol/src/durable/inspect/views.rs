@@ -41,7 +41,8 @@ pub struct ActorSummary {
     pub format: Option<u32>,
     /// The size of the stored record, which holds the state, the timers' names and the shelved fields.
     pub bytes: usize,
-    /// The names of the fields that the last writer did not know, and has kept for a release that does.
+    /// The names of the fields that were unknown to the node that last wrote the state. They are
+    /// kept for a release that knows them.
     pub shelved_fields: Vec<String>,
     /// The timers that have yet to fire, the earliest first.
     pub live_timers: Vec<ActorTimer>,
@@ -89,7 +90,8 @@ pub struct ActorDetails {
 }
 
 impl ActorDetails {
-    /// Describes an actor without its first message. Returns `None` if it has no state.
+    /// Builds the details of an actor, leaving `first_message` unset. Returns `None` if the actor
+    /// has no state.
     #[doc(hidden)]
     pub fn of(key: StateKey, row: &ActorRow) -> StoreResult<Option<Self>> {
         let (summary, record) = summarize(key, row);
@@ -110,7 +112,8 @@ impl ActorDetails {
     }
 }
 
-/// An actor with its next messages. It needs no state, so it also describes a new or damaged actor.
+/// An actor with its next messages. This view does not include the state, so it also works for a
+/// new or damaged actor.
 #[derive(Clone, Debug, Serialize)]
 pub struct ActorMailbox {
     /// The actor.
@@ -120,7 +123,7 @@ pub struct ActorMailbox {
 }
 
 impl ActorMailbox {
-    /// Describes an actor, given the jobs that its row names.
+    /// Builds the view from the actor's stored `row` and the messages that the row refers to.
     pub fn of(key: StateKey, row: &ActorRow, messages: Vec<FoundJob>) -> Self {
         let first_message = messages.first().cloned();
         Self { actor: ActorSummary { first_message, ..summarize(key, row).0 }, messages }

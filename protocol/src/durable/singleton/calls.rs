@@ -15,11 +15,12 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::StoreError;
 use crate::time::Instant;
 
-/// The maximum number of unanswered calls from one node, and to one singleton. A singleton has one
-/// thread, so more would only wait.
+/// The maximum number of unanswered calls, both per calling node and per singleton. A singleton
+/// runs on one thread, so more calls would only wait.
 pub const CALLS_MAX: usize = 1_024;
 
-/// How often a node with waiting calls reads where a singleton runs. This adds little to a takeover.
+/// How often a node with waiting calls reads from the store where a singleton runs. It is short
+/// compared with the time that a takeover needs.
 const LOCATE_EVERY: Duration = Duration::from_millis(100);
 
 /// The reason why a call to a singleton has no reply.
@@ -108,7 +109,7 @@ pub type Location = Result<NodeId, SingletonError>;
 /// record changes.
 pub fn locate(name: &str, holder: Holder, is_live: impl FnOnce(&NodeId) -> bool) -> Location {
     match holder.lease {
-        // A request would be refused, or be lost when the node exits.
+        // The holder is draining, so a request to it would be refused, or be lost when it exits.
         Some(_) if holder.is_stopping => Err(SingletonError::NotRunning(name.into())),
         Some((node, _)) => {
             if is_live(&node) {
@@ -134,7 +135,7 @@ pub enum Input<C> {
     Replied(NodeId, u64, Reply),
     /// The call with this number was not sent, because there is no connection to the node.
     Unreachable(NodeId, u64),
-    /// Payloads to or from this node may be lost.
+    /// Payloads to or from the given peer might have been lost.
     LinkLost(NodeId),
 }
 
@@ -191,7 +192,8 @@ impl<C> SingletonCalls<C> {
         }
     }
 
-    /// Sends a call, or makes it wait for a search that begins at `search_at`.
+    /// Sends a call if its singleton's node is known. Otherwise the call waits for a read of the
+    /// singleton's record, which begins at `search_at`.
     fn route(&mut self, id: u64, search_at: Instant) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let name = &call.request.singleton;

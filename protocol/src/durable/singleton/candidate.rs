@@ -15,15 +15,16 @@ use crate::machine::Machine;
 use crate::store::LeaseRow;
 use crate::time::Instant;
 
-/// How often the holder verifies its own record. Only a lost commit can take the singleton from a
-/// live holder.
+/// How often the node that holds a singleton checks that the record still names it. A live node can
+/// lose the singleton only if the database loses a commit.
 const VERIFY_EVERY: Duration = Duration::from_secs(5);
 
-/// The run time after which failures are forgotten. It exceeds the usual timeouts for connecting.
+/// How long a singleton must run before its earlier failures are forgotten. This is longer than
+/// typical connection timeouts.
 const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// The run time after which crashes are forgotten. A crashed node has normally restarted by then, so
-/// rarer crashes cannot take a mesh down.
+/// How long a singleton must run before its earlier crashes are forgotten. A crashed node has
+/// normally restarted by then, so crashes that are further apart cannot take a mesh down.
 const CRASHES_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
 /// How long a draining node tries to release a singleton. The end of its lease also releases it.
@@ -45,7 +46,7 @@ pub struct Config {
 pub struct Reading {
     /// The record.
     pub holder: Holder,
-    /// The newest lease of the record's node, read after the record.
+    /// The newest lease of the node that the record names. It is read after the record.
     pub lease: Option<LeaseRow>,
     /// This node's generation.
     pub generation: Generation,
@@ -73,7 +74,8 @@ pub enum Effect {
     Read,
     /// Replace the record, unless it has changed since the latest read.
     Write(Holder),
-    /// Create the actor with this token, and poll it only while this generation's lease is valid.
+    /// Create the actor with this fencing token, and poll it only while this generation's lease is
+    /// valid.
     Start(Generation, u64),
     /// Ask the actor to stop.
     Stop,
@@ -99,11 +101,12 @@ enum CandidatePhase {
 pub struct SingletonCandidate {
     config: Config,
     phase: CandidatePhase,
-    /// The token and the start time of the actor on this node.
+    /// The fencing token and the start time of the actor on this node.
     running: Option<(u64, Instant)>,
-    /// The token and the reason of this node's latest failure.
+    /// The latest failure of the actor on this node: the fencing token of that run, and the reason.
     failure: Option<(u64, String)>,
-    /// The token of the free record, and when this node first saw it free.
+    /// The record's fencing token while no node holds the singleton, and the time when this node
+    /// first noticed that.
     free_since: Option<(u64, Instant)>,
     /// Set during a drain: the deadline for releasing the singleton after its actor has ended.
     release_by: Option<Instant>,
@@ -172,7 +175,7 @@ impl SingletonCandidate {
         }
     }
 
-    /// Returns whether this process has held the lease.
+    /// Returns whether the given lease is a current or earlier lease of this process.
     fn is_own(&self, (node, generation): &(NodeId, Generation), reading: &Reading) -> bool {
         let first = &self.config.first;
         *node == first.node && (first.generation..=reading.generation).contains(generation)
@@ -229,7 +232,8 @@ impl SingletonCandidate {
         next.lease = Some((self.config.first.node.clone(), reading.generation));
         next.started_ms = Some(reading.unix_ms);
         next.restarts += u64::from(next.token > 0);
-        // The time makes the token grow even if the database has lost the latest record.
+        // Using the wall-clock time as a minimum makes the fencing token grow even if the database
+        // has lost the latest record.
         next.token = next.token.saturating_add(1).max(reading.unix_ms);
         (next.revision, next.halted_until_ms) = (self.config.revision, None);
         Effect::Start(reading.generation, next.token)

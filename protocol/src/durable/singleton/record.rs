@@ -18,13 +18,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// tried on other nodes.
 const FAILURES_NOTABLE: u32 = 5;
 
-/// The number of nodes with recent failures that a record lists. Each adds a second to the longest wait.
+/// The maximum number of nodes with recent failures that a record lists. Each listed node adds a
+/// second to the longest backoff.
 const FAILED_NODES_MAX: usize = 8;
 
 /// The maximum length of the error in a record, which every candidate reads twice per second.
 const ERROR_BYTES_MAX: usize = 512;
 
-/// How long the first halt lasts. It is short, because an exit without a shutdown looks like a crash.
+/// How long a singleton is halted when it first uses up its crash budget. This is short, because a
+/// process that exits without a graceful shutdown also looks like a crash.
 const HALT_MIN: Duration = Duration::from_secs(2);
 
 /// How many times the length of a halt is doubled. At the maximum of 18 hours, a faulty singleton
@@ -47,7 +49,8 @@ pub struct Holder {
     pub restarts: u64,
     /// The code revision of the latest start.
     pub revision: u32,
-    /// Whether the holding node is draining. A kill then does not count as a crash.
+    /// Whether the holding node is draining. If the node is then killed, that does not count as a
+    /// crash.
     pub is_stopping: bool,
     /// The consecutive leases that ended while the actor was running, oldest first.
     pub crashes: Vec<(NodeId, Generation)>,
@@ -142,9 +145,9 @@ impl Holder {
 
     /// Returns how long `node` waits after it has found the singleton free.
     ///
-    /// From the second failure on, nodes are staggered so that the one that failed least recently
-    /// starts first. They are two polls apart, because they notice the failure up to one poll
-    /// apart.
+    /// From the second failure on, the nodes' waits are staggered, so that the node that failed
+    /// least recently starts first. The waits differ by two poll intervals, because nodes can
+    /// notice the failure up to one interval apart.
     pub(super) fn backoff(&self, node: &NodeId) -> Duration {
         let Some(repeats) = self.failures.checked_sub(1) else { return Duration::ZERO };
         let position = self.failed_on.iter().position(|it| it == node).filter(|_| repeats > 0);

@@ -1,6 +1,6 @@
 //! Records the failures that a handler observes, and decides how a failed attempt affects the flow.
 //!
-//! Each method that adds an observed failure returns its number.
+//! Each method that adds an observed failure returns the number that identifies that failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +23,9 @@ pub struct Blame {
 }
 
 impl Blame {
-    /// Returns the sources of the malformed signals among the causes. Excludes signals that an
-    /// earlier attempt got past, because in that case only the code has changed.
+    /// Returns the mailbox sources of the undecodable signals among the causes. Excludes signals
+    /// that an earlier attempt accepted, because then the code has changed and the signal is not at
+    /// fault.
     pub fn malformed(&self) -> Vec<MailSource> {
         let source = |it: &ObservedFailure| {
             let FailureCause::Signal(answer) = &it.cause else { return None };
@@ -87,13 +88,13 @@ impl Journal {
         self.observed_failures.add(observed)
     }
 
-    /// Stops a replay that has diverged because a previously accepted signal no longer decodes. The
-    /// sign of this is that the handler rejects the signal for the first time, and then returns or
-    /// starts new work before reaching its last stored step.
+    /// Stops a replay that has diverged because a previously accepted signal no longer decodes. A
+    /// replay counts as diverged if the signal fails to decode for the first time, and the handler
+    /// then returns or starts new work before reaching its last stored step.
     ///
-    /// The rejection alone proves nothing, because flows of release 0.1.2 have no notes. Such flows
-    /// also repeat their failed steps, which looks like new work. If `begins_work` is set, a manual
-    /// retry therefore overrides the stop.
+    /// The decoding error alone does not prove a divergence, because flows of release 0.1.2 have no
+    /// notes that would record an earlier one. Such flows also repeat their failed steps, which
+    /// looks like new work. If `begins_work` is set, a manual retry therefore overrides the stop.
     pub fn check_replay(&mut self, begins_work: bool) {
         if let Some((wait, mut error)) = self.doubt.take().filter(|_| self.frontier.is_some()) {
             if begins_work {
@@ -104,14 +105,16 @@ impl Journal {
         }
     }
 
-    /// Notes that the handler starts this step after its latest observed failures. The work may
-    /// have an effect even if it is never stored.
+    /// Records that the handler starts this step after its latest observed failures. This is
+    /// recorded up front, because the step's work can have an effect even if its result is never
+    /// stored.
     pub(super) fn follow_observed_failures(&mut self, name: &str, within: &[Arc<str>]) {
         self.unreached.remove(name);
         if self.steps.contains_key(name) {
             return;
         }
-        // A replay may skip the body of any step that does not also enclose the observed failure.
+        // Record the step only if every step that encloses it also encloses the failure. A replay
+        // might skip the body of any other enclosing step, and never reach this one.
         let is_followed = |it: &&ObservedFailure| {
             it.cause != FailureCause::Mistake && it.within.starts_with(within)
         };
@@ -149,7 +152,7 @@ impl Journal {
         self.history.malformed.get(name).cloned()
     }
 
-    /// Deletes a stored step with the next batch of notes.
+    /// Marks a stored step for deletion, which happens when the next batch of notes is stored.
     pub fn reopen(&mut self, step: Arc<str>, malformed: Option<Arc<str>>) {
         self.steps.remove(&step);
         self.history.ranks.remove(&step);
@@ -238,7 +241,8 @@ impl Journal {
             } else if self.history.unhandled.get(&it.step).copied() > self.frontier {
                 blame.signals.push(it);
             } else if is_open(&it) {
-                // The next attempt may fail before it has reached the other branches.
+                // Record that the signal was not handled, because the next attempt might fail
+                // before it has reached the other branches.
                 self.unsent.push(Note::Unhandled(it.step.clone()));
                 blame.signals.push(it);
             }
@@ -250,8 +254,9 @@ impl Journal {
         blame
     }
 
-    /// Notes that the job has no attempts left. Returns `true` if it halts instead of becoming
-    /// dead, which it does if it has work to compensate and its error is not a business failure.
+    /// Records that the job has no attempts left. Returns `true` if the flow halts instead of
+    /// becoming dead. It halts if it has work to compensate and its error is not a business
+    /// failure.
     ///
     /// After a manual retry, the flow waits for a replacement of each malformed signal. It also
     /// gets a new deadline if it has missed the old one, or could miss it while halted.
@@ -276,7 +281,7 @@ impl Journal {
         }
     }
 
-    /// Iterates over the steps that began, and whose compensation is not stored.
+    /// Iterates over the undoable steps whose work began, but whose compensation is not stored.
     pub fn unfinished(&self) -> impl Iterator<Item = &str> {
         self.history.unfinished.iter().filter(|(_, it)| !it.is_empty()).map(|(name, _)| &**name)
     }

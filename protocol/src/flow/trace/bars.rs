@@ -12,7 +12,7 @@ use crate::redaction::{ChildHandlers, Redact, Redactor};
 use crate::sorted::SortedMap;
 use crate::store::flows::mailbox::{Arrival, MailSource};
 
-/// The current run of a flow. A job without steps and signals has no bars.
+/// The timeline of a flow's current run. A job without steps and signals has no bars.
 #[derive(Debug, Default, Serialize)]
 pub struct Trace {
     /// The bars, in the order in which they were stored.
@@ -99,7 +99,7 @@ pub enum BarStatus {
 }
 
 impl BarStatus {
-    /// The statuses of children.
+    /// The statuses that a child job can have.
     pub const OF_JOBS: [Self; 8] = [
         Self::Halted,
         Self::Dead,
@@ -134,7 +134,7 @@ pub struct Bar {
     pub name: Arc<str>,
     /// The outcome. A bar for several children has the status that sorts first among them.
     pub status: BarStatus,
-    /// The events of a wait, the handler of a job, or the node of an attempt.
+    /// The events that a wait awaits, the handler of a job, or the node of an attempt.
     pub subject: Option<String>,
     /// The start time. It equals the end time if the bar has no duration, or the duration is
     /// unknown.
@@ -143,7 +143,7 @@ pub struct Bar {
     pub end_ms: Option<u64>,
     /// When a sleep ends, a wait times out or the deadline passes.
     pub due_ms: Option<u64>,
-    /// The child or compensation, while it is in the store.
+    /// The job id of the child or compensation, as long as that job is in the store.
     pub job: Option<JobId>,
     /// The number of children with each status.
     #[serde(skip_serializing_if = "SortedMap::is_empty")]
@@ -191,7 +191,7 @@ pub struct Rewinding {
     pub children: usize,
 }
 
-/// A user's value, with the handler that it came from.
+/// A value from users' code, with the handler that it came from.
 #[derive(Debug)]
 pub enum TracedValue {
     /// The result of a step.
@@ -207,7 +207,7 @@ pub enum TracedValue {
         handler: Option<HandlerName>,
         /// The step that has started the child.
         source: MailSource,
-        /// The answer of the parent's wait, without the child's siblings.
+        /// The answer of the parent's wait, reduced to this child's outcome.
         answer: Arc<str>,
     },
 }
@@ -278,7 +278,8 @@ mod tests {
                 answer: answer.clone(),
             };
             assert_eq!(json!(rules.apply(child)), expected);
-            // Without its mailbox entries, a wait may be shown as a plain step.
+            // If its mailbox entries are missing, a wait can be shown as a plain step. The result
+            // must then still be redacted.
             let step = TracedValue::Result(name("parent"), answer.clone());
             assert!(!json!(rules.apply(step)).to_string().contains('7'));
         }

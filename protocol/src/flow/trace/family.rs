@@ -88,7 +88,8 @@ impl<'a> FamilyBars<'a> {
                 });
             }
             Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
-                // The child may have been retried since.
+                // Show the error only if the child is still dead, because it might have been
+                // retried since.
                 bar.error = (bar.status == BarStatus::Dead).then_some(error);
             }
             _ => {}

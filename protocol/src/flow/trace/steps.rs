@@ -35,7 +35,7 @@ pub struct Recording<'a> {
     pub attempts: &'a [AttemptRecord],
     /// The step at which the last attempt has failed, unless the flow has resumed since.
     pub failed_step: Option<FailedStep>,
-    /// The sources of children whose families prevent a rewind.
+    /// The mailbox sources of the children whose families prevent a rewind.
     pub busy: &'a SortedSet<MailSource>,
     /// Whether the store would refuse to retry the job.
     pub is_retry_refused: bool,
@@ -57,7 +57,8 @@ impl Recording<'_> {
                 let end_ms = work.ended_ms.min(step.at_ms);
                 (bar.start_ms, bar.end_ms) = (end_ms.saturating_sub(work.ran_ms), Some(end_ms));
             }
-            // A rewind goes to the first use of a name.
+            // Offer a rewind only on the first bar with this name, because that is where a rewind
+            // would go.
             if names.insert(&step.name) {
                 bar.rewind = rewinds.get(*rewinds_from).copied().flatten();
             }
@@ -162,7 +163,8 @@ impl Recording<'_> {
         let Some(source) = arrival(step).map(|it| it.source) else {
             return Some(Bar { end_ms: Some(times.answered_ms?), ..bar });
         };
-        // The answers of earlier schema versions have no time of their own.
+        // Earlier schema versions did not store when a wait was answered, so fall back to the times
+        // of its mailbox entries.
         let (arrivals, is_signal) = (family.of(&source), source.signal_name().is_some());
         let later = arrivals.iter().filter_map(|it| it.ready_ms).filter(|ms| *ms >= step.at_ms);
         let arrived_ms = if is_signal { later.min() } else { later.max() };
@@ -194,7 +196,8 @@ impl Recording<'_> {
                 _ if self.run <= 1 || !entry.is_read => {}
                 Some(left) if *left > 0 => *left -= 1,
                 _ if entry.at_ms <= began_ms => continue,
-                // A signal that did not decode is read, but answers no wait.
+                // Keep the signal: it might have been read in this run without answering a wait,
+                // because it did not decode.
                 _ => {}
             }
             bars.extend(self.signal(entry));

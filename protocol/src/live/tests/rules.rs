@@ -1,4 +1,4 @@
-//! The exact effects of one hub.
+//! Tests that assert the exact effects of one hub.
 
 use std::time::Duration;
 

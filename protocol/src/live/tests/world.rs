@@ -100,7 +100,7 @@ struct Transit {
     at: Instant,
     from: usize,
     to: usize,
-    /// `None` is a read on its way to the store.
+    /// The input to deliver. `None` stands for a read request on its way to the store.
     input: Option<Input>,
 }
 
@@ -269,7 +269,8 @@ impl World {
         }
     }
 
-    /// Commits on any node, as if the actor moved all the time. Some commits are not announced.
+    /// Commits a new actor state on the node `me`, as if the actor kept moving between nodes. Some
+    /// commits are not announced.
     fn commit(&mut self, me: usize) {
         let old = self.commits.last().unwrap().clone();
         let is_deleted = old.version != 0 && self.fault(8);
@@ -317,7 +318,8 @@ impl World {
         }
     }
 
-    /// Runs a script, ends the faults, and checks that each subscriber is up to date or knows of its gap.
+    /// Runs random actions, turns the faults off, and checks that each subscriber is up to date or
+    /// has been notified of its gap.
     fn run(&mut self) {
         for _ in 0..3_000 {
             self.act();

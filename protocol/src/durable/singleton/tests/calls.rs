@@ -13,7 +13,7 @@ fn request() -> Request {
     Request { singleton: "s".into(), message: "m".into(), json: "1".into(), timeout_ms: 250 }
 }
 
-/// Returns the effects of an input, or else of the next timeout.
+/// Handles `input`, or the next timeout if `input` is `None`, and returns the effects.
 fn step(
     calls: &mut SingletonCalls<usize>,
     input: impl Into<Option<Input<usize>>>,

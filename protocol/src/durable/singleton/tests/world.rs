@@ -48,7 +48,8 @@ pub(super) struct World {
     pub(super) now_ms: u64,
     pub(super) nodes: [Node; 3],
     pub(super) state: State,
-    /// The probability that a request is delayed by a step, and that a request or reply is lost.
+    /// The probability of each fault: a request that is delayed by one simulation step, or a lost
+    /// request or reply.
     pub(super) faults: f64,
     token: u64,
 }
