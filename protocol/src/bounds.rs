@@ -14,9 +14,9 @@ pub const DATAGRAM_BYTES_MAX: usize = 1_400;
 /// The size of the plaintext datagram header in bytes: magic 2, version 1, key id 1, mesh id 4.
 pub const DATAGRAM_HEADER_BYTES: usize = 8;
 
-/// The bytes that encryption adds: nonce 16, sequence number 6, receiver's generation 6, tag 16.
-/// They are reserved even without a key, so that enabling encryption never makes a message too
-/// large.
+/// The number of bytes that encryption adds: nonce 16, sequence number 6, receiver's generation 6,
+/// tag 16. They are reserved even without an encryption key, so that enabling encryption never
+/// makes a message too large.
 pub const SEAL_BYTES: usize = 16 + 6 + 6 + 16;
 
 /// The maximum size of the encoded message in a datagram, in bytes.
@@ -30,12 +30,12 @@ pub const DATAGRAM_ITEMS_MAX: usize = 250;
 /// The maximum payload of a stream frame, in bytes.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum size of one payload between the services of two nodes. It holds the largest arguments,
-/// result or actor's record, with their envelope.
+/// The maximum size of one parcel, in bytes. It is enough for the largest job arguments, job result
+/// or durable actor record, plus the envelope.
 pub const PARCEL_BYTES_MAX: usize = 4 << 20;
 
-/// The maximum size of the payloads that wait for one peer. A gigabit link sends this much in a
-/// quarter of a second.
+/// The maximum total size of the parcels that wait to be sent to one peer. A gigabit link sends
+/// this much in a quarter of a second.
 pub const PARCEL_QUEUE_BYTES_MAX: usize = 8 * PARCEL_BYTES_MAX;
 
 /// The decoder's memory budget for one stream frame, in bytes.
@@ -49,8 +49,8 @@ pub const MEMBERS_MAX: usize = 1 << 14;
 /// in a datagram beside the message body.
 pub const TAGS_BYTES_MAX: usize = 512;
 
-/// The maximum number of accusers in a member record: the first, plus the three whose confirmations
-/// shorten the suspicion (Lifeguard's K).
+/// The maximum number of accusers (nodes that suspect the member) in a member record: the first,
+/// plus the three whose confirmations shorten the suspicion timeout (K in the Lifeguard paper).
 pub const ACCUSERS_MAX: usize = 4;
 
 /// The maximum encoded size of a member record without accusers and tags. It counts the name and
@@ -83,12 +83,13 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout from sending a request until its response is complete.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The delay before a node claims again after leaving a permit to another lane. Another node needs
-/// a datagram and a round trip to take the permit.
+/// How long a node waits before it claims again, after it has left a free permit for the jobs of
+/// another lane. This gives another node time to receive a datagram and take the permit in one
+/// round trip.
 pub const RIVAL_CHECK: Duration = Duration::from_millis(20);
 
-/// The maximum number of jobs that count as [work in advance](crate::jobs::bounds::WORK_AHEAD), or are started before a
-/// slot is free. It equals the size of the largest claim.
+/// The maximum number of jobs that count as [work in advance](crate::jobs::bounds::WORK_AHEAD), or
+/// are started before a slot is free. It equals the most jobs that one claim request can fetch.
 pub const JOBS_AHEAD_MAX: usize = 1_024;
 
 /// The delay before a job is due again after its handler was aborted by a lease expiry. By then the

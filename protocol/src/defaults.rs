@@ -6,7 +6,7 @@ use crate::id::QueueName;
 /// The maximum number of attempts if neither the job nor its handler's options set one.
 pub const MAX_ATTEMPTS_DEFAULT: u32 = 5;
 
-/// The queue and attempts that a handler was registered with.
+/// The queue and the maximum number of attempts that a handler was registered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandlerDefaults {
     /// The queue, with `None` for the default queue.
@@ -21,7 +21,8 @@ impl Default for HandlerDefaults {
     }
 }
 
-/// Which options of a new job are placeholders for the [`HandlerDefaults`].
+/// Which options a new job inherits from the [`HandlerDefaults`]. The job's own values for these
+/// options are only placeholders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Inherits {
     /// Whether the job inherits its queue.
@@ -31,7 +32,7 @@ pub struct Inherits {
 }
 
 impl Inherits {
-    /// Returns `true` if any option is a placeholder.
+    /// Returns `true` if the job inherits any option.
     pub fn any(self) -> bool {
         self.queue || self.attempts
     }

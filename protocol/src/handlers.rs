@@ -106,7 +106,7 @@ impl HandlerSet {
         self.contains(&of.handler) && self.serves(of.queue.as_ref())
     }
 
-    /// Sets the defaults that a registration records for the handlers.
+    /// Sets the handlers' default options, which the node writes to the store when it registers.
     #[must_use]
     pub fn with_defaults(self, defaults: SortedMap<HandlerName, HandlerDefaults>) -> Self {
         Self { defaults: defaults.into(), ..self }

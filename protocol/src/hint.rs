@@ -8,7 +8,8 @@ use std::fmt;
 use crate::bounds::FINISHED_IDS_MAX;
 use crate::id::{JobId, NodeId};
 
-/// A best-effort notification. Each list has at most [`FINISHED_IDS_MAX`] jobs.
+/// A best-effort notification. A list of job ids in a hint has at most [`FINISHED_IDS_MAX`]
+/// entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hint {
     /// The store has jobs for the receiver. Contains their highest priority, and the milliseconds
@@ -16,7 +17,7 @@ pub enum Hint {
     Nudge(i16, u32),
     /// A job that the receiver runs was cancelled.
     Cancelled,
-    /// The sender awaits these jobs.
+    /// The sender wants to be notified when these jobs finish.
     Watch(Vec<JobId>),
     /// These jobs, which the receiver has watched, may have finished.
     Finished(Vec<JobId>),

@@ -20,8 +20,9 @@ pub const ERROR_BYTES_MAX: usize = 4 << 10;
 /// The maximum size of a job's result, in bytes of JSON.
 pub const RESULT_BYTES_MAX: usize = 1 << 20;
 
-/// The delay of a *halted* job, which waits for an operator in the state `Failed`. Nodes of every release
-/// understand it, and no clock overflows with it.
+/// The retry delay that marks a job as *halted*: the job stays in the state `Failed` until an
+/// operator acts. Nodes of every release understand this value, and adding it to a time overflows
+/// no clock.
 pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
 
 /// The snooze reason that represents [`AttemptEnd::Continued`].
@@ -29,19 +30,21 @@ pub const CONTINUING: &str = "continuing in a new run";
 
 const SCHEDULE_ORIGIN: &str = "(schedule)";
 
-/// Returns the origin of the jobs that schedules enqueue.
+/// Returns the placeholder node name that is stored as the `origin` of jobs that schedules enqueue.
 pub fn schedule_origin() -> NodeId {
     NodeId::new(SCHEDULE_ORIGIN).expect("visible text")
 }
 
 pub(crate) const TIMER_ORIGIN: &str = "(timer)";
 
-/// Returns the origin of the [timers](crate::store::actors::turns::requests) of durable actors.
+/// Returns the placeholder node name that is stored as the `origin` of the
+/// [timers](crate::store::actors::turns::requests) of durable actors.
 pub fn timer_origin() -> NodeId {
     NodeId::new(TIMER_ORIGIN).expect("visible text")
 }
 
-/// Returns the origin of a message produced by a fired timer.
+/// Returns the placeholder node name that is stored as the `origin` of the message that a timer
+/// produces when it fires.
 pub fn fired_origin() -> NodeId {
     NodeId::new("(fired)").expect("visible text")
 }
@@ -88,7 +91,8 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
-    /// Returns `true` if the job is addressed like a message to a durable actor.
+    /// Returns `true` if the job has the form of a message to a durable actor: it is pinned, and
+    /// its routing key equals its serial key.
     pub fn is_message(&self) -> bool {
         self.pinned && self.key.is_some() && self.key == self.terms.serial
     }
@@ -98,9 +102,11 @@ impl JobSpec {
         self.origin.as_str() == TIMER_ORIGIN && self.terms.serial.is_none()
     }
 
-    /// Returns the time of the tick or manual trigger that the job is for, if a schedule enqueued it.
+    /// If a schedule enqueued the job, returns the time of the tick or manual trigger that caused
+    /// this.
     ///
-    /// The time is the timestamp of the id, so it survives every store, steal and retry.
+    /// The time is read from the timestamp in the job's id, so it is the same in every store, and
+    /// after any steal or retry.
     pub fn tick_ms(&self) -> Option<u64> {
         (self.origin.as_str() == SCHEDULE_ORIGIN).then(|| self.id.unix_ms())
     }
@@ -145,8 +151,8 @@ pub struct Terms {
     pub serial: Option<Arc<str>>,
     /// The limit key. The job counts against the mesh-wide limit whose pattern matches this key.
     pub limit: Option<Arc<str>>,
-    /// The [debounce](crate::store::jobs::debounce) options. They exclude a unique key, a serial key, an
-    /// expiry and prerequisites.
+    /// The [debounce](crate::store::jobs::debounce) options. They cannot be combined with a unique
+    /// key, a serial key, an expiry or prerequisites.
     pub debounce: Option<Debounce>,
     /// The queue that the job belongs to. The [default queue](QueueName::default_queue) is always
     /// represented as `None`, never by its name.
@@ -166,7 +172,8 @@ pub struct Terms {
     pub after: Option<Arc<[Prerequisite]>>,
 }
 
-/// How a job is debounced. The job's [`due`](JobSpec::due) must be [`Self::due`].
+/// The debounce options of a job. The job's [`due`](JobSpec::due) field must equal the value that
+/// [`Self::due`] returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Debounce {
     /// The debounce key, which is scoped to the job's tenant and handler.
@@ -305,8 +312,9 @@ pub struct ClaimedJob {
     /// serialized.
     #[serde(skip)]
     pub is_suspect: bool,
-    /// Whether an earlier attempt has stored steps. Only then does this attempt read them. The flag is not
-    /// serialized, so a node that steals such a job reads the job from the store.
+    /// Whether an earlier attempt has stored flow steps. If not, this attempt skips reading the
+    /// journal. The flag is not serialized, so a node that steals a job with steps reads the job
+    /// from the store.
     #[serde(skip)]
     pub has_steps: bool,
     /// The claim's permit under mesh-wide limits. Not serialized, so a thief reads a job that has a
@@ -328,8 +336,8 @@ pub enum Permit {
 }
 
 impl ClaimedJob {
-    /// Returns the first attempt of a job that runs in a turn or serial chunk without a claim of
-    /// its own. Its token is 0, so any later claim has a greater one.
+    /// Creates the first attempt of a job that has no claim of its own, because it runs as part of
+    /// a turn or serial chunk. Its fencing token is 0, so any later claim has a greater token.
     pub fn unclaimed(spec: Arc<JobSpec>) -> Self {
         Self {
             spec,
@@ -361,8 +369,9 @@ impl ClaimedJob {
     /// Returns how long the job has been due, given that it spent `in_deque` in this node's deque.
     ///
     /// For a stolen job, pass the wall-clock time as `now_ms`, because a victim does not report how
-    /// long it held the job. The first attempt of an immediately due job then counts from its
-    /// acceptance. Other attempts count from the steal.
+    /// long it held the job. If this is the first attempt of a job that was due immediately, the
+    /// wait is then measured from when the job was accepted. Otherwise it is measured from the
+    /// steal.
     pub fn wait(&self, in_deque: Duration, now_ms: Option<u64>) -> Duration {
         let JobSpec { due, terms, enqueued_ms, .. } = &*self.spec;
         let was_due = *due == Due::AtOnce && terms.serial.is_none() && terms.after.is_none();
@@ -377,15 +386,18 @@ impl ClaimedJob {
 
     /// Returns `true` if the job may be claimed and started in one write.
     ///
-    /// This excludes crash suspects and at-most-once jobs, whose start the executor decides, and
-    /// jobs with an expiry, which only [`Start`](crate::store::Start) checks. Timers never start.
+    /// This excludes crash suspects and at-most-once jobs, because the executor decides when they
+    /// start. It excludes jobs with an expiry, because only a [`Start`](crate::store::Start)
+    /// request checks the expiry. It also excludes the timers of durable actors, which are never
+    /// started.
     pub fn may_start_at_once(&self) -> bool {
         let Terms { at_most_once, expires, .. } = &self.spec.terms;
         !self.is_suspect && !at_most_once && expires.is_none() && !self.spec.is_timer()
     }
 
-    /// Returns `true` if the job must be rerun alone after its chunk ended with `shared`. Another
-    /// job in the chunk may be at fault, so that result must not fail this job permanently.
+    /// Returns `true` if the job must be rerun alone after the batch handler's call for its whole
+    /// chunk ended with the result `shared`. Another job in the chunk may be at fault, so that
+    /// result must not fail this job permanently.
     pub fn needs_own_call(&self, shared: &AttemptEnd) -> bool {
         match shared {
             AttemptEnd::Retry { .. } => self.attempt >= self.spec.max_attempts,
@@ -555,17 +567,18 @@ pub enum AttemptEnd {
     /// A flow hit a mistake in its code or input, rather than a business failure, and waits for an
     /// operator.
     Halted(String),
-    /// A flow has begun its next run, which is already committed.
+    /// The flow continues in a new run, whose start is already committed to the store.
     Continued,
-    /// Wraps the result of an attempt in which a step reset the job's attempt count. The attempt
-    /// counts as the first.
+    /// Wraps the result of an attempt in which a flow step reset the job's attempt count. The retry
+    /// policy treats this attempt as the job's first.
     Renewed(Box<AttemptEnd>),
-    /// The job has succeeded as the leader of a [serial chunk](crate::store::jobs::serial_chunks), which is
-    /// already committed.
+    /// The job has succeeded as the first job (the leader) of a
+    /// [serial chunk](crate::store::jobs::serial_chunks). The chunk's results are already
+    /// committed.
     Led {
         /// The result of the leader.
         result: Arc<str>,
-        /// The followers, each with its result and the time that it took.
+        /// The other jobs of the chunk, each with its result and its run time.
         followers: Vec<(Arc<ClaimedJob>, Arc<str>, Duration)>,
     },
 }

@@ -1,9 +1,9 @@
 //! The live nodes that this node cannot reach directly.
 //!
 //! A node is *live* while it renews its lease in the store. Two live nodes are *linked* if they are
-//! members of one mesh, and both datagrams and streams pass between them. Unlinked nodes still share
-//! the hash ring and the jobs, but only through the store. `jobs/lease/link_watch.rs` decides who is
-//! unlinked.
+//! members of one mesh, and can exchange both UDP datagrams and TCP streams. Unlinked nodes still
+//! share the hash ring and the jobs, but only through the store. `jobs/lease/link_watch.rs` decides
+//! which nodes are unlinked.
 
 use std::fmt;
 
@@ -16,11 +16,11 @@ use crate::sorted::{SortedMap, SortedSet};
 /// Why a live node is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnlinkCause {
-    /// Gossip has never met the node, or has declared it dead.
+    /// The node is unknown to the gossip protocol, or was declared dead by it.
     NoMember,
     /// The node is a member, but does not answer this node's pings.
     NoDatagrams,
-    /// Datagrams pass, but connections fail.
+    /// UDP datagrams reach the node, but TCP connections to it fail.
     NoStreams,
 }
 
@@ -80,7 +80,8 @@ impl FromIterator<(NodeId, Unlinked)> for Links {
 /// A node's report to a peer about the link between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkReport {
-    /// The sender's datagrams do not reach the receiver, which may not have seen its lease yet.
+    /// The sender's datagrams do not reach the receiver. The receiver may not have seen the
+    /// sender's lease yet.
     Unreachable,
     /// The sender has failed to connect to the receiver.
     ConnectFailed,

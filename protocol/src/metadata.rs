@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NameError, check_name};
 
-/// The maximum size of the keys and values of a job's metadata. Every child gets a copy.
+/// The maximum total size of the keys and values of a job's metadata, in bytes. The metadata is
+/// copied to every child job.
 pub const METADATA_BYTES_MAX: usize = 2_048;
 
 /// Named strings that travel with a job and its children, such as a request id or a locale.
@@ -27,7 +28,7 @@ pub enum MetadataError {
     /// The value of this key has a NUL character, which PostgreSQL cannot store.
     #[error("metadata: the value of `{0}` contains a NUL character; remove it")]
     Nul(String),
-    /// The keys and values have this many bytes.
+    /// The keys and values are too large. Contains their total size in bytes.
     #[error(
         "metadata: the keys and values have {0} bytes, at most {METADATA_BYTES_MAX} are allowed; \
          put large values in the job's arguments"

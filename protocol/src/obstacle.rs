@@ -1,7 +1,8 @@
 //! The reasons for which a node does not start a job that is due.
 //!
-//! A node lists its current reasons as [`Exclusion`]s. Its claims skip the jobs on that list, and it
-//! publishes the same list, so that a reader can tell why a queued job is not claimed.
+//! A node lists its current reasons as [`Exclusion`]s. When it claims jobs, it skips those that the
+//! list covers. It also publishes the list, so that operators can see why a queued job is not
+//! claimed.
 
 use std::fmt;
 
@@ -21,7 +22,7 @@ pub enum Obstacle {
     Quarantine,
     /// The node is running a crash suspect alone.
     Isolation,
-    /// Another node reruns the crash suspects.
+    /// The job is a crash suspect, and another node is responsible for rerunning crash suspects.
     Isolator,
     /// A job of the same tenant and handler is blocking its thread.
     BlockedThread,
@@ -29,11 +30,12 @@ pub enum Obstacle {
     TenantLimit,
     /// The handler is at its limit on this node.
     HandlerLimit,
-    /// The queue has all the slots that it may use on this node.
+    /// The job's queue already uses as many slots as it is allowed on this node.
     QueueCap,
     /// The next slot is kept for another tenant.
     OtherTenants,
-    /// A job of this kind has failed on this node, so an unlinked peer should run its last attempt.
+    /// A job of this kind has failed on this node, so the node leaves the job's last attempt to an
+    /// unlinked peer.
     LastRetry,
 }
 
@@ -44,7 +46,8 @@ impl Obstacle {
         matches!(self, Draining | OtherQueue | Quarantine | Isolation | Isolator | LastRetry)
     }
 
-    /// Returns `true` if a job that the node has claimed can wait in its deque.
+    /// Returns `true` if the obstacle is expected to pass soon, so that a job that the node has
+    /// already claimed can wait in the deque.
     pub fn is_brief(self) -> bool {
         !self.is_for_peers() && self != Self::BlockedThread
     }

@@ -8,7 +8,7 @@ use crate::job::JobSpec;
 use crate::queue::HandlerQueue;
 use crate::sorted::OrderBy;
 
-/// A snapshot of the other present members that run any handler.
+/// A snapshot of the other members that are alive or suspect, and have at least one handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers {
     me: NodeId,
@@ -67,8 +67,9 @@ impl Peers {
 
     /// Returns the member that should run a job instead of this node, unless the job is pinned.
     ///
-    /// The job's id shuffles the members into a cycle, and the choice is this node's successor. Every
-    /// node derives the same cycle, so a job that is passed on visits all members before any repeats.
+    /// The members are arranged in a cycle whose order depends on the job's id, and the member
+    /// after this node is chosen. Every node derives the same cycle, so a job that keeps being
+    /// passed on visits all members before it visits any twice.
     pub fn successor(&self, job: &JobSpec) -> Option<&NodeId> {
         let position = |node: &NodeId| rank(node, job.id.as_bytes());
         let own = position(&self.me);

@@ -16,7 +16,8 @@ pub fn unless_default(queue: QueueName) -> Option<QueueName> {
     (queue.as_str() != QueueName::DEFAULT).then_some(queue)
 }
 
-/// Returns the name of a queue, which is the reverse of [`unless_default`].
+/// Returns the name of a queue, where `None` means the default queue. This is the inverse of
+/// [`unless_default`].
 pub fn queue_name(queue: Option<&QueueName>) -> &str {
     queue.map_or(QueueName::DEFAULT, QueueName::as_str)
 }

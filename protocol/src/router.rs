@@ -1,4 +1,4 @@
-//! Ranks the nodes for a key: its owner first, then the next nodes on the hash ring.
+//! Ranks the nodes for a routing key: the key's owner first, then the next nodes on the hash ring.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use crate::membership::hash_ring::HashRing;
 use crate::peers::Peers;
 use crate::queue::HandlerQueue;
 
-/// The nodes that a key's jobs overflow to before any other node gets them, including the key's
-/// owner. Each of them may have to cache the key's data.
+/// The number of nodes that are preferred for a routing key's jobs: the key's owner, and the nodes
+/// that its jobs overflow to first. Each of them may have to cache the key's data.
 pub const KEY_NODES: usize = 3;
 
 /// A snapshot of the hash ring and of the handlers that each member runs.
@@ -34,8 +34,8 @@ impl Router {
         &self.peers
     }
 
-    /// Returns the nodes that should run a key's jobs, best first: the first [`KEY_NODES`] on the
-    /// ring that have the handler and serve the queue.
+    /// Returns the nodes that should run a routing key's jobs, best first: the first [`KEY_NODES`]
+    /// on the hash ring that have the handler and serve the queue.
     pub fn nodes(&self, key: &str, of: &HandlerQueue) -> Vec<&NodeId> {
         let mut nodes = Vec::with_capacity(KEY_NODES);
         while nodes.len() < KEY_NODES

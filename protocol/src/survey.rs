@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{HandlerName, Tenant};
 use crate::job::JobSpec;
 
-/// A node's failure rate is far above a peer's if it is more than this many times as high.
+/// A node's failure rate counts as far above a peer's if it exceeds the peer's rate multiplied by
+/// this factor.
 const TRIAL_RATE_FACTOR: u32 = 3;
 
 /// The jobs of one handler, for one tenant or for all.
@@ -52,7 +53,8 @@ impl AttemptTally {
         u128::from(self.succeeded) + u128::from(self.failed)
     }
 
-    /// Returns `true` if the failure rate of `own` is not far above that of this tally.
+    /// Returns `true` if this peer's tally shows that it fails too: the node's `own` failure rate
+    /// is at most `TRIAL_RATE_FACTOR` times the rate in this tally.
     pub(crate) fn is_comparable_to(self, own: Self) -> bool {
         let scaled = u128::from(self.failed) * u128::from(TRIAL_RATE_FACTOR) * own.total();
         self.failed > 0 && scaled >= u128::from(own.failed) * self.total()

@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 /// Calls `run`, and catches any panic.
 ///
 /// # Errors
-/// Returns the panic message, or a placeholder if the panic has no message.
+/// If `run` panics, returns the panic message, or a placeholder if the panic has no message.
 #[inline]
 pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(panic_text)

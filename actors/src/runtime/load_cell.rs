@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use meshwork_protocol::load::Load;
 
-/// The parts of the load vector, each with one writer.
+/// The counts that make up a node's load. Each count is written by only one actor.
 #[derive(Debug, Default)]
 pub struct LoadCell {
     version: AtomicU64,

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use actix::prelude::*;
 use meshwork_protocol::id::Generation;
 
-/// Asks `LeaseKeeper` to register a higher generation, because the mesh remembers a newer
-/// generation than the store does.
+/// Asks `LeaseKeeper` to register with a higher generation, because other nodes know a newer
+/// generation of this node than the store does.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RegisterAgain {
@@ -44,10 +44,11 @@ pub enum NodeNotice {
     },
     /// The store is gone, so this node must stop. Contains the reason.
     StoreGone(String),
-    /// An operator has asked this node to shut down. Each renewal of the lease repeats this.
+    /// An operator has asked this node to shut down. The notice is sent again with each lease
+    /// renewal.
     DrainRequested,
     /// A seed answered.
     Joined,
-    /// Every seed leads to this node itself.
+    /// Every seed address turned out to belong to this node itself.
     OwnSeed,
 }

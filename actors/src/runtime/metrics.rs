@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::tenant_metrics::TenantMetrics;
 
-/// The maximum number of interrupted jobs waiting to be added to the history. This covers every
-/// slot of many large nodes, and takes 1 MiB.
+/// The maximum number of interrupted jobs waiting to be added to the history. This is enough for
+/// all running jobs of many large nodes, and takes 1 MiB.
 const INTERRUPTED_MAX: usize = 65_536;
 
 macro_rules! counters {
@@ -191,12 +191,13 @@ impl Metrics {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the attempts that have finished since the node's last report.
+    /// Locks the statistics of the attempts that have finished since the node last published its
+    /// report.
     pub fn attempts(&self) -> MutexGuard<'_, RecentAttempts> {
         self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the figures that have not been added to the history yet.
+    /// Locks the per-handler statistics that have not been added to the history yet.
     pub fn history(&self) -> MutexGuard<'_, HandlerTable<Figures>> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -214,7 +215,8 @@ impl Metrics {
         all.truncate(INTERRUPTED_MAX);
     }
 
-    /// Locks the time of the first lease renewal that was sent since the last successful one.
+    /// Locks the timestamp that records since when lease renewals have gone unanswered: the send
+    /// time of the first renewal after the last successful one.
     pub fn unanswered(&self) -> MutexGuard<'_, Option<std::time::Instant>> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }

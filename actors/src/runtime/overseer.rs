@@ -110,8 +110,9 @@ pub struct Joining {
 pub struct JoinStatus {
     /// The progress in joining through other nodes.
     pub joining: Joining,
-    /// Whether every seed has led to the node itself, as for the only replica behind a service's name.
-    /// This stays set, so that a second replica which fails to start does not make the first one unready.
+    /// Whether every seed address has turned out to belong to this node, as happens if the seed is
+    /// the name of a service with only one replica. The flag stays set, so that a second replica
+    /// which fails to start does not make the first one unready.
     pub is_own_seed: bool,
 }
 

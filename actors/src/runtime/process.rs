@@ -62,10 +62,12 @@ pub fn this() -> Option<String> {
     pid_scope().filter(|_| start != 0).map(|pid_scope| format!("{pid_scope} {pid} {start}"))
 }
 
-/// Marks the name of a node whose handlers can outlive its process.
+/// The prefix of the process name of a node that runs handlers in worker processes, which can
+/// outlive the node's own process.
 const WITH_WORKERS: &str = "workers ";
 
-/// Returns the name that a node registers. `has_workers` is set if it runs handlers in worker processes.
+/// Returns the process name that a node registers in the store. `has_workers` is set if the node
+/// runs handlers in worker processes.
 pub fn of_node(has_workers: bool) -> Option<String> {
     this().map(|name| if has_workers { format!("{WITH_WORKERS}{name}") } else { name })
 }

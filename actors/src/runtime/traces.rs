@@ -46,7 +46,7 @@ mod spans {
         if is_enabled()
             && let Some(parent) = parent.and_then(context)
         {
-            // A span that is filtered out has no parent.
+            // This fails if the span is filtered out, in which case it needs no parent.
             let _ = span.set_parent(parent);
         }
     }

@@ -1,4 +1,5 @@
-//! Shows whether the current task runs a handler or a singleton, which a drain waits for.
+//! Tracks whether the current task runs a handler or a singleton. A drain waits for both kinds of
+//! task.
 
 use std::sync::Arc;
 

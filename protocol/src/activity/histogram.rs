@@ -1,9 +1,9 @@
 //! A histogram of durations. Every node uses the same buckets, so histograms can be added and
 //! subtracted.
 //!
-//! This is a plain value, and `prometheus-client` only encodes it. The dashboard needs sums and
+//! The histogram type of `prometheus-client` is not used, because the dashboard needs sums and
 //! differences, the demo sends histograms between processes, and a build without metrics does not
-//! include that crate.
+//! include that crate. That crate only encodes this plain value.
 
 use std::time::Duration;
 

@@ -21,7 +21,8 @@ pub(super) struct HandlerFigures {
 }
 
 impl HandlerFigures {
-    /// Summarizes one handler. The times are `None` if `untimed` counts any attempts.
+    /// Summarizes one handler. `untimed` counts its attempts for which no wait and run times were
+    /// kept. If there are any, all times in the summary are `None`.
     fn new(handler: &str, timed: &Figures, untimed: OutcomeCounts) -> Self {
         let mut outcomes = timed.outcomes();
         outcomes.add(untimed);

@@ -1,8 +1,9 @@
-//! The figures of the last hour, day and week, which outlast nodes and jobs.
+//! Job statistics of the last hour, day and week, which are kept after the nodes and jobs are gone.
 //!
-//! Each [`Period`] is a ring of [`Rollup`]s, stored as [versioned states](crate::store::jobs::serial_chunks). A node
-//! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
-//! oldest, so the history has a fixed number of rows and needs no pruning.
+//! Each [`Period`] is a ring buffer of [`Rollup`]s, each of which sums up one time interval. They
+//! are stored as [versioned states](crate::store::jobs::serial_chunks). A node adds its figures to
+//! the current rollup of each period by compare-and-swap. A new rollup replaces the oldest, so the
+//! history has a fixed number of rows and needs no pruning.
 
 mod handlers;
 mod period;

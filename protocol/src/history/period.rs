@@ -1,4 +1,5 @@
-//! The three rings of rollups, and their keys in the store.
+//! The three periods of the history, how each is divided into rollups, and the keys under which the
+//! rollups are stored.
 
 use serde::Serialize;
 
@@ -41,14 +42,15 @@ impl Period {
         at_ms - at_ms % self.step_ms()
     }
 
-    /// Iterates over the starts of the rollups up to `now_ms`, oldest first.
+    /// Iterates over the start times of the period's rollups up to `now_ms`, oldest first.
     pub fn starts(self, now_ms: u64) -> impl Iterator<Item = u64> {
         (0..self.shape().1)
             .rev()
             .filter_map(move |n| self.start_of(now_ms).checked_sub(n * self.step_ms()))
     }
 
-    /// Returns the key of the rollup for `at_ms`. It has no slash, unlike the address of an actor.
+    /// Returns the key under which the rollup for `at_ms` is stored. The key contains no slash, so
+    /// it cannot collide with the address of a durable actor.
     pub fn key(self, at_ms: u64) -> StateKey {
         let (minutes, rollups) = self.shape();
         let key = format!("history {minutes} {}", at_ms / self.step_ms() % rollups);

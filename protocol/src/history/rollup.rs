@@ -10,16 +10,16 @@ use crate::id::NodeId;
 use crate::sorted::SortedMap;
 use crate::time::micros;
 
-/// The number of name pairs that get their own row in a table. Their stored counts take about 30
-/// KB.
+/// The number of name pairs, such as a handler and a queue, that get their own row in a
+/// `HandlerTable`. Their stored counts take about 30 KB.
 pub(super) const PAIRS_MAX: usize = 1_000;
 
-/// The number of name pairs that get their own histograms in a stored rollup. Each takes up to 1
-/// KB.
+/// The number of (handler, queue) pairs that get their own histograms in a stored rollup. Each pair
+/// takes up to 1 KB.
 pub(super) const TIMED_PAIRS_MAX: usize = 100;
 
-/// The maximum number of marks of each kind in a rollup. The limit is per kind so that a deployment
-/// cannot displace operators' actions.
+/// The maximum number of marks (recorded events) of each kind in a rollup. The limit is per kind so
+/// that the many node starts of a deployment cannot displace operators' actions.
 pub(super) const MARKS_MAX: usize = 16;
 
 /// The maximum number of writers whose last write a rollup remembers, to detect duplicates. A write
@@ -28,8 +28,8 @@ const WRITERS_MAX: usize = 128;
 
 /// Values by handler and by a second name, such as a queue.
 ///
-/// Once the table has [`PAIRS_MAX`] values, new second names are counted as [`OTHER`]. At twice
-/// that size, new handlers are too.
+/// Once the table has [`PAIRS_MAX`] values, any new second name is counted under [`OTHER`]. Once it
+/// has twice as many, any new handler is counted under that name too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct HandlerTable<T>(SortedMap<String, SortedMap<String, T>>);
@@ -44,8 +44,8 @@ impl<T: Default> HandlerTable<T> {
         change(self.0.entry(handler.into()).or_default().entry(name.into()).or_default());
     }
 
-    /// Returns the key of the row that counts a pair, given that only `max` pairs get their own
-    /// row.
+    /// Returns the names of the row in which `handler` and `name` are counted. Only `max` pairs get
+    /// their own row, and later pairs share overflow rows.
     pub(super) fn row_key<'a>(
         &self,
         handler: &'a str,
@@ -85,7 +85,7 @@ pub struct Figures {
     pub waits: Histogram,
     /// The run times of the attempts that succeeded or failed.
     pub runs: Histogram,
-    /// The number of those attempts that failed.
+    /// The number of attempts in `runs` that failed.
     pub failed: u64,
     /// The number of attempts aborted because their node's lease ended. They have no run time.
     pub interrupted: u64,
@@ -184,12 +184,13 @@ pub struct Rollup {
     pub queues: HandlerTable<Figures>,
     /// Whether the due jobs were counted.
     pub is_counted: bool,
-    /// The first events of each kind.
+    /// The events of this interval. Only the first `MARKS_MAX` of each kind are kept.
     pub marks: Vec<Mark>,
     /// The successful attempts by handler and node. Failures are excluded, because a recovery from
     /// quick failures would look like a slowdown.
     pub(super) nodes: HandlerTable<RunTotals>,
-    /// The outcomes of the pairs that share a row of `queues`. A node of version 0.1.2 drops them.
+    /// The outcome counts of each (handler, queue) pair that was merged into an overflow row of
+    /// `queues`. A node of version 0.1.2 drops this field when it rewrites the rollup.
     pub(super) folded: HandlerTable<OutcomeCounts>,
     /// The peak backlogs by handler and queue. An empty name means all handlers or all queues.
     /// Queues peak at different times, so these cannot be summed from `queues`.
@@ -281,7 +282,8 @@ impl Rollup {
         !self.writers.is_empty()
     }
 
-    /// Iterates over the pairs of a handler and a queue.
+    /// Iterates over all (handler, queue) pairs in the rollup, including those merged into overflow
+    /// rows.
     pub(super) fn names(&self) -> impl Iterator<Item = (&str, &str)> {
         self.queues.iter().map(|it| (it.0, it.1)).chain(self.folded.iter().map(|it| (it.0, it.1)))
     }

@@ -11,10 +11,11 @@ const FACTOR_MIN: f64 = 3.0;
 /// The shortest run time that can count as slow. Below it, thread scheduling alone can explain the
 /// slowdown.
 const SLOW_MS_MIN: f64 = 50.0;
-/// The attempts required both before and after the onset, so that a few unusual jobs are not
-/// reported as a slowdown.
+/// The number of attempts required both before and after a slowdown begins, so that a few unusual
+/// jobs are not reported as a slowdown.
 const ATTEMPTS_MIN: u64 = 10;
-/// A node that has not run the handler for this many rollups is no longer reported.
+/// A slowdown is reported only if the node has run the handler within this many of the latest
+/// rollups.
 const RECENT: usize = 3;
 const LISTED_MAX: usize = 100;
 

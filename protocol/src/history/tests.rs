@@ -1,4 +1,4 @@
-//! Adds rollups to a ring in memory, and reads them as a history.
+//! Tests that write rollups to an in-memory ring buffer, and read them back as a history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const MINUTE: u64 = 60_000;
 struct Ring(BTreeMap<StateKey, String>, u64);
 
 impl Ring {
-    /// Adds ten attempts of `ms` each, and repeats that write.
+    /// Records ten attempts that each ran for `ms`. The write is sent twice, to check that
+    /// duplicates are ignored.
     fn add(&mut self, [minute, now]: [u64; 2], [node, handler, queue]: [&str; 3], ms: u64) {
         let mut queues = HandlerTable::<Figures>::default();
         (0..10).for_each(|_| {

@@ -1,4 +1,4 @@
-//! Turns the rollups of a period into the series of charts.
+//! Turns the rollups of a period into the data series that charts display.
 
 use serde::Serialize;
 
@@ -57,7 +57,8 @@ impl History {
     }
 }
 
-/// Returns the nodes with the highest latest mean run time, sorted by name.
+/// Returns the chart lines of the nodes whose most recent mean run time is highest, sorted by node
+/// name.
 fn slowest_nodes(rollups: &[Rollup], handlers: &SortedSet<&str>) -> Vec<NodeLine> {
     let mut nodes = SortedMap::new();
     for (nth, rollup) in rollups.iter().enumerate() {

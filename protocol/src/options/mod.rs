@@ -18,20 +18,22 @@ use crate::id::{HandlerName, JobId, QueueName, Tenant};
 use crate::job::{Due, JobSpec, Overrides, Prerequisite, Terms};
 use crate::metadata::Metadata;
 
-/// One row of the table.
+/// The description of one job option: a row of the options table.
 #[derive(Clone, Copy, Debug)]
 pub struct JobOption {
-    /// The name in JSON. The flag has hyphens instead of underscores.
+    /// The option's name in JSON. Its command-line flag has hyphens instead of underscores.
     pub name: &'static str,
     /// The documentation, which is also the help text of the flag.
     pub help: &'static str,
     /// The type of the value.
     pub kind: OptionKind,
-    /// The name of the parameter of `meshwork.enqueue`, and of the column of the view of jobs.
+    /// The option's name in SQL, both as a parameter of `meshwork.enqueue` and as a column of the
+    /// jobs view.
     pub sql: &'static str,
     /// The option that cannot be given together with this one.
     pub excludes: Option<&'static str>,
-    /// Whether the value identifies one job, so that the jobs of a file cannot share it.
+    /// Whether the value identifies a single job, so that it cannot be applied to all jobs that are
+    /// enqueued from a file.
     pub identifies_job: bool,
     /// Whether the option can be set on a schedule, where it applies to every job.
     pub suits_schedule: bool,
@@ -54,10 +56,10 @@ macro_rules! options {
 
         /// The options that a job was enqueued with.
         ///
-        /// An option that was not set is `None`. A stored job always has its id, tenant, queue and
-        /// number of attempts. Its `after` has the prerequisites that are still in the store, and in a
-        /// listing only the first 100 of them.
-        /// The value serializes to the fields that `meshwork enqueue --from` reads.
+        /// An option that was not set is `None`. For a stored job, the id, tenant, queue and
+        /// maximum number of attempts are always set, and `after` lists the prerequisites that are
+        /// still in the store (in a listing of jobs, only the first 100). The value serializes to
+        /// the fields that `meshwork enqueue --from` reads.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct EnqueueOptions {
@@ -71,7 +73,7 @@ macro_rules! options {
             /// The name of the handler.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub handler: Option<HandlerName>,
-            /// The arguments, as they were written.
+            /// The job's arguments, as unparsed JSON.
             #[serde(borrow, skip_serializing_if = "Option::is_none")]
             pub arguments: Option<&'a RawValue>,
             $(#[serde(skip_serializing_if = "Option::is_none")]
@@ -79,7 +81,7 @@ macro_rules! options {
         }
 
         impl Fields<'_> {
-            /// Returns the object of `options`, without a handler or arguments.
+            /// Converts `options` to their JSON form, leaving the handler and the arguments unset.
             pub fn of(options: &EnqueueOptions) -> Self {
                 let (handler, arguments) = (None, None);
                 Self { handler, arguments, $($name: options.$name.as_ref().map(Value::write),)* }
@@ -173,13 +175,14 @@ options! {
 }
 
 impl EnqueueOptions {
-    /// Returns `true` if an option is set that excludes the one called `name`.
+    /// Returns `true` if the option called `name` conflicts with an option that is set.
     #[doc(hidden)]
     pub fn excludes(&self, name: &str) -> bool {
         OPTIONS.iter().any(|option| option.excludes == Some(name) && self.has(option.name))
     }
 
-    /// Returns the options of a job whose row cannot be decoded, which a listing still has to show.
+    /// Returns placeholder options for a job whose database row cannot be decoded, so that a
+    /// listing can still show the job.
     #[doc(hidden)]
     pub fn unreadable(id: JobId) -> Self {
         Self { id: Some(id), ..Self::default() }
@@ -201,7 +204,8 @@ impl EnqueueOptions {
 impl From<&JobSpec> for EnqueueOptions {
     fn from(job: &JobSpec) -> Self {
         let JobSpec { id, key, tenant, priority, due, max_attempts, pinned, .. } = job;
-        // Without `..`, so that a new option cannot be forgotten.
+        // These patterns omit `..`, so that adding an option without handling it here fails to
+        // compile.
         let Overrides { retry, timeout } = &job.overrides;
         let Terms {
             at_most_once,

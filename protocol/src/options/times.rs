@@ -1,7 +1,8 @@
 //! Reads and writes the durations and timestamps of the JSON form.
 //!
-//! The grammar covers the spellings of the settings, which jiff parses. It is spelled out here
-//! because `meshwork.enqueue_json` has to accept exactly the same texts.
+//! The grammar accepts the same formats as the node's settings, which jiff parses. It is
+//! implemented by hand here because the SQL function `meshwork.enqueue_json` has to accept exactly
+//! the same strings.
 
 /// The longest duration, about 292 years. It is also the limit of the command line's options.
 const DURATION_MS_MAX: u64 = i64::MAX as u64 / 1_000_000;
@@ -86,7 +87,7 @@ fn unit_ns(unit: &str) -> Option<u128> {
     })
 }
 
-/// Writes a duration in the largest unit that is exact.
+/// Formats a duration in the largest unit that represents it as a whole number.
 pub(super) fn write_duration(ms: u64) -> String {
     let ms = ms.min(DURATION_MS_MAX);
     let exact =
@@ -111,7 +112,8 @@ pub(super) fn parse_time(text: &str) -> Option<u64> {
     } else if !(text.skip("Z") || text.skip("z")) {
         return None;
     }
-    // The offset decides, so a zone name such as `[Europe/Paris]` is ignored.
+    // The UTC offset already determines the time, so a zone name such as `[Europe/Paris]` is
+    // ignored.
     let is_read = text.0.is_empty() || text.0.starts_with('[') && text.0.ends_with(']');
     ms.checked_sub(days_before(1970) * DAY_MS).filter(|ms| is_read && *ms <= TIME_MS_MAX)
 }
@@ -162,7 +164,7 @@ impl<'a> TextCursor<'a> {
         taken
     }
 
-    /// Reads up to 20 digits and an optional fraction, in billionths.
+    /// Reads a number of up to 20 digits with an optional fraction, and returns it in billionths.
     fn number(&mut self) -> Option<u128> {
         let digits = Some(self.take(u8::is_ascii_digit)).filter(|digits| digits.len() <= 20)?;
         Some(digits.parse::<u128>().ok()? * BILLION + self.fraction()?)
@@ -177,8 +179,8 @@ impl<'a> TextCursor<'a> {
         Some((digits.len()..9).fold(digits.parse::<u128>().ok()?, |it, _| it * 10))
     }
 
-    /// Reads an optional `separator`, and two digits from `lowest` to `highest`. Reads nothing if they
-    /// are not there.
+    /// Reads an optional `separator`, followed by a two-digit number between `lowest` and
+    /// `highest`. Consumes nothing if there is no such number.
     fn field(&mut self, separator: &str, lowest: u64, highest: u64) -> Option<u64> {
         let (digits, rest) =
             self.0.strip_prefix(separator).unwrap_or(self.0).split_at_checked(2)?;

@@ -103,7 +103,7 @@ fn invalid(expected: &str, text: &str) -> String {
     format!("expected {expected}, not {:?}", excerpt(text))
 }
 
-/// An item of `after`.
+/// The JSON form of one prerequisite in the `after` option.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "after: expected a job's id, or {\"end_of\": ID}")]
 pub(super) enum PrerequisiteJson {

@@ -10,12 +10,12 @@ use crate::sorted::SortedMap;
 use crate::store::LeaseRow;
 use crate::store::inspect::stuck::StuckCandidate;
 
-/// How long a singleton must be without a node before it is reported. This is longer than a
-/// restart, and than the first four backoffs.
+/// How long a singleton must go without running on any node before it is reported. This is longer
+/// than a restart takes, and longer than the first four backoff delays.
 const ABSENT_AFTER_MS: u64 = 20_000;
 
-/// Adds one item per actor type for the actors whose first queued message failed on an unreadable
-/// actor state.
+/// Reports the durable actors whose first queued message failed because their state could not be
+/// read. Adds one attention item per actor type.
 pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]) {
     let errors: SortedMap<_, _> = suspects
         .iter()
@@ -28,7 +28,8 @@ pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]
         types.entry(type_of(address)).or_insert((0, tenant, error)).0 += 1;
     }
     for (name, (actors, tenant, error)) in types.into_iter().take(ITEMS_MAX) {
-        // The error comes last, because redaction cuts it off.
+        // Put the error at the end of the message, so that redaction can cut it off without losing
+        // the rest.
         let message = format!(
             "No node can read the state of at least {} of type {name}. Deploy a release that can, or \
              replace the state; see docs/RUNBOOK.md#unreadable-actor. In tenant {tenant}, {error}",
@@ -39,7 +40,8 @@ pub fn add_unreadable(findings: &mut CensusFindings, suspects: &[StuckCandidate]
     }
 }
 
-/// Adds one item for each of the singletons that is halted or keeps failing, and notes the absent ones.
+/// Adds an attention item for each singleton that is halted or keeps failing, and records which
+/// singletons run on no node.
 pub fn add_singletons(
     findings: &mut CensusFindings,
     singletons: &[(String, Holder)],
@@ -57,7 +59,8 @@ pub fn add_singletons(
     findings.absent = absent.map(|(name, holder)| (name.clone(), (holder.token, now_ms))).collect();
 }
 
-/// Reports the singletons that were absent in the `previous` census too, and have not started since.
+/// Reports the singletons that ran on no node in both this census and the `previous` one, and did
+/// not start in between.
 pub fn add_absent(findings: &mut CensusFindings, previous: &SortedMap<String, (u64, u64)>) {
     for (name, (token, since_ms)) in findings.absent.iter_mut() {
         let Some(earlier) = previous.get(name).filter(|it| it.0 == *token) else { continue };

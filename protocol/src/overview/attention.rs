@@ -10,7 +10,7 @@ use crate::store::JobStatus;
 use crate::store::limits::rules::LimitTarget;
 use crate::store::nodes::reports::{NodeState, NodeStatus};
 
-/// The most items of one kind in an overview.
+/// The maximum number of attention items of one kind in an overview.
 pub const ITEMS_MAX: usize = 100;
 
 /// The advice shown to operators about halted flows.
@@ -21,15 +21,15 @@ pub const HALT_REMEDY: &str = "Fix the cause and resume with `meshwork retry --h
 /// forgotten.
 const PAUSE_FORGOTTEN_MS: u64 = 3_600_000;
 
-/// A node or a queue is failing if this share of its attempts fail.
+/// A node or a queue counts as failing if at least this fraction of its attempts fail.
 const FAILING_SHARE: f64 = 0.9;
 
-/// The lowest failure rate at which a node counts as failing, about five per minute. One bad job
-/// can cause a lower rate.
+/// The lowest rate of failures per second at which a node counts as failing, about five per minute.
+/// A lower rate could be caused by a single bad job.
 const FAILING_PER_S_MIN: f64 = 0.08;
 
-/// The failures per minute needed for a queue to count as failing. With the default retries, three
-/// bad jobs in a quiet queue can explain a lower count.
+/// The number of failures per minute needed for a queue to count as failing. With the default
+/// retries, a lower count could be caused by just three bad jobs in a quiet queue.
 const QUEUE_FAILURES_MIN: u64 = 20;
 
 /// A store is slow if a small read takes this long.
@@ -72,7 +72,8 @@ pub enum AttentionKind {
     FailingSingleton,
     /// A job, flow or message keeps failing, or no node can decode it.
     StuckJob,
-    /// Jobs wait behind a serial key or an actor whose first job is not about to run.
+    /// Jobs are blocked because the first job of their serial key or durable actor is not going to
+    /// run soon.
     BlockedKey,
     /// A queue has had due jobs for some time, and none has finished recently.
     StalledQueue,
@@ -83,7 +84,8 @@ pub enum AttentionKind {
 }
 
 impl AttentionKind {
-    /// The first nine kinds. The length is part of a released type, so use [`all`](Self::all).
+    /// The first nine kinds only. The array cannot grow, because its length is part of a released
+    /// type. Use [`all`](Self::all) instead.
     #[doc(hidden)]
     pub const ALL: [Self; 9] = [
         Self::Store,
@@ -196,7 +198,8 @@ impl Attention {
         }
     }
 
-    /// Identifies the problem from one overview to the next, while its figures change.
+    /// Returns a string that identifies the problem across overviews, even if the numbers in its
+    /// message change.
     pub(super) fn subject(&self) -> String {
         // An outage and an old snapshot have the same kind, so only the severity distinguishes
         // them.
@@ -254,7 +257,8 @@ pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> 
     for rates in nodes.iter().flat_map(|node| &node.queues) {
         let (failed, is_everywhere) = failures.entry(&rates.queue).or_insert((0, true));
         *failed += rates.failed;
-        // One broken node fails quickly, and can cause most of the attempts in a healthy queue.
+        // Check every node separately. A single broken node fails jobs so quickly that it can
+        // account for most of the attempts in a healthy queue.
         *is_everywhere &= mostly_fails(rates.failed_per_s, rates.succeeded_per_s);
     }
     let item = |QueueOverview { queue, jobs, .. }: &QueueOverview| {
@@ -371,7 +375,8 @@ pub fn missed_schedule(ticks: Ticks, now_ms: u64) -> Option<Attention> {
     Some(Attention { since_ms, ..of_schedule(name, Some(ticks.handler), message) })
 }
 
-/// Reports a schedule whose ticks cannot be computed, so that none of them is ever overdue.
+/// Reports a schedule whose tick times cannot be computed. Such a schedule would never be reported
+/// as overdue.
 pub fn unusable_schedule(name: String, handler: Option<HandlerName>, reason: &str) -> Attention {
     let message = format!("Schedule {name} cannot tick: {reason}. Replace or remove it.");
     of_schedule(name, handler, message)

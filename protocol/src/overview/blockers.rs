@@ -26,7 +26,8 @@ struct GateBacklog {
 }
 
 impl GateBacklog {
-    /// Describes the concurrency or rate of `limit`, if either blocks the waiting jobs.
+    /// Returns a description of the concurrency limit or rate limit in `limit` that holds back the
+    /// waiting jobs, or `None` if neither does.
     fn reached(&self, limit: Limit) -> Option<String> {
         let (running, waiting) = (self.running.certain_jobs(), self.waiting.certain_jobs());
         // Count only running jobs. Claimed and parked jobs may just be waiting for a free slot.
@@ -36,7 +37,8 @@ impl GateBacklog {
         }
         let (starts, per) = limit.rate?;
         let beyond_burst = waiting.saturating_sub(limit.burst.unwrap_or(starts).into());
-        // Jobs are parked only once the burst is used up.
+        // Jobs are parked only after the rate limit's burst allowance is used up, so in that case
+        // every waiting job is delayed.
         let delayed = if self.has_parked { waiting } else { beyond_burst };
         let is_slow = u128::from(delayed) * per.as_millis() >= RATE_DELAY_MS * u128::from(starts);
         let starts = counted(starts.into(), false, "job");
@@ -44,13 +46,14 @@ impl GateBacklog {
     }
 }
 
-/// Finds the blockers of waiting jobs in the tallies of a census.
+/// Works out from the job counts of a census why waiting jobs cannot run.
 pub(super) struct Blockers<'a> {
     rules: Rules,
     sets: &'a [HandlerSet],
     paused: SortedSet<&'a QueueName>,
     is_served: SortedMap<(&'a HandlerName, &'a QueueName), bool>,
-    /// The waiting jobs, and whether any is due.
+    /// For each unserved handler and queue, the number of waiting jobs, and whether any of them is
+    /// due.
     unserved: SortedMap<(&'a HandlerName, &'a QueueName), (JobEstimate, bool)>,
     halted: SortedMap<(&'a HandlerName, &'a QueueName), JobEstimate>,
     gates: SortedMap<(LimitScope, &'a str), (Limit, GateBacklog)>,
@@ -107,7 +110,8 @@ impl<'a> Blockers<'a> {
         }
     }
 
-    /// Returns the findings of each kind, with the most jobs first.
+    /// Returns the attention items, grouped by kind. Within a kind, those that affect the most jobs
+    /// come first.
     pub(super) fn attention(&self) -> Vec<Attention> {
         let largest = |mut items: Vec<(u64, Attention)>| {
             items.order_by_key(|(jobs, _)| Reverse(*jobs));

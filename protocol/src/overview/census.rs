@@ -13,17 +13,18 @@ use crate::id::{JobId, QueueName};
 use crate::sorted::{OrderBy, SortedMap, SortedSet};
 use crate::store::inspect::census::{CensusRow, ClaimCensus};
 
-/// The most queues in a census. This keeps the shared row to about 200 KB.
+/// The maximum number of queues in a census. This keeps the stored census to about 200 KB.
 pub const QUEUES_MAX: usize = 1_000;
 
-/// The most queues that have a label of their own in metrics.
+/// The maximum number of queues that have their own label in metrics.
 pub const LABELS_MAX: usize = 64;
 
-/// The label shared by all other queues, including any queue that has this name.
+/// The metrics label shared by all queues that have no label of their own. A queue with this very
+/// name also shares it.
 pub const OTHER_LABEL: &str = crate::activity::OTHER;
 
-/// The ratio of a census's lifetime to the time it took, so that counting uses under 1 % of the
-/// store's time.
+/// A census stays valid for this many times as long as it took to count, so that counting uses
+/// under 1 % of the store's time.
 const LIFETIME_PER_COST: u32 = 150;
 
 /// The minimum lifetime of a census, because even a fast one costs two commits.
@@ -32,8 +33,8 @@ const LIFETIME_MIN: Duration = Duration::from_secs(2);
 /// The usual cap on a census's lifetime, so that problems show within a minute.
 const LIFETIME_PROMPT: Duration = Duration::from_secs(20);
 
-/// The lowest ratio of lifetime to cost. It overrides [`LIFETIME_PROMPT`], so that counting uses at
-/// most 4 % of the store's time.
+/// A census stays valid for at least this many times as long as it took to count, even if that
+/// exceeds [`LIFETIME_PROMPT`], so that counting uses at most 4 % of the store's time.
 const LIFETIME_PER_COST_MIN: u32 = 25;
 
 /// The maximum lifetime of a census. Older counts are of little use to an alert or an autoscaler.
@@ -45,22 +46,23 @@ pub const CLAIM_MS: u64 = 10_000;
 /// Once a census has been expired for this long, a caller waits for the next one.
 const OUTDATED_MS: u64 = 5_000;
 
-/// A census that expired this long ago predates a downtime, because even an unmonitored mesh counts
-/// once a minute.
+/// If a census expired this long ago, the mesh must have been down since then, because even an
+/// unmonitored mesh counts once a minute.
 pub const ABANDONED_MS: u64 = 120_000;
 
-/// The number of consecutive counts that changes made through one node can force.
+/// How many times in a row a node may count before the census expires, in order to show a change
+/// that was made through that node.
 pub const FORCED_BURST: u64 = 10;
 
-/// Once [`FORCED_BURST`] is used up, a node forces at most one count per this many census
-/// lifetimes.
+/// The interval between a node's early counts once it has used up [`FORCED_BURST`], as a multiple
+/// of the time for which a census stays valid.
 const FORCED_EVERY: u64 = 5;
 
 /// The age at which a database snapshot makes counting costly: a scan may skip far more index
 /// entries than it returns jobs.
 const SNAPSHOT_COSTLY_MS: u64 = 10_000;
 
-/// The result of counting the store's jobs, as saved in the shared row.
+/// The result of counting the store's jobs. It is saved in one database row that all nodes read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Census {
     /// When the count began, by the store's wall clock.
@@ -69,31 +71,35 @@ pub struct Census {
     pub expires_ms: u64,
     /// Up to [`QUEUES_MAX`] queues, by name.
     pub queues: Vec<QueueOverview>,
-    /// The number of further queues.
+    /// The number of queues that did not fit in `queues`.
     pub queues_omitted: usize,
     /// The sum of all queues, including the omitted ones.
     pub totals: Workload,
-    /// The queues that have a label in metrics. Sharing them makes all nodes export the same series.
+    /// The queues that have their own label in metrics. The list is part of the census so that all
+    /// nodes export the same series.
     pub labels: Vec<QueueName>,
     /// The items that need attention and were found by the count.
     pub attention: Vec<Attention>,
     /// The number of actors that were found with an unreadable state.
     #[serde(default)]
     pub unreadable_actors: u64,
-    /// The singletons without a node, each with its fencing token and the time when that was first seen.
+    /// The singletons that run on no node, each with its fencing token and the time when it was
+    /// first seen to be absent.
     #[serde(default)]
     pub absent: SortedMap<String, (u64, u64)>,
-    /// The jobs that hold up their serial keys, each with the time when that was first seen.
+    /// The jobs that block later jobs of their serial key, each with the time when it was first
+    /// seen to do so.
     #[serde(default)]
     pub blockers: Vec<(JobId, u64)>,
-    /// For each queue, when its unexplained backlog of due jobs was first seen. `None` if the
-    /// counting node is of an older version, which does not check for stuck work.
+    /// For each queue whose due jobs wait for no known reason, the time when this was first seen.
+    /// `None` if the counting node is of an older version, which does not check for stuck work.
     pub backlogs: Option<SortedMap<QueueName, u64>>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
-    /// The age of the oldest snapshot.
+    /// The age of the oldest open database snapshot.
     pub oldest_snapshot_ms: Option<u64>,
-    /// The due jobs by handler and queue. An older node does not count them.
+    /// The number of due jobs by handler and queue. `None` if the counting node is of an older
+    /// version, which does not provide it.
     pub due: Option<HandlerTable<u64>>,
     /// When each attention item was first seen. Each census inherits these times from the previous
     /// one.
@@ -179,7 +185,7 @@ impl Census {
         now_ms >= self.expires_ms.saturating_add(OUTDATED_MS)
     }
 
-    /// Returns `true` if this census should replace `held`.
+    /// Returns `true` if this census should replace `held`, the census that the node currently has.
     ///
     /// An earlier census is ignored, because a slow node may have written it over a newer one. The
     /// exception is if `held` is dated in the future, which means that the clock was set back. A
@@ -190,22 +196,24 @@ impl Census {
     }
 }
 
-/// Returns the claim to send if `census` has to be replaced and nobody else is counting.
+/// Returns a request to claim the right to count, if `census` has to be replaced and no other node
+/// is counting.
 pub fn claim(row: &CensusRow, census: Option<&Census>) -> Option<ClaimCensus> {
     let CensusRow { now_ms, version, claimed_until_ms, .. } = *row;
     let until_ms = now_ms + CLAIM_MS;
     let is_valid = census.is_some_and(|it| (it.counted_ms..it.expires_ms).contains(&now_ms));
-    // Ignore a claim that would outlast a new one: it was made before the clock was set back.
+    // Ignore an existing claim that would expire later than one made now: it was made before the
+    // clock was set back.
     let is_claimed = now_ms < claimed_until_ms && claimed_until_ms <= until_ms;
     (!is_valid && !is_claimed).then_some(ClaimCensus { version, claimed_until_ms, until_ms })
 }
 
-/// Rate-limits the counts that are forced by changes, because a program may cancel jobs or set
-/// limits continually.
+/// Limits how often a change, such as cancelling a job or setting a limit, forces a new count
+/// before the census expires. A program may make such changes continually.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForcedCounts {
-    /// The part of the burst that is used up. It is kept in counts and not in time, because every
-    /// census has a different lifetime.
+    /// How many of the `FORCED_BURST` early counts are used up. This is a number of counts rather
+    /// than a time, because every census has a different lifetime.
     spent: u64,
     /// The start of the current refill interval.
     since_ms: u64,

@@ -45,7 +45,8 @@ pub struct Overview {
     pub served_by: Option<NodeId>,
     /// What needs attention, with critical items first and at most 100 of each kind.
     pub attention: Vec<Attention>,
-    /// The queues, by name. Of more than 1,000, those with the fewest jobs are omitted.
+    /// The queues, sorted by name. If there are more than 1,000, those with the fewest jobs are
+    /// omitted.
     pub queues: Vec<QueueOverview>,
     /// The number of omitted queues.
     pub queues_omitted: usize,
@@ -65,7 +66,7 @@ pub struct Overview {
     #[doc(hidden)]
     #[serde(skip)]
     pub labels: Vec<QueueName>,
-    /// The due jobs, if the count is current.
+    /// The numbers of due jobs, as a delta for the history. `None` unless the census is current.
     #[doc(hidden)]
     #[serde(skip)]
     pub backlog: Option<Arc<Rollup>>,
@@ -81,13 +82,13 @@ impl Overview {
 /// A node and its gossip view of the members.
 #[derive(Clone, Debug, Default)]
 pub struct Viewpoint {
-    /// The node, if there is one.
+    /// The node that makes the overview, or `None` if it is not made by a node.
     pub node: Option<NodeId>,
     /// The state of each known member, with its generation if available. Unlinked nodes are
     /// omitted, because gossip is wrong about them.
     pub members: SortedMap<NodeId, (MemberState, Option<Generation>)>,
-    /// How long the node's lease renewals have gone unanswered. This dates an outage that began
-    /// while no overview was requested.
+    /// How long the node's lease renewals have gone unanswered. This gives the start time of a
+    /// store outage, even if no overview was requested when it began.
     pub unanswered_ms: u64,
 }
 
@@ -137,9 +138,9 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         links: it.links.filter(|_| it.state != NodeState::Unreachable),
         unlinked: linking::unlinked(it, all),
     });
-    // List crashed nodes too, because their leases vanish before an operator would notice. Both
-    // sources must agree on a crash: gossip misses a shutdown behind a partition, and the store
-    // misses one during an outage.
+    // List crashed nodes too, because their leases vanish before an operator would notice. A node
+    // counts as crashed only if neither gossip nor the store saw it shut down: gossip misses a
+    // shutdown behind a partition, and the store misses one during an outage.
     let has_left = |node| matches!(view.members.get(node), Some((MemberState::Left, _)));
     let crashed = facts.crashed.iter().filter(|node| !has_left(*node));
     let dead = crashed.map(|node| NodeOverview {
@@ -160,7 +161,8 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
     by_name.into_values().collect()
 }
 
-/// Returns `counted` with the current pauses, and with the rates that the nodes have reported.
+/// Returns the queues in `counted`, updated with which of them are paused now and with the rates
+/// that the nodes have reported.
 pub fn queues(
     counted: &[QueueOverview],
     paused: &[(QueueName, u64)],
@@ -192,7 +194,8 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     let census = facts.census.as_deref().unwrap_or(&none);
     let counted_ms = facts.census.as_ref().map(|census| census.counted_ms);
     let reports = facts.nodes.as_deref().unwrap_or_default();
-    // An omitted queue may have jobs, so it must not be added as empty.
+    // If the census omitted some queues, a queue that it does not list may have jobs, and must not
+    // be added as empty.
     let queues = queues(&census.queues, &facts.paused, reports, census.queues_omitted == 0);
     let nodes = nodes(facts, view);
     let totals = Workload {
@@ -246,7 +249,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     }
 }
 
-/// Returns when each item of `overview` began, by its subject.
+/// Returns when each attention item of `overview` began, keyed by `Attention::subject`.
 pub fn onsets(overview: &Overview) -> SortedMap<String, u64> {
     overview.attention.iter().filter_map(|item| Some((item.subject(), item.since_ms?))).collect()
 }

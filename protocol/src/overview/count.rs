@@ -1,9 +1,10 @@
 //! Plans the requests of one census, and adds up their responses.
 //!
-//! A *range* is one [`CensusPart`] of one lane. All ranges are first read to a small depth. Those that
-//! have more jobs are read again, deeper, for as long as the budget lasts. A small queue is
-//! therefore counted exactly, however large the others are. The ranges that remain incomplete are
-//! estimated from a [sample](super::sample).
+//! A *range* is one [`CensusPart`] of one lane, and the *depth* is the maximum number of jobs read
+//! from a range. All ranges are first read to a small depth. Those that have more jobs are read
+//! again, deeper, for as long as the budget lasts. A small queue is therefore counted exactly,
+//! however large the others are. The ranges that remain incomplete are estimated from a
+//! [sample](super::sample).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::store::JobStatus;
 use crate::store::inspect::census::{CensusBasis, CensusPart, JobTally, LANES_MAX, Lane, ScanJobs};
 use crate::store::limits::rules::LimitScope;
 
-/// The depth to which every range is read first.
+/// The maximum number of jobs read from each range in the first round.
 const FIRST_DEPTH: usize = 16;
 
 /// The maximum number of [`CensusPart::Fronts`] lookups, both per census and per request.
@@ -47,7 +48,8 @@ impl Default for CensusBudget {
     }
 }
 
-/// A part, and the id of a lane if the part has lanes.
+/// Identifies a range of jobs by its `CensusPart`, and by a lane id if that part is divided into
+/// lanes.
 type RangeId = (CensusPart, Option<i64>);
 
 fn range_of(part: CensusPart, lane: i64) -> RangeId {
@@ -69,11 +71,12 @@ pub struct CensusFindings {
     pub attention: Vec<Attention>,
     /// The number of actors that were found with an unreadable state.
     pub unreadable_actors: u64,
-    /// The singletons without a node, each with its fencing token and the time when that was first seen.
+    /// The singletons that run on no node, each with its fencing token and the time when it was
+    /// first seen to be absent.
     pub absent: SortedMap<String, (u64, u64)>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
-    /// The age of the oldest snapshot.
+    /// The age of the oldest open database snapshot.
     pub oldest_snapshot_ms: Option<u64>,
     /// How long the count can plausibly have kept the store busy. Any further time was spent waiting.
     pub cost_max: Duration,
@@ -86,11 +89,12 @@ pub struct Count {
     basis: CensusBasis,
     by_tenant: bool,
     lanes: SortedMap<i64, Lane>,
-    /// The latest reading of each range.
+    /// The job counts from the most recent scan of each range.
     read: SortedMap<RangeId, Vec<JobTally>>,
     /// The ranges that have not been read to their end.
     open: SortedSet<RangeId>,
-    /// The depth of the current round, or `None` after the last.
+    /// The maximum number of jobs read per range in the current round, or `None` after the last
+    /// round.
     depth: Option<usize>,
     round: VecDeque<ScanJobs>,
     fronts: Vec<JobTally>,
@@ -139,7 +143,8 @@ impl Count {
     fn plan_round(&mut self, previous: usize) {
         let CensusBudget { range, total, .. } = self.budget;
         let share = total.saturating_sub(self.rows) / self.open.len();
-        // While many ranges compete, a shallow round lets the small ones drop out cheaply.
+        // While many ranges share the budget, raise the depth gradually. The small ranges are then
+        // completed cheaply, which leaves more for the others.
         let depth = match previous {
             0 => FIRST_DEPTH.min(range),
             _ if share >= range => range,
@@ -212,7 +217,8 @@ impl Count {
         }
     }
 
-    /// Returns the jobs to sample once the scans are done. There are none if the count is exact.
+    /// Returns the sequence numbers of the jobs to sample once the scans are done. The result is
+    /// empty if the count is exact.
     pub fn cells(&self) -> Cells {
         let Some(all) = self.basis.seqs.as_ref().filter(|_| !self.open.is_empty()) else {
             return Cells::new();
@@ -258,7 +264,8 @@ impl Count {
         read.chain(self.sampled.iter().map(|tally| (Evidence::Sampled, tally)))
     }
 
-    /// Marks every number that an incomplete range may contribute to, even if no such job was seen.
+    /// Marks as an estimate every count that an incompletely read range may contribute to, even if
+    /// no job with that status was seen.
     fn mark_estimates(&self, queues: &mut SortedMap<QueueName, QueueOverview>) {
         for (part, lane) in &self.open {
             let statuses: &[JobStatus] = match part {

@@ -101,7 +101,8 @@ impl QueueOverview {
 pub struct NodeOverview {
     /// The name of the node.
     pub node: NodeId,
-    /// The state of the node, according to its lease and to the node that made the overview.
+    /// The state of the node, based on its lease and on the gossip view of the node that made the
+    /// overview.
     pub state: NodeState,
     /// The node's version of meshwork, if it has reported.
     pub version: Option<String>,

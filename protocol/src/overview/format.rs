@@ -1,6 +1,6 @@
 //! Formats the figures in messages.
 
-/// Writes a number with thousands separators. An estimate is rounded to two digits.
+/// Formats a number with thousands separators. An estimate is rounded to two significant digits.
 pub(super) fn number(n: u64, is_estimate: bool) -> String {
     let unit = if is_estimate { 10_u64.pow(n.max(1).ilog10().saturating_sub(1)) } else { 1 };
     let digits = (n.saturating_add(unit / 2) / unit * unit).to_string();
@@ -27,7 +27,8 @@ pub(super) fn span(ms: u64) -> String {
     counted(ms / unit, false, name)
 }
 
-/// Writes the period of a rate exactly, to follow the word "per".
+/// Formats the period of a rate limit without rounding, for use after the word "per", as in
+/// `per 90 seconds`.
 pub(super) fn period(ms: u64) -> String {
     let units = [(3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
     match units.into_iter().find(|(unit, _)| ms.is_multiple_of(*unit)) {

@@ -21,7 +21,8 @@ pub fn unlinked(node: &NodeStatus, all: &[NodeStatus]) -> Vec<NodeId> {
     apart.take(REPORT_UNLINKED_MAX).map(|it| it.node.clone()).collect()
 }
 
-/// Describes the links of a live node that has reported them, unless it is the only node.
+/// Describes how many other nodes `node` is linked to. Returns `None` if it is not live, has not
+/// reported its links, or is the only node.
 pub fn describe(node: &NodeStatus, all: &[NodeStatus]) -> Option<String> {
     let others = all.iter().filter(|it| is_live(it) && it.node != node.node).count();
     let apart = unlinked(node, all);
@@ -37,7 +38,8 @@ pub fn advice(all: &[NodeStatus]) -> Option<String> {
     if all.iter().all(|it| it.unlinked.is_empty() || unlinked(it, all).is_empty()) {
         return None;
     }
-    // Only linked nodes compare their settings, in the handshake.
+    // Nodes compare their settings only in the handshake that links them, so unlinked nodes may
+    // have different lease terms.
     let terms =
         || all.iter().filter(|it| is_live(it)).filter_map(|it| Some((it.lease_term?, &it.node)));
     Some(match terms().min().zip(terms().max()) {

@@ -1,12 +1,14 @@
-//! Chooses the jobs from which numbers are estimated.
+//! Chooses a sample of jobs, from which the census estimates counts that are too large to read in
+//! full.
 //!
 //! The jobs' sequence numbers are divided into cells, and one sampled job represents each cell. The
 //! estimate is unbiased for any division, but small cells are more precise. Cells are therefore
 //! smallest where the jobs of interest are known to be: a backlog of 30,000 among 10,000,000 jobs
 //! gets hundreds of samples instead of a dozen.
 //!
-//! Cells are aligned powers of two, and a cell always yields the same job. Consecutive counts
-//! therefore read mostly the same rows, which stay cached, and their estimates do not jitter.
+//! A cell's size is a power of two, its start is a multiple of its size, and the same job is always
+//! sampled from it. Consecutive counts therefore read mostly the same rows, which stay cached, and
+//! their estimates do not jitter.
 
 use std::collections::BinaryHeap;
 use std::ops::RangeInclusive;
@@ -16,8 +18,8 @@ use crate::sorted::SortedMap;
 /// The period over which the rate of new jobs is averaged, like the rates that nodes report.
 pub const RATE_WINDOW_MS: u64 = 60_000;
 
-/// The maximum number of separate spans. Beyond it, all spans are merged into one, because each
-/// would get too few cells.
+/// The maximum number of separate spans of sequence numbers that are sampled densely. If there are
+/// more, they are all merged into one, because each would get too few samples.
 const SPANS_MAX: usize = 16;
 
 /// Sequence numbers to read, each with the number of jobs that it stands for.
@@ -31,7 +33,8 @@ pub fn cells(all: &RangeInclusive<u64>, spans: &[RangeInclusive<u64>], max: usiz
         spans = Vec::from_iter(spans.into_iter().reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))));
     }
     let clip = |start: u64, bits: u32| (start.max(first), (start + ((1 << bits) - 1)).min(last));
-    // A cell's size relative to its distance from the nearest span. The largest is halved next.
+    // Computes a cell's size relative to its distance from the nearest span. The cell with the
+    // highest ratio is split in half next.
     let coarseness = |start: u64, bits: u32| {
         let (from, to) = clip(start, bits);
         let reach = |&(a, z): &(u64, u64)| a.saturating_sub(to) + from.saturating_sub(z) + (z - a);

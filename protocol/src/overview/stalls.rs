@@ -1,4 +1,5 @@
-//! Reports the queues whose due jobs do not start, if no other item explains that.
+//! Reports the queues whose due jobs do not start, unless another attention item already explains
+//! why.
 
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::census::Census;
@@ -28,7 +29,8 @@ fn explains(item: &Attention, row: &QueueOverview) -> bool {
         && item.queue.as_ref().is_none_or(|it| *it == row.queue)
 }
 
-/// Returns the [`Census::backlogs`] of a count at `counted_ms`, given the queues and items of its overview.
+/// Computes the [`Census::backlogs`] field for a census taken at `counted_ms`. `queues` and `items`
+/// are the queues and attention items of its overview.
 pub fn backlogs(
     queues: &[QueueOverview],
     items: &[Attention],
@@ -47,7 +49,8 @@ fn seen_since(census: &Census, row: &QueueOverview) -> Option<u64> {
     census.backlogs.as_ref()?.get(&row.queue).copied()
 }
 
-/// Returns why jobs that have been due for `age_ms` do not start, unless a chunk may still be filling.
+/// Describes why jobs that have been due for `age_ms` do not start. Returns `None` if they may just
+/// be waiting for a batch handler's chunk to fill.
 fn cause(nodes: &[NodeStatus], age_ms: u64) -> Option<String> {
     let live =
         || nodes.iter().filter(|it| matches!(it.state, NodeState::Alive | NodeState::Suspect));

@@ -1,8 +1,8 @@
 //! Finds the jobs that keep failing, wait for an operator, or are queued behind a stalled serial
 //! key.
 //!
-//! [`requests`] lists suspects from the front of each index. Only a few per lane are then read in
-//! full, so the cost is independent of the number of stuck jobs and sleeping flows.
+//! [`requests`] lists candidate jobs from the front of each index. Only a few per lane are then
+//! read in full, so the cost is independent of the number of stuck jobs and sleeping flows.
 
 use std::time::Duration;
 
@@ -18,8 +18,9 @@ use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use crate::store::inspect::waits::WaitReason;
 use crate::store::{FoundJob, JobRecord, JobStatus};
 
-/// The search reads one waiting and one claimed job per this many jobs in the census budget.
-/// Including failed and blocked jobs, it adds about a seventh to that budget.
+/// Dividing the census budget by this number gives how many waiting jobs, and how many claimed
+/// jobs, the search for stuck jobs reads. Together with the failed and blocked jobs that it reads,
+/// the search adds about a seventh to that budget.
 const BUDGET_PER_STUCK_ROW: usize = 20;
 
 /// The minimum number of jobs that the search reads per lane, however many lanes there are.
@@ -32,8 +33,8 @@ const FAILING_READ_MAX: usize = 40;
 /// takes a request.
 const STOPPED_READ_MAX: usize = 20;
 
-/// The maximum number of compensations checked among those that have ever been dead. Each takes an
-/// index lookup.
+/// The maximum number of compensations that the search checks. It considers only those that have
+/// been dead at some point. Each check takes an index lookup.
 const COMPENSATIONS_READ_MAX: usize = 5_000;
 
 /// The maximum number of serial keys whose first jobs are read. Two requests cover all of them.
@@ -47,10 +48,11 @@ const STUCK_FAILURES: u32 = 5;
 /// included in [`STUCK_AFTER_MS`].
 pub const BLOCKER_SEEN_MS: u64 = 20_000;
 
-/// The length to which a quoted error is cut, because all items share one row of the store.
+/// The maximum length of an error that an attention item quotes, in bytes. It is small because all
+/// items are stored together in one database row.
 const QUOTED_BYTES_MAX: usize = 500;
 
-/// Returns the requests that list the suspects.
+/// Returns the store requests that list the jobs that may be stuck.
 pub fn requests(budget: CensusBudget, lanes: &[Lane]) -> Vec<FindStuck> {
     let rows = budget.total / BUDGET_PER_STUCK_ROW;
     let lanes: Vec<_> = lanes.iter().filter(|it| it.has_queued || it.has_later).cloned().collect();
@@ -160,7 +162,8 @@ pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
     let (id, handler) = (job.id, &job.handler);
     let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
     let error = &last.error[..last.error.floor_char_boundary(QUOTED_BYTES_MAX)];
-    // The error comes last, because redaction cuts it off.
+    // Put the error at the end of the message, so that redaction can cut it off without losing the
+    // rest.
     let message = format!(
         "Jobs of handler {handler} keep failing in queue {queue}: job {id} {symptom}. Fix the cause, roll \
          back or cancel; see docs/RUNBOOK.md#stuck-job. Its last error: {error}"
@@ -176,13 +179,15 @@ pub fn add_failing(findings: &mut CensusFindings, record: &JobRecord) {
     add(findings, item);
 }
 
-/// Reports a dead compensation, or adds the error of a halted flow to the item that counts it.
+/// Reports a dead compensation. For a halted flow, appends its error to the existing attention item
+/// for its handler and queue.
 pub fn add_stopped(findings: &mut CensusFindings, record: &JobRecord, stop: StuckReason) {
     let JobRecord { summary: job, spec, .. } = record;
     findings.cost_max += Duration::from_micros(500);
     let (id, handler) = (job.id, &job.handler);
     let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
-    // The error comes last, because redaction cuts it off.
+    // Put the error at the end of the message, so that redaction can cut it off without losing the
+    // rest.
     let error = job.error.as_deref().unwrap_or("none");
     let error = &error[..error.floor_char_boundary(QUOTED_BYTES_MAX)];
     if stop == StuckReason::DeadCompensation && job.state == JobState::Dead {
@@ -209,10 +214,11 @@ pub fn add_stopped(findings: &mut CensusFindings, record: &JobRecord, stop: Stuc
     }
 }
 
-/// Drops the items from [`add_blocking`] unless `previous` shows that the same job has been
-/// blocking for [`BLOCKER_SEEN_MS`]. Returns the current blockers.
+/// Keeps an attention item from [`add_blocking`] only if `previous` shows that the same job has
+/// been blocking its serial key for [`BLOCKER_SEEN_MS`]. Returns the jobs that are blocking now.
 ///
-/// A busy serial key may always have a waiting flow at its front, but a different flow each time.
+/// This avoids reporting a busy serial key whose first job is always a waiting flow, but a
+/// different flow each time.
 pub fn confirm_blockers(
     findings: &mut CensusFindings,
     previous: &[(JobId, u64)],
@@ -233,7 +239,7 @@ pub fn add_blocking(findings: &mut CensusFindings, front: FoundJob) {
     let FoundJob { id, queue, handler, status, halted, due_ms, .. } = front;
     findings.cost_max += Duration::from_micros(200);
     let cause = match status {
-        // A halted flow has an item of its own.
+        // A halted flow is reported by a separate attention item.
         _ if halted
             || due_ms.is_some_and(|ms| ms.abs_diff(findings.counted_ms) < STUCK_AFTER_MS) =>
         {

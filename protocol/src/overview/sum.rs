@@ -3,11 +3,12 @@
 /// Where a number of jobs comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// A range that was read to its end.
+    /// An index range whose jobs were all read.
     Exact,
-    /// The beginning of a range that has more jobs.
+    /// An index range of which only the first jobs were read.
     Partial,
-    /// One sampled job from an incomplete range, which represents its whole cell.
+    /// One job sampled from an incompletely read range. It represents a whole cell of neighbouring
+    /// sequence numbers.
     Sampled,
 }
 

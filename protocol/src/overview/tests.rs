@@ -1,4 +1,5 @@
-//! Tests the sampling, the sharing and the attention rules. The conformance suite tests the count.
+//! Tests how jobs are sampled, how nodes share a census, and what needs attention. The store
+//! conformance suite tests the counting itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +98,8 @@ fn cells_cover_every_sequence_number_once() {
 #[test]
 fn estimates_among_ten_million_jobs_are_close() {
     let (all, max) = (1..=10_000_000, CensusBudget::default().samples);
-    // The first job, the number of jobs, and the distance between them.
+    // Each case gives the first job's sequence number, the number of jobs, and the gap between
+    // their sequence numbers.
     for (first, jobs, step) in [
         (1, 10_000_000, 1),
         (1, 30_000, 1),
@@ -126,7 +128,8 @@ fn landmarks_bound_the_recent_jobs_tightly() {
     }
 }
 
-/// Plans a count of lanes with these numbers of due jobs. Returns the rows read, and the findings.
+/// Runs a census over lanes whose numbers of due jobs are `sizes`. Returns the number of rows read,
+/// and the findings.
 fn count(sizes: &[u64]) -> (u64, CensusFindings) {
     let name = |id: i64| QueueName::new(format!("q{id:04}")).unwrap();
     let lane =
@@ -193,7 +196,8 @@ fn a_census_lasts_in_proportion_to_its_cost() {
 #[test]
 fn forced_counts_are_rate_limited() {
     let mut forced = ForcedCounts::default();
-    // One change per second, for a minute. Returns the seconds at which a count was forced.
+    // Simulates one change per second for a minute, and returns the seconds at which a change
+    // forced a new count.
     let mut minute = |from_ms: u64, lifetime_ms| {
         let census = Census { expires_ms: lifetime_ms, ..Census::default() };
         (0..60).filter(|s| forced.admit(Some(&census), from_ms + s * 1_000)).collect::<Vec<u64>>()
@@ -360,7 +364,8 @@ fn crashed_node_stays_listed_for_a_while_after_its_lease_ends() {
     let crashed =
         (vec![NodeState::Suspect, NodeState::Unreachable], vec![AttentionKind::UnreachableNode]);
     assert_eq!(listed(&["b"]), crashed);
-    // The crash is long ago, or the node has shut down behind a partition.
+    // The store lists no crash: either it was long ago, or the node shut down cleanly behind a
+    // partition.
     assert_eq!(listed(&[]), (vec![NodeState::Suspect], vec![]));
 }
 

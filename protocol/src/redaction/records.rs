@@ -16,8 +16,9 @@ use crate::store::{
 
 /// Implements [`Redact`] for a struct, all of whose fields must be named.
 ///
-/// The `public` fields are sent as they are. Each other field is passed, in this order, to a method of
-/// [`Redactor`], whose further arguments can refer to the public and `nested` fields.
+/// The `public` fields are sent as they are. Each other field is passed to the named method of
+/// [`Redactor`], in the order listed. The method's extra arguments can refer to the public and
+/// `nested` fields.
 ///
 /// # Examples
 ///
@@ -121,7 +122,8 @@ classify! { FoundJob:
 
 classify! { SearchPage: public(next, cut_short), jobs => nested() }
 
-// A restricted query builds `search` from the visible part of the error.
+// `search` can be public, because a query under redaction builds it from only the unredacted part
+// of the error.
 classify! { ErrorGroup:
     public(handler, search, count, example, last_ms),
     error => error(),

@@ -1,4 +1,4 @@
-//! Applies the rules to each form in which users' data is stored.
+//! Applies the redaction rules to each form in which users' data is stored.
 
 use std::sync::Arc;
 
@@ -44,7 +44,8 @@ impl<T> Redacted<T> {
 }
 
 impl Redaction {
-    /// Hides the users' data in `record`. Without rules, the record is not visited.
+    /// Hides the users' data in `record`. If there are no redaction rules, the record is left
+    /// unchanged.
     pub fn apply<T: Redact>(&self, mut record: T) -> Redacted<T> {
         if self.is_active() {
             record.redact(&mut Redactor { rules: self, has_hidden: false });
@@ -122,7 +123,8 @@ impl Redactor<'_> {
         }
     }
 
-    /// Redacts a child's outcome. The owner is unknown if the child has been deleted.
+    /// Redacts the outcome of a flow's child. `owner` is the child's handler, or `None` if the
+    /// child has been deleted.
     fn outcome(&mut self, outcome: &mut Recorded, owner: Option<&str>) {
         match outcome {
             Recorded::Succeeded(json) => {

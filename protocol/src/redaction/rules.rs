@@ -24,12 +24,13 @@ pub enum DataKind {
 /// handler or actor that the value came from.
 type RedactionRule = Box<dyn Fn(Option<&str>, DataKind, &mut Value) + Send + Sync>;
 
-/// The rules of a server, which are applied in order.
+/// The redaction rules of a server, which are applied in order.
 #[derive(Default)]
 pub struct Redaction(Vec<RedactionRule>);
 
 impl Redaction {
-    /// Adds a rule that depends on the handler or actor. Values of unknown origin are then hidden whole.
+    /// Adds a rule that depends on the handler or actor that a value came from. If that is unknown,
+    /// the whole value is hidden.
     pub fn add(&mut self, rule: impl Fn(&str, DataKind, &mut Value) + Send + Sync + 'static) {
         self.0.push(Box::new(move |owner, part, value| match owner {
             Some(owner) => rule(owner, part, value),
@@ -53,8 +54,8 @@ impl Redaction {
         !self.0.is_empty()
     }
 
-    /// Returns `true` if the rules might hide the field `name` of this part for some handler or
-    /// value.
+    /// Returns `true` if the rules might hide a field called `name` in data of the kind `part`, for
+    /// some handler or value.
     pub fn may_hide(&self, part: DataKind, name: &str) -> bool {
         self.edit(None, part, &mut json!({ name: "" }))
     }
@@ -63,9 +64,10 @@ impl Redaction {
     /// piece.
     ///
     /// # Errors
-    /// Returns the name of a condition that cannot be allowed.
+    /// If a search condition could reveal hidden data, returns its name as the error.
     pub fn restrict(&self, query: &mut JobQuery) -> Result<(), &'static str> {
-        // Without `..`, so that a new condition has to be considered here.
+        // This pattern omits `..`, so that adding a search condition without considering it here
+        // fails to compile.
         let JobQuery {
             statuses: _,
             queue: _,

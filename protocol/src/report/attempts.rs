@@ -23,7 +23,8 @@ impl RecentAttempts {
         self.count(queue, AttemptCounts { succeeded: 1, failed: 0 });
     }
 
-    /// Notes a run that neither succeeded nor failed, such as that of a flow which now sleeps.
+    /// Records that the queue has made progress through a run that neither succeeded nor failed,
+    /// such as a flow that went to sleep.
     pub fn moved(&mut self, queue: Option<&QueueName>) {
         self.count(queue, AttemptCounts::default());
     }

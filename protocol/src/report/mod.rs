@@ -20,16 +20,17 @@ use crate::survey::JobScope;
 pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// The period over which rates are averaged.
 pub const RATE_WINDOW: Duration = Duration::from_secs(60);
-/// How long a queue counts as making progress after a run has ended. Even with the reporting delay,
-/// this stays under a minute.
+/// How long a queue counts as making progress after one of its jobs has ended a run. Even with the
+/// reporting delay added, this stays under a minute.
 pub const MOVING_WINDOW: Duration = Duration::from_secs(45);
-/// The most queues that a report names. This and the next four limits keep it below about 25 KiB.
+/// The maximum number of queues in a report. This and the next four bounds keep a report below
+/// about 25 KiB.
 pub const REPORT_QUEUES_MAX: usize = 64;
-/// The most quarantines that a report names.
+/// The maximum number of quarantines in a report.
 pub const REPORT_QUARANTINES_MAX: usize = 16;
-/// The most exclusions that a report names.
+/// The maximum number of exclusions (sets of jobs that the node does not claim) in a report.
 pub const REPORT_EXCLUSIONS_MAX: usize = 32;
-/// The most unlinked nodes that a report names.
+/// The maximum number of unlinked nodes in a report.
 pub const REPORT_UNLINKED_MAX: usize = 32;
 /// The length to which a report truncates an error, in bytes.
 pub const REPORT_ERROR_BYTES_MAX: usize = 300;
@@ -52,12 +53,13 @@ pub struct NodeReport {
     pub total: AttemptCounts,
     /// The attempts of the busiest queues, by name.
     pub queues: Vec<(QueueName, AttemptCounts)>,
-    /// The queues in which a run has ended within [`MOVING_WINDOW`], with any outcome. It is `None` if there
-    /// are too many, and in the reports of older versions.
+    /// The queues that are making progress: one of their jobs has ended a run within
+    /// [`MOVING_WINDOW`], with any outcome. `None` if there are too many such queues, and in the
+    /// reports of older versions.
     pub moving: Option<Vec<QueueName>>,
-    /// The jobs that the node leaves to its peers.
+    /// The kinds of jobs that the node leaves to its peers, because they fail on this node.
     pub quarantined: Vec<JobScope>,
-    /// The jobs that the node's claims skip, and why.
+    /// The jobs that the node currently does not claim, and why.
     #[serde(deserialize_with = "known_exclusions", skip_serializing_if = "Vec::is_empty")]
     pub exclusions: Vec<Exclusion>,
     /// The latest failed attempt.
@@ -68,7 +70,7 @@ pub struct NodeReport {
     pub unlinked: Vec<NodeId>,
 }
 
-/// Skips the entries that only a later version understands.
+/// Deserializes a list of exclusions, and skips the entries that only a later version understands.
 fn known_exclusions<'de, D: Deserializer<'de>>(list: D) -> Result<Vec<Exclusion>, D::Error> {
     let entries = Vec::<serde_json::Value>::deserialize(list)?.into_iter();
     Ok(entries.filter_map(|entry| serde_json::from_value(entry).ok()).collect())

@@ -28,9 +28,9 @@ pub struct Observed {
     pub attempts: RecentAttempts,
     /// The number of jobs that are running.
     pub running: u32,
-    /// The jobs that the node leaves to its peers.
+    /// The kinds of jobs that the node leaves to its peers, because they fail on this node.
     pub quarantined: Vec<JobScope>,
-    /// The jobs that the node's claims skip.
+    /// The jobs that the node currently does not claim.
     pub exclusions: Vec<Exclusion>,
     /// The number of linked peers.
     pub links: u32,
@@ -71,8 +71,8 @@ impl Reporter {
 
     /// Returns the report to write, or `None` if the stored one is still right.
     ///
-    /// A report with rates is written even if it is unchanged, because readers let the rates of an old
-    /// report decay.
+    /// A report with non-zero rates is written even if it is unchanged, because readers scale the
+    /// rates down as a report gets older.
     pub fn observe(&mut self, now: Instant, observed: Observed) -> Option<NodeReport> {
         let Observed {
             generation,
@@ -186,8 +186,8 @@ mod tests {
             report
         }
 
-        /// Runs `per_s` jobs per second up to second `until`. Returns the second, the successes and
-        /// the window of each report.
+        /// Runs `per_s` jobs per second up to second `until`. For each report, returns its time in
+        /// seconds, its number of successes and its `window_ms`.
         fn run(&mut self, per_s: u64, until: u64) -> Vec<(u64, u64, u64)> {
             let mut written = Vec::new();
             while let second = self.now.as_micros() / 1_000_000

@@ -9,11 +9,12 @@ pub const GRACE: Duration = Duration::from_secs(30);
 /// schedules after each change.
 pub const SCHEDULES_MAX: usize = 1_000;
 
-/// Replaces [`POLL_EVERY`](super::pace::POLL_EVERY) while the store has no schedule.
+/// The polling interval that is used instead of [`POLL_EVERY`](super::pace::POLL_EVERY) while the
+/// store has no schedule.
 pub const POLL_EMPTY_EVERY: Duration = Duration::from_secs(5);
 
-/// The longest time between two checks of one node. It is below [`GRACE`], so the first tick of a
-/// new schedule is on time even if only one node can enqueue it.
+/// The longest time that any one node goes without polling for changed schedules. It is below
+/// [`GRACE`], so the first tick of a new schedule is on time even if only one node can enqueue it.
 pub const POLL_MAX: Duration = Duration::from_secs(20);
 
 /// The minimum time that other nodes wait for the preferred node to enqueue a tick.

@@ -14,7 +14,7 @@ use crate::store::{
 
 /// Evaluates schedule definitions, using a time zone database and the application's functions.
 pub trait ScheduleEvaluator {
-    /// The ticks of a definition.
+    /// The type that computes the tick times of a schedule definition.
     type Timetable: Timetable;
 
     /// Returns the ticks of `definition`, or `None` if this node cannot evaluate it. The scheduler
@@ -31,9 +31,10 @@ pub trait ScheduleEvaluator {
 pub enum Input {
     /// The present members, and their hash ring.
     Members(SortedSet<NodeId>, Arc<HashRing>),
-    /// Replaces the declarations that came from the settings. The next sweep applies them.
+    /// Replaces the schedules that the node declares in its settings. The scheduler applies them
+    /// the next time it reads the store.
     Reload(Vec<ScheduleDefinition>),
-    /// Starts a sweep, unless one is in progress.
+    /// Starts a sweep (one pass over the due and edited schedules), unless one is in progress.
     Sweep,
     /// The response to [`Call::Read`].
     Read(StoreResult<Schedules>),
@@ -69,10 +70,11 @@ pub enum Effect {
 pub enum Warning {
     /// The record under `key` cannot be decoded.
     Unreadable { key: String },
-    /// The policy has skipped the ticks from `first_ms` to `last_ms`.
+    /// The schedule's catch-up policy has skipped the ticks from `first_ms` to `last_ms`.
     Skipped { name: String, first_ms: u64, last_ms: u64, catch_up: CatchUp },
-    /// The clock was set back by hours, so the cursor was reset from `last_ms`.
+    /// The clock was set back by hours, so the schedule continues from the current time. Its ticks
+    /// had been handled up to `last_ms`.
     Rewound { name: String, last_ms: u64 },
-    /// A sweep has failed. Only the first of consecutive failures is reported.
+    /// A pass over the schedules has failed. Only the first of consecutive failures is reported.
     Failed(StoreError),
 }

@@ -6,9 +6,10 @@
 //! - [`Scheduler`] is the state machine that applies these rules on each node.
 //!
 //! Invariant: a tick is enqueued at most once. A record has a *cursor*, the time up to which its
-//! ticks have been handled. One compare-and-set ([`SwapSchedule`](crate::store::SwapSchedule)) moves
-//! the cursor and inserts the jobs, so no crash separates the two, and a pruned job does not return.
-//! All times are those of the store's wall clock, in milliseconds since the Unix epoch.
+//! ticks have been handled. One compare-and-set ([`SwapSchedule`](crate::store::SwapSchedule)) both
+//! moves the cursor and inserts the jobs, so a crash cannot separate the two, and a tick is not
+//! enqueued again after its job was pruned. All times are those of the store's wall clock, in
+//! milliseconds since the Unix epoch.
 
 pub mod bounds;
 pub mod messages;

@@ -1,8 +1,9 @@
 //! The stored state of a schedule, and the rules for changing it.
 //!
-//! A schedule is *declared* by nodes, in code or in their settings, or is added at run time. A
-//! declaration decides the definition, and only nodes that declare that definition run the
-//! schedule. Operators decide whether it is paused, and a pause outlasts every redefinition.
+//! A schedule is either *declared* by nodes, in code or in their settings, or added at run time. A
+//! declared schedule takes its definition from the declaration, and is run only by nodes that
+//! declare that same definition. Operators decide whether a schedule is paused, and it stays paused
+//! if it is redefined.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,8 +51,8 @@ impl ScheduleDefinition {
         format!("{} {}", self.handler, self.name.replace('\\', r"\\").replace('\0', r"\0"))
     }
 
-    /// Returns the handler and the name in a key, which identify a row whose record is unreadable.
-    /// Backslashes in the name stay escaped.
+    /// Splits a schedule's row key into the handler and the name, to identify a row whose record is
+    /// unreadable. Backslashes in the name stay escaped.
     pub fn split_key(key: &str) -> (&str, &str) {
         key.split_once(' ').unwrap_or(("", key))
     }
@@ -78,19 +79,20 @@ impl ScheduleRun {
     }
 }
 
-/// The outcome of a run.
+/// The result of enqueueing the job of a tick or manual trigger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TickOutcome {
     /// The run's job was stored.
     Enqueued,
-    /// No job was stored, because the contained unfinished job has the same unique key.
+    /// No job was stored, because an unfinished job has the same unique key. Contains the id of
+    /// that job.
     Duplicate(JobId),
     /// The run's job could not be created.
     Invalid,
 }
 
-/// Builds a swap that replaces the row at version `expected` with `record`, and inserts `jobs`. If
-/// `record` is `None`, the swap removes the row.
+/// Builds a compare-and-swap request that replaces the schedule's row at version `expected` with
+/// `record`, and inserts `jobs`. If `record` is `None`, the request removes the row.
 pub fn edit(
     key: String,
     expected: Option<i64>,
@@ -122,8 +124,9 @@ pub struct ScheduleRecord {
     pub last_run: Option<ScheduleRun>,
     /// The most recent tick that was skipped.
     pub last_skipped_ms: Option<u64>,
-    /// If the latest run was a duplicate, its time and the existing job with the same unique key.
-    /// Nodes of earlier releases ignore and drop this field.
+    /// Set if the latest run enqueued nothing because its unique key was taken. Holds the time of
+    /// that run and the existing job with the key. Nodes of earlier releases ignore and drop this
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicate: Option<ScheduleRun>,
 }
@@ -158,9 +161,9 @@ impl ScheduleRecord {
 
     /// Returns the record that the node `me` has to write because it declares `definition`, if any.
     ///
-    /// `is_new` means that the node has not applied the declaration since it started or reloaded. A
-    /// new declaration replaces a conflicting one. Nodes with the old declaration then stand by
-    /// while the new declarer is live.
+    /// `is_new` means that the node has not applied the declaration since it started or reloaded
+    /// its settings. A new declaration replaces a conflicting one. Nodes with the old declaration
+    /// then leave the schedule alone for as long as the node that made the new one is live.
     pub fn declare(
         stored: Option<&Self>,
         definition: &ScheduleDefinition,
@@ -198,8 +201,9 @@ impl ScheduleRecord {
         }
     }
 
-    /// Records the ticks that `plan` skips, and returns the runs to [settle](Self::settle), in order:
-    /// its ticks, then the trigger. The caller must settle at least the first one.
+    /// Records the ticks that `plan` skips, and returns the runs to enqueue: first the plan's
+    /// ticks, then any manual trigger. The caller must pass them to [settle](Self::settle) in this
+    /// order, and must do so for at least the first one.
     pub fn apply(&mut self, plan: Option<&TickPlan>) -> Vec<ScheduleRun> {
         let ScheduleDefinition { name, handler, .. } = &self.definition;
         let run = |&at_ms| ScheduleRun {

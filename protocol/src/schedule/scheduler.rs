@@ -2,8 +2,8 @@
 //!
 //! The scheduler caches all schedules, and wakes to poll, for a tick, or on request. Each wake-up
 //! is one *sweep*: it reads the due and edited schedules, applies the node's declarations, and
-//! swaps each due schedule. A swap from a stale cache fails, so a pause or a removal takes effect
-//! on all nodes as soon as it commits.
+//! advances each due schedule with a compare-and-swap. A swap based on a stale cache fails, so
+//! pausing or removing a schedule takes effect on all nodes as soon as it commits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ use crate::time::Instant;
 /// The backoff after a sweep that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The shortest pause between sweeps, such as after a lost swap.
+/// The shortest delay between sweeps. It applies, for example, after another node has won a
+/// compare-and-swap.
 const SWEEP_PAUSE_MIN: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
@@ -44,20 +45,22 @@ struct Cached<T> {
     record: ScheduleRecord,
     /// `None` if this node cannot evaluate the definition.
     timetable: Option<T>,
-    /// The first tick after the cursor, unless the schedule is paused.
+    /// The first tick that has not been enqueued or skipped yet, or `None` if the schedule is
+    /// paused.
     next_ms: Option<u64>,
 }
 
-/// A pending swap, with the data needed to handle its response.
+/// A pending compare-and-swap of a schedule's row, with the data needed to handle its response.
 #[derive(Debug)]
 struct PendingSwap {
     record: ScheduleRecord,
     is_edit: bool,
     /// Whether the write stores this node's declaration.
     declares: bool,
-    /// The run whose job has a unique key, and the record without that run.
+    /// If the job to insert has a unique key: its run, and the record as it was before that run.
+    /// They are needed if the job turns out to be a duplicate.
     unique: Option<(ScheduleRun, ScheduleRecord)>,
-    /// Logged if the swap wins.
+    /// The warnings to log if the compare-and-swap succeeds.
     warnings: Vec<Warning>,
 }
 
@@ -215,8 +218,8 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
                 self.remember(row.key, row.version, record);
             }
         }
-        // Skip reading the leases if gossip knows every declarer. Otherwise, only the leases can
-        // show that a declarer is gone.
+        // Skip reading the leases if every node that declared one of these schedules is a known
+        // member. Otherwise, only the leases can show whether that node is gone.
         let own = self.declared.keys().filter_map(|key| self.cached.get(key));
         let mut declarers = own.filter_map(|it| it.record.declarer.as_ref());
         if declarers.any(|node| *node != self.me && !self.members.contains(node)) {
@@ -294,7 +297,8 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
                 write.record.settle(run, TickOutcome::Invalid);
                 continue;
             };
-            // A job with a unique key needs a swap of its own. The next sweep continues after it.
+            // A job with a unique key must be the only job in its compare-and-swap request. The
+            // next sweep enqueues the remaining runs.
             if spec.terms.unique.is_some() {
                 if !jobs.is_empty() {
                     break;
@@ -312,7 +316,8 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
             write.warnings.push(Warning::Skipped { name, first_ms, last_ms, catch_up });
         }
         if write.record.cursor_ms < *cursor_ms {
-            // Other nodes wait for the tick after the old cursor, so they have to notice a reset.
+            // Mark the cursor reset as an edit, so that other nodes reread the schedule. Otherwise
+            // they would keep waiting for the tick after the old cursor.
             write.is_edit = true;
             write.warnings.push(Warning::Rewound { name: name.clone(), last_ms: *cursor_ms });
         }
@@ -348,7 +353,8 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
                 record.settle(run, TickOutcome::Duplicate(holder));
                 return self.write(PendingSwap { record, ..write }, Vec::new());
             }
-            // Another write came first, so the next sweep reads all schedules.
+            // Another write won the compare-and-swap, so the cache is stale. Make the next sweep
+            // read all schedules.
             (Ok(_), _) => self.edition = None,
             (Err(error), _) => self.sweep.error = self.sweep.error.take().or(Some(error)),
         }

@@ -11,15 +11,16 @@ use super::bounds::GRACE;
 use super::pace::ms;
 use crate::id::JobId;
 
-/// The furthest that a cursor may be in the future. A later cursor was written while the clock was
-/// wrong, and is reset. If the clock was set back by less, the schedule waits for it, so that no
-/// tick repeats.
+/// How far in the future a schedule's cursor (the time up to which its ticks are handled) may be. A
+/// later cursor was written while the clock was wrong, and is reset. If the clock was set back by
+/// less than this, the schedule waits for the clock to catch up, so that no tick repeats.
 const CLOCK_STEP_MAX: Duration = Duration::from_secs(3 * 3_600);
 
-/// The largest bound of [`CatchUp::All`](super::CatchUp::All), which limits the burst after an outage.
+/// The largest number of ticks that [`CatchUp::All`](super::CatchUp::All) can be set to. It limits
+/// how many jobs are enqueued after an outage.
 const CATCH_UP_MAX: u32 = 1_000;
 
-/// The default bound of the catch-up policy `all`.
+/// The number of ticks that the catch-up policy `all` enqueues at most if no number is given.
 const CATCH_UP_DEFAULT: u32 = 100;
 
 /// The maximum number of jobs enqueued per transaction, to keep transactions short.
@@ -107,7 +108,7 @@ pub struct TickPlan {
     pub skipped: Option<(u64, u64)>,
     /// The ticks to enqueue, oldest first. If more are due, the next plan continues with them.
     pub ticks: Vec<u64>,
-    /// The new cursor.
+    /// The schedule's new cursor: the time up to which its ticks are handled.
     pub cursor_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The monotonic clock and the wall clock of a simulated host.
+//! The monotonic clock of a simulated host.
 
 use std::time::Duration;
 

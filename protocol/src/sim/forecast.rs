@@ -1,10 +1,10 @@
 //! Forecasts the behaviour of a planned mesh: convergence time, failure detection time, network
 //! traffic and false positives.
 //!
-//! A run has up to four phases. First, all members start at once with one seed. Second, the mesh
-//! runs for a while as members stall and restart. Third, some members crash, one after another.
-//! Finally, some members are partitioned for ten times the duration of a confirmed suspicion, and
-//! the mesh has to heal.
+//! A run has up to four phases. First, all members start at once and join through one seed node.
+//! Second, the mesh runs for a while as members stall and restart. Third, some members crash, one
+//! after another. Finally, some members are partitioned for ten times the timeout of a confirmed
+//! suspicion, and the mesh has to heal.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,14 +20,14 @@ use crate::time::{Instant, micros};
 
 /// The timeout for all members to learn of each other, in protocol periods.
 const JOIN_PERIODS_MAX: u32 = 500;
-/// The protocol periods to wait after joining before measurements start, because new members
-/// exchange state more often.
+/// The number of protocol periods between the end of joining and the start of measurements. The
+/// wait is needed because new members exchange state more often.
 const SETTLE_PERIODS: u32 = 40;
 /// The maximum length of a stall, and of the gap between two stalls, in protocol periods.
 const STALL_PERIODS_MAX: u32 = 20;
 /// The maximum delay of a lagging member's incoming messages, in protocol periods.
 const LAG_PERIODS_MAX: u32 = 40;
-/// The protocol periods between a member leaving and its new process starting.
+/// The number of protocol periods between a member leaving and its new process starting.
 const RESTART_PERIODS: u32 = 10;
 /// The maximum number of members that crash.
 const CRASHES_MAX: usize = 50;

@@ -64,7 +64,7 @@ pub struct Host {
     pub disturbed: bool,
     /// Whether this process was told to leave.
     pub leaving: bool,
-    /// Every membership event of every process.
+    /// Every membership event that any process on this host has emitted.
     pub events: Vec<(Instant, MembershipEvent)>,
     /// The seeds that the node reported as unreachable.
     pub seeds_down: Vec<String>,

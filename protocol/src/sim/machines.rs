@@ -55,9 +55,9 @@ pub enum Output {
 /// The state machine that awaits a stream's response, with its request id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamWaiter {
-    /// The detector's stream ping.
+    /// The failure detector, which awaits the answer to a ping sent over TCP.
     Detector(u64),
-    /// A connection opened by the member table.
+    /// The member table, which awaits the response on a connection that it opened.
     Members(u64),
 }
 

@@ -21,7 +21,8 @@ pub struct Faults {
     pub delay: RangeInclusive<Duration>,
     /// The fraction of datagrams that take ten times as long, as if they had hit congestion.
     pub tail: f64,
-    /// How long a message between two machines of one node waits in a mailbox. Order is kept.
+    /// How long a message between two state machines of one node waits in a mailbox. Messages stay
+    /// in order.
     pub mailbox: RangeInclusive<Duration>,
     /// How late a timer fires.
     pub timer: RangeInclusive<Duration>,
@@ -68,7 +69,7 @@ pub enum Firewall {
     Everything,
 }
 
-/// Links between hosts, by their index.
+/// The simulated network between hosts, which are identified by their indexes.
 #[derive(Debug)]
 pub struct Network {
     /// Faults of every link.
@@ -107,7 +108,7 @@ impl Network {
             || self.firewall.is_some_and(|it| it != Firewall::Everything)
     }
 
-    /// Returns `true` if a stream passes.
+    /// Returns `true` if TCP traffic can pass from the host `from` to the host `to`.
     pub(super) fn is_open(&self, from: usize, to: usize) -> bool {
         self.has_route(from, to) && self.firewall.is_none_or(|it| it == Firewall::Datagrams)
     }

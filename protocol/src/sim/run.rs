@@ -1,14 +1,15 @@
 //! Runs a scenario with many seeds, and reports a failing seed so that it can be replayed.
 
-/// The size of a full test run, to which each scenario's seed count is relative.
+/// The value of `MESHWORK_SEEDS` at which every scenario runs its full number of seeds.
 /// `./tests/run --full` uses this value.
 pub const RUNS: u64 = 1_000;
 
 /// The number of runs if `MESHWORK_SEEDS` is not set, as under a plain `cargo test`.
 const QUICK_RUNS: u64 = 20;
 
-/// Runs `scenario` once per seed, starting at 1. `default` is the number of seeds at [`RUNS`] runs.
-/// It scales with the configured number of runs, down to a minimum of one seed.
+/// Runs `scenario` once per seed, starting at seed 1. `default` is the number of seeds if the
+/// configured number of runs is [`RUNS`]. Otherwise the number of seeds is scaled in proportion,
+/// but is at least one.
 ///
 /// `MESHWORK_SEEDS` sets the number of runs, which defaults to 20. `MESHWORK_SEED=s` runs that seed alone. A seed that
 /// fails is printed with the command that replays it.

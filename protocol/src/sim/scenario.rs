@@ -274,7 +274,8 @@ fn view(world: &World, number: usize) -> MeshView {
 }
 
 impl ViewCondition {
-    /// Checks the condition for the `running` nodes. Views are costly, so it requests only those that it needs.
+    /// Checks the condition for the `running` nodes. Building a node's view is costly, so `view` is
+    /// called only where needed.
     pub fn is_met(&self, running: &[usize], view: impl Fn(usize) -> MeshView) -> bool {
         let of = |number: &usize| running.contains(number).then(|| view(*number));
         match self {

@@ -98,13 +98,15 @@ pub enum StealPhase {
     TransferSent,
     /// The store has made the transfer.
     TransferApplied,
-    /// The thief learned the transfer's result, and sent the settlement.
+    /// The thief learned the transfer's result, and sent the victim a settlement, which lists the
+    /// jobs that it took.
     SettleSent,
     /// The victim received the settlement.
     SettleArrived,
-    /// The offer has expired, and the victim has asked the store to retake it.
+    /// The offer has expired, and the victim has sent the store a request to take the offered jobs
+    /// back.
     RetakeSent,
-    /// The store has answered the retake.
+    /// The store has answered the victim's request to take the jobs back.
     RetakeApplied,
     /// The transfer's response did not arrive, so the thief is reading back its claims.
     ReadBackSent,
@@ -124,7 +126,8 @@ pub(super) struct Stream {
 
 #[derive(Debug)]
 pub(super) enum LinkEvent {
-    /// A frame arrives at the victim. `request` is `None` for a settlement.
+    /// A frame arrives at the victim. `request` is `None` if the frame only reports which offered
+    /// jobs the thief took.
     ToVictim { link: Link, request: Option<u64>, bytes: Vec<u8> },
     /// An offer arrives at the thief.
     ToThief { request: u64, bytes: Vec<u8> },
@@ -153,7 +156,8 @@ pub(super) struct PendingSteal {
 pub(super) struct Connection {
     /// The thief's identity from the handshake.
     pub(super) sender: Sender,
-    /// When the latest frame arrives at the victim. `back` is the same for the thief.
+    /// The arrival time of the latest frame sent to the victim. `back` is that of the latest frame
+    /// sent to the thief.
     pub(super) there: Instant,
     pub(super) back: Instant,
 }
@@ -219,7 +223,7 @@ pub(super) enum ClientEvent {
     Check(JobId),
     /// A client cancels its job.
     Cancel(JobId),
-    /// A host's wall clock has reached the tick of this job.
+    /// A host's wall clock has reached the time at which this periodic job is to be enqueued.
     Tick(HostIx, JobId),
 }
 

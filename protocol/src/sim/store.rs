@@ -37,8 +37,9 @@ pub struct StoreFaults {
     /// The fraction of responses that are lost. Applies only to requests whose senders can handle
     /// that.
     pub losing: f64,
-    /// The share of commits in doubt: the request is applied, but its caller gets
-    /// [`StoreError::Failed`]. Registrations are exempt, because a store must recognize a repeated one.
+    /// The fraction of requests that are applied although their caller gets [`StoreError::Failed`],
+    /// which leaves the commit in doubt. Node registrations are exempt, because a store must
+    /// recognize a repeated registration.
     pub doubting: f64,
 }
 
@@ -73,11 +74,11 @@ pub enum Sabotage {
     LostInserts,
     /// Lease renewals are acknowledged but not applied.
     LostRenewals,
-    /// The listing for an audit omits the running jobs.
+    /// When a node audits its claims, the store's list omits the running jobs.
     UnlistedRuns,
     /// Claims do not obey the mesh-wide limits.
     IgnoredLimits,
-    /// Claims leave no permits to the lanes of other nodes.
+    /// Claim requests take permits that they should leave for jobs that only other nodes can run.
     IgnoredRivals,
     /// Claims find no jobs.
     EmptyClaims,
@@ -106,7 +107,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// Returns `true` if the request has a turn that fires or voids the timer `job`.
+    /// Returns `true` if the request commits an actor's turn that fires or deletes the timer `job`.
     pub(super) fn ends_timer(&self, job: &JobId) -> bool {
         let mut turns = self.call.turns().iter();
         turns.any(|it| {
@@ -132,9 +133,10 @@ pub(super) struct SimStore {
     pub(super) sabotage: Option<Sabotage>,
     /// How far the store's wall clock is ahead of the simulation's, in milliseconds.
     pub(super) ahead_ms: i64,
-    /// The state that the next failover returns to, if the standby lags.
+    /// The state of a lagging standby database, which the next failover restores. `None` if the
+    /// standby is up to date.
     pub(super) standby: Option<JobTable>,
-    /// The lowest token that a claim gets since the last failover.
+    /// The lowest fencing token that a new claim can get. Each failover raises it.
     pub(super) token_floor: u64,
     /// The jobs whose inserts a failover has lost.
     pub(super) rolled_back: BTreeSet<JobId>,
@@ -144,7 +146,7 @@ pub(super) struct SimStore {
     pub(super) limits_apply_at: Instant,
     /// The parent of each child and compensation.
     pub(super) parents: BTreeMap<JobId, (JobId, ChildKind)>,
-    /// The steps that each flow has discarded by continuing.
+    /// The steps that each flow discarded when it continued in a new run.
     pub(super) past_steps: BTreeMap<JobId, Vec<StepRecord>>,
     /// Every job that a request has tried to insert, with its insertion order and its last known
     /// row.
@@ -192,7 +194,8 @@ impl SimStore {
         }
     }
 
-    /// Replaces the table with the standby's, and raises the tokens above all that were issued.
+    /// Replaces the table with the standby's copy, and makes new fencing tokens higher than all
+    /// that were issued.
     pub(super) fn fail_over(&mut self, is_loss_detected: bool) {
         if let Some(standby) = self.standby.take() {
             self.table = standby;

@@ -40,7 +40,8 @@ const STEPS_PER_CLOCK_READ_MAX: u64 = 8;
 #[derive(Debug)]
 pub(super) struct TimeSlice {
     budget: Budget,
-    /// The slice's sequence number, which shows postponed work that the next slice has started.
+    /// The slice's sequence number. Postponed futures compare it to detect that the next slice has
+    /// started.
     number: Cell<u64>,
     began: Cell<Instant>,
     steps: Cell<u32>,
@@ -100,7 +101,7 @@ impl TimeSlice {
         if !self.is_running.get() || self.is_spent.get() {
             return self.is_running.get();
         }
-        // The first check always passes, so that every slice makes progress.
+        // The first call in a slice always returns `false`, so that every slice makes progress.
         let is_spent = self.is_begun.replace(true)
             && (self.steps.get() >= self.budget.steps || self.is_late());
         self.is_spent.set(is_spent);
@@ -115,7 +116,8 @@ impl TimeSlice {
             return false;
         }
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        // Merely polling an idle actor must not spend its budget, or it would be polled forever.
+        // Before the first step, allow at least the default time. If merely polling an idle actor
+        // spent its budget, the actor would yield and be polled again forever.
         let least = if steps == 0 { Budget::default().time } else { Duration::ZERO };
         let (took, lasts) = (ns(self.began.get().elapsed()), ns(self.budget.time.max(least)));
         let each = took / u64::from(steps.max(1)) + 1;

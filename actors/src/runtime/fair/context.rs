@@ -306,7 +306,7 @@ where
     }
 }
 
-/// The number of calls to [`give_way`] per yield.
+/// [`give_way`] yields once in this many calls.
 const CALLS_PER_YIELD: u32 = 32;
 
 /// Makes an actor with the standard actix context yield periodically.

@@ -129,7 +129,7 @@ pub struct TurnStats {
     pub queue_age: Duration,
     /// The largest `queue_age` seen so far.
     pub queue_age_max: Duration,
-    /// The sum of `queue_age` over the `mailbox_turns`.
+    /// The sum of `queue_age` over all time slices that took a message from the mailbox.
     pub queue_age_total: Duration,
     /// The number of time slices that took a message from the mailbox.
     pub mailbox_turns: u64,

@@ -21,8 +21,8 @@ use super::budget::{Budget, SliceOutcome, Streak, defer};
 use super::future_set::{FutureSet, FutureWaker};
 use crate::runtime::guard::Guarded;
 
-/// A poll of this length counts as a stall of its thread. Time slicing cannot shield the other
-/// tenants from it.
+/// A poll that takes at least this long counts as a stall of its thread. Time slicing cannot
+/// protect the other tenants from such a poll.
 const STALLING_POLL: Duration = Duration::from_millis(100);
 
 /// The default maximum number of futures in a fair executor, which is about as many connections as

@@ -237,7 +237,8 @@ mod tests {
     #[actix::test]
     async fn tenants_run_round_robin_regardless_of_backlog() {
         let pool = pool(1);
-        // With a short quantum, a preemption would put a tenant into debt.
+        // Use a long quantum. With a short one, a tenant would exceed its quantum if the OS
+        // preempted the thread, which would change the order.
         pool.0.0.state().round = RoundRobin::new(Duration::from_secs(60));
         let ((begin, begun), (hold, held)) = (mpsc::channel(), mpsc::channel::<()>());
         let first =

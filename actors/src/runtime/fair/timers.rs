@@ -98,7 +98,8 @@ impl<A: Actor> ActorFuture<A> for IntervalTimer<A> {
     }
 }
 
-/// Returns the first tick after `now` that is in phase with `last`. Missed ticks are skipped.
+/// Returns the first time after `now` that is a whole number of periods after `last`. Missed ticks
+/// are skipped.
 fn next_tick(last: Instant, period: Duration, now: Instant) -> Instant {
     // A zero period would cause a busy loop.
     let period = period.max(Duration::from_millis(1));

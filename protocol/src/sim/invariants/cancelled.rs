@@ -1,5 +1,5 @@
-//! Checks that no later claim runs a cancelled job, or a job that ended without running, such as an
-//! expired one.
+//! Checks that a job is never started under a new claim after it was cancelled, or after it ended
+//! without running, for example because it expired.
 //!
 //! A job whose start was committed earlier may still run, because the store's response was already
 //! on its way.

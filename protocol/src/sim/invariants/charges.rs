@@ -1,8 +1,9 @@
-//! Checks that a crash is never charged to a job that ran alongside another job.
+//! Checks that a node's crash is never counted against ("charged to") a job that ran alongside
+//! another job.
 //!
-//! Actor messages always run concurrently with other work. A crash with several attempts running
-//! can therefore be charged too, but only to a job or message that was also running in an earlier
-//! crash.
+//! The messages of durable actors are an exception, because they always run concurrently with other
+//! work. A crash with several attempts running may therefore be charged too, but only to a job or
+//! message that was also running in an earlier crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Checks the guarantees of debouncing: the runs of a key never overlap, the last arguments are
-//! never lost, and enqueues during a run cause exactly one more run.
+//! Checks the guarantees of debouncing: jobs with the same debounce key never run at the same time,
+//! the newest job's arguments are never lost, and any number of enqueues during a run cause exactly
+//! one more run.
 //!
 //! [`settled`](super::settled) checks that the last job eventually runs.
 
@@ -39,7 +40,8 @@ impl Invariant for DebouncedJobs {
             self.jobs.entry(key).or_default().push(spec.id);
         }
         for RowChange { job, before, after } in &applied.changes {
-            // `NoStaleWrite` and `TokensGrow` allow a replacement, and rely on the checks below.
+            // `NoStaleWrite` and `TokensGrow` accept any change that marks a job as replaced, so
+            // the checks below have to validate those changes.
             let is_replaced = after.as_ref().is_some_and(|it| it.replaced_by.is_some());
             if is_replaced && !self.jobs.values().flatten().any(|other| other == job) {
                 return Err(format!("{job} is {after:?}, but has no debounce key"));
@@ -60,8 +62,8 @@ impl Invariant for DebouncedJobs {
     }
 }
 
-/// Checks the replacement of jobs that ran and failed permanently. Each must be replaced by the
-/// first newer job to reach the front of its key, as soon as that happens.
+/// Checks the replacement of jobs that ran and failed permanently. Each must be marked as replaced
+/// as soon as a newer job of its debounce key is next to run, and by that job.
 fn check_dead(jobs: &[(JobId, ClaimStatus)], died: &mut Died) -> Result<(), String> {
     let front = jobs.iter().position(|(_, it)| it.replaced_by.is_none() && !it.state.is_final());
     for (nth, (job, own)) in jobs.iter().enumerate() {
@@ -69,7 +71,8 @@ fn check_dead(jobs: &[(JobId, ClaimStatus)], died: &mut Died) -> Result<(), Stri
         if by.is_none()
             && let Some(front) = front.filter(|front| nth < *front)
         {
-            // One request can insert several jobs, which reach the front one after another.
+            // One request can insert several jobs, each of which is briefly next to run, so any of
+            // them may be the replacement.
             let is_waiting = |(_, it): &&(JobId, ClaimStatus)| !it.state.is_final();
             let mut newer = jobs[nth + 1..=front].iter().filter(is_waiting).map(|(job, _)| *job);
             *by = newer.find(|job| own.replaced_by == Some(*job)).or(Some(jobs[front].0));
@@ -81,7 +84,7 @@ fn check_dead(jobs: &[(JobId, ClaimStatus)], died: &mut Died) -> Result<(), Stri
     Ok(())
 }
 
-/// Checks the jobs of one key, which are oldest first.
+/// Checks the jobs of one debounce key. `jobs` is sorted oldest first.
 fn check_key(jobs: &[(JobId, ClaimStatus)], died: &Died) -> Result<(), String> {
     for (nth, (job, own)) in jobs.iter().enumerate() {
         let Some(by) = own.replaced_by.filter(|_| !died.contains_key(job)) else { continue };
@@ -120,7 +123,8 @@ mod tests {
     use crate::id::FencingToken;
     use crate::jobs::deque::fixtures::id;
 
-    /// Each job is a state, a token, and the position of its replacement.
+    /// Returns `true` if the jobs pass the checks. Each job is given as its state, its fencing
+    /// token, and the index of the job that replaced it.
     fn check(jobs: &[(JobState, u64, Option<usize>)]) -> bool {
         let ids = [id(0), id(1), id(2)];
         let row = |&(state, token, by): &(JobState, u64, Option<usize>)| {

@@ -1,6 +1,6 @@
 //! Checks that the space in use never exceeds the deque's capacity. This counts the space for
-//! queued jobs, offered jobs, inserts, prefetching and stealing. Only recovered orphan claims may
-//! exceed the capacity.
+//! queued jobs, jobs offered to thieves, inserts, prefetching and stealing. The capacity may be
+//! exceeded only when the node recovers jobs that it had claimed but was not tracking.
 //!
 //! See `jobs::deque` and invariant 5 in `ARCHITECTURE.md`.
 
@@ -12,8 +12,8 @@ use crate::sim::world::Transition;
 
 #[derive(Debug, Default)]
 pub(super) struct DequeSpaceBounded {
-    /// For each host: its process number, the space that it was allowed after its last event, and
-    /// the number of jobs that it has readopted.
+    /// For each host: its process number, the deque space that it was allowed after its last event,
+    /// and the number of untracked claims that it has recovered.
     used: BTreeMap<HostIx, (u64, usize, u64)>,
 }
 

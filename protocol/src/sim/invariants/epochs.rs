@@ -1,4 +1,5 @@
-//! Checks that epochs increase by one, and that applying all membership events gives the snapshot.
+//! Checks that each membership event has the next epoch number, and that applying all events gives
+//! the membership snapshot.
 //!
 //! See `ARCHITECTURE.md`, "A membership change, from a datagram to the ring".
 
@@ -13,7 +14,7 @@ use crate::sim::machines::Output;
 use crate::sim::world::Invariant;
 use crate::sim::world::Transition;
 
-/// A model subscriber of each host's process.
+/// Tracks the membership of each host's process as a subscriber to its events would see it.
 #[derive(Debug, Default)]
 pub(super) struct Epochs {
     views: BTreeMap<HostIx, SubscriberView>,

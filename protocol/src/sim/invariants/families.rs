@@ -16,7 +16,7 @@ use crate::store::flows::mailbox::ChildKind;
 
 #[derive(Debug, Default)]
 pub(super) struct UnwoundFamilies {
-    /// A compensation that an operator has retried is an ordinary job.
+    /// The jobs that an operator has retried. A retried compensation is treated as an ordinary job.
     retried: BTreeSet<JobId>,
 }
 

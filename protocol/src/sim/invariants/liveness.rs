@@ -1,13 +1,15 @@
-//! Checks that due jobs start, and that a limit's permits go to the higher priorities.
+//! Checks that due jobs start, and that a limit's permits go to the jobs with higher priority.
 //!
 //! A job is *startable* while it is due and some node has a free slot and no obstacle for it. A job
 //! must not stay startable for [`STARTS_WITHIN`] while either of these holds:
 //!
-//! - Its limits have free permits, and no job of equal or higher priority starts instead. Permits
-//!   that live nodes hold only for unstarted claims count as free.
-//! - Jobs of a lower priority keep starting under one of its limits, and none of its own priority does.
+//! - The job's limits have free permits, and no job of equal or higher priority starts instead.
+//!   Permits that live nodes hold only for unstarted claims count as free.
+//! - Jobs of a lower priority keep starting under one of the job's limits, and no job of its own
+//!   priority does.
 //!
-//! An actor's message needs no slot, only a host without per-node limits.
+//! A message to a durable actor needs no free slot. It is startable if some node that has its
+//! handler has no per-node limits.
 //!
 //! After a fault, the check is suspended for [`RECOVERY`], so that the mesh can notice the fault.
 
@@ -24,17 +26,18 @@ use crate::sim::world::{Invariant, Transition, World};
 use crate::store::limits::gates::{Gate, Names};
 use crate::time::Instant;
 
-/// The deadline for a startable job. It covers a lane being overtaken (2 s), plus one poll with
-/// jitter.
+/// The time within which a startable job must start. It allows 2 s for other lanes to go ahead of
+/// the job's lane, plus one polling interval with jitter.
 const STARTS_WITHIN: Duration = Duration::from_millis(3_500);
 
-/// The grace period after a fault. It covers the fallback poll of a node that has missed every
-/// nudge.
+/// How long the check is suspended after a fault. This is long enough for a node that has missed
+/// every nudge to find the jobs by polling the store.
 const RECOVERY: Duration = Duration::from_secs(12);
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 
-/// Every eighth claim takes the lowest priority, so a job may be overtaken now and then.
+/// How often a waiting job may be overtaken by lower priorities. This is not zero, because every
+/// eighth claim takes the jobs with the lowest priority.
 const OVERTAKEN_MAX: u32 = 2;
 
 /// The time of the latest job start, by priority.
@@ -51,7 +54,7 @@ impl LastStarts {
 #[derive(Debug, Default)]
 struct StartableJob {
     since: Instant,
-    /// When each scope's limit last had no permit for the job.
+    /// For each `LimitScope`, the last time that its limit had no free permit for the job.
     closed_at: [Instant; 4],
     overtaken: u32,
 }

@@ -20,10 +20,12 @@ use crate::store::limits::rules::Limit;
 /// later, so each poll marks its run as overlapping all runs that started since its previous poll.
 #[derive(Debug, Default)]
 pub(super) struct MeshConcurrency {
-    /// For each run of a gate, in start order: the number of concurrent runs and the limit when it
-    /// started. The entry is `None` if the run started before a changed limit had to take effect.
+    /// For each gate, one entry per run, in start order: the number of concurrent runs, and the
+    /// limit, when that run started. The entry is `None` if the run started so soon after a limit
+    /// changed that the new limit did not have to apply yet.
     overlaps: BTreeMap<Gate, Vec<Option<(u32, u32)>>>,
-    /// For each run, how many runs of the gate had started at its previous poll.
+    /// For each run and gate, how many runs had started at that gate when the run's handler was
+    /// last polled.
     seen: BTreeMap<(Claim, Gate), usize>,
 }
 
@@ -64,12 +66,13 @@ impl Invariant for MeshConcurrency {
     }
 }
 
-/// Checks that no time window has more starts than the rate plus the burst allows. A start that is
-/// undone does not count.
+/// Checks that no time window has more job starts than a rate limit and its burst allowance permit.
+/// A start that is undone does not count.
 #[derive(Debug, Default)]
 pub(super) struct MeshRates {
     jobs: BTreeMap<JobId, Arc<JobSpec>>,
-    /// The times of each gate's starts, in milliseconds, under its current limit.
+    /// For each gate, the times in milliseconds at which jobs have started since its limit last
+    /// changed.
     starts: BTreeMap<Gate, Vec<(JobId, u64)>>,
     limits: BTreeMap<Gate, Limit>,
 }

@@ -103,7 +103,8 @@ fn is_replaced(
     }
 }
 
-/// Returns `true` if a claim has parked a queued job for a mesh-wide limit.
+/// Returns `true` if a claim request has parked a queued job because a mesh-wide limit had no free
+/// permit.
 fn is_parked(world: &World, applied: &Applied, before: &ClaimStatus, after: &ClaimStatus) -> bool {
     matches!(applied.call, SimStoreCall::Claim(_) | SimStoreCall::Host(HostRequest::Claim(_)))
         && !world.limit_rules().is_empty()
@@ -296,10 +297,11 @@ fn follows_parent(world: &World, applied: &Applied, change: &RowChange) -> bool 
     }
 }
 
-/// Returns `true` if a valid turn explains the change.
+/// Returns `true` if the change is a valid part of a durable actor's turn.
 ///
-/// A turn changes only its actor's messages and timers, and inserts only the jobs that it names. It
-/// needs a lease, and its leader must still be running.
+/// A turn may change only its actor's messages and timers, and insert only the jobs that its
+/// request lists. The node needs a valid lease, and the turn's first message (its leader) must
+/// still be running.
 fn is_in_turn(
     world: &World,
     applied: &Applied,
@@ -342,7 +344,7 @@ fn is_in_turn(
             turn.leader.is_some() && turn.followers.iter().any(|it| it.0 == *job)
         }
         (Some(Scheduled | Queued | Claimed), None) => spec.is_timer() && applied.ends_timer(job),
-        // A fired timer's message displaces this job from the front.
+        // The message of a fired timer goes ahead of this message, which has to wait again.
         (Some(Queued), Some(Scheduled)) => turn.fires.is_some(),
         (Some(Claimed | Running), Some(Scheduled | Cancelled)) => {
             turn.fires.is_some() && is_own(before) && has_new_token

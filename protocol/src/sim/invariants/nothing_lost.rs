@@ -60,8 +60,9 @@ pub fn settled(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that no job is stranded, and that every acknowledged job has finished unless a failover
-/// has lost its insert. Unlike [`settled`], this can hold after a loss of commits.
+/// Checks that every submitted job has finished, except for acknowledged jobs whose insert was lost
+/// in a database failover. Unlike [`settled`], this check can pass after the store has lost
+/// commits.
 ///
 /// # Errors
 /// Returns a description of the first job that has not finished.

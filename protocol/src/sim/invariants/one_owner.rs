@@ -1,5 +1,6 @@
-//! Checks that a job has one owner. Each token is issued to one generation of one node, whose lease
-//! is valid at that time, and a job is held exactly while it is claimed or running.
+//! Checks that a job has at most one owner. Each fencing token is issued to one generation of one
+//! node, whose lease is valid at that time, and a job has an owner exactly while it is claimed or
+//! running.
 //!
 //! See invariant 1 in `ARCHITECTURE.md`.
 

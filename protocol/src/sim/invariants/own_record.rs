@@ -1,5 +1,5 @@
-//! Checks that only a node itself advances its record. No peer knows a higher incarnation of a
-//! running process than the process does, and no process is marked as left unless it was told to
+//! Checks that only a node itself advances its member record. No peer knows a higher incarnation of
+//! a running process than the process does, and no process is marked as left unless it was told to
 //! leave.
 //!
 //! Source: SWIM (DSN 2002), section 4.2: only a member itself increments its incarnation number.

@@ -50,7 +50,8 @@ impl Invariant for PrerequisitesFirst {
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         let inserted = applied.inserted();
         for (at, spec) in inserted.iter().enumerate() {
-            // A missing job counts as finished, and so does one that the same request inserts later.
+            // A prerequisite that is not in the store counts as finished, and so does one that the
+            // same request inserts later.
             let is_later = |job| inserted[at..].iter().any(|later| later.id == job);
             let is_older = |job| world.status_of(&job).is_some() && !is_later(job);
             let is_there = |it: &Prerequisite| is_older(it.job) || it.must_succeed;

@@ -1,4 +1,5 @@
-//! Checks that a node holds only jobs of the queues that it serves, and keeps to their caps.
+//! Checks that a node holds only jobs of the queues that it serves, and gives no queue more slots
+//! than its cap.
 
 use crate::sim::store::Applied;
 use crate::sim::world::{Invariant, Transition, World};

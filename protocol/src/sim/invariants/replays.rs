@@ -1,6 +1,6 @@
-//! Checks that suspension is invisible. Once a step has started, every replay of that run sees the
-//! same earlier results and handled failures, in the same order, and reruns none of the earlier
-//! steps.
+//! Checks that a flow cannot observe that it was suspended. Once a step has started, every replay
+//! of that run sees the same earlier results and handled failures, in the same order, and reruns
+//! none of the earlier steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ type StepHistory = Vec<(String, Arc<str>)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Replays {
-    /// For each run, the longest history that preceded the start of a step.
+    /// For each run of a flow, the longest list of step results that the handler had seen when it
+    /// started a step.
     histories: BTreeMap<(JobId, u32), StepHistory>,
 }
 

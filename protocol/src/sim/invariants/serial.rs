@@ -1,5 +1,6 @@
 //! Checks that jobs with the same serial key start in insertion order, each after the previous one
-//! has finished. The message of an actor's timer goes first, which `timers.rs` checks.
+//! has finished. The exception is the message of a durable actor's fired timer, which goes ahead of
+//! the others. `timers.rs` checks its order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ impl Invariant for SerialJobs {
             jobs.insert(if spec.origin == fired_origin() { 0 } else { jobs.len() }, spec.id);
         }
         for change in &applied.changes {
-            // The followers of a turn succeed without a start.
+            // In an actor's turn, the messages after the first go straight to `Succeeded`, without
+            // being stored as `Running`.
             let may_follow = change.before.is_some() && !applied.call.turns().is_empty();
             let starts = |of: &crate::store::ClaimStatus| {
                 of.state == JobState::Running || (may_follow && of.state == JobState::Succeeded)

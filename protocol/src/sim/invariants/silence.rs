@@ -1,7 +1,7 @@
 //! Checks that a mesh sends no steal requests once it has been idle for a while.
 //!
-//! The grace period is the backoff after a failed request, because a thief contacts its lifelines
-//! once more when that ends. See `jobs::steal`.
+//! The allowed time covers the backoff after a failed steal request, because when that backoff
+//! ends, a thief asks its peers once more to register as their lifeline. See `jobs::steal`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,8 +30,9 @@ impl Invariant for IdleMeshSilent {
     }
 
     fn check(&mut self, transition: &Transition<'_>) -> Result<(), String> {
-        // A restart or an outage resets the idle time. A new process contacts its lifelines, and
-        // during an outage jobs may be waiting although no row changes.
+        // A restart or a store outage resets the idle time. A new process sends steal requests to
+        // register as a lifeline, and during an outage jobs may be waiting although the store does
+        // not change.
         let process = transition.world.hosts()[transition.host].process;
         let has_restarted =
             self.processes.insert(transition.host, process).is_some_and(|it| it != process);

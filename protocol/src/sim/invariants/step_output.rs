@@ -1,7 +1,7 @@
-//! Checks that a flow's output has no gaps, and that each finished step's item comes from the
-//! attempt whose result was stored.
+//! Checks that a flow's output has no gaps, and that the output item of each finished step comes
+//! from the attempt whose result was stored.
 //!
-//! A simulated step emits and returns the token of its attempt.
+//! A simulated step uses its attempt's fencing token both as its output item and as its result.
 
 use crate::output::entry::{ChunkBody, OutputEntry, current};
 use crate::sim::jobs::{Output as JobsOutput, StepBegan};
@@ -35,7 +35,8 @@ fn check_flow(
             .iter()
             .any(|it| matches!(it, OutputEntry::Item(it) if (it.run, it.step.as_deref()) == own));
         let items = kept.iter().filter(|it| (it.run, it.step.as_deref()) == own);
-        // The message of a handled failure ends with the token too.
+        // Compare the last word of the result, because the error message of a handled failure also
+        // ends with the fencing token.
         if has_emitted && !items.map(|it| it.value.get()).eq(result.rsplit(' ').take(1)) {
             return Err(format!(
                 "`{name}` of {job} has returned {result}, but the output is {kept:?}"

@@ -118,7 +118,7 @@ fn debounce_exception_allows_only_replacement_writes() {
     let world = world();
     let unowned = |state| ClaimStatus { owner: None, ..held(state, "a", 1) };
     let replaced = |state, by| ClaimStatus { replaced_by: Some(id(by)), ..unowned(state) };
-    // The request finishes no attempt.
+    // Checks a change made by a request that does not finish any attempt.
     let is_allowed = |before: ClaimStatus, after: ClaimStatus| {
         let applied = applied(&[], vec![change(Some(before), after)]);
         no_stale_write::NoStaleWrite.check_store(&world, &applied).is_ok()

@@ -1,7 +1,8 @@
 //! Checks that no tick of a schedule is lost or enqueued twice.
 //!
-//! Each tick that a cursor passes gets one new job in the same swap, or is recorded as skipped or as
-//! a duplicate. A swap has no other jobs, except for that of a trigger.
+//! When a write advances a schedule past a tick, the same write must insert one new job for that
+//! tick, or record the tick as skipped or as a duplicate. The write inserts no other jobs, except
+//! for the job of a manual trigger.
 
 use crate::schedule::ticks::{is_rewound, job_id};
 use crate::schedule::{ScheduleDefinition, Timetable};
@@ -30,7 +31,8 @@ impl Invariant for TicksOnce {
         if to_ms < from_ms && !is_rewound(from_ms, to_ms) {
             return Err(format!("the cursor of {name} returns from {from_ms} to {to_ms}"));
         }
-        // A new timetable starts at the present.
+        // If the cron expression has changed, the schedule starts from the current time, so no past
+        // ticks are expected.
         let timetable = Periodic::of(&after.definition).filter(|_| before.definition.cron == *cron);
         let next = |ms: &u64| timetable?.after(*ms).filter(|tick| *tick <= to_ms);
         let ticks = std::iter::successors(next(&from_ms), next);

@@ -1,5 +1,5 @@
-//! Checks that an actor's timer never fires early, and keeps the order of its due time among the actor's
-//! timers and messages.
+//! Checks that a durable actor's timer never fires early, and that it is ordered by its due time
+//! among the actor's other timers and messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,14 +46,15 @@ impl Invariant for TimersInOrder {
         let changes = || applied.changes.iter().filter_map(|it| Some((it, hosted.get(&it.job)?)));
         for (RowChange { job, before, after }, spec) in changes() {
             let state = after.as_ref().map(|it| it.state);
-            // A call can start before it is inserted, so order it by the time it was sent.
+            // A direct call to an actor can start before it is inserted into the store, so order it
+            // by the time it was sent.
             let wanted = world.with_jobs().clients.wanted.get(job);
             let call = wanted.filter(|it| matches!(it.message, Some((Path::Call, _))));
             let called_ms = call
                 .map(|it| now_ms - world.now().as_micros() / 1_000 + it.sent.as_micros() / 1_000);
             let due_ms = *self.due_ms.entry(*job).or_insert_with(|| match spec.due {
                 Due::After { ms } => now_ms + ms,
-                // A call is inserted only after it has run.
+                // This is a direct call to an actor, which was inserted only after it had run.
                 _ if state == Some(JobState::Succeeded) => {
                     let sent = world.with_jobs().clients.wanted[job].sent;
                     now_ms - world.now().as_micros() / 1_000 + sent.as_micros() / 1_000
@@ -68,7 +69,8 @@ impl Invariant for TimersInOrder {
             let is_in_line = state == Some(JobState::Succeeded)
                 && spec.origin != fired_origin()
                 && !self.attempted.contains(job);
-            // An earlier message of the same turn may have voided a timer.
+            // An earlier message of the same turn may have removed a timer, so check that it is
+            // still in the store.
             let waits = |it: &JobSpec| it.is_timer() && world.status_of(&it.id).is_some();
             if let Some(first) = (has_fired || is_in_line)
                 .then(|| {

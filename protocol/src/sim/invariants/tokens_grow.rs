@@ -1,5 +1,5 @@
-//! Checks that a job's token never decreases and increases at every change of owner, and that a
-//! finished job does not change.
+//! Checks that a job's fencing token never decreases, that it increases at every change of owner,
+//! and that a finished job does not change.
 //!
 //! See invariant 1 in `ARCHITECTURE.md`.
 

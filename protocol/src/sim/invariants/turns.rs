@@ -1,6 +1,8 @@
-//! Checks that an actor has one turn at a time on a node, and that turns obey limits and pauses.
+//! Checks that a durable actor has one turn at a time on a node, and that turns respect limits and
+//! paused queues.
 //!
-//! A message with a claim is also subject to the job invariants. Calls and followers have no claim.
+//! A message with a claim is also subject to the job invariants. Direct calls have no claim, and
+//! neither do the messages after the first in a turn.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +47,8 @@ impl Invariant for LimitedTurns {
             let Some(spec) = world.with_jobs().store.hosted.get(job) else { continue };
             let is_unclaimed = after.as_ref().is_some_and(|it| it.state == JobState::Succeeded)
                 && before.as_ref().is_none_or(|it| it.state != JobState::Running);
-            // A follower has started with its leader, which may have been before the pause.
+            // Check only direct calls. A stored message counts as started with the first message of
+            // its turn, which may have been before the queue was paused.
             let is_paused = before.is_none() && world.is_held_back(job);
             if is_unclaimed && (is_paused || world.limit_rules().restricts(spec)) {
                 return Err(format!("{job} has bypassed a pause or a mesh-wide limit"));

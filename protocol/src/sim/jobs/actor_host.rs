@@ -15,8 +15,8 @@ use crate::machine::Machine;
 use crate::store::Release;
 use crate::time::Instant;
 
-/// A host counts as busy-looping if its deadline is still in the past after this many consecutive
-/// timeouts.
+/// An actor host counts as busy-looping if its deadline is still in the past after this many
+/// consecutive timeouts.
 const OVERDUE_MAX: u32 = 3;
 
 impl Jobs {
@@ -48,7 +48,7 @@ impl Jobs {
         self
     }
 
-    /// Sends an input to the host, if the node has one.
+    /// Sends an input to the actor host, if the node has one.
     pub(super) fn post_to_host(&mut self, from: NodePart, input: Input) {
         if self.actors.is_some() {
             self.post(from, Message::Actors(ToActors::Input(input.into())));

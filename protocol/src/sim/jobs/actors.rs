@@ -18,7 +18,7 @@ pub struct Actors {
     pub(super) is_flush_sent: bool,
     pub(super) is_draining: bool,
     pub(super) overdue: u32,
-    /// How often the host's timer has fired.
+    /// The number of times that the actor host's timer has fired.
     pub timeouts: u64,
 }
 

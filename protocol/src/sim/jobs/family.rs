@@ -1,4 +1,5 @@
-//! Varies the families of simulated flows that have a serial key, to make them harder to unwind.
+//! Adds serial keys, limit keys and nested flows to the children and compensations of simulated
+//! flows that have a serial key, to make them harder to unwind.
 
 use std::sync::Arc;
 
@@ -6,8 +7,8 @@ use crate::job::JobSpec;
 use crate::store::SaveStep;
 use crate::store::flows::mailbox::ChildKind;
 
-/// Puts the jobs of a step under the limit key of their `flow`, makes the first child a flow too, and
-/// gives each compensation the serial key `a`, `b` or none.
+/// Changes the jobs that `step` inserts: all get the limit key of `flow`, the first child becomes a
+/// flow too, and each compensation gets the serial key `a`, `b` or none.
 pub(super) fn vary(flow: &JobSpec, mut step: SaveStep) -> SaveStep {
     if flow.terms.serial.is_none() {
         return step;

@@ -1,4 +1,4 @@
-//! The simulated handler of a flow, which runs a script by the real [rules](crate::flow).
+//! The simulated handler of a flow, which runs a script using the production [rules](crate::flow).
 
 mod attempt;
 mod emit;
@@ -61,7 +61,8 @@ impl Flow {
         self.attempt.wakes_at.get()
     }
 
-    /// Returns `true` if the handler is gone, and the attempt only waits for the store.
+    /// Returns `true` if the handler has returned or was dropped, and the attempt only waits for
+    /// the store's replies.
     pub(super) fn is_concluding(&self) -> bool {
         self.attempt.is_concluding.get()
     }

@@ -17,27 +17,30 @@ use crate::store::NewJob;
 pub struct Ledger {
     /// The messages that have changed the state, in order.
     pub entries: Vec<JobId>,
-    /// The timers by name, each with its first job and the number of ticks left.
+    /// The timers by name, each with the id of its first job and the number of times it has yet to
+    /// fire.
     pub armed: BTreeMap<u8, (JobId, u8)>,
     /// The number of ticks received from timers that were already reset, cleared or used up.
     pub stray_ticks: u32,
-    /// The number of entries written by versions that have this field.
+    /// The field that `Version::NewField` adds. It counts the entries written by versions that know
+    /// this field.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     marks: Option<usize>,
 }
 
-/// A release of the code of [`Ledger`].
+/// A simulated release of the application code that defines [`Ledger`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     /// The first release.
     First,
     /// Adds a field, which the first release ignores.
     NewField,
-    /// Also raises the format, so the other releases cannot read its states.
+    /// Adds the field and also raises the state's format number, so the other releases cannot read
+    /// the states that it writes.
     NewFormat,
 }
 
-/// The effect of a message that succeeds. All but `Read` add an entry.
+/// What a message does to the ledger if it succeeds. Every variant except `Read` adds an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LedgerOp {
     /// Changes nothing.
@@ -56,7 +59,7 @@ pub enum LedgerOp {
         /// How many times the timer fires. 0 clears it.
         ticks: u8,
     },
-    /// A tick of the timer with this name and first job.
+    /// The message of a fired timer. Contains the timer's name and the id of its first job.
     Tick(u8, JobId),
 }
 
@@ -65,7 +68,7 @@ pub enum LedgerOp {
 pub struct LedgerReply {
     /// The number of entries before the message.
     pub position: usize,
-    /// The value of the new field before the message, if the node's [`Version`] has it.
+    /// The ledger's `marks` field before the message, if the node's [`Version`] has that field.
     pub marks: Option<usize>,
 }
 
@@ -101,7 +104,8 @@ impl Ledger {
             it.entries.push(job.id);
             it.marks = it.marks.map(|marks| marks + 1);
         }
-        // A child message inherits its sender's run times and failures.
+        // A message that this handler sends reuses the current message's script of run times and
+        // failures.
         let child = |name, deed, serial| JobSpec {
             id: job.id.child(name),
             arguments: LedgerMessage { play, deed }.arguments(),

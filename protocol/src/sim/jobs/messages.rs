@@ -64,9 +64,10 @@ pub enum Message {
     ExecutorBatch(Vec<executor::Input>),
     /// A store response for a handler.
     Handler(Serial, ToHandler),
-    /// A hint for a running flow that the source with this digest may be ready.
+    /// Notifies a running flow that a signal or child that it awaits may be ready. The `u32` is a
+    /// hash of the mailbox source.
     Hint(JobId, u32),
-    /// An audit on its way from the deque to the executor.
+    /// An audit of the node's claims, on its way from the deque to the executor.
     AuditExecutor(Audit),
     /// An input for the lease keeper.
     Leases(lease::Input),
@@ -108,8 +109,8 @@ pub enum ToActors {
     Input(Box<host::Input>),
     /// Dispatches the effects of a complete batch of inputs.
     Flush,
-    /// An audit, or the cancellation of all handlers, on its way from the executor to the lease
-    /// keeper.
+    /// An input for the lease keeper that passes through the actor host on its way from the
+    /// executor: an audit of claims, or the cancellation of all handlers.
     Leases(lease::Input),
     /// The node begins to drain.
     Drain,
@@ -215,7 +216,7 @@ pub enum ToStealer {
 pub enum SimStoreCall {
     /// The deque inserts accepted jobs.
     Insert(InsertBatch<JobId>, Insert),
-    /// The deque retakes the jobs of an offer.
+    /// The deque takes back the jobs that it had offered to a thief.
     Retake(u64, Retake),
     /// The deque claims due jobs.
     Claim(ClaimDue),
@@ -223,9 +224,10 @@ pub enum SimStoreCall {
     NextDue(NextDue),
     /// The deque routes jobs to their nodes.
     Route(Route),
-    /// The stealer transfers the claims of an offer.
+    /// The stealer takes over the claims of the jobs that a victim has offered.
     Transfer(u64, Transfer),
-    /// The stealer reads back the result of a transfer from this victim.
+    /// The stealer lists this node's claims, to learn whether a transfer from this victim took
+    /// effect.
     ReadBack(Owner, u64, ClaimsOf),
     /// The executor starts jobs.
     Start(Vec<Serial>, Start),
@@ -263,7 +265,7 @@ pub enum SimStoreCall {
     ListClaims(Instant, ClaimsOf),
     /// The lease keeper records interrupted attempts.
     Interrupt(Finish),
-    /// The lease keeper readopts untracked claims.
+    /// The lease keeper recovers jobs that this node had claimed but was not tracking.
     Readopt(Readopt),
     /// The lease keeper lists a dead member's claims.
     ListClaimsOfDead(ClaimsOf),
@@ -317,7 +319,8 @@ impl SimStoreCall {
         }
     }
 
-    /// Returns the jobs that the request may insert outside turns.
+    /// Returns the jobs that the request may insert, except those inserted by durable actors'
+    /// turns.
     fn new_jobs(&self) -> &[crate::store::NewJob] {
         match self {
             Self::Insert(_, insert) | Self::Host(host::HostRequest::Insert(_, insert)) => {
@@ -348,7 +351,8 @@ impl SimStoreCall {
     /// Returns `true` if the sender can handle a lost response, which leaves the outcome unknown.
     pub(crate) fn tolerates_lost_response(&self) -> bool {
         match self {
-            // The executor must know of every job that was started.
+            // A response that starts jobs must not be lost, because the executor must know of every
+            // job that was started.
             Self::Insert(_, insert) => insert.jobs.iter().all(|job| !job.start),
             Self::Claim(claim) => claim.start == 0,
             Self::Transfer(..) | Self::ReadBack(..) | Self::Retake(..) | Self::Readopt(_) => true,

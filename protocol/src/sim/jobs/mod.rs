@@ -478,7 +478,8 @@ impl Jobs {
         self.dispatcher.capacity()
     }
 
-    /// Returns the reported changes of unserved handlers, with their times on this node's clock.
+    /// Returns the node's reports that a handler has become unserved or served again, with their
+    /// times on this node's clock.
     pub(super) fn service_changes(&self) -> &[(Instant, ServiceChange)] {
         &self.service_changes
     }

@@ -26,7 +26,7 @@ pub enum Output {
     AskOfSchedules(schedule::messages::ScheduleCall),
     /// A hint to a peer, by datagram.
     Hint(NodeId, DatagramBody),
-    /// A hint through the store, to one node or to all.
+    /// A hint to send through the store, either to one node or, if `None`, to all nodes.
     Relay(Option<NodeId>, Hint),
     /// A frame for a peer's actor host.
     Frame(NodeId, crate::durable::HostFrame),
@@ -39,7 +39,7 @@ pub enum Output {
     Offer(RequestId, Offer),
     /// Reports to a victim which jobs of an offer the thief got.
     Settle(NodeId, u64, Vec<JobId>),
-    /// Connections to victims are closed.
+    /// Close all connections to steal victims.
     Disconnect,
     /// A handler was polled.
     Polled(HandlerPoll),
@@ -50,7 +50,7 @@ pub enum Output {
     Accepted(JobId, Result<JobId, Refused>),
     /// The outcome for a caller that awaits a job.
     Outcome(WaiterId, AwaitReply),
-    /// Check whether the process of this lease has exited.
+    /// Check whether the process that holds this owner's lease has exited.
     CheckProcess(Owner),
     /// The node has a new generation.
     GenerationChanged(Generation),

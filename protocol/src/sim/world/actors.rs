@@ -35,7 +35,7 @@ impl World {
         self.hosts[host].machines.as_ref()?.jobs.as_deref()
     }
 
-    /// Sends a client's message to the actor whose address is the key of `order`. The client
+    /// Sends a client's message to the durable actor whose address is `order.key`. The client
     /// retries with the same id, on any node, until the message is acknowledged.
     pub fn message(&mut self, host: HostIx, path: Path, mut order: JobPlan, op: LedgerOp) -> JobId {
         (order.terms.serial, order.pinned) = (order.key.as_deref().map(Arc::from), true);
@@ -79,7 +79,8 @@ impl World {
         });
     }
 
-    /// Delivers a frame in order, or loses it. Each end may or may not notice the loss.
+    /// Delivers a frame to a peer's actor host in order, or loses it. The sender and the receiver
+    /// each may or may not notice a loss.
     pub(super) fn send_to_host(&mut self, from: HostIx, to: &NodeId, frame: &HostFrame) {
         let jobs = self.hosts[from].machines.as_ref().and_then(|it| it.jobs.as_deref());
         let is_relayed = jobs.is_some_and(|it| it.links.is_unlinked(to));

@@ -148,13 +148,14 @@ impl World {
         self.operated(job, is_done)
     }
 
-    /// Returns the steps that a flow has discarded by continuing.
+    /// Returns the steps that a flow discarded when it continued in a new run.
     pub fn past_steps(&self, job: &JobId) -> Vec<StepRecord> {
         self.with_jobs().store.past_steps.get(job).cloned().unwrap_or_default()
     }
 
     fn operated(&mut self, job: JobId, is_requeued: bool) -> bool {
-        // The changes must not be attributed to the next request.
+        // Discard the operator's row changes, so that the invariants do not attribute them to the
+        // next request.
         self.with_jobs_mut().store.take_changes();
         if is_requeued {
             self.check_invariants(0, |_, invariant| {

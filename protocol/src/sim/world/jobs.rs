@@ -57,9 +57,9 @@ impl World {
         store.standby = Some(store.table.clone());
     }
 
-    /// Promotes the store's standby. The fencing tokens jump, and if the store detects a loss of
-    /// commits, all leases are void. After a loss, the invariants that rely on durable commits are
-    /// not checked.
+    /// Promotes the store's standby database. The fencing tokens jump ahead, and if the store
+    /// detects that commits were lost, all leases become invalid. Once commits were lost, the
+    /// invariants that rely on durable commits are no longer checked.
     pub fn fail_over(&mut self, is_loss_detected: bool) {
         if self.with_jobs().store.standby.is_some() {
             self.invariants.retain(|invariant| !invariant.needs_durable_commits());
@@ -82,7 +82,7 @@ impl World {
         self.hosts[host].queues = queues;
     }
 
-    /// Returns the changes of unserved handlers that a running host has reported.
+    /// Returns a running host's reports that a handler has become unserved or served again.
     pub fn service_changes(&self, host: HostIx) -> Vec<ServiceChange> {
         let machines = self.hosts[host].machines.as_ref();
         let changes = machines.and_then(|machines| machines.jobs.as_ref());
@@ -146,7 +146,8 @@ impl World {
         let applies_at = self.now() + STARTED_AHEAD_WAIT_MAX * u32::from(has_jobs);
         let store = &mut self.with_jobs_mut().store;
         store.table.apply(now, &set).expect("the model does as it is told");
-        // The revoked claims must not be attributed to the next request.
+        // The new limit may have revoked claims. Discard those row changes, so that the invariants
+        // do not attribute them to the next request.
         store.take_changes();
         store.limits_apply_at = applies_at;
     }
@@ -194,7 +195,8 @@ impl World {
         response.expect("the request needs no lease")
     }
 
-    /// Notifies running flows of new mail. Notices are lost at the same rate as datagrams.
+    /// Notifies running flows of new entries in their mailboxes. These notices are lost at the same
+    /// rate as datagrams.
     fn hint_flows(&mut self) {
         for (job, digest) in self.with_jobs_mut().store.table.take_mail() {
             let owner = self.status_of(&job).and_then(|it| it.owner);
@@ -367,8 +369,8 @@ impl World {
     pub(super) fn ask_store<const N: usize>(&mut self, host: HostIx, calls: [SimStoreCall; N]) {
         let now = self.now();
         let mut at = now + self.store_delay();
-        // Keep the order only within each part. A real store receives all of a node's requests in
-        // order, but no code may rely on that.
+        // Keep requests in order only if the same part of the node sent them. A real store receives
+        // all of a node's requests in order, but no code may rely on that.
         for call in calls.iter().chain(&calls) {
             at = in_order(&mut self.hosts[host].arrivals.to_store, call.part(), at);
         }

@@ -62,7 +62,7 @@ impl Transition<'_> {
     }
 }
 
-/// A scheduler's swap that has taken effect.
+/// A scheduler's successful compare-and-swap of a schedule's record.
 #[derive(Debug)]
 pub struct Swap {
     /// The record before the swap, if there was one.
@@ -555,7 +555,8 @@ impl World {
             }
             Effect::GenerationTooLow { at_least } => {
                 let (id, mine) = (self.hosts[host].id.clone(), self.hosts[host].me().generation);
-                // As in a real store, a process that has registered since then now owns the name.
+                // As in a real store, a process that has registered this node name after this one
+                // now owns the name.
                 let newest = self.generations.get(&id).copied().unwrap_or_default();
                 if newest > mine {
                     self.end(host, HostExit::Fenced(newest));
@@ -611,7 +612,7 @@ impl World {
         }
     }
 
-    /// Sends a message from one machine of a host to another.
+    /// Sends a message between two state machines of the same host.
     pub(super) fn post(&mut self, host: HostIx, input: Input) {
         let takes = within(&mut self.rng, &self.network.faults.mailbox);
         let it = &mut self.hosts[host];

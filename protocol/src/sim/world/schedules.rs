@@ -97,8 +97,9 @@ impl World {
 
     fn swap(&mut self, host: HostIx, swap: &SwapSchedule) -> StoreResult<Swapped> {
         let (now, before) = (self.store_time(), self.schedule_record(&swap.key));
-        // The job invariants see the swap as an insert. First submit that insert with a forced
-        // failure, so that the simulated store tracks its rows.
+        // The job invariants treat a schedule's compare-and-swap as an insert. First submit that
+        // insert with a forced failure, so that the simulated store starts tracking the new jobs
+        // without creating them.
         let insert = swap.insert.clone().map(|insert| {
             let mut pending = PendingInserts::default();
             pending.push(Vec::new(), insert.jobs[0].spec.id);

@@ -16,7 +16,7 @@ use crate::time::Instant;
 use crate::wire::stream::{FRAME_HEADER_BYTES, Offer, StealFrame, decode_frame, encode_frame};
 
 impl World {
-    /// Returns when a thief last sent a request or a settlement.
+    /// Returns when any thief last sent a steal request, or reported which offered jobs it took.
     pub fn last_steal(&self) -> Option<Instant> {
         self.with_jobs().links.last_sent
     }
@@ -88,8 +88,8 @@ impl World {
                 && link.thief_process == process
                 && self.hosts[link.victim].id == *victim
         };
-        // Use the connection to the victim's newest process. Without a connection, the settlement
-        // is dropped.
+        // Use the connection to the victim's newest process. If there is no connection, the
+        // `Settle` frame is dropped.
         let Some(link) = self.with_jobs().links.open.keys().rfind(is_it).copied() else { return };
         let now = self.now();
         self.with_jobs_mut().links.last_sent = Some(now);

@@ -1,4 +1,4 @@
-//! The texts that every reader of the JSON form must accept or reject.
+//! JSON descriptions of jobs that every parser of that format must accept or reject.
 
 use meshwork_actors::request::json::read_jobs;
 use meshwork_actors::store::messages::StoreHandle;
@@ -201,7 +201,7 @@ pub fn rejected() -> Vec<(String, &'static str)> {
     cases
 }
 
-/// Asserts that `store` has the jobs of a valid text, as the library reads them.
+/// Asserts that the jobs in `store` equal those that the library parses from the valid JSON `text`.
 pub async fn assert_stored(store: &StoreHandle, text: &str) {
     for request in read_jobs(text.as_bytes()).unwrap() {
         let stored = store.call(ReadJob { job: request.id }).await.unwrap();
@@ -214,7 +214,7 @@ pub async fn assert_stored(store: &StoreHandle, text: &str) {
     }
 }
 
-/// Asserts that `error` is the one that a rejected case names.
+/// Asserts that `error` contains the text that a case from `rejected` expects.
 pub fn assert_error((text, part): &(String, &str), error: &str) {
     assert!(error.to_lowercase().contains(part), "{text:.200}: {error}");
 }

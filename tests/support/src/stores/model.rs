@@ -56,9 +56,11 @@ enum Step {
     Signal(PostSignal),
     Continue(Continue),
     Rewind(Rewind),
-    /// Appends this many entries to the job's output. With 0, it repeats the last chunk.
+    /// Appends this many entries to the job's output. If the number is 0, sends the previous append
+    /// again.
     Append(Claim, u64),
-    /// Each running job with a serial key commits a serial chunk with up to this many followers.
+    /// Each running job with a serial key commits a serial chunk that includes up to this many of
+    /// the jobs behind it.
     SerialChunks(usize),
     /// The node opens and closes the turns of some actors.
     Host(Owner, Vec<TurnPlan>),
@@ -315,7 +317,8 @@ fn some_at_limit() -> impl Strategy<Value = ClaimFilter> {
     prop_oneof![2 => Just(ClaimFilter::default()), 1 => some]
 }
 
-/// Generates a claim with arbitrary exclusions, tenant weights and reserve.
+/// Generates a claim request with arbitrary exclusions, tenant weights, and rules for jobs that are
+/// reserved for other nodes.
 fn some_claim_due(owner: impl Strategy<Value = Owner>) -> impl Strategy<Value = Step> {
     let reserve = (select(vec![0, 3, 50]), 0_usize..4)
         .prop_map(|(ms, need)| Reserve { age: Duration::from_millis(ms), need });
@@ -354,7 +357,8 @@ fn backlog_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Generates steps that pass a serial key from job to job, mixed with general steps.
+/// Generates steps in which the jobs of one serial key run one after another, mixed with general
+/// steps.
 fn chain_step() -> impl Strategy<Value = Step> {
     let link = (some_job(), 0..8).prop_map(|(job, oddity)| {
         let terms = Terms { serial: Some("s".into()), ..job.spec.terms.clone() };
@@ -771,7 +775,8 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
     }
 }
 
-/// Searches with small scans. The order of waiting jobs is specific to each store.
+/// Searches with small scans, and sorts the result by id, because each store has its own order of
+/// waiting jobs.
 async fn found(t: &Subject, statuses: &[JobStatus]) -> Vec<FoundJob> {
     let mut query = JobQuery::default();
     query.statuses = statuses.to_vec();
@@ -852,7 +857,8 @@ fn assert_no_cycle(waits: &Waits) {
     assert!(blocked.is_empty(), "these jobs wait for each other: {blocked:?}");
 }
 
-/// Small budgets, so that runs often have both a job that survives a crash and a job that does not.
+/// Allows a job only a few crashes and lease expiries, so that a test run often has both a job that
+/// survives a crash and a job that does not.
 const CRASH_RULE: CrashRule = CrashRule { crash_budget: 2, lapse_budget: 2 };
 
 /// Which due jobs a store hides from claims while their limit key has no room.
@@ -886,11 +892,13 @@ async fn claim_alike(
 ) -> Option<Vec<(Claim, Owner)>> {
     let limits = ask(&model.store, ListLimits::EXACT).await.unwrap();
     let of_keys = || limits.iter().filter(|it| it.target.scope == LimitScope::Key);
-    // Whether a permit is scarce depends on parked jobs, and decides which jobs start first.
+    // Start either all claimed jobs or none. Which jobs start first depends on whether their
+    // permits are `Scarce`, which in turn depends on the jobs that a store has parked.
     let m = ClaimDue { start: if m.start == 0 { 0 } else { m.max }, ..m };
     let claim = async |t: &Subject| {
         if of_keys().any(|it| it.limit.rate.is_some()) {
-            // The memory store notices only after this time that a reserved token is free again.
+            // The memory store takes this long to notice that a reserved rate limit token is free
+            // again.
             t.clock.advance(Duration::from_millis(WAKE_FALLBACK_MS));
         }
         let mut claimed = ask(&t.store, m.clone()).await;
@@ -907,7 +915,8 @@ async fn claim_alike(
         return None;
     }
     assert_eq!(got, expected, "to {m:?}");
-    // The order of starts decides which jobs a crash is charged to.
+    // The order in which jobs start decides which of them a crash counts against, so stop comparing
+    // if the orders differ.
     if m.start > 0 && order != own_order {
         return None;
     }
@@ -920,8 +929,8 @@ async fn run_sequence(subject: Subject, steps: Vec<(Step, ClaimChoice)>, parking
         register(&t.store, ["a", "b"]).await;
     }
     let (mut newest, mut unused) = (Newest::new(), 2..JOBS);
-    // Reading records dominates the cost on PostgreSQL, so unused ids are read only at the end.
-    // Every overview still checks that they do not exist.
+    // Reading job records dominates the cost on PostgreSQL, so the records of unused job ids are
+    // read only at the end. Every call to `overview` still checks that those jobs do not exist.
     let mut used = BTreeSet::new();
     for (step, how) in steps {
         let mut step = aim(step, how, &newest);
@@ -964,7 +973,8 @@ async fn run_sequence(subject: Subject, steps: Vec<(Step, ClaimChoice)>, parking
             );
         }
         if matches!(step, Step::Prune(_) | Step::Delete(_) | Step::Host(..)) {
-            // A job that is inserted again begins with new tokens.
+            // Forget the claims of deleted jobs, because their fencing tokens start over if they
+            // are inserted again.
             let rows = ask(&model.store, Lookup { jobs: newest.keys().copied().collect() }).await;
             let rows = rows.unwrap();
             newest.retain(|job, _| rows.iter().any(|row| row.id == *job));

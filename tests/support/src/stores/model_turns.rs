@@ -74,7 +74,8 @@ pub(super) fn some_plans(ids: u64) -> impl Strategy<Value = Vec<TurnPlan>> {
 }
 
 impl TurnPlan {
-    /// Returns the turn that follows `opened`. Its new jobs take their ids from `free`.
+    /// Returns the request that closes the turn in `opened`. Its new jobs take their ids from
+    /// `free`.
     fn turn(&self, read: &OpenTurn, opened: &OpenedTurn, free: &mut Vec<u64>) -> CloseTurn {
         let key = &*read.key.key;
         let mut turn = CloseTurn::new(actor(key), opened.state.version + i64::from(self.is_stale));
@@ -140,7 +141,8 @@ pub(super) async fn host(
     let (mut batch, mut requests) = (Vec::new(), Vec::new());
     for ((plan, read), opened) in plans.iter().zip(&open.turns).zip(&opened) {
         let turn = Arc::new(plan.turn(read, opened, &mut free));
-        // A store may interleave the turns of a request, which shows in the order of their new rows.
+        // A store may interleave the turns of one request, which changes the order of the rows that
+        // they insert. So only turns without new jobs, signals or fired timers share a request.
         let is_contained = turn.jobs.is_empty() && turn.signals.is_empty() && turn.fires.is_none();
         match plan.closes {
             true if is_contained => batch.push(turn),

@@ -169,7 +169,7 @@ pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue
     StepValue::Wait { sources, timeout_ms, room }
 }
 
-/// Returns a chunk of output, which belongs to the outline if `next` is even.
+/// Returns a chunk of job output. Its `is_outline` flag is set if `next` is even.
 pub fn output_chunk(next: u64, bytes: u64) -> OutputChunk {
     let body = format!(r#"["meshwork.größe'", "\u0000", {next}]"#).into();
     OutputChunk { next, bytes, is_outline: next.is_multiple_of(2), body }

@@ -139,7 +139,8 @@ impl Subject {
         let database = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let server = postgres_template().await;
         server.create(&database, Some(TEMPLATE));
-        // A store handle may outlive its subject, so the database is dropped with the runtime.
+        // A store handle may outlive its `Subject`, so the database is dropped only when the
+        // runtime stops.
         let guard = DatabaseGuard(database.clone());
         actix::spawn(async move {
             let _guard = guard;

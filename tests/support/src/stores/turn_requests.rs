@@ -35,12 +35,12 @@ pub fn answer(n: u64) -> MessageOutcome {
     MessageOutcome { result: n.to_string().into(), ran: Duration::from_millis(n) }
 }
 
-/// Returns a keyed state with this version. Version 0 has no record.
+/// Returns an actor's stored state with this version. Version 0 has no record.
 pub fn version(version: i64) -> State {
     State { version, record: (version != 0).then(|| format!("v{version}").into()) }
 }
 
-/// Returns a turn that claims nothing.
+/// Returns a request that opens a turn without claiming a message.
 pub fn reading(key: &str) -> OpenTurn {
     OpenTurn {
         key: actor(key),

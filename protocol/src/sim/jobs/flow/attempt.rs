@@ -1,6 +1,7 @@
 //! The state of one attempt of a simulated flow, and the events that its futures can await.
 //!
-//! There are no wakers. The attempt is polled after each event, and at the earliest time that it awaits.
+//! The simulation uses no wakers. Instead, the attempt is polled after each event, and at the
+//! earliest deadline that it is waiting for.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::future::poll_fn;
@@ -51,7 +52,8 @@ pub(super) struct FlowAttempt {
     journal: RefCell<Journal>,
     loaded_at: Cell<Instant>,
     requests: RefCell<Vec<FlowRequest>>,
-    /// The number of the request that stores the latest batch of notes.
+    /// The number of the request that stores the journal's latest batch of notes (handled failures,
+    /// and the order of concurrent steps).
     notes: Cell<Option<usize>>,
 }
 
@@ -90,7 +92,7 @@ impl FlowAttempt {
         self.journal.borrow_mut()
     }
 
-    /// Returns the time by the journal's clock.
+    /// Returns the time on the journal's clock, which starts at zero when the journal is loaded.
     pub(super) fn now(&self) -> Instant {
         Instant::ZERO + self.clock.get().saturating_since(self.loaded_at.get())
     }
@@ -158,7 +160,8 @@ impl FlowAttempt {
         Some(saved).filter(|it| !matches!(it, Saved::NotOwner | Saved::Cancelled))
     }
 
-    /// Stores the notes that the journal has now, one batch at a time.
+    /// Stores the journal's pending notes (handled failures, and the order of concurrent steps),
+    /// one batch at a time.
     pub(super) async fn store_notes(&self) -> Option<()> {
         let needed = self.journal().batches_needed();
         loop {

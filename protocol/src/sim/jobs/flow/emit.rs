@@ -1,4 +1,4 @@
-//! Stores the output of a simulated flow by the real [rules](crate::output::writer).
+//! Stores the output of a simulated flow, using the production [rules](crate::output::writer).
 
 use super::attempt::FlowAttempt;
 use crate::output::writer::OutputWriter;
@@ -24,7 +24,8 @@ pub(super) async fn resume(attempt: &FlowAttempt, has_output: bool) -> StoreResu
     Ok(())
 }
 
-/// Emits the attempt's token as the item of a step. Returns `true` once that is stored.
+/// Emits the attempt's fencing token as an output item of `step`. Returns `true` once the item is
+/// stored.
 pub(super) async fn token(attempt: &FlowAttempt, step: &str) -> bool {
     let item = serde_json::value::to_raw_value(&attempt.job.token.0).expect("a number");
     attempt.output.borrow_mut().begin_step(step);

@@ -7,8 +7,8 @@ use crate::sim::jobs::attempt_script::AttemptAction;
 /// The timeout of each wait for the signal `go`.
 pub(super) const TIMEOUT_MS: u64 = 700;
 
-/// A script's seed modulo this number is its depth: the maximum levels of children and continued
-/// runs that follow it.
+/// A script's depth is its seed modulo this number. The depth limits how many further levels of
+/// child flows and continued runs the script can start.
 const DEPTHS: u32 = 3;
 
 /// A sequence of named steps.
@@ -21,7 +21,7 @@ pub(super) enum ScriptOp {
     Declined,
     /// Fails the first attempt.
     Flaky,
-    /// Panics under the job's first few claims.
+    /// Panics during the job's first few claims, like a bug that is fixed later.
     Mistake,
     Sleep(u64),
     /// Waits for the signal `go`. A timeout fails the flow if the signal is required.
@@ -30,7 +30,7 @@ pub(super) enum ScriptOp {
     },
     Compensate(AttemptAction),
     Start(Vec<AttemptAction>),
-    /// Waits for the children of this step.
+    /// Waits for the children that the named step has started.
     Await(String),
 }
 
@@ -42,13 +42,14 @@ pub(super) enum ScriptEnding {
 
 /// One run of a flow.
 pub(super) struct Script {
-    /// The branches of each join.
+    /// The stages of the run, in order. The branches of a stage run concurrently, and are joined
+    /// before the next stage.
     pub(super) joins: Vec<Vec<ScriptBranch>>,
     pub(super) ending: ScriptEnding,
 }
 
 impl Script {
-    /// Returns the script of a handler, if that is a flow.
+    /// Returns the script for `act`, or `None` if `act` is not a flow.
     pub(super) fn of(act: AttemptAction) -> Option<Self> {
         match act {
             AttemptAction::Flow => Some(Self::fixed()),

@@ -137,7 +137,8 @@ fn wake_ready(attempt: &FlowAttempt, polls: bool) -> bool {
     !roused.is_empty()
 }
 
-/// Waits for an event, if possible without a slot. Returns `true` if the handler can be polled.
+/// Keeps the flow in memory until it has an event, releasing its slot meanwhile if possible.
+/// Returns `true` if the handler can be polled again, and `false` if the flow must suspend.
 async fn linger(attempt: &FlowAttempt, stay: ResidencyPlan) -> bool {
     let (serial, event) =
         (attempt.serial, attempt.within(stay.timeout, || wake_ready(attempt, stay.polls)));

@@ -48,8 +48,8 @@ async fn census(t: &Subject) -> CensusFindings {
     take_census(&t.store, CensusBudget::default(), &[], &[]).await.unwrap()
 }
 
-/// Gives the actor `a/k` a shelved field and four timers: 1 and 2 are live, 3 is cancelled, and 4
-/// is obsolete.
+/// Gives the actor `a/k` a shelved field (one kept aside from its state) and four timers: 1 and 2
+/// are live, 3 is cancelled, and 4 is no longer listed in the actor's record.
 async fn populate_actor(t: &Subject) -> ActorVersion {
     let by_date = JobSpec { due: at(500), ..timer(2, "a/k", 0) };
     put(t, [timer(1, "a/k", 900), by_date, timer(3, "a/k", 9), timer(4, "a/k", 9)]).await;

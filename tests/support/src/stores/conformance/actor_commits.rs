@@ -1,4 +1,5 @@
-//! Tests the checks and writes of an actor's commit, and the retention of its messages.
+//! Tests what the store checks and writes when it commits a durable actor's turn, and how long it
+//! keeps the actor's messages.
 
 use std::sync::Arc;
 use std::time::Duration;

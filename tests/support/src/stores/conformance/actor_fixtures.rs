@@ -1,4 +1,4 @@
-//! Requests that the cases about actors share.
+//! Helpers shared by the conformance cases for durable actors.
 
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Disposition, JobSpec};
@@ -21,7 +21,8 @@ pub(super) async fn put(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
     insert(&t.store, &owner("a", 1), jobs.into_iter().map(|it| unclaimed(it, "a")).collect()).await;
 }
 
-/// Commits a turn after which a store may or may not report more work.
+/// Commits a turn and asserts that this succeeds, whether or not the store reports more work for
+/// the actor.
 pub(super) async fn commit(t: &Subject, owner: &Owner, turn: CloseTurn) {
     let closed = close(&t.store, owner, turn.clone()).await;
     assert!([DONE, MORE].contains(&closed), "{closed:?} to {turn:?}");
@@ -41,7 +42,8 @@ pub(super) fn firing(n: u64, key: &str) -> CloseTurn {
     CloseTurn { fires, ..CloseTurn::new(actor(key), 0) }
 }
 
-/// Opens a turn that may claim, and describes the actor's next message or timer.
+/// Opens a turn that is allowed to claim a message, and describes the actor's next message or
+/// timer.
 pub(super) async fn next(t: &Subject, owner: &Owner, key: &str) -> String {
     let number = |job: &JobSpec| job.id.unix_ms() - START_MS;
     match open(&t.store, owner, claiming(key)).await.next {
@@ -60,7 +62,7 @@ pub(super) fn followers(opened: &OpenedTurn) -> Vec<JobId> {
     opened.followers.iter().map(|job| job.id).collect()
 }
 
-/// Returns the numbers, below 200, of the jobs in the store.
+/// Returns the numbers of the test jobs that are in the store. Only jobs 0 to 199 are checked.
 pub(super) async fn stored(t: &Subject) -> Vec<u64> {
     let rows = ask(&t.store, Lookup { jobs: (0..200).map(id).collect() }).await.unwrap();
     rows.iter().map(|row| row.id.unix_ms() - START_MS).collect()
@@ -71,7 +73,8 @@ pub(super) fn queued_in(mut job: JobSpec, queue: &str) -> JobSpec {
     job
 }
 
-/// Pauses the queue `paused`, and sets a wide limit on the queue `limited`.
+/// Pauses the queue `paused`, and gives the queue `limited` a concurrency limit that is too high to
+/// be reached.
 pub(super) async fn restrict(t: &Subject) {
     super::fixtures::set_paused(t, "paused", true).await;
     let (target, limit) = (LimitTarget::queue("limited"), Some(Limit::new().concurrency(99)));
@@ -87,8 +90,8 @@ pub(super) async fn fail(t: &Subject, n: u64) {
     );
 }
 
-/// Puts a hold on an otherwise empty key. The hold belongs to the dead flow 90, whose compensation
-/// is job 91.
+/// Puts a hold on a serial key that has no other jobs. The hold belongs to the dead flow 90, whose
+/// compensation is job 91.
 pub(super) async fn hold(t: &Subject, owner: &Owner, key: &str) {
     put(t, [message(90, key)]).await;
     next(t, owner, key).await;

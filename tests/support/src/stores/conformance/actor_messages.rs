@@ -1,4 +1,4 @@
-//! Tests how a host reads and claims an actor's stored messages.
+//! Tests how a node reads and claims a durable actor's stored messages.
 
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Due, JobSpec, JobState};
@@ -161,8 +161,8 @@ pub(super) async fn a_crash_is_charged_to_suspect_messages_before_a_suspect_job(
     let jobs = jobs.into_iter().chain((5..=8).map(spec)).chain([message(9, "o")]);
     put(&t, jobs.map(|job| JobSpec { max_attempts: 9, ..job })).await;
     let mut expected = [0; 10];
-    // Each case lists the jobs that a two-slot node marks as started, those that count as having
-    // run, and those charged with the crash.
+    // Each case lists the jobs that a two-slot node marks as started before it crashes, those that
+    // count as having run, and those whose crash count increases.
     for (started, begun, charged) in [
         (vec![1, 5, 6, 7, 2], vec![1, 2, 5, 6], vec![]),
         (vec![1, 2, 5], vec![1, 2, 5], vec![1, 2]),

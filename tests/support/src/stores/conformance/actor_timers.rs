@@ -1,4 +1,5 @@
-//! The order of an actor's timers among its messages, and how they fire and end.
+//! Tests how a durable actor's timers are ordered among its messages, and how they fire and are
+//! removed.
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_inserti
     }
     assert_eq!(stored(&t).await, [3, 4, 5, 7, 101, 102, 106]);
 
-    // Calls are ordered by their arrival time.
+    // Direct calls are ordered by when they arrived at the node.
     put(&t, [timer(10, "l", 0)]).await;
     t.clock.advance(5 * MS);
     put(&t, [11, 12, 13].map(|n| message(n, "l"))).await;

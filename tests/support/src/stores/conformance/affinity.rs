@@ -1,4 +1,5 @@
-//! Tests that claims leave keyed jobs to their keys' owners, and that routing changes affinities.
+//! Tests that claims leave a job with a routing key to the node that owns the key, and that routing
+//! changes the affinities of jobs.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Running jobs early, deleting them, and changing all jobs of a query.
+//! Tests running jobs early, deleting them, and applying an action to all jobs that match a query.
 
 use std::cell::RefCell;
 use std::future::{pending, ready};
@@ -247,7 +247,7 @@ pub(super) async fn a_bulk_action_spares_jobs_accepted_after_the_count(t: Subjec
     let waiting = with_status(&[JobStatus::Due, JobStatus::Scheduled]);
     let (counted, start) = count(&t, &waiting).await;
     assert_eq!(counted, 3);
-    // In SQLite, the next job reuses the seq of the deleted one.
+    // In SQLite, the next job reuses the sequence number of the deleted one.
     changes(&t, BulkAction::Delete, &[3], &[3]).await;
     t.clock.advance(Duration::from_millis(1));
     add(
@@ -291,7 +291,7 @@ pub(super) async fn deleting_a_group_deletes_exactly_its_jobs(t: Subject) {
     let dead = |job, error: &str| (job, Disposition::Dead(error.into()));
     add_run(&t, &a, (0..).zip(errors).map(|(n, error)| dead(spec(n), error))).await;
     add_run(&t, &a, [dead(JobSpec { handler: handler("other"), ..spec(99) }, "refused")]).await;
-    // The first search shows a part of one group.
+    // The first search matches only some of the jobs of one error group.
     for (filter, groups) in [(Some("443"), 1), (None, 12)] {
         let shown = query(|it| it.error = filter.map(Into::into));
         let found = whole(async || t.admin().groups(&shown).await, |it| it.cut_short).await;
@@ -323,7 +323,7 @@ pub(super) async fn a_bulk_action_spares_jobs_that_finished_after_the_count(t: S
         assert_eq!(done, (changed, 0), "{action:?}");
     }
     finds(&t, &dead, &[2]).await;
-    // A clock that is set back hides no job.
+    // The bulk action still finds the job after the clock is set back.
     t.clock.shift_wall_clock(-60_000);
     assert_eq!(apply_to_all(&t, BulkAction::Delete, &dead, None, async |_| {}).await, (1, 0));
 }

@@ -1,4 +1,5 @@
-//! The count behind the overview, and the row through which nodes share it.
+//! Tests the census that the overview is based on, and the database row through which nodes share
+//! it.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::stores::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Makes a few hundred jobs a large backlog.
+/// A budget so small that a few hundred jobs exceed it, and have to be estimated.
 const SMALL: CensusBudget = CensusBudget { range: 40, total: 400, samples: 256, arrivals: 128 };
 
 async fn store(t: &Subject, jobs: impl IntoIterator<Item = JobSpec>) {
@@ -112,7 +113,7 @@ pub(super) async fn a_census_estimates_only_what_exceeds_its_budget(t: Subject) 
     claim_due(&t.store, &a, 300).await;
     start(&t.store, &a, (0..300).map(|n| claim(n, 1)).collect()).await;
     finish(&t.store, (0..300).map(|n| ended(n, Disposition::Dead("no".into()))).collect()).await;
-    // The oldest job is the last in the order of claims.
+    // Make the oldest job the one that would be claimed last.
     let starved = JobSpec { priority: -1, tenant: "z".parse().unwrap(), ..in_queue(300, "large") };
     store(&t, [starved]).await;
     t.clock.advance(7 * SECOND);

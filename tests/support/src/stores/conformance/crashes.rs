@@ -1,4 +1,5 @@
-//! Tests the charges to jobs after a crash or a lease expiry.
+//! Tests which attempts and crashes are counted against a job after its node crashes or loses its
+//! lease.
 
 use std::time::Duration;
 
@@ -73,7 +74,8 @@ pub(super) async fn crash_marks_suspects_and_charges_only_a_job_running_alone(t:
     assert_eq!(crashes().await, [1, 0, 0]);
     let (claimed, are) = suspects(&c).await;
     assert_eq!(are, two_of_three);
-    // A job whose attempt is recorded has not crashed its node, so it stops being a suspect.
+    // If the end of a job's attempt is recorded, the job has not crashed its node, so it stops
+    // being a crash suspect.
     let claims: Vec<_> = claimed.iter().take(2).map(ClaimedJob::claim).collect();
     start(&t.store, &c, claims.clone()).await;
     let (delay, error) = (Duration::ZERO, String::new());
@@ -91,7 +93,7 @@ pub(super) async fn job_never_starts_more_than_max_attempts_times(t: Subject) {
     let twice = NewJob { spec: JobSpec { max_attempts: 2, ..spec(2) }.into(), ..claimed(2, &a) };
     insert(&t.store, &a, vec![once, twice]).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
-    // A handler's own failure and a crash count alike.
+    // A handler's own failure and a crash each use up one attempt.
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
     finish(&t.store, vec![FinishedAttempt { claim: claim(2, 1), disposition }]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(2), 2, 2)]);

@@ -14,7 +14,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-/// Enqueues jobs of one key with a quiet period of 10 ms, in one request.
+/// Enqueues jobs with the same debounce key and a quiet period of 10 ms, in one request.
 async fn edit<const N: usize>(t: &Subject, by: &Owner, jobs: [u64; N], max_ms: Option<u64>) {
     let jobs = jobs.map(|n| unclaimed(debounced(n, "a key", 10, max_ms), "a"));
     assert_eq!(insert(&t.store, by, jobs.into()).await, [Inserted::Unclaimed; N]);
@@ -44,7 +44,8 @@ async fn count(t: &Subject, state: JobState) -> u64 {
     ask(&t.store, CountJobs).await.unwrap().of(state)
 }
 
-/// More jobs than PostgreSQL adds to a burst in two transactions.
+/// The length of a burst of debounced jobs that takes PostgreSQL more than two transactions to
+/// process.
 const LONG: u64 = 2 * SETTLE_MAX as u64 + 9;
 
 async fn edit_long(t: &Subject, by: &Owner) {
@@ -63,7 +64,7 @@ pub(super) async fn a_debounced_job_replaces_the_waiting_one_and_postpones_it(t:
     wait(&t, 9);
     edit(&t, &a, [2, 3], Some(99)).await;
     wait(&t, 9);
-    // A repeat neither brings back old arguments nor postpones the run.
+    // Repeating an insert neither brings back old arguments nor postpones the run.
     let again = [1, 3].map(|n| unclaimed(debounced(n, "a key", 10, None), "a"));
     assert_eq!(insert(&t.store, &a, again.into()).await, [Inserted::Duplicate; 2]);
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
@@ -112,7 +113,7 @@ pub(super) async fn debounced_jobs_arriving_during_a_run_cause_one_more_run(t: S
     finish(&t.store, vec![succeeded(2, 1)]).await;
     assert_eq!(recorded(&t, [1, 3]).await, [result(2), None]);
     let claim = run(&t, &b, 4).await;
-    // A repeated result does not reach the next burst.
+    // Storing job 2's result a second time does not pass it on to the jobs of the next burst.
     finish(&t.store, vec![succeeded(2, 1)]).await;
     end(&t, claim, Disposition::Dead("no".into())).await;
     let dead = Some(Recorded::Dead { error: "no".into(), attempts: 1 });
@@ -228,7 +229,7 @@ pub(super) async fn dead_debounced_job_cannot_be_retried_after_a_newer_one(t: Su
     edit(&t, &a, [1], None).await;
     wait(&t, 10);
     end(&t, run(&t, &a, 1).await, dead()).await;
-    // The newer job arrives after the death of job 1, and before that of job 2.
+    // Cover both orders: job 2 arrives after job 1 is dead, and job 3 arrives before job 2 is dead.
     edit(&t, &a, [2], None).await;
     wait(&t, 10);
     let claim = run(&t, &a, 2).await;
@@ -251,7 +252,7 @@ pub(super) async fn dead_debounced_job_cannot_be_retried_after_a_newer_one(t: Su
     end(&t, run(&t, &a, 4).await, dead()).await;
     wait(&t, 10);
     assert_eq!(prune(JobState::Dead).await, Ok(3));
-    // The key now behaves as if it had never been used.
+    // After pruning, the debounce key behaves as if it had never been used.
     edit(&t, &a, [4], None).await;
     wait(&t, 10);
     run(&t, &a, 4).await;
@@ -349,7 +350,7 @@ pub(super) async fn a_debounced_job_that_waits_for_a_limit_is_replaced(t: Subjec
     }
     end(&t, holder, Disposition::Succeeded("1".into())).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(3), 1, 1)]);
-    // A claimed job loses its permit with its claim.
+    // When a claimed job is replaced, it releases the limit's permit along with its claim.
     enqueue(debounced(4, "k", 10, None)).await;
     end(&t, run(&t, &a, 4).await, Disposition::Succeeded("4".into())).await;
     assert_eq!(recorded(&t, [2, 3]).await, [result(4), result(4)]);

@@ -1,4 +1,4 @@
-//! The queue and attempts that jobs take from their handlers.
+//! Tests how jobs inherit their queue and maximum number of attempts from their handlers.
 
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::JobSpec;

@@ -1,4 +1,4 @@
-//! Requests that the cases about flows share.
+//! Helpers shared by the conformance cases for flows.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::stores::*;
 
 pub(super) const MS: Duration = Duration::from_millis(1);
 
-/// Registers a node that runs the job 1.
+/// Registers a node, and starts job 1 on it.
 pub(super) async fn running(t: &Subject) -> Owner {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
@@ -84,7 +84,7 @@ pub(super) async fn delete(t: &Subject, n: u64) {
     assert_eq!(ask(&t.store, Delete { jobs: vec![id(n)] }).await, Ok(vec![id(n)]));
 }
 
-/// Returns `true` if the job was requeued.
+/// Retries job `n` as an operator would, and returns `true` if it was requeued.
 pub(super) async fn retry(t: &Subject, n: u64) -> bool {
     ask(&t.store, RetryJobs { jobs: vec![id(n)] }).await.unwrap() == [id(n)]
 }

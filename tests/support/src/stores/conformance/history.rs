@@ -1,4 +1,5 @@
-//! The times of attempts, the sweeps of retention rules, and concurrent additions to the history.
+//! Tests the recorded times of attempts, the pruning of old jobs, and concurrent writes to the
+//! history.
 
 use std::time::Duration;
 

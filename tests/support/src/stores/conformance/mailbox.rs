@@ -337,7 +337,7 @@ pub(super) async fn child_errors_are_truncated_and_exempt_from_the_size_limit(t:
 
 pub(super) async fn a_job_past_its_expiry_gets_no_signal_by_its_key(t: Subject) {
     register(&t.store, ["a"]).await;
-    // The last signal repeats the one that has expired with the job 2.
+    // The last signal has the same id as the one sent to job 2, which expired without reading it.
     for (n, number) in [(1, 1), (2, 2), (3, 2)] {
         let mut job = unique(n, "k");
         job.terms.expires = Some(Due::After { ms: 5 });

@@ -106,8 +106,8 @@ pub(super) async fn missing_prerequisite_blocks_a_retry_unless_it_had_succeeded(
     assert_eq!(succeed(&t, &a).await, [5, 7].map(id));
 }
 
-/// Job 5 must give up the front of key "y". Otherwise there would be a cycle: 3 depends on 2, 2 is
-/// behind 5 in key "y", 5 depends on 4, and 4 is behind 3 in key "x".
+/// After the retry, job 5 must no longer be first in serial key "y". Otherwise there would be a
+/// cycle: 3 depends on 2, 2 is behind 5 in key "y", 5 depends on 4, and 4 is behind 3 in key "x".
 pub(super) async fn retry_cannot_form_a_cycle_through_serial_keys(t: Subject) {
     let jobs = [
         of_key("x", spec(1)),
@@ -134,7 +134,8 @@ pub(super) async fn many_cancelled_dependants_are_found_and_retried(t: Subject) 
     let a = store(&t, [spec(0)].into_iter().chain(withdrawn).chain(fan).chain([join])).await;
     cancel(&t, [1, 2]).await;
     assert_eq!(fail(&t, &a).await, [id(0)]);
-    // Claims apply the outcome to the dependants that one transaction had no room for.
+    // One transaction cannot cancel this many dependants. The following claim requests cancel the
+    // rest.
     for _ in 0..3 {
         assert_eq!(succeed(&t, &a).await, []);
     }

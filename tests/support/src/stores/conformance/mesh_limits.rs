@@ -106,7 +106,8 @@ pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other
 pub(super) async fn batch_exceeding_its_key_limit_starts_by_priority_and_age(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "*", Some(at_once(2))).await;
-    // Eight rounds include the one claim in eight that starts from the lowest priority.
+    // Every eighth claim starts from the lowest priority, so run eight rounds to include such a
+    // claim.
     for base in (1..=8).map(|round| 10 * round) {
         let job = |n: u64, priority, affinity| {
             unclaimed(with_key(JobSpec { priority, ..spec(base + n) }, &base.to_string()), affinity)
@@ -263,7 +264,8 @@ pub(super) async fn undone_start_refunds_its_token_minus_the_time_held(t: Subjec
             let (claims, due_for) = (vec![job.claim()], Some(job.due_for));
             assert_eq!(ask(&t.store, Unstart { owner: a.clone(), claims, due_for }).await, Ok(1));
         }
-        // The 10 s were not refunded, but the bucket has refilled during that time.
+        // The refund left out the 10 s for which the job was held, but the token bucket has
+        // refilled during that time.
         assert_eq!(numbers(&run(&t, &a, 9).await), [base + 1], "{target}");
         store(&t, [job(base + 2)]).await;
         t.clock.advance(59 * SECOND);
@@ -287,8 +289,9 @@ pub(super) async fn refunded_token_goes_to_a_waiting_job(t: Subject) {
     }
 }
 
-/// Records the success of `jobs` and claims in the same commit. The claim leaves permits for all
-/// rivals except those in the `overtaken` lanes.
+/// Records the success of `jobs` and claims more jobs in the same commit. The claim leaves permits
+/// for jobs that come first but that only other nodes can run, unless they are in the `overtaken`
+/// lanes.
 async fn finish_and_claim(
     t: &Subject,
     owner: &Owner,
@@ -320,7 +323,7 @@ pub(super) async fn free_permit_goes_to_the_first_job_across_nodes(t: Subject) {
         store(&t, [of_b(4, 5), of_b(5, 0)]).await;
         assert_eq!(finish_and_claim(&t, &b, &[], &[]).await.jobs, []);
 
-        // Priority decides, and then age.
+        // The permit goes to the job with the highest priority, and among equals to the oldest.
         for (from, to, rival, next) in [(&a, &b, 5, 4), (&b, &a, 0, 2)] {
             let yielded = finish_and_claim(&t, from, &running, &[]).await;
             assert_eq!(
@@ -491,7 +494,8 @@ pub(super) async fn many_queues_at_their_limits_delay_no_other_queue(t: Subject)
 
 pub(super) async fn a_queue_at_its_cap_does_not_block_the_rest_of_a_limit_key(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    // PostgreSQL puts all further queues into a shared lane.
+    // Use up the lanes that queues get for themselves, so that PostgreSQL puts all further queues
+    // into a shared lane.
     store(&t, (0..9).map(|n| in_queue(n, &format!("q{n}")))).await;
     take(&t, &a).await;
     set_limit(&t, "k", Some(at_once(1))).await;

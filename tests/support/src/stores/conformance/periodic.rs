@@ -11,13 +11,14 @@ fn swap(key: &str, expected: Option<i64>, version: i64) -> SwapSchedule {
     SwapSchedule { key: key.into(), expected, version, record, is_edit: true, insert: None }
 }
 
-/// A swap that enqueues job `n`.
+/// Returns a request that advances the schedule `k` and enqueues job `n`.
 fn tick(expected: i64, version: i64, n: u64) -> SwapSchedule {
     let insert = Insert { owner: owner("nobody", 0), jobs: vec![unclaimed(spec(n), "a")] };
     SwapSchedule { is_edit: false, insert: Some(insert), ..swap("k", Some(expected), version) }
 }
 
-/// Returns the edition, and the keys with their versions.
+/// Reads schedules. Returns the store's edition (the version of its latest edit), and each
+/// schedule's key and version.
 async fn read(t: &Subject, known: Option<i64>, keys: &[&str]) -> (i64, Vec<(String, i64)>) {
     let keys = keys.iter().map(|key| (*key).to_owned()).collect();
     let read = ask(&t.store, ReadSchedules { known, keys }).await.unwrap();

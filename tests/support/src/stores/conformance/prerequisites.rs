@@ -228,7 +228,7 @@ pub(super) async fn prerequisites_are_retained_and_read_in_order(t: Subject) {
     assert_eq!(read(0, 9).await, (vec![], None));
     t.clock.advance(Duration::from_secs(2));
     assert_eq!(prune().await, 1);
-    // A new row may reuse the seq of a deleted one.
+    // A new job may reuse the sequence number of a deleted one, but must not get its prerequisites.
     insert(&t.store, &a, vec![unclaimed(spec(5), "a")]).await;
     let of_new = ReadPrerequisites { job: id(5), from: 0, max: 9 };
     assert_eq!(ask(&t.store, of_new).await, Ok(PrerequisitePage::default()));

@@ -64,8 +64,8 @@ pub(super) async fn due_backlog_in_other_lanes_does_not_delay_a_job(t: Subject) 
     ask(&t.store, register).await.unwrap();
     let a = owner("a", 1);
     set_paused(&t, "mail", true).await;
-    // Give another handler and a paused queue more jobs than one claim can promote, and then add an
-    // urgent job.
+    // Give another handler and a paused queue more due jobs than one claim can move from scheduled
+    // to queued, and then add an urgent job.
     let backlog = PROMOTE_MAX as u64 + 9;
     let soon = |spec| unclaimed(JobSpec { due: at(1), ..spec }, "a");
     let archive = |n| JobSpec { handler: handler("archive"), ..spec(n) };

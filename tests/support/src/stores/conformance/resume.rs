@@ -1,5 +1,5 @@
-//! Tests the optimizations that save a flow requests: claimed children, quiet waits and incremental
-//! reads.
+//! Tests the optimizations that reduce a flow's store requests: claiming children as they are
+//! inserted, not polling waits for which nothing has arrived, and reading only what has changed.
 
 use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::id::{FencingToken, Owner};

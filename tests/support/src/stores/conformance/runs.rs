@@ -113,7 +113,8 @@ pub(super) async fn rewinding_restores_the_signals_of_discarded_and_forgotten_wa
         poll(&t, claim(1, 1), &format!("w{n}"), &["signal a"], None).await;
     }
     send(&t, "a", 4).await;
-    // The second request is a repeat, and changes nothing.
+    // The second request saves the same step name again, so it counts as a repeat and changes
+    // nothing.
     for (forgotten, version) in [("w2", Some(7)), ("w3", Some(8))] {
         let note =
             SaveStep { forgets: vec![forgotten.into()], version, ..step(claim(1, 1), "note") };
@@ -279,7 +280,8 @@ pub(super) async fn rewinding_is_refused_until_a_discarded_child_is_compensated(
 
 pub(super) async fn run_now_looks_past_abandoned_sleeps(t: Subject) {
     begin(&t, (1..=4).map(spec)).await;
-    // Each job is due in 1,000 s. The last one is woken by something other than a sleep.
+    // Each job is due in 1,000 s. For the last job, that due time does not come from any of its
+    // sleeps.
     let sleeps = [(600, 1_000), (600, 999), (998, 999), (600, 2_000)];
     for (n, (abandoned, current)) in (1..).zip(sleeps) {
         for (name, seconds) in [("abandoned", abandoned), ("current", current), ("later", 3_000)] {

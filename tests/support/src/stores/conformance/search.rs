@@ -1,4 +1,4 @@
-//! Searches, counts and groups.
+//! Tests searching for jobs, counting the matches, and grouping them by error.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

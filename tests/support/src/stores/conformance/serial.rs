@@ -120,7 +120,8 @@ pub(super) async fn retried_job_respects_its_unique_and_serial_keys(t: Subject) 
     assert_eq!(recorded(&t, [4]).await, [Some(Recorded::Expired)]);
     assert_eq!(retry(4).await, [id(4)], "it may begin at any time from now on");
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(4), 2, 1)]);
-    // A retried job waits for the front job of its serial key, but runs before the younger jobs.
+    // A retried job waits for the job that is currently first in its serial key, but runs before
+    // the other newer jobs.
     insert(&t.store, &a, (5..=7).map(|n| unclaimed(serial(n, "s"), "a")).collect()).await;
     cancel(&t, [5]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(6), 1, 1)]);

@@ -1,4 +1,4 @@
-//! Serial chunks and keyed states.
+//! Tests serial chunks, and the versioned states that are stored per serial key.
 
 use std::sync::Arc;
 
@@ -104,8 +104,8 @@ pub(super) async fn concurrent_serial_chunks_each_get_their_own_outcome(t: Subje
         };
         assert_eq!(ask(&t.store, create).await, Ok(DONE));
     }
-    // Each case is a job, its token, the version that it has read, and the outcome. The last commit
-    // is sent twice.
+    // Each case is a job, its fencing token, the state version that it has read, and the expected
+    // result of its commit. The last commit is sent twice.
     let turns = [
         (1, 1, 1, DONE),
         (2, 2, 1, Committed::NotOwner),

@@ -1,4 +1,4 @@
-//! The order in which a family of jobs is undone.
+//! Tests the order in which a flow's descendants are cancelled and its compensations run.
 
 use std::time::Duration;
 
@@ -75,7 +75,8 @@ pub(super) async fn compensations_wait_for_those_of_descendants(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, child) in [(10, "running"), (20, "waiting"), (30, "dead"), (40, "deleted")] {
         insert(&t.store, &a, vec![NewJob { start: true, ..claimed(n, &a) }]).await;
-        // The shared key must not put the parent's blocked compensation ahead of the child's.
+        // Both compensations have the serial key `s`. That must not put the parent's compensation,
+        // which has to wait, ahead of the child's.
         tie(&t, claim(n, 1), "u", ChildKind::Undo, vec![serial(n + 4, "s")]).await;
         tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(n + 1)]).await;
         run(&t, &a).await;
