@@ -6,9 +6,10 @@
 //! dies while it runs several passes: the attempt is then sent again, to run alone, so that only
 //! the job that caused the crash fails.
 //!
-//! The job's timeout is the pass's deadline, so it counts only the time in which the handler could run.
-//! A node that loses its lease drops its handlers at their next poll, but the run in the worker continues
-//! until it finishes or reaches that deadline. Two runs of the same job can therefore overlap.
+//! The job's timeout is the pass's deadline, so it counts only the time in which the handler could
+//! run. A node that loses its lease stops waiting for the pass, but the handler keeps running in
+//! the worker until it finishes or reaches that deadline. Two runs of the same job can therefore
+//! overlap.
 
 use std::fmt;
 use std::sync::Arc;
@@ -310,7 +311,7 @@ impl HandlerRunner for WorkerRunner {
         })
     }
 
-    /// The pass's deadline enforces the timeout.
+    /// Returns `None`, because the pass's deadline already enforces the job's timeout.
     fn timeout(&self, _: &JobSpec) -> Option<Duration> {
         None
     }

@@ -82,9 +82,9 @@ use crate::wiring::passes::{PassParts, WiredPasses, wire_passes};
 use crate::wiring::placement::{Arbiters, Placement};
 use crate::wiring::record::WiringRecord;
 
-/// The maximum number of pass events queued for one subscriber, which misses any further events. It
-/// is enough for all workers of a default directory to join and leave at once, and small enough to
-/// process in one time slice.
+/// The maximum number of pass events queued for one subscriber. Further events are dropped. The
+/// value is large enough for all workers of a default directory to join and leave at once, and
+/// small enough to process in one time slice.
 const PASS_EVENTS_WAITING: usize = 256;
 
 /// The error returned when this process cannot start its client or workers for passes
@@ -218,9 +218,9 @@ impl PassesBuilder {
         self
     }
 
-    /// Sets how long this client's uncollected replies are kept after it dies. A new client that joins
-    /// with the same name during this time receives them, and has at least as long again to
-    /// collect each. Defaults to 60 s.
+    /// Sets how long this client's uncollected replies are kept after it dies. A new client that
+    /// joins with the same name during this time inherits the replies, and then has at least the
+    /// same amount of time to collect each one. Defaults to 60 s.
     ///
     /// With 60 s or less, the replies can be dropped early to make room for a new client. A client that
     /// returns too late learns of the loss from [`PassClient::dropped_replies`].
@@ -422,7 +422,7 @@ impl PassWorkers {
         };
         let mut held = standalone.running.lock().await;
         let Some((running, deaths, arbiters)) = held.take() else { return true };
-        // Stop the workers before their heartbeats.
+        // Stop the workers first, so that their heartbeats continue until they have exited.
         let ended = actix_rt::time::timeout(deadline, self.0.worker.send(StopWorkers)).await;
         deaths.silence();
         for actor in running.into_iter().rev() {

@@ -91,8 +91,9 @@ pub fn worker_main(registry: PassRegistry) -> ExitCode {
         .name(arguments.name)
         .workers(arguments.workers)
         .registry(registry);
-    // Ctrl-C also ends the subprocesses of closures, so a worker can become free for its next pass
-    // long before the message to stop reaches it.
+    // Let the signal handler stop the workers directly. Ctrl-C also ends the subprocesses of
+    // closures, so a worker could otherwise claim its next pass long before the message to stop
+    // reaches it.
     let builder = PassesBuilder { geometry: arguments.geometry, stops_on_signals: true, ..builder };
     match actix_rt::System::new().block_on(run(builder)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,5 +1,5 @@
-//! Tests that a pass which kills its process is not counted against the other passes in that
-//! process.
+//! Tests that when a pass kills its process, the crash does not count against the other passes in
+//! that process.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -94,7 +94,8 @@ fn jobs(bad: &str, expected: &str) {
     });
 }
 
-/// Submits `other` while the last attempt of a pass waits for the file `go`.
+/// Submits the pass that `other` returns while another pass, on its last attempt, waits for the
+/// file `go` to appear.
 fn beside_a_retry(other: fn(&str) -> Pass<'static>) -> Vec<(u8, PassOutcome<'static>)> {
     let pool = Pool::new();
     let directory = pool.scratch.path().to_str().unwrap();

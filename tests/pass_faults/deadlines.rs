@@ -51,7 +51,7 @@ fn stuck_worker() {
     let _application = Program::spawn(&mut harness::command("application", &words));
     pool.submit(&hang());
     assert_eq!(pool.next().outcome, PassOutcome::TimedOut);
-    // With its marker in place, the job returns at once.
+    // Create the job's marker file, which makes its handler return instead of blocking.
     fs::write(pool.scratch.path().join("a"), "").unwrap();
     actix_rt::System::new().block_on(async {
         let builder = Passes::builder(&pool.directory).no_worker_after(Duration::ZERO);
@@ -81,7 +81,8 @@ fn paused() {
     let left_us = || pool.host.snapshot().unwrap().workers.into_iter().next()?.running?.left_us;
     until("the pass runs", || left_us().is_some());
     worker.signal(Signal::SIGSTOP);
-    // Another process's watchdog keeps running, and sees the deadline go by.
+    // A watchdog in another process keeps running, and sees the deadline expire while the worker is
+    // suspended.
     let _watchdog = pool.worker(1);
     std::thread::sleep(DEADLINE + Duration::from_millis(200));
     worker.signal(Signal::SIGCONT);

@@ -1,4 +1,4 @@
-//! A pass directory that disappears under its processes, or is too small for them.
+//! Tests pass directories that are removed while in use, or are too small for their processes.
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +39,8 @@ fn disappears(remove: fn(&Path)) {
         remove(&pool.directory);
         for reason in [passes.stopped().await, mesh.stopped().await] {
             let StopReason::ActorDied { actor, reason } = reason else { panic!("{reason}") };
-            // The name matters, because a drain caused by this actor's failure charges no job.
+            // The actor's name matters: if the node drains because the watchdog failed, no job uses
+            // up an attempt.
             assert_eq!(actor, "Watchdog");
             assert!(reason.contains(&expected), "{reason}");
         }
@@ -47,7 +48,7 @@ fn disappears(remove: fn(&Path)) {
         assert!(matches!(idle, Err(CallError::Submit(SubmitError::DirectoryRemoved))), "{idle:?}");
         passes.shutdown(LIMIT).await;
     });
-    // This client has no actors.
+    // The pool's client runs no actors, and must notice the removal by itself.
     assert_eq!(pool.next().outcome, PassOutcome::DirectoryRemoved);
     let refused = pool.client.submit(&Pass::named("echo", vec![]));
     assert!(matches!(refused, Err(SubmitError::DirectoryRemoved)), "{refused:?}");

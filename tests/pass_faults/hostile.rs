@@ -1,5 +1,5 @@
-//! Passes among processes that die, stop, fork and fill the disk, and on files that are not pass
-//! files.
+//! Tests passes with processes that die, are suspended, fork or fill the disk, and with invalid
+//! pass files.
 #![allow(clippy::zombie_processes, reason = "a worker that is killed leaves its child behind")]
 
 use std::collections::BTreeSet;
@@ -281,7 +281,8 @@ fn forker(words: &[&str]) {
         error.to_string().ends_with("open the pass directory again in this process"),
         "{error}"
     );
-    // The new mapping probably reuses the address of the parent's, which the child did not inherit.
+    // The new mapping probably gets the address that the parent's mapping had, because the child
+    // did not inherit that one. Dropping the old handles must not unmap it.
     let again = PassHost::open(Path::new(words[0]), None).unwrap();
     drop(client);
     drop(host);
@@ -323,7 +324,7 @@ impl Drop for Orphan {
     }
 }
 
-/// Opens the directory on command, and prints the pass file's instance id.
+/// Waits for a line on stdin, opens the directory, and prints the pass file's instance id.
 fn starter(words: &[&str]) {
     send_line("ready");
     receive_line();
@@ -771,7 +772,8 @@ fn dead_idle_workers() {
     for _ in 0..200 {
         start_worker(directory.path(), &["echo"]).kill();
     }
-    // No watchdog has reclaimed the 200 dead workers, and there are only 64 rows.
+    // The worker table has only 64 rows, and no watchdog has freed those of the 200 dead workers.
+    // New workers must reclaim the rows themselves.
     let client = join(&host, "client");
     let _worker = start_worker(directory.path(), &["echo"]);
     client.submit(&Pass::named("echo", b"x".to_vec())).unwrap();
@@ -861,8 +863,8 @@ fn different_registries() {
 }
 
 /// Runs a client that uses the same tags as other clients, but puts its own name in the arguments.
-/// It prints how many replies were its own. With `and dies`, it prints a line after submitting, and
-/// collects nothing.
+/// It prints how many replies were its own. If its third argument is `and dies`, it prints a line
+/// after submitting, and collects nothing.
 fn asker(words: &[&str]) {
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
     let name = words[1];
@@ -973,8 +975,8 @@ fn late_leftovers_of_another_name() {
     let directory = tempfile::tempdir().unwrap();
     let host = open_for(directory.path(), 1);
     ask_and_die(directory.path(), "one");
-    // The second client takes over the row and also dies. The first client's passes are still
-    // queued.
+    // The second client takes over the first client's slots and also dies. The first client's
+    // passes are still queued.
     ask_and_die(directory.path(), "two");
     let client = join(&host, "two");
     let _worker = start_worker(directory.path(), &["echo"]);
@@ -989,7 +991,7 @@ fn row_locked_by_watchdog() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _worker = leave_answers(&host, directory.path(), "one");
-    // Hold the row's lock, as another process's watchdog would during a scan.
+    // Hold the lock on the dead client's row, as another process's watchdog would during a scan.
     let watchdog = open(directory.path());
     let row = meshwork_protocol::passes::ClientIndex(0);
     let looking = watchdog.lock_client(row).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Passes among real processes that are killed, stopped and forked.
+//! Tests passes with real processes that are killed, suspended and forked.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![cfg_attr(not(target_os = "linux"), allow(unused))]
 
@@ -24,7 +24,7 @@ use std::process::ExitCode;
 #[cfg(target_os = "linux")]
 use meshwork_test_support::harness;
 
-/// The tests that spend seconds waiting for timers of the product.
+/// The name prefixes of the tests that spend seconds waiting for meshwork's timers.
 const WAITING: &[&str] = &[
     "blame::passes_and_jobs",
     "deadlines::a_job_behind",

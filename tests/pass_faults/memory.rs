@@ -1,4 +1,4 @@
-//! The shared memory that passes use, and its release.
+//! Tests how much shared memory passes use, and when it is released.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -21,7 +21,8 @@ fn used(pool: &Pool) -> u64 {
     512 * fs::metadata(pool.directory.join("passes.map")).unwrap().blocks()
 }
 
-/// The blocks in which a filesystem such as ext4 keeps the extents of a sparse file.
+/// An allowance, in bytes, for the blocks in which a filesystem such as ext4 stores the extents of
+/// a sparse file.
 const OVERHEAD: u64 = 64 << 10;
 
 fn fill(bytes: usize) -> Pass<'static> {

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const ROLES: &[Named<Role>] = &[("program", program), ("application", application)];
 
-/// A job that does what the closure with the name `closure` does.
+/// A job that behaves like the test closure that its `closure` field names.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Work {
     pub(crate) closure: String,
@@ -32,7 +32,7 @@ pub(crate) struct Work {
 
 impl meshwork::Job for Work {
     const NAME: &'static str = "work";
-    /// The job's attempt.
+    /// The number of the attempt that succeeded.
     type Output = u32;
 }
 
@@ -96,7 +96,8 @@ fn program(_: &[&str]) {
     std::process::exit((0..=2).find(|number| ExitCode::from(*number) == code).unwrap().into());
 }
 
-/// A process with one worker thread that has not declared itself disposable.
+/// Runs a process that has one worker thread and is not disposable, so it is not killed at a
+/// deadline.
 fn application(words: &[&str]) {
     actix_rt::System::new().block_on(async {
         let builder = meshwork::Passes::builder(words[0]).registry(registry()).workers(1);

@@ -1,4 +1,5 @@
-//! How long the results of a dead client are kept, and how its successor learns of a loss.
+//! Tests how long the results of a dead client are kept, and how the next client with its name
+//! learns that some were dropped.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
 
 pub(crate) const ROLES: &[Named<Role>] = &[("submitter", submitter)];
 
-/// Submits 100 passes under a name and with a retention in seconds, and collects none.
+/// Runs a client that submits 100 passes and collects none. Its arguments are the directory, its
+/// name, and how many seconds its replies are kept.
 fn submitter(words: &[&str]) {
     actix_rt::System::new().block_on(async {
         let retention = Duration::from_secs(words[2].parse().unwrap());
@@ -56,7 +58,8 @@ fn kept() {
     let _worker = pool.worker(1);
     crash(&pool, "patient", "3600");
     (0..16).for_each(|number| crash(&pool, &format!("other {number}"), "60"));
-    // The directory has 14 rows for those 16 clients.
+    // The client table had only 14 free rows for those 16 clients, so the first of them was
+    // evicted.
     let evicted = join(&pool.host, "other 0");
     assert_eq!((evicted.dropped_replies(), evicted.poll(|_| {})), (100, 0));
     let mut reclaimer = Reclaimer::new(&pool.host, ReclaimerOptions::default());
@@ -69,7 +72,8 @@ fn kept() {
     assert_eq!((collect(&patient, 100).len(), patient.dropped_replies()), (100, 0));
 }
 
-/// A client returns with a retention of `seconds`, and is idle for `adopted_for` before it collects.
+/// Restarts a crashed client, which now keeps its replies for `seconds`. The client is idle for
+/// `adopted_for`, and must then still receive all of its old replies.
 fn returns(seconds: &str, adopted_for: Duration) {
     let pool = Pool::new();
     let _worker = pool.worker(1);

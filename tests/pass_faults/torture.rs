@@ -1,7 +1,8 @@
-//! Kills, stops and restarts clients, workers and reclaimers at random, and keeps a ledger of tokens.
+//! Kills, suspends and restarts clients, workers and reclaimers at random. Each pass is tagged with
+//! a unique number, its *token*, and a ledger records what happens to every token.
 //!
-//! Each client writes to a pipe, one record in one write, which the kernel keeps when the writer is
-//! killed:
+//! Each client reports to the ledger through a pipe. It writes each record in one call, and the
+//! kernel keeps the record even if the client is then killed:
 //!
 //! | record | written |
 //! |---|---|
@@ -18,8 +19,8 @@
 //! - A token returned at most once if its client was killed while cancelling it, because no other
 //!   process can know whether it was cancelled.
 //! - A token returned at most once if its client's last record was "about".
-//! - A token may have returned a second time, to the successor, only if its return was the last record
-//!   of a killed client. In that case the kill came before the slot was freed.
+//! - A token is allowed to return a second time, to the restarted client, only if "returned" was
+//!   the last record of a killed client. In that case the kill came before the slot was freed.
 //! - No token returned that was refused or never submitted.
 //! - Every result is the closure's result for those arguments, or "cancelled" if the client cancelled
 //!   the token. This includes closures that hang on their first run until their worker is killed at
@@ -63,8 +64,8 @@ const CLIENTS: usize = 3;
 const WORKERS: usize = 4;
 const RECLAIMERS: usize = 2;
 
-/// There are twice as many rows as clients, so that the test detects a successor that misses its
-/// predecessor's row.
+/// The client table has twice as many rows as there are clients, so that the test notices if a
+/// restarted client takes an empty row instead of its old one.
 const GEOMETRY: Geometry = Geometry {
     clients: 2 * CLIENTS as u32,
     slots_per_client: 64,
@@ -318,7 +319,7 @@ struct Entry {
     /// Whether the client was killed between "about" and "accepted".
     is_in_doubt: bool,
     returned: u32,
-    /// How many times the token's return was the last record of a killed client.
+    /// How many times a client was killed right after it wrote "returned" for this token.
     returns_before_kill: u32,
     /// Whether the client was killed after it started to cancel the token, and before it received
     /// the completion.
@@ -472,7 +473,7 @@ impl SupervisedProcess {
 
     fn tell(&self) {
         if let Some((_, stdin)) = &mut *self.running.lock().unwrap() {
-            // If the process has just exited, its successor gets the command instead.
+            // If the process has just exited, the restarted process gets the command instead.
             let _ = writeln!(stdin, "stop");
         }
     }
@@ -589,7 +590,8 @@ fn report(
         wrong += ledger.wrong;
         poisoned += ledger.poisoned;
         for entry in ledger.tokens.values() {
-            // If an in-doubt token returned, it must have been submitted.
+            // If a token returned, it must have been submitted, even if its client was killed
+            // before it wrote "accepted".
             let is_ended = entry.returned > 0 || entry.may_be_cancelled;
             submitted += u64::from(entry.is_accepted || entry.is_in_doubt && is_ended);
             returned += u64::from(is_ended);

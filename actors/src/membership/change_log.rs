@@ -16,14 +16,16 @@ use crate::runtime::throttle::Throttle;
 /// nodes, but truncates a storm of changes.
 const LINES_MAX: u32 = 500;
 const WINDOW: Duration = Duration::from_secs(10);
-/// The number of extra entries allowed for members that are no longer in the table.
+/// The number of extra entries that `histories` may hold for members that are no longer in the
+/// member table.
 const GONE_MAX: usize = 256;
 
 /// Logs membership changes.
 #[derive(Debug)]
 pub(super) struct MembershipLog {
     histories: HashMap<NodeId, MemberHistory>,
-    /// The number of entries at which those of members no longer in the table are pruned.
+    /// When `histories` reaches this length, members that are no longer in the member table are
+    /// removed from it.
     prune_threshold: usize,
     lines: Throttle,
 }
@@ -38,7 +40,7 @@ impl Default for MembershipLog {
     }
 }
 
-/// The earlier facts about a member that its log lines include.
+/// Facts about a member's past, which are included in the log lines about that member.
 #[derive(Debug, Default)]
 struct MemberHistory {
     /// The member's last address and generation, used to recognize a rejoin. `None` until it joins.
@@ -55,7 +57,7 @@ impl MembershipLog {
         }
     }
 
-    /// Logs an event of `members`.
+    /// Logs a membership event that the `members` state machine has emitted.
     pub(super) fn log(&mut self, now: Instant, members: &Members, event: &MembershipEvent) {
         let MembershipEvent { change, member, .. } = event;
         let (me, id) = (&members.me().id, &member.id);
@@ -111,7 +113,8 @@ impl MembershipLog {
         }
     }
 
-    /// Removes the members that are no longer in the table, once there are many entries.
+    /// Drops the histories of members that are no longer in the member table, if the number of
+    /// histories has reached `prune_threshold`.
     fn prune(&mut self, members: &Members) {
         if self.histories.len() >= self.prune_threshold {
             let known: HashSet<&NodeId> = members.table().map(|member| &member.id).collect();

@@ -277,7 +277,8 @@ impl Handler<Relayed> for GossipSocket {
     type Result = ();
 
     fn handle(&mut self, Relayed { from, body }: Relayed, _: &mut Self::Context) {
-        // Only probes need their sender's generation and address, and those are never relayed.
+        // Use placeholders for the sender's generation and address. Only probes need them, and
+        // probes are never relayed.
         let from = Sender { node: from, generation: Generation::default() };
         let datagram = Datagram { from, body, updates: Vec::new(), loads: Vec::new() };
         self.route(SocketAddr::from(([0, 0, 0, 0], 0)), datagram);
@@ -431,7 +432,8 @@ mod tests {
 
     #[actix::test]
     async fn connect_any_uses_first_address_that_accepts() {
-        // A socket that does not listen refuses connections, and keeps its port from other tests.
+        // A bound socket that does not listen refuses connections, and prevents other tests from
+        // using its port.
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let open = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -38,7 +38,8 @@ impl Hints {
         Self { identity, metrics, table, transmit, relay }
     }
 
-    /// Sends `body` to `node` by the route that reaches it.
+    /// Sends `body` to `node` in a datagram if possible. Otherwise, sends it through the store if
+    /// it is eligible for relaying.
     pub fn send(&self, node: &NodeId, body: DatagramBody) {
         let (table, links) = (self.table.load(), self.identity.links());
         if let Some(member) =

@@ -19,8 +19,9 @@
 //! - [`MembershipChanged`] and [`LoadChanged`] to the actors of this node that track members;
 //! - membership events to subscribers.
 //!
-//! [`Leave`] is awaited all the way down to the socket, because an announcement that is still in a
-//! mailbox when the node stops would never be sent.
+//! The reply to [`Leave`] is sent only after the gossip socket has sent the datagrams that announce
+//! the departure. A datagram that is still in an actor's mailbox when the node stops would never be
+//! sent.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ use crate::runtime::messages::NodeNotice;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::{Publisher, Subscribers};
 
-/// The actors that the store sends to.
+/// The actors that `MembershipStore` sends to.
 pub struct Recipients {
     /// `SwimProber`.
     pub spread: Recipient<SpreadChanged>,
@@ -151,8 +152,8 @@ impl Carrier for MembershipStore {
             Effect::Event(event) => {
                 let now = self.driver.now();
                 self.change_log.log(now, self.driver.machine(), &event);
-                // Publish the table only for the first event of an exchange. It already reflects
-                // the later events.
+                // A state exchange with a peer can produce many events. Publish the table only for
+                // the first one, because the table already reflects the later ones.
                 if self.table.load().epoch < event.epoch {
                     self.publish_table();
                 }

@@ -33,8 +33,8 @@ pub type SubscribeMembership = Subscribe<MembershipEvent, MembershipSnapshot>;
 
 /// A request to the gossip socket to send one datagram.
 ///
-/// The socket encrypts the message if the mesh has a key. A datagram that cannot be sent
-/// immediately is dropped and counted.
+/// The socket encrypts the message if the mesh has an encryption key. A datagram that cannot be
+/// sent immediately is dropped and counted.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Transmit {
@@ -47,8 +47,8 @@ pub struct Transmit {
     pub message: Vec<u8>,
 }
 
-/// Replaces the keys of `GossipSocket`. The reply is sent once datagrams and streams use the new
-/// keys.
+/// Replaces the encryption keys of `GossipSocket`. The reply is sent once datagrams and streams use
+/// the new keys.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SetKeyring(pub Keyring);
@@ -101,8 +101,8 @@ pub struct MemberVerdict(pub ProbeVerdict);
 #[rtype(result = "()")]
 pub struct IsolationChanged(pub bool);
 
-/// Requests the round-trip times of present members from `SwimProber`. Members that were never
-/// probed are omitted.
+/// Asks `SwimProber` for the round-trip times of the members that have neither died nor left.
+/// Members that were never probed are omitted.
 #[derive(Message)]
 #[rtype(result = "Vec<(NodeId, Duration)>")]
 pub struct ReadRoundTrips;
@@ -152,12 +152,13 @@ pub struct GenerationChanged(pub Generation);
 /// A membership event, for the local actors that must not miss any.
 ///
 /// The first event is this node's own join, and the others follow in epoch order. They are sent
-/// with `do_send`, so only the rate of membership changes bounds them.
+/// with `do_send`, which ignores the mailbox's capacity, so only the rate of membership changes
+/// limits how many are queued.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 pub struct MembershipChanged(pub MembershipEvent);
 
-/// A new load report of a present member, for `Stealer`.
+/// Gives `Stealer` a new load report from a member that has neither died nor left.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 pub struct LoadChanged(pub LoadReport);
@@ -213,7 +214,7 @@ pub struct EndedElsewhere {
 #[rtype(result = "()")]
 pub struct LinkObserved(pub LinkObservation);
 
-/// The unlinked nodes have changed.
+/// Notifies an actor that the set of unlinked nodes has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct LinksChanged(pub Arc<Links>);
@@ -224,7 +225,7 @@ pub struct LinksChanged(pub Arc<Links>);
 pub enum RelayHint {
     /// A datagram body for a node that datagrams cannot reach.
     Body(NodeId, DatagramBody),
-    /// A hint for one process, or for all nodes.
+    /// A hint for the given process, or for all nodes if the id is `None`.
     Hint(Option<NodeId>, Hint),
 }
 

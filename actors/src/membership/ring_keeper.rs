@@ -16,7 +16,7 @@ use meshwork_protocol::membership::ring_members::RingMembers;
 use crate::membership::messages::{LinksChanged, MembershipChanged, OwnerOf};
 use crate::runtime::metrics::Metrics;
 
-/// The actor that maintains the hash ring. Send it [`OwnerOf`] to find the owner of a key.
+/// The actor that maintains the hash ring. Send it [`OwnerOf`] to find the owner of a routing key.
 pub struct RingKeeper {
     ring: Arc<ArcSwap<HashRing>>,
     members: RingMembers,

@@ -124,8 +124,8 @@ impl Carrier for SwimProber {
     /// Publishes the metrics and maintains each probe's tracing span.
     ///
     /// A span lasts from the first ping until the probe is answered, fails, or the next probe
-    /// starts. On a slow link the ack arrives after that, so the span records the previous probe's
-    /// ack.
+    /// starts. On a slow link, a probe's ack arrives after its span has ended, and is recorded in
+    /// the span of the next probe.
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.publish_metrics();
         if let Some(silent) = self.driver.machine_mut().take_silent() {

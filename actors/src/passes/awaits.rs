@@ -11,9 +11,9 @@ use super::messages::{ExpectPass, ExpectPasses};
 
 /// The callers that await the passes of one client.
 ///
-/// A slot may be reused before its previous pass's completion arrives here, so waiters are keyed by
-/// pass and not just by slot. Their number is bounded by the capacity of `PassSubmitter`'s mailbox
-/// plus the client's slots.
+/// A slot may be reused before the completion of its previous pass arrives here, so waiters are
+/// keyed by pass and not just by slot. The number of waiters is at most the capacity of
+/// `PassSubmitter`'s mailbox plus the number of the client's slots.
 #[derive(Default)]
 pub struct PassAwaits {
     /// The waiters, indexed by slot, each with the generation of its pass.

@@ -1,17 +1,18 @@
 //! `PassSubmitter` submits passes on behalf of other actors.
 //!
-//! It owns a client, and with it this process's slots. It receives [`Submit`], [`SubmitBatch`] and
-//! [`Cancel`]. It sends `ExpectPass` and `ExpectPasses` to `ResultCollector`, to which the client's
-//! collector thread sends `Completed`. If it dies, the node stops. Submitted passes keep running,
-//! and their replies wait for the next client with the same name.
+//! It owns a pass client, and thus this process's pass slots. It receives [`Submit`],
+//! [`SubmitBatch`] and [`Cancel`]. It sends `ExpectPass` and `ExpectPasses` to `ResultCollector`,
+//! which later receives `Completed` from the client's collector thread. If the submitter dies, the
+//! node stops. Submitted passes keep running, and their replies wait for the next client with the
+//! same name.
 //!
 //! Submission has three steps: write the call into a slot (the only step that can fail), notify
 //! `ResultCollector`, and mark the slot as ready. No completion can therefore arrive before it is
 //! expected, and no expected pass can fail to be submitted.
 //!
 //! A spinning worker can reply faster than the collector thread wakes up. So while replies arrive
-//! within 3 microseconds of each other, the actor collects them itself, in a task that yields to
-//! the arbiter's other tasks. It stops doing so when it mostly finds nothing.
+//! within 3 microseconds of each other, the actor polls for them itself, in a task that yields to
+//! the arbiter's other tasks. The actor stops doing so if most of its polls find no reply.
 
 use crate::runtime::fair::FairContext;
 use actix::prelude::*;
@@ -22,11 +23,11 @@ use super::client::PassClient;
 use super::client::pass::{Completion, Pass, SubmitError};
 use super::messages::{Cancel, ExpectPass, ExpectPasses, Submit, SubmitBatch};
 
-/// The recipients of the submitter.
+/// The actors that the submitter sends to.
 pub struct Recipients {
-    /// The collector of results, for one pass.
+    /// `ResultCollector`, which is told to expect one pass.
     pub expect: Recipient<ExpectPass>,
-    /// The collector of results, for a batch.
+    /// `ResultCollector`, which is told to expect a batch of passes.
     pub expect_all: Recipient<ExpectPasses>,
 }
 

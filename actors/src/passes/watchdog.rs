@@ -6,8 +6,8 @@
 //! directory continues the same work.
 //!
 //! The pidfd reports an exit immediately if the process is in the same PID namespace. Otherwise the
-//! watchdog notices a stalled heartbeat. Both are only hints: the row's lock decides whether its
-//! holder is dead.
+//! watchdog notices a stalled heartbeat. Neither is taken as proof: a worker or client counts as
+//! dead only if its file lock is free.
 
 use std::collections::HashMap;
 use std::io;
@@ -32,7 +32,8 @@ use super::messages::{
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::subscribers::{Publisher, Subscribers};
 
-/// The actor that detects dead workers and clients, reclaims their passes, and reports overdue ones.
+/// The actor that detects dead workers and clients, reclaims their passes, and reports passes that
+/// exceed their deadline.
 ///
 /// Send it [`ScanNow`] or [`SubscribePasses`]. Get its address from `PassWorkers::watchdog`.
 pub struct Watchdog {
@@ -97,7 +98,7 @@ impl Watchdog {
         }
     }
 
-    /// Watches a process, so that its rows are probed as soon as it exits.
+    /// Watches a process, so that its file locks are checked as soon as it exits.
     fn watch_for_exit(&mut self, process: ProcessIdentity, ctx: &mut FairContext<Self>) {
         if process == self.host.process() || self.awaited.contains_key(&process) {
             return;

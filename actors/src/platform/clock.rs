@@ -11,7 +11,8 @@ mod unix {
 
     #[cfg(any(target_os = "linux", target_os = "android"))]
     const EXACT_AND_COARSE: (ClockId, ClockId) = (ClockId::Boottime, ClockId::MonotonicCoarse);
-    /// On macOS this clock counts sleep, unlike the one behind `std::time::Instant`.
+    /// On macOS this clock keeps counting while the machine sleeps, unlike the one behind
+    /// `std::time::Instant`.
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     const EXACT_AND_COARSE: (ClockId, ClockId) = (ClockId::Monotonic, ClockId::Monotonic);
 
@@ -32,9 +33,10 @@ mod unix {
     }
 }
 
-/// On Windows, `Instant` reads the performance counter, which counts sleep, but hides its origin.
-/// Each process therefore takes its origin from the wall clock, once. Processes agree unless the wall
-/// clock was set between their starts, and only the demo's statistics compare their readings.
+/// On Windows, `Instant` reads the performance counter, which keeps counting while the machine
+/// sleeps. But `Instant` hides the counter's absolute value, so each process takes a starting value
+/// from the wall clock, once. The clocks of two processes agree unless the wall clock was set
+/// between their starts. Only the demo's statistics compare readings across processes.
 #[cfg(any(windows, test))]
 mod portable {
     use std::sync::LazyLock;
@@ -42,7 +44,8 @@ mod portable {
 
     use meshwork_protocol::time::micros;
 
-    /// The start of 2020. The stores expect an uptime that is far below the Unix time.
+    /// This clock counts from the start of 2020, because the stores expect its readings to be far
+    /// below the Unix time.
     const ORIGIN: Duration = Duration::from_secs(1_577_836_800);
 
     pub(crate) fn now_us() -> u64 {

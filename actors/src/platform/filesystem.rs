@@ -69,7 +69,7 @@ impl Filesystem {
 
 #[cfg(target_vendor = "apple")]
 fn examine(path: &Path) -> io::Result<Filesystem> {
-    // The block counts of `statvfs` have only 32 bits here.
+    // Use `statfs`, because the block counts of `statvfs` have only 32 bits on macOS.
     let found = rustix::fs::statfs(path)?;
     let medium = Medium::of_name(&found.f_fstypename.map(i8::cast_unsigned));
     let free_bytes = found.f_bavail.saturating_mul(found.f_bsize.into());

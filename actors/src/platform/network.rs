@@ -7,8 +7,8 @@ use std::net::TcpListener;
 /// Whether tokio can connect to Unix sockets.
 pub const HAS_UNIX_SOCKETS: bool = cfg!(unix);
 
-/// Returns the size of a buffer that receives the first `bytes` of any datagram. Windows returns an
-/// error for a datagram that does not fit, where other systems truncate it.
+/// Returns the buffer size that is needed to receive the first `bytes` bytes of any datagram. Other
+/// systems truncate a datagram that does not fit, but Windows returns an error.
 pub(crate) const fn datagram_buffer_bytes(bytes: usize) -> usize {
     if cfg!(windows) { 1 << 16 } else { bytes }
 }

@@ -1,5 +1,5 @@
-//! A connection after its handshake. It carries messages in both directions, encrypted if the mesh
-//! has a key.
+//! A connection that has completed its handshake. It carries messages in both directions, and
+//! encrypts them if the mesh has an encryption key.
 //!
 //! Invariant: a peer's messages can be read only through a channel, and a channel stops working
 //! once the key used in its handshake is removed from the keyring.
@@ -36,11 +36,12 @@ use crate::runtime::metrics::Metrics;
 use crate::transport::entropy::random;
 use crate::transport::links::{Connector, LinkError, Stream, connect};
 
-/// The size of one read, unless a frame is longer. Most frames then arrive in the same read as
-/// their length prefix.
+/// The size of a connection's read buffer. It is large enough that most frames arrive in the same
+/// read as their length prefix.
 const READ_BYTES: usize = 2 << 10;
 
-/// The size of one read of a [`ChannelReader`], whose frames are batches.
+/// The size of a [`ChannelReader`]'s read buffer. It is larger because each of that reader's frames
+/// holds a batch.
 const BATCH_READ_BYTES: usize = 16 << 10;
 
 type Buffered = BufReader<Box<dyn Stream>>;
@@ -50,15 +51,15 @@ type Buffered = BufReader<Box<dyn Stream>>;
 pub struct Endpoint {
     /// The node's identity.
     pub identity: Arc<Identity>,
-    /// The node's keys, which may change at any time.
+    /// The node's encryption keys, which can change at any time.
     pub keyring: Arc<ArcSwap<Keyring>>,
     /// The node's counters.
     pub metrics: Arc<Metrics>,
 }
 
 impl Endpoint {
-    /// Creates an endpoint that identifies as `me` but runs no jobs, such as for a node that has
-    /// not registered yet.
+    /// Creates an endpoint that identifies itself as `me` but runs no jobs. One use is a node that
+    /// has not registered in the store yet.
     pub fn without_lease(
         mesh: MeshIdentity,
         me: Sender,
@@ -195,7 +196,8 @@ impl Channel {
     /// Writes one message, within [`RESPONSE_TIMEOUT`].
     ///
     /// # Errors
-    /// Returns a [`LinkError`] if the write fails or times out, or the channel's key was removed.
+    /// Returns a [`LinkError`] if the write fails or times out, or the channel's encryption key was
+    /// removed from the keyring.
     pub async fn send<T: Serialize>(&mut self, message: &T) -> Result<(), LinkError> {
         let frame = self.keys.cipher()?.seal(message)?;
         self.frames.write(&frame).await
@@ -205,8 +207,8 @@ impl Channel {
     /// caller must apply a timeout.
     ///
     /// # Errors
-    /// Returns a [`LinkError`] if the read fails, the frame is invalid, or the channel's key was
-    /// removed.
+    /// Returns a [`LinkError`] if the read fails, the frame is invalid, or the channel's encryption
+    /// key was removed from the keyring.
     pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, LinkError> {
         let Some(payload) = self.frames.read_frame(frame_len).await? else { return Ok(None) };
         Ok(Some(self.keys.cipher()?.open(&payload)?))
@@ -269,7 +271,8 @@ impl ChannelWriter {
     }
 }
 
-/// A stream's cipher, and the keyring that must still allow it.
+/// A stream's cipher, together with the node's keyring. The cipher can be used only while the
+/// keyring accepts it.
 struct ChannelKeys {
     cipher: Cipher,
     keyring: Arc<ArcSwap<Keyring>>,

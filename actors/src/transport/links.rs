@@ -62,7 +62,7 @@ pub enum LinkError {
          exceeded the rate limit for handshakes"
     )]
     OverRate,
-    /// The keyring has changed since the handshake.
+    /// The keyring has changed since the handshake, and no longer allows this connection.
     #[error(
         "the connection was closed because this node's encryption keys changed, and the new ones \
          do not allow it"
@@ -71,7 +71,8 @@ pub enum LinkError {
     /// The peer's wire version has no streams for application traffic.
     #[error("the peer runs an older release, which accepts no application traffic; upgrade it")]
     OldPeer,
-    /// The peer is no longer in the member table with the generation of its handshake.
+    /// The member table no longer lists the peer with the generation that the peer gave in its
+    /// handshake.
     #[error("the peer has died, left or registered again")]
     NoMember,
     /// A payload arrived for a service that does not run.

@@ -41,15 +41,16 @@ pub struct Admitted {
     pub peer: Sender,
     /// The peer's IP address.
     pub source: IpAddr,
-    /// The connection's entry in the listener's limits.
+    /// The entry that counts this connection towards the listener's connection limits.
     pub entry: ConnectionEntry,
 }
 
-/// A handle to one connection's entry in its listener's limits.
+/// A handle to the entry that counts one connection towards its listener's connection limits.
 pub struct ConnectionEntry(Rc<PortListener>, InboundConnection);
 
 impl ConnectionEntry {
-    /// Counts the connection against the limit for application traffic instead.
+    /// Makes the connection count towards the limit for application traffic, instead of the limit
+    /// for the port's ordinary streams.
     pub(crate) fn move_to_parcels(&self) {
         self.0.enter(self.1, ConnectionPhase::Parcels);
     }
@@ -89,8 +90,8 @@ pub async fn listen(
             }
         });
         listener.tasks.borrow_mut().insert(connection, task);
-        // Yield so that timers can fire, and the connection's opening message is read before a
-        // flood can displace it.
+        // Yield, so that timers can fire, and so that this connection's opening message is read
+        // before a flood of newer connections can evict it.
         yield_now().await;
     }
 }

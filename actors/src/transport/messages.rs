@@ -7,8 +7,8 @@ use meshwork_protocol::wire::parcel::ParcelService;
 /// Sends payloads to a service on another node.
 ///
 /// The payloads arrive at most once, and in order. If any may have been lost, the sending service
-/// gets a [`LinkLost`]. If they were never sent, it gets [`Unsent`] instead, provided that it
-/// accepts that message.
+/// receives [`LinkLost`]. If they were certainly never sent and the service handles [`Unsent`], it
+/// receives that message instead.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Dispatch {
@@ -35,7 +35,8 @@ pub struct Parcels {
 #[rtype(result = "()")]
 pub struct LinkLost(pub NodeId);
 
-/// Returns payloads that were certainly not sent. It precedes any [`LinkLost`] for the same failure.
+/// Hands payloads that were certainly not sent back to the sending service. This message arrives
+/// before any [`LinkLost`] for the same failure.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Unsent {
@@ -52,6 +53,7 @@ pub struct Unsent {
 pub enum UnsentCause {
     /// There is no working stream to the node.
     Unreachable,
-    /// The payloads do not fit into the node's queue. Other payloads are not affected.
+    /// The payloads do not fit into the send queue for the destination node. Other payloads are not
+    /// affected.
     Full,
 }

@@ -1,6 +1,6 @@
 //! Reproduces each flexiq-mesh 2.1.0 bug that `MESH.md` lists, through that crate's public API.
 //!
-//! The run fails if a bug does not reproduce, so that page cannot keep listing a bug that has been
+//! The run fails if a bug does not reproduce, so `MESH.md` cannot keep listing a bug that has been
 //! fixed.
 
 use std::time::{Duration, Instant};
@@ -286,7 +286,7 @@ fn datagram_gives_the_key_away() -> Result<Finding> {
     })
 }
 
-/// A node with jobs, whose steal port answers.
+/// A node that has jobs to steal, and is listening on its steal port.
 struct Victim {
     mesh: PeerMesh,
     ports: Ports,

@@ -11,7 +11,7 @@ const ROUNDS: usize = 31;
 const KEYS: usize = 8_192;
 /// The number of times that a round looks up each key.
 const PASSES: u32 = 8;
-/// Joins and leaves in a round of changes.
+/// The number of times that a node joins and leaves in one timed round of membership changes.
 const CHANGES: u32 = 8;
 
 /// The hash ring operations that are timed. Each call runs a whole batch, so the cost of dynamic
@@ -20,7 +20,8 @@ pub(crate) trait Ring {
     /// Looks up the owner of every key.
     fn look_up(&self, keys: &[String]);
 
-    /// Adds a node and removes it again, each visible to readers before the next step.
+    /// Adds a node and removes it again. Each change becomes visible to readers before the next one
+    /// starts.
     fn join_and_leave(&mut self, newcomer: &str);
 }
 

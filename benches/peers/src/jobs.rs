@@ -144,7 +144,7 @@ fn measure(side: Side, ours: &Path, database: &str) -> Result<f64> {
     Ok(String::from_utf8(output.stdout)?.trim().parse()?)
 }
 
-/// Measures one side, and prints its rate.
+/// Measures one library, and prints its jobs per second.
 pub(crate) fn run_side(options: &SideOptions) -> Result<()> {
     let (database, jobs) = (&*options.database, options.jobs);
     let rate = tokio::runtime::Runtime::new()?.block_on(async {

@@ -73,7 +73,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for round in 0..usize::from(options.rounds) {
         for &case in &cases {
             let sides: Vec<_> = programs.iter().filter(|(side, _)| side.runs(case)).collect();
-            // The first side changes from round to round.
+            // A different library goes first in each round.
             for &(&side, program) in sides.iter().cycle().skip(round).take(sides.len()) {
                 let label = format!("{case}, {}", name(&side));
                 match run_case(&server, program, side, case, &options.forwarded) {
@@ -108,7 +108,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Returns the program of each selected side that runs any of `cases`, building it if necessary.
+/// Returns the benchmark program of each selected library that runs any of `cases`. Builds the
+/// program if necessary.
 fn find_programs(options: &Options, cases: &[Case]) -> Result<BTreeMap<Side, PathBuf>> {
     let mut sides =
         if options.sides.is_empty() { Side::ALL.to_vec() } else { options.sides.clone() };
@@ -128,7 +129,7 @@ fn find_programs(options: &Options, cases: &[Case]) -> Result<BTreeMap<Side, Pat
 fn start_server(nodes: usize) -> Server {
     let server = Server::start(true);
     let connections = format!("max_connections = {}", 200 + 12 * nodes.max(64));
-    // The test server raises these two above the stock values.
+    // Restore PostgreSQL's defaults for the first two settings, which the test server raises.
     for setting in ["shared_buffers = '128MB'", "max_wal_size = '1GB'", &connections] {
         server.ask("postgres", &format!("ALTER SYSTEM SET {setting}"));
     }

@@ -103,7 +103,7 @@ impl Figures {
             full_membership_periods: median(&|it| it.full_membership.map(periods)),
             detect_first_periods_mean: median(&|it| mean(&it.detected)),
             disseminate_periods_p99: median(&|it| {
-                // Crashes that some members never learn of rank last in the distribution.
+                // A crash that some members never learn of counts as slower than every other crash.
                 let at = (it.crashes.saturating_sub(1) as f64 * 0.99).round() as usize;
                 it.disseminated.get(at).copied().map(periods)
             }),
@@ -146,8 +146,8 @@ fn table(sides: &[(&str, Figures)], options: &Options) -> String {
     text
 }
 
-/// Returns the suspicion timeout that both libraries use. In meshwork, this is the timeout of a
-/// suspicion that other members confirm.
+/// Returns the suspicion timeout that both libraries use. In meshwork, this timeout applies once
+/// other members have confirmed the suspicion.
 fn suspicion(cluster: &Cluster) -> Duration {
     let SwimConfig { suspicion_multiplier, protocol_period, .. } = cluster.swim;
     suspicion::timeout(suspicion_multiplier, cluster.nodes, protocol_period)

@@ -1,4 +1,4 @@
-//! The comparison with flexiq-mesh: every scenario on both sides, in one run.
+//! Compares meshwork with flexiq-mesh, by running every scenario on both libraries in one run.
 
 use std::fmt;
 use std::time::Duration;

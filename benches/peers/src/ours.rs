@@ -119,13 +119,13 @@ pub(crate) fn converge(nodes: usize) -> anyhow::Result<Option<Duration>> {
 pub(crate) struct StealOutcome {
     /// Jobs that moved to another node.
     pub(crate) stolen: u64,
-    /// The time from enqueueing until every node is above its steal threshold, or `None` if that
-    /// exceeded [`STEAL_WINDOW`].
+    /// The time from enqueueing until every node has more queued jobs than its steal threshold, or
+    /// `None` if that took longer than [`STEAL_WINDOW`].
     pub(crate) level: Option<Duration>,
 }
 
-/// Puts [`STEAL_JOBS`] jobs without a key on one of [`STEAL_NODES`] converged nodes, whose buffer
-/// holds them all.
+/// Starts [`STEAL_NODES`] nodes, waits until they see each other, and enqueues [`STEAL_JOBS`] jobs
+/// without a routing key on one of them. That node's deque holds all of the jobs.
 ///
 /// As with flexiq-mesh, no job finishes during the measurement and none waits in the store, so a
 /// node can get a job only by stealing it.

@@ -1,5 +1,5 @@
-//! Compares passes with subetha-cxc and `sync_channel`. Each scenario is measured in pairs, within
-//! one run.
+//! Compares passes with subetha-cxc (called the peer) and `sync_channel`. Within one run, each
+//! scenario is measured in pairs: one measurement of meshwork, and one of the other library.
 
 mod channel;
 #[path = "../../passes/common/mod.rs"]
@@ -102,7 +102,7 @@ fn round(ratio: f64) -> f64 {
     (ratio * 1_000.0).round() / 1_000.0
 }
 
-/// The number of measurements of each hardware latency floor. The median is reported.
+/// How many times each of the machine's minimum latencies is measured. The median is reported.
 const FLOORS: usize = 9;
 
 struct Comparison {
@@ -149,7 +149,8 @@ enum Side {
     Peer,
 }
 
-/// The result of each side in each pair.
+/// The results of repeated pairs of measurements. Each pair has one of meshwork and one of
+/// subetha-cxc.
 struct Pairs {
     ours: Vec<f64>,
     peer: Vec<f64>,
@@ -200,8 +201,8 @@ struct Submit(Vec<Submitter>);
 /// A function that takes one measurement with a fresh client and worker.
 type SubmitOnce = fn() -> Result<scenario::SubmitNs>;
 
-/// The submission methods: meshwork and the peer, each with a worker process and a worker thread,
-/// and the channel with both payloads.
+/// The submission methods: meshwork and subetha-cxc, each with a worker process and with a worker
+/// thread, and `sync_channel` with each of its two payload types.
 const SUBMITTERS: [(&str, SubmitOnce); 6] = [
     ("meshwork, worker process", || Ok(scenario::submit_ns(&mut Ours::open(Place::Process)?))),
     ("meshwork, worker thread", || Ok(scenario::submit_ns(&mut Ours::open(Place::Thread)?))),
@@ -230,18 +231,20 @@ impl Submit {
         Ok(Self(submitters))
     }
 
-    /// Compares meshwork across processes with the peer's faster configuration.
+    /// Divides the submit time of meshwork with a worker process by that of subetha-cxc's faster
+    /// configuration.
     fn ratio_to_peer(&self) -> f64 {
         self.ratio_to(&self.0[2..4])
     }
 
-    /// Compares meshwork across processes with the channel that also accepts arguments of any
-    /// length.
+    /// Divides the submit time of meshwork with a worker process by that of the `Vec<u8>` channel,
+    /// which also accepts arguments of any length.
     fn ratio_to_channel(&self) -> f64 {
         self.ratio_to(&self.0[4..5])
     }
 
-    /// Compares meshwork across processes with the channel of fixed 48-byte messages.
+    /// Divides the submit time of meshwork with a worker process by that of the channel of fixed
+    /// 48-byte messages.
     fn ratio_to_channel_48(&self) -> f64 {
         self.ratio_to(&self.0[5..])
     }
@@ -258,7 +261,8 @@ impl Submit {
     }
 }
 
-/// The time of a watchdog scan at one table size, with all rows occupied and with one.
+/// The time that a watchdog takes to scan a heartbeat table of one size, measured with all rows
+/// occupied and with only one.
 struct Scan {
     slots: usize,
     all: Pairs,

@@ -1,11 +1,12 @@
 //! Runs the scenarios on flexiq-mesh, calling its public API in the way that its own worker does.
 //!
 //! That worker creates a [`MeshNode`], calls `spawn_gossip` and `spawn_steal_server` on a
-//! two-thread runtime, and calls `try_steal` from its dispatch loop. This benchmark favours
-//! flexiq-mesh in two ways. First, the seed is running before any other node starts, because
-//! flexiq-mesh sends its join only once and never finds a later seed. Second, idle nodes try to
-//! steal every 10 ms, whereas its own loop tries once and then sleeps until the scheduler delivers
-//! a job.
+//! two-thread runtime, and calls `try_steal` from its dispatch loop.
+//!
+//! This benchmark favours flexiq-mesh in two ways. First, the seed is running before any other node
+//! starts, because flexiq-mesh sends its join request only once, and never finds a seed that starts
+//! later. Second, idle nodes try to steal every 10 ms, whereas flexiq-mesh's own loop tries once
+//! and then sleeps until the scheduler delivers a job.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub(crate) fn steal(backlog: Backlog) -> anyhow::Result<u64> {
     Ok(stolen)
 }
 
-/// Runs the stealing half of the peer's dispatch loop on a short timer.
+/// Repeats the stealing part of flexiq-mesh's dispatch loop every 10 ms.
 async fn keep_stealing(thief: Arc<MeshNode>) {
     loop {
         if thief.should_steal() {
@@ -102,8 +103,8 @@ async fn keep_stealing(thief: Arc<MeshNode>) {
     }
 }
 
-/// Returns a loopback node's configuration, with the peer's defaults except for addresses and
-/// period.
+/// Returns a loopback node's configuration, with flexiq-mesh's defaults except for the addresses
+/// and the protocol period.
 pub(crate) fn config(ports: Ports, seeds: Vec<String>) -> MeshConfig {
     MeshConfig {
         gossip_port: ports.gossip,
@@ -115,7 +116,7 @@ pub(crate) fn config(ports: Ports, seeds: Vec<String>) -> MeshConfig {
     }
 }
 
-/// Creates a job like those from the peer's scheduler.
+/// Creates a job like those from flexiq's scheduler.
 pub(crate) fn job(task: &str, payload: Vec<u8>) -> Job {
     NewJob {
         queue: "default".to_owned(),
@@ -138,7 +139,7 @@ pub(crate) fn job(task: &str, payload: Vec<u8>) -> Job {
     .into_job()
 }
 
-/// Creates the peer's gossip record of a live member.
+/// Creates flexiq-mesh's gossip record of a live member.
 pub(crate) fn member(name: &str, ports: Ports) -> Member {
     Member {
         info: WorkerInfo {
@@ -248,11 +249,11 @@ impl PeerMesh {
     }
 }
 
-/// The peer's hash ring, changed in place.
+/// flexiq-mesh's hash ring, which is modified in place.
 pub(crate) struct PeerRing(HashRing);
 
 impl PeerRing {
-    /// Builds a hash ring of `names`, with the peer's default number of virtual nodes.
+    /// Builds a hash ring of `names`, with flexiq-mesh's default number of virtual nodes.
     pub(crate) fn new(names: &[String]) -> Self {
         let mut ring = HashRing::new(VIRTUAL_NODES as usize);
         names.iter().for_each(|name| ring.add_worker(name));

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-/// The sizes of mesh that must converge.
+/// The numbers of nodes for which the time until all nodes see each other is measured.
 pub(crate) const CONVERGE_NODES: [usize; 4] = [5, 16, 32, 64];
 /// The time after which a mesh counts as never converging.
 pub(crate) const CONVERGE_LIMIT: Duration = Duration::from_secs(12);
 /// The probe period of every node.
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
-/// The size of the mesh that steals: one node has the work, the others have none.
+/// The number of nodes in the stealing scenario. One node has all the jobs, and the others have
+/// none.
 pub(crate) const STEAL_NODES: usize = 5;
 /// The number of jobs on the busy node. They never finish, so only stealing moves them.
 pub(crate) const STEAL_JOBS: usize = 60;

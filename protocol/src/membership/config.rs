@@ -57,8 +57,8 @@ pub struct SwimConfig {
     /// The interval at which a node synchronizes its full member table with a random peer. Must be
     /// between one protocol period and 1 hour. Defaults to 30 s.
     ///
-    /// This repairs anything that gossip missed. The nodes compare digests first, and send the
-    /// table only if the digests differ.
+    /// This repairs anything that gossip missed. The nodes first compare digests (hashes) of their
+    /// tables, and send a table only if the digests differ.
     #[doc(alias = "anti_entropy")]
     pub sync_interval: Duration,
     /// The maximum backoff between attempts to reconnect to a dead member or an unreachable seed.

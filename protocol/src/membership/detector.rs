@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //!
-//! - A verdict is given only for a round in which this node's own timers fired on time.
+//! - A member is reported as suspected or dead only after a probe round in which this node's own
+//!   timers fired on time.
 //! - A reply counts only if it comes from the process that was probed.
 //! - Each part of a datagram is measured before it is added, so no datagram exceeds the size limit.
 //! - A datagram to a member that is not considered alive carries that member's record first.
@@ -46,21 +47,21 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
 
-/// The maximum number of replies per protocol period to pings from nodes that are not present
-/// members. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
+/// The maximum number of replies per protocol period to pings from nodes that are unknown, dead or
+/// have left. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
 /// address.
 const UNKNOWN_PEER_REPLIES_MAX: u32 = 64;
 
-/// The number of members notified of a departure, immediately and again in each period until the
-/// node stops.
+/// The number of members that a leaving node notifies. It does so immediately, and again in each
+/// protocol period until it stops.
 const LEAVE_FANOUT: usize = 8;
 
-/// A change to this node's record is included in every datagram for at least twice this many
-/// periods.
+/// After this node's member record changes, every datagram includes the record for at least twice
+/// this many protocol periods.
 const KNOWN_PERIODS: u32 = 10;
 
-/// The ping timeout, in periods, until the first round trip has been measured. It allows for a
-/// distant member.
+/// The ping timeout, in protocol periods, that applies until the first round trip has been
+/// measured. It is long enough for a distant member.
 const FIRST_ANSWER_PERIODS: u32 = 2;
 
 /// The number of gossip rounds per period while updates are pending.
@@ -69,15 +70,17 @@ const GOSSIP_ROUNDS_PER_PERIOD: u32 = 5;
 /// The number of members that each gossip round sends to.
 const GOSSIP_FANOUT: usize = 3;
 
-/// The maximum number of remembered senders of an accusation against this node. They receive its
-/// refutation, along with some random members.
+/// How many members this node remembers as having told it that it is suspected or dead. It sends
+/// its refutation to them, and to some random members.
 const INFORMANTS_MAX: usize = 8;
 
-/// The minimum duration of a suspicion, in this node's health-adjusted periods.
+/// The minimum duration of a suspicion, in protocol periods. These periods are longer while this
+/// node's own health is poor.
 const SUSPECT_PERIODS: u32 = 3;
 
-/// The maximum number of members that this node keeps pinging once per period after accusing them,
-/// so that one lost datagram cannot sustain a suspicion.
+/// The maximum number of members that this node keeps pinging once per period after it has accused
+/// them. The repeated pings ensure that a member does not stay suspected because of one lost
+/// datagram.
 const ACCUSED_MAX: usize = 8;
 
 /// The number of members pinged to test this node's connectivity, after a probe during which no
@@ -101,7 +104,8 @@ pub struct Detector {
     suspicions: Suspicions,
     /// The current suspects that failed this node's own probes.
     accused: SortedSet<NodeId>,
-    /// The members that relayed an accusation which this node has not refuted yet.
+    /// The members that have told this node that it is suspected or dead, and have not been sent
+    /// its refutation yet.
     informants: SortedMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
@@ -154,7 +158,8 @@ impl Detector {
         self.peers.records = records;
     }
 
-    /// Disables parts of Lifeguard, to measure their effect. Call this before the first input.
+    /// Enables only the given parts of Lifeguard (a set of extensions to SWIM), to measure their
+    /// effect. Call this before the first input.
     #[cfg(feature = "sim")]
     pub fn keep_only(&mut self, parts: Parts) {
         self.parts = parts;
@@ -201,7 +206,8 @@ impl Detector {
         self.relays.len()
     }
 
-    /// Returns the members that leave pings unanswered, if they have changed since the last call.
+    /// Returns the set of members that leave pings unanswered, if the set has changed since the
+    /// last call.
     pub fn take_silent(&mut self) -> Option<SortedSet<Owner>> {
         self.silence.take_change()
     }
@@ -320,8 +326,8 @@ impl Detector {
             self.accused.remove(&id);
         }
         let is_accused = matches!(member.state, MemberState::Suspect | MemberState::Dead);
-        // Gossip suspicions even in bulk, because each suspect must learn of its own. An isolated
-        // node, however, gossips no accusations.
+        // Gossip a suspicion even if it arrived in a full table exchange, because the suspect must
+        // learn of it. An isolated node, however, gossips neither suspicions nor deaths.
         let is_for_all = is_to_spread || member.state == MemberState::Suspect;
         if is_for_all && !(is_accused && self.isolation.is_isolated()) {
             self.composer.queue.push(member);
@@ -354,7 +360,7 @@ impl Detector {
         &self.composer.me
     }
 
-    /// Returns the number of present members, including this node.
+    /// Returns the number of alive or suspected members, including this node.
     fn members(&self) -> usize {
         self.peers.present() + 1
     }
@@ -370,9 +376,10 @@ impl Detector {
         mut loads: Vec<LoadReport>,
     ) {
         self.note_known(now, &updates);
-        // Ignore accusations from a sender that is considered dead: it was partitioned or stalled,
-        // and accuses the members that it could not reach. The reply notifies it of its death, and
-        // it is trusted again after it refutes that.
+        // Ignore accusations from a sender that is considered dead. That sender was partitioned or
+        // stalled, and is accusing the members that it could not reach. This node's reply tells the
+        // sender that it was declared dead. Once the sender has refuted its death, it is trusted
+        // again.
         let believes = !self.parts.own_verdicts;
         let is_dead = self.peers.get(&from.node).is_some_and(|known| {
             known.state == MemberState::Dead && known.generation >= from.generation && !believes
@@ -501,8 +508,9 @@ impl Detector {
 
     /// Detects and compensates for a stall of this node.
     ///
-    /// A stalled node receives nothing, so its probes in flight are discarded. Suspicions are
-    /// extended by the stall, plus one period to read any refutations waiting in the socket.
+    /// A stalled node receives nothing, so its probes in flight are discarded. Suspicion timeouts
+    /// are extended by the duration of the stall, plus one period in which to read any refutations
+    /// that are waiting in the socket.
     fn check_for_stall(&mut self, now: Instant) {
         let Some(due) = self.next_probe_deadline().filter(|_| self.parts.local_health) else {
             return;
@@ -517,7 +525,7 @@ impl Detector {
         self.relays.clear();
         self.isolation.void();
         // A stall shorter than a period loses no datagrams, so add no extra period. Otherwise
-        // suspicions would never time out on a node that is always late.
+        // suspicions would never time out on a node whose timers always fire late.
         let period = self.config.protocol_period;
         self.suspicions.postpone(if lateness < period { lateness } else { lateness + period });
         if let Some(at) = self.period_at {
@@ -557,10 +565,10 @@ impl Detector {
         }
     }
 
-    /// Returns the protocol period, stretched according to local health.
+    /// Returns the protocol period, lengthened if this node's own health is poor.
     ///
-    /// It is not stretched while this node may be isolated, so that both isolation and reconnection
-    /// are detected quickly.
+    /// The period is not lengthened while this node might be isolated, so that both isolation and
+    /// reconnection are detected quickly.
     fn own_period(&self) -> Duration {
         let period = self.config.protocol_period;
         if self.isolation.may_be_isolated() { period } else { self.health.stretched(period) }
@@ -655,8 +663,8 @@ impl Detector {
         self.schedule_gossip(now);
     }
 
-    /// Returns the current suspicion timeouts. They allow several pings to a suspect, even if poor
-    /// local health has slowed probing.
+    /// Returns the current suspicion timeouts. They leave time for several pings to a suspect, even
+    /// if this node's poor health has slowed its probing.
     fn suspicion_timing(&self) -> Timing {
         let (period, members) = (self.config.protocol_period, self.members());
         let min = suspicion::timeout(self.config.suspicion_multiplier, members, period);
@@ -689,10 +697,10 @@ impl Detector {
 
     // Gossip updates and refutations between probes.
     //
-    // Pings and acks carry updates, but they are infrequent. While updates are pending, a node also
+    // Pings and acks carry updates, but are infrequent. While updates are pending, a node also
     // sends them to a few peers several times per protocol period, so that all members learn of a
-    // death within two periods. Each update is sent sooner but no more often, and a mesh without
-    // updates sends no extra traffic.
+    // death within two periods. This does not increase the number of times that each update is
+    // sent, and a mesh without updates sends no extra traffic.
 
     /// Schedules a gossip round, unless this node has not started or has left.
     fn schedule_gossip(&mut self, now: Instant) {
@@ -717,7 +725,7 @@ impl Detector {
         self.schedule_gossip(now);
     }
 
-    /// Sends this node's current record to the members that relayed an accusation, and to some
+    /// Sends this node's current record to the members that told it that it is accused, and to some
     /// random members. This happens immediately, because a suspicion timer may be running.
     fn announce_own_record(&mut self, now: Instant) {
         let mut told = std::mem::take(&mut self.informants);
@@ -750,8 +758,9 @@ impl Detector {
         }
     }
 
-    /// Counts each already known update in `updates` as sent once, because its sender has it too.
-    /// If the sender has an outdated record of this node, starts sending the current record again.
+    /// Increments the send count of each received update that this node already knows, because the
+    /// sender no longer needs to be sent it. If the sender has an outdated record of this node,
+    /// starts sending the current record again.
     fn note_known(&mut self, now: Instant, updates: &[Member]) {
         let me = self.me();
         if updates.iter().any(|it| it.id == me.id && it.precedence() < me.precedence()) {

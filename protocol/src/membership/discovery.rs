@@ -1,6 +1,7 @@
 //! Chooses nodes to dial among those that the store lists but gossip has not discovered.
 //!
-//! One state exchange merges two meshes, so a few dials for each listing are enough.
+//! One successful state exchange merges two groups of members completely, so a few dials are enough
+//! each time the store lists its leases.
 
 use std::net::SocketAddr;
 
@@ -11,17 +12,19 @@ use crate::membership::SwimConfig;
 use crate::sorted::{OrderBy, SortedMap};
 use crate::time::Instant;
 
-/// The most unknown nodes that are dialled for one listing of the leases. More than one, because some
-/// may have crashed, and few, because behind a firewall every dial fails.
+/// The maximum number of unknown nodes that are dialled each time the store lists its leases. It is
+/// more than one because some nodes may have crashed, and small because every dial fails behind a
+/// firewall.
 const DISCOVERY_DIALS_MAX: usize = 3;
 
-/// The unknown peers in the latest listing, each with the time of its next dial and its number of
-/// dials.
+/// The nodes that the store last listed but gossip has not discovered. Each has the time of its
+/// next dial, and the number of dials so far.
 #[derive(Debug, Default)]
 pub(crate) struct Discovery(SortedMap<Owner, (Instant, u32)>);
 
 impl Discovery {
-    /// Returns the addresses that the node at `own` dials now, those with the fewest dials first.
+    /// Returns the addresses to dial now, starting with the peers that were dialled least often.
+    /// `own` is this node's address.
     pub(crate) fn take_due(
         &mut self,
         now: Instant,
@@ -30,7 +33,8 @@ impl Discovery {
         own: SocketAddr,
         mut unknown_peers: Vec<(Owner, SocketAddr)>,
     ) -> Vec<SocketAddr> {
-        // A link needs both directions, and no other machine reaches a loopback address.
+        // Skip a peer if only one of the two nodes has a loopback address. A link must work in both
+        // directions, and other machines cannot reach a loopback address.
         unknown_peers
             .retain(|(_, at)| *at != own && at.ip().is_loopback() == own.ip().is_loopback());
         rng.shuffle(&mut unknown_peers);

@@ -107,8 +107,9 @@ impl GossipQueue {
         let left = writer.left();
         let living = self.order.iter().find(|rank| rank.class == Class::Present);
         let living = living.map_or(0, |rank| gossip_len(&self.items[&rank.id].member));
-        // Reserve space for a refutation however many members have died, unless it would need more
-        // than two thirds of the space.
+        // Reserve enough space for the next update about a living member, which may be a
+        // refutation. If that update needs more than two thirds of the space, reserve only the
+        // usual third.
         let reserved = if living > 2 * left / 3 { left / 3 } else { living.max(left / 3) };
         let mut sent = Vec::new();
         self.pick(writer, receiver, Class::Gone, reserved, &mut sent);
@@ -261,7 +262,8 @@ mod tests {
 
     proptest! {
         /// For any queued updates, the datagram stays within its size limit, deaths come first, and
-        /// present members get their share. The load report, which is written earlier, is kept.
+        /// updates about living members get their share of the space. The load report, which is
+        /// written earlier, is kept.
         #[test]
         fn each_class_has_its_share_of_every_datagram(
             members in prop::collection::vec(any_member(), 0..40)
@@ -285,8 +287,8 @@ mod tests {
             };
             let first_is_gone = told.updates.first().is_some_and(|first| !first.is_present());
             prop_assert_eq!(first_is_gone, !of(&queued, false).is_empty());
-            // Present members get at most two thirds of the space, and every generated record fits
-            // into that.
+            // At most two thirds of the space is reserved for living members, and every generated
+            // record fits into that.
             prop_assert!(PLAIN_MEMBER_BYTES_MAX + 506 < 2 * room / 3);
             prop_assert_eq!(of(&queued, true).is_empty(), of(&told.updates, true).is_empty());
             prop_assert_eq!(told.loads.len(), 1);

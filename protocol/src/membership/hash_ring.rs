@@ -1,4 +1,4 @@
-//! The consistent hash ring, which maps each key to a node.
+//! The consistent hash ring, which maps each routing key to a node.
 //!
 //! Each member has `virtual_nodes` points on the ring, at `xxh3_64("{id}-{i}")` for `i` from 0. A
 //! key belongs to the first point at or after `xxh3_64(key)`, wrapping around. The same members
@@ -10,9 +10,9 @@
 //! join order.
 //!
 //! The points are stored in sorted flat arrays with an index on the high bits of the hash, so a
-//! lookup reads only one or two points. A change copies the runs between the added or removed
-//! points and adjusts the index offsets. It needs no sort, so it costs about as much as the copy.
-//! The index is rebuilt only when its size doubles or halves.
+//! lookup reads only one or two points. A membership change copies the unchanged points and adjusts
+//! the offsets in the index. It does not sort the ring again, so it costs about as much as copying
+//! the arrays. The index is rebuilt only when its size doubles or halves.
 //!
 //! Source: Karger et al., *Consistent hashing and random trees* (STOC 1997).
 
@@ -69,8 +69,9 @@ pub struct HashRing {
 struct Points {
     hashes: Vec<u64>,
     owners: Vec<MemberIndex>,
-    /// For each value of a hash's high bits, the number of points with a smaller value. A lookup
-    /// starts there and is short, because there are at least as many values as points.
+    /// The lookup index: entry `i` is the number of points whose hashes have high bits less than
+    /// `i`. A lookup scans forward from that position. The scan is short, because the index has at
+    /// least as many entries as there are points.
     first: Vec<u32>,
     /// The right shift that turns a hash into an index into `first`.
     shift: u32,
@@ -331,8 +332,8 @@ impl Points {
         self.indexed(hashes, owners, own, |before, own_before| before - own_before)
     }
 
-    /// Builds the index for `hashes`, which differ from the current points by adding or removing
-    /// `own`.
+    /// Builds the points and the lookup index for `hashes`, which are the current points with the
+    /// points `own` added or removed.
     ///
     /// Each index entry is adjusted by `correct`, which receives the old entry and the number of
     /// `own` points before it. If the index must change size, it is rebuilt instead.
@@ -361,7 +362,8 @@ fn index_shift(points: usize) -> u32 {
     u64::BITS - points.next_power_of_two().ilog2().max(1)
 }
 
-/// Counts, for each value of the high bits, the sorted `hashes` that have a smaller value.
+/// Builds the lookup index of the sorted `hashes`: entry `i` is the number of hashes whose high
+/// bits are less than `i`.
 fn index(hashes: &[u64], shift: u32) -> Vec<u32> {
     let values = 1 << (u64::BITS - shift);
     let mut first = Vec::with_capacity(values);

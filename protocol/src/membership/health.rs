@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The worst score (Lifeguard's `S`). The period is multiplied by the score plus one.
+/// The worst health score (Lifeguard's `S`). The protocol period is multiplied by the score plus
+/// one.
 const SCORE_MAX: u32 = 8;
 
-/// A timer that is late by more than the period divided by this indicates a local stall.
+/// A timer that fires more than `period / LATE_PART` late indicates that this node has stalled.
 const LATE_PART: u32 = 4;
 
-/// Returns whether a timer was late enough to invalidate the round.
+/// Returns whether a timer fired so late that the results of the current probe round must be
+/// discarded.
 pub fn is_late(lateness: Duration, period: Duration) -> bool {
     lateness > period / LATE_PART
 }

@@ -2,16 +2,17 @@
 //! departure and state exchange.
 //!
 //! It also decides when and to whom to connect for joins and state exchanges, because both concern
-//! the table. The socket only carries the streams, and the detector owns datagrams and the stream
-//! ping.
+//! the table. The gossip socket only does the I/O, and the failure detector handles datagrams and
+//! TCP pings.
 //!
 //! Invariants:
 //!
 //! - Of two records with the same id, the one with the greater [`Member::precedence`] wins.
-//! - A present member is declared dead only by this node's own detector, never on a peer's report.
-//! - Only this node advances its own record, and no report from a peer stops the node. A process
-//!   that learns of a newer process with its name requests a higher generation, which the store
-//!   grants to only one of the two.
+//! - A present (alive or suspected) member is declared dead only by this node's own failure
+//!   detector, never on a peer's report.
+//! - Only this node updates its own record, and no report from a peer stops the node. If a process
+//!   learns that a newer process uses its name, it requests a higher generation. The store grants
+//!   that to only one of the two processes.
 //! - A member that has left is never dialled.
 
 mod effect;
@@ -50,20 +51,21 @@ use crate::wire::stream::{GossipResponse, Request, StreamError};
 /// could leave a node with no higher number to move to.
 const GENERATION_ACCEPTED_MAX: u64 = 1 << 48;
 
-/// The maximum number of joining nodes that can be waiting for the current holder of their name to
-/// answer.
+/// The maximum number of join requests that can be waiting while this node pings the member that
+/// already has the requested name.
 const ADMISSIONS_MAX: usize = 64;
 
-/// The maximum number of outgoing membership streams, not counting those to seeds and those for
-/// admissions.
+/// The maximum number of concurrent outgoing streams for state exchanges. Streams to seeds, and
+/// pings that check a joining node's name, do not count.
 const SYNC_DIALS_MAX: usize = 16;
 
-/// In a mesh larger than this, a new node does its first state exchange with a random member
-/// instead of the seed that admitted it. If 256 nodes joined at once, the seed would otherwise send
-/// 256 tables of 256 records, which is 3 MB at 50 bytes per record.
+/// In a mesh with more members than this, a new node does its first state exchange with a random
+/// member instead of the seed that admitted it. If 256 nodes joined at once, the seed would
+/// otherwise send 256 tables of 256 records, which is 3 MB at 50 bytes per record.
 const ADMITTER_MEMBERS_MAX: usize = 256;
 
-/// The timeout of a dial. It covers connecting and the response, with a margin for a slow driver.
+/// The timeout of a dial. It covers connecting and the response, with a margin in case the actor
+/// that makes the dial is slow.
 const DIAL_EXPIRY: Duration = Duration::from_secs(10);
 
 /// The maximum number of concurrent dials: one per seed, one for a join without seeds, and those
@@ -177,7 +179,8 @@ impl Members {
         members
     }
 
-    /// Sets whether the node dials the unknown nodes of [`Input::Listed`]. By default it does not.
+    /// Sets whether this node dials nodes that appear in [`Input::Listed`] but not in its member
+    /// table. By default it does not.
     pub fn with_discovery(self, is_enabled: bool) -> Self {
         Self { discovery: is_enabled.then(Discovery::default), ..self }
     }
@@ -187,8 +190,8 @@ impl Members {
         self.table.records = records;
     }
 
-    /// Disables safeguards against false failure detection, to measure their effect. Call this
-    /// before the first input.
+    /// Enables only the given safeguards against false failure detection, to measure their effect.
+    /// Call this before the first input.
     #[cfg(feature = "sim")]
     pub fn keep_only(&mut self, parts: Parts) {
         self.parts = parts;
@@ -204,8 +207,8 @@ impl Members {
         self.table.get(&self.me).expect("the own record is put at construction and never evicted")
     }
 
-    /// Returns the present members after all events so far, including events that have not been
-    /// polled yet.
+    /// Returns the alive and suspected members after all events so far, including events that have
+    /// not been polled yet.
     pub fn snapshot(&self) -> MembershipSnapshot {
         self.table.snapshot()
     }
@@ -215,7 +218,8 @@ impl Members {
         self.table.epoch()
     }
 
-    /// Returns a digest that is equal on nodes with the same present members and incarnations.
+    /// Returns a hash of the member table. It is equal on nodes that know the same alive or
+    /// suspected members, with the same incarnations.
     pub fn digest(&self) -> u64 {
         self.table.digest()
     }
@@ -248,8 +252,9 @@ impl Members {
         self.dial_seeds(now);
     }
 
-    /// Dials nodes that only the store lists. The store has already decided which process holds
-    /// each name, so a state exchange replaces the admission.
+    /// Dials nodes that have a lease in the store but are missing from the member table. The store
+    /// has already decided which process holds each name, so this starts a state exchange instead
+    /// of requesting admission.
     fn discover(&mut self, now: Instant, mut leases: Vec<(Owner, SocketAddr)>) {
         // Wait for any pending join, whose response will contain all members.
         if self.is_over() || self.dials.values().any(|dial| dial.purpose.joins()) {
@@ -257,7 +262,7 @@ impl Members {
         }
         let own = self.me().gossip;
         let Some(discovery) = &mut self.discovery else { return };
-        // Dead members are redialled anyway.
+        // Skip all known members, even dead ones, because those are redialled separately.
         leases.retain(|(owner, _)| {
             let known = self.table.get(&owner.node);
             owner.node != self.me && known.is_none_or(|it| it.generation < owner.generation)
@@ -427,10 +432,12 @@ impl Members {
 
     /// Requests a generation above `by`, because the mesh knows a newer process with this name.
     ///
-    /// That may be an earlier run of this node under a store that was lost, or another live
-    /// process. The store's response to the request decides which.
+    /// The newer process may be an earlier run of this node, which used a store that has since been
+    /// lost. It may also be another live process. The store's response to the request shows which
+    /// it is.
     fn request_generation_above(&mut self, by: Generation) {
-        // The upper half of the accepted range is headroom for future generations.
+        // Ignore a generation in the upper half of the accepted range, so that enough higher
+        // generations always remain.
         if by.0 > GENERATION_ACCEPTED_MAX / 2 {
             return;
         }
@@ -452,9 +459,9 @@ impl Members {
 
     // Admission of joining nodes, and name conflicts.
     //
-    // If no present member has the newcomer's name, the newcomer is admitted immediately, from any
-    // address. Otherwise the address on record is pinged first, and a process that answers there keeps
-    // the name.
+    // If no alive or suspected member has the newcomer's name, the newcomer is admitted
+    // immediately, from any address. Otherwise that member's address is pinged first, and a process
+    // that answers there keeps the name.
 
     fn handle_join(&mut self, now: Instant, id: u64, newcomer: Member) {
         if newcomer.id == self.me {
@@ -479,8 +486,8 @@ impl Members {
         }
     }
 
-    /// Pings the present member that holds the newcomer's name at another address. If it answers,
-    /// it keeps the name.
+    /// Pings the member that already has the newcomer's name, but a different address. If that
+    /// member answers, it keeps the name.
     fn ping_name_holder(&mut self, now: Instant, request: u64, newcomer: Member, holder: Member) {
         let pending = self
             .dials
@@ -497,8 +504,9 @@ impl Members {
         self.dial(now, purpose, to, Request::Ping, ADMISSION_WAIT);
     }
 
-    /// Admits a newcomer from any address. If the mesh knows another process with its name and an
-    /// equal or higher generation, the newcomer must instead rejoin above that generation.
+    /// Admits a newcomer from any address. If the mesh knows another process with the same name and
+    /// an equal or higher generation, the newcomer must instead join again with a still higher
+    /// generation.
     fn admit(&mut self, now: Instant, id: u64, newcomer: Member) {
         let known = self.table.get(&newcomer.id);
         let same_process = |k: &&Member| {
@@ -779,8 +787,9 @@ impl Members {
             member.accusers = Accusers::default();
         }
         match self.table.get(&member.id) {
-            // Ignore unknown tombstones, which would otherwise circulate forever. A recently joined
-            // node keeps them, so that it rejects a stale record of a long-dead member.
+            // Ignore a peer's tombstones of members that this node does not know, or they would
+            // circulate forever. A node that has joined recently does keep them, so that it can
+            // reject stale records of long-dead members.
             None if !member.is_present()
                 && source == RecordSource::State
                 && !self.syncs.is_young() =>

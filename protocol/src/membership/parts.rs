@@ -4,11 +4,11 @@
 /// The mechanisms that a node uses. All are enabled, except in the simulator's comparisons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts {
-    /// Lifeguard's local health aware probe: a slow node probes less often, waits longer, and
-    /// discards its late rounds.
+    /// Lifeguard's "Local Health Aware Probe": a slow node probes less often, waits longer for
+    /// replies, and discards the probe rounds in which its timers fired late.
     pub local_health: bool,
-    /// Lifeguard's local health aware suspicion: the timeout starts long, and confirmations shorten
-    /// it.
+    /// Lifeguard's "Local Health Aware Suspicion": a suspicion starts with a long timeout, which
+    /// gets shorter as other members confirm the suspicion.
     pub confirmations: bool,
     /// Lifeguard's buddy system: every datagram to a suspect carries the suspicion.
     pub buddy: bool,

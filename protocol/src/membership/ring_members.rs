@@ -1,5 +1,5 @@
-//! Keeps the present members and the unlinked nodes on the hash ring, so that all live nodes agree
-//! on the owner of a key.
+//! Decides which nodes are on the hash ring. Unlinked nodes are included along with the alive and
+//! suspected members, so that all live nodes agree on the owner of a routing key.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::links::Links;
 use crate::membership::MembershipEvent;
 use crate::sorted::SortedSet;
 
-/// The nodes that belong on the ring: present members and unlinked nodes.
+/// The nodes that belong on the hash ring: alive or suspected members, and unlinked nodes.
 #[derive(Debug, Default)]
 pub struct RingMembers {
     present: SortedSet<NodeId>,
@@ -17,7 +17,8 @@ pub struct RingMembers {
 }
 
 impl RingMembers {
-    /// Returns the ring after a membership event, if it differs.
+    /// Applies a membership event, and returns the new hash ring, or `None` if the ring is
+    /// unchanged.
     pub fn apply(&mut self, ring: &HashRing, event: &MembershipEvent) -> Option<HashRing> {
         let node = &event.member.id;
         if event.member.is_present() {
@@ -28,7 +29,8 @@ impl RingMembers {
         if self.links.is_unlinked(node) { None } else { ring.apply(event) }
     }
 
-    /// Returns the ring after the links have changed, if it differs.
+    /// Updates the set of unlinked nodes, and returns the new hash ring, or `None` if the ring is
+    /// unchanged.
     pub fn set_links(&mut self, ring: &HashRing, links: Arc<Links>) -> Option<HashRing> {
         let before = std::mem::replace(&mut self.links, links);
         let mut next: Option<HashRing> = None;

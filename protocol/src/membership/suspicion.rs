@@ -39,8 +39,8 @@ pub fn shrunk(min: Duration, max: Duration, confirmations: u32, expected: u32) -
     Duration::from_secs_f64(shrunk.max(min.as_secs_f64()))
 }
 
-/// The number of periods within which every suspicion timer starts. This covers all members, at an
-/// eighth of them per period.
+/// The maximum number of protocol periods by which staggering can delay a suspicion timer. An
+/// eighth of the members' timers can start per period, so this is enough for all members.
 const STARTS_WITHIN: u32 = 9;
 
 /// The current parameters of a node's suspicion timers.
@@ -80,7 +80,7 @@ pub struct Suspicions {
 pub struct Suspicion {
     /// The generation that is suspected.
     pub generation: Generation,
-    /// The incarnation that is suspected; a higher one refutes.
+    /// The incarnation that is suspected. A record with a higher incarnation refutes the suspicion.
     pub incarnation: Incarnation,
     /// The number of accusers besides the first.
     confirmations: u32,
@@ -111,8 +111,8 @@ impl Suspicions {
         self.by_id.insert(member.id.clone(), suspicion);
     }
 
-    /// Returns the start time of a new suspicion's timer, which is `now` unless this period's quota
-    /// is used up.
+    /// Returns the start time of a new suspicion's timer. That is `now`, unless the maximum number
+    /// of timers has already started in this period.
     fn begin(&mut self, now: Instant, timing: &Timing) -> Instant {
         let latest = now + STARTS_WITHIN * timing.period;
         self.next_start = (self.next_start.max(now) + timing.pause).min(latest);

@@ -12,18 +12,21 @@ use crate::membership::suspicion::jittered;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// The delays, in periods, before the first exchanges of a newly joined node. They are short
-/// because nodes that join concurrently through one seed learn only of those admitted before them.
+/// The delays, in protocol periods, before the first state exchanges of a newly joined node. They
+/// are short because, when several nodes join through one seed at once, each learns only of the
+/// nodes admitted before it.
 const YOUNG_SYNCS: [u32; 4] = [1, 2, 4, 8];
 
 /// The number of periods from a member's death to the first attempt to reconnect.
 const FIRST_REDIAL: u32 = 10;
 
-/// The number of exchanges per period, as long as each yields many changes.
+/// The number of state exchanges per protocol period, for as long as each exchange brings many
+/// changes.
 const SYNCS_PER_PERIOD: u32 = 5;
 
-/// Returns the largest batch of changes that is spread by gossip rather than by exchanges: a 64th
-/// of the table, and at least as many records as a few datagrams carry.
+/// Returns the maximum number of changes from one state exchange that are spread by gossip. Larger
+/// batches are spread by further exchanges. The maximum is a 64th of the table, and at least as
+/// many records as a few datagrams carry.
 pub(crate) fn spread_max(members: usize) -> usize {
     (members / 64).max(8)
 }
@@ -51,15 +54,15 @@ impl Syncs {
         self.schedule(now, rng);
     }
 
-    /// Restarts and accelerates the schedule after admission, because the received table may lack
-    /// nodes that joined concurrently.
+    /// Restarts the schedule after this node has been admitted, and makes the first exchange due
+    /// soon. The table that the node received may lack nodes that joined at the same time.
     pub(crate) fn joined(&mut self, now: Instant, rng: &mut fastrand::Rng) {
         self.restart(now, rng);
         self.accelerate(now, rng);
     }
 
-    /// Brings the next exchange forward after one that yielded many changes. Other peers may have
-    /// more changes, or lack these.
+    /// Makes the next state exchange due soon. Called after an exchange that brought many changes,
+    /// because other peers may have further changes, or may lack these.
     pub(crate) fn accelerate(&mut self, now: Instant, rng: &mut fastrand::Rng) {
         self.since_accelerated = 0;
         let soon = now + jittered(rng, self.period / SYNCS_PER_PERIOD);
@@ -109,7 +112,7 @@ struct SeedState {
     /// The time of the next dial, or `None` while one is in flight.
     at: Option<Instant>,
     failures: u32,
-    /// The number of consecutive times that this node itself answered.
+    /// The number of consecutive dials of this seed that reached this node itself.
     echoes: u32,
     /// Whether this node itself answered the latest dial.
     is_self: bool,
@@ -174,8 +177,9 @@ impl Seeds {
 
     /// Returns the index and name of a seed that is due by `now`.
     ///
-    /// An address is postponed while its node is `present`. A host name is always redialled,
-    /// because it can reunite a mesh that has split among the name's nodes.
+    /// A seed that is an IP address is not dialled while `present` returns `true` for the node that
+    /// last answered there. A host name is always dialled again, because it can resolve to several
+    /// nodes, and so can reunite a mesh that has split.
     pub(crate) fn take_due(
         &mut self,
         now: Instant,
@@ -238,8 +242,8 @@ impl Seeds {
         (seed.failures == 1).then(|| seed.name.clone())
     }
 
-    /// Schedules an early redial of the seeds for which `id` answered, because that node may be
-    /// gone.
+    /// Schedules an early redial of each seed at which the node `id` last answered. Called when
+    /// that node has died or left.
     pub(crate) fn gone(&mut self, now: Instant, rng: &mut fastrand::Rng, id: &NodeId) {
         for seed in &mut self.seeds {
             if seed.answered.as_ref() == Some(id) && seed.at.is_some() {

@@ -30,7 +30,7 @@ pub(crate) struct RecordTable {
     /// Dead and departed members, ordered by when they died or left.
     tombstones: SortedSet<(Instant, NodeId)>,
     epoch: u64,
-    /// The sum of the hashes of present members.
+    /// The sum of the hashes of all alive or suspected members' records.
     digest: u64,
     is_isolated: bool,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Put {
     pub(crate) evicted: Option<NodeId>,
 }
 
-/// The error returned when the table is full of present members.
+/// The error returned when the table is full and has no tombstone to evict.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
@@ -90,14 +90,14 @@ impl RecordTable {
         self.epoch
     }
 
-    /// Returns a digest that is equal for tables with the same present members and incarnations.
-    /// Suspicions do not affect it.
+    /// Returns a hash that is equal for tables with the same living members and incarnations.
+    /// Whether a member is alive or suspected does not affect it.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Returns the records that supersede those in `theirs`, and the present members missing from
-    /// it. `theirs` must be sorted by id.
+    /// Returns this table's records that supersede those in `theirs`, and the alive or suspected
+    /// members that `theirs` lacks. `theirs` must be sorted by id.
     pub(crate) fn newer_than(&self, theirs: &[Member]) -> Vec<Member> {
         let mut theirs = theirs.iter().peekable();
         let is_newer = |mine: &&Member| {

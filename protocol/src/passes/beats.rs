@@ -1,8 +1,9 @@
 //! Finds the workers and clients whose heartbeat has stalled, for the watchdog.
 //!
-//! A heartbeat that has not changed for a while, by the observer's own clock, is only a reason to
-//! check that row's file lock. Only the lock proves that a process is dead. A long pass, a busy
-//! machine or a clock jump therefore causes an extra check, but never the loss of a worker.
+//! A heartbeat that has not changed for a while, by the watchdog's own clock, is only a reason to
+//! check the file lock of that worker or client. Only a free lock proves that a process is dead. A
+//! long pass, a busy machine or a clock jump therefore causes an extra check, but never makes a
+//! live worker count as dead.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use super::atomic::AtomicWord;
 use crate::time::{Instant, micros};
 
-/// The heartbeat value of an unused row.
+/// The heartbeat value of a row that no worker or client occupies.
 pub const NO_BEAT: u64 = 0;
 
 /// One watchdog's last observations of the heartbeat table.
@@ -27,8 +28,8 @@ struct LastBeat {
 }
 
 impl HeartbeatMonitor {
-    /// Creates a monitor for `rows` rows, which suspects a row whose heartbeat has stalled for
-    /// `grace`.
+    /// Creates a monitor for a table of `rows` heartbeats. It reports a heartbeat that has not
+    /// changed for `grace`.
     pub fn new(rows: usize, grace: Duration) -> Self {
         Self { grace_us: micros(grace), seen: vec![LastBeat::default(); rows] }
     }

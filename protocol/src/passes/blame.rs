@@ -2,15 +2,18 @@
 //!
 //! When a process dies while running several passes, any of them may be the cause. Each is
 //! therefore *spared*: the attempt does not count. Every retry runs alone in its process (see
-//! [`solitude`](super::exclusive_runs)), so a further death identifies the faulty pass and counts.
+//! [`exclusive_runs`](super::exclusive_runs)), so a further death identifies the faulty pass, and
+//! counts against it.
 //!
-//! Other passes can still run beside a retry, because its closure may depend on them. A death in
-//! that case never poisons a pass: the pass is retried until it has exceeded its limit by
-//! [`PASS_EXTRA_STARTS`] starts, and is then interrupted. The slot word records only one spared
-//! attempt, so the others are charged if the pass later dies alone.
+//! Other passes can still run at the same time as a retry, because the retry's closure may depend
+//! on them. If the process dies then, no pass finishes as `Poisoned`. A pass is instead retried
+//! until it has exceeded its attempt limit by [`PASS_EXTRA_STARTS`] starts, and then finishes as
+//! `Interrupted`. The slot's state word can record only one spared attempt, so any further spared
+//! attempts do count if the pass later crashes while running alone.
 //!
-//! A pass that is limited to one attempt may have effects that must not be repeated. It never
-//! starts again, and its outcome says whether it was the only suspect.
+//! A pass that is limited to one attempt may have effects that must not be repeated, so it never
+//! starts again. It finishes as `Poisoned` if it was the only running pass, and as `Interrupted`
+//! otherwise.
 
 use super::bounds::PASS_EXTRA_STARTS;
 use super::deadline::Deadline;
@@ -50,13 +53,14 @@ impl WorkerDeath {
 /// The next step for a pass whose worker died.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryDecision {
-    /// The pass is requeued with this READY word.
+    /// The pass is requeued, and its slot gets this READY state word.
     Retry(SlotWord),
     /// The pass finishes with this status.
     GiveUp(ReplyStatus),
 }
 
-/// Decides the next step for the pass with the word `claimed`, which is limited to `attempts`.
+/// Decides the next step for a pass whose worker died. `claimed` is the state word of its slot, and
+/// `attempts` is its attempt limit.
 pub fn verdict(claimed: SlotWord, attempts: u8, death: WorkerDeath) -> RetryDecision {
     let (word, status) = match death {
         WorkerDeath::Abandoned => return RetryDecision::GiveUp(ReplyStatus::TimedOut),

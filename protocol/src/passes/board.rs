@@ -1,20 +1,21 @@
-//! The board: all slots, their hint rings and the set of sleeping workers. It defines the order of
-//! the steps that submit, claim, finish and collect a pass.
+//! The board: all slots, the set of sleeping workers, and the hint rings, whose entries (hints)
+//! tell workers which slots are ready. It defines the order of the steps that submit, claim, finish
+//! and collect a pass.
 //!
-//! The path of a pass is inlined and its state fits in registers, because loading structures from
-//! the stack would cost more than all the atomic instructions together. That is why [`Board`] is a
-//! single pointer.
+//! The code that runs for every pass is inlined, and its state fits in registers, because loading
+//! structures from the stack would cost more than all the atomic instructions together. That is why
+//! [`Board`] is a single pointer.
 //!
-//! A worker that finds a ready slot in its scan before sleeping tries the rings first. The scan may
-//! have gone past the slot of an earlier pass just before that pass was submitted, and the later
-//! pass must not overtake it.
+//! Before a worker sleeps, it scans all slots. If it finds a ready one, it checks the hint rings
+//! again before claiming that slot. The scan may have just missed an earlier pass, which the later
+//! pass must not overtake.
 //!
 //! A process can be killed after any step:
 //!
 //! | killed after | state left behind | recovery |
 //! |---|---|---|
 //! | writing the call | FREE | nothing was accepted; the next owner of the range reuses the slot |
-//! | setting READY | no hint | a worker's scan before it sleeps and at each timeout, or a new hint from the watchdog |
+//! | setting READY | the pass has no hint | workers scan the slots before sleeping and at each timeout; the watchdog also adds the hint |
 //! | adding the hint | the tail lags, and no worker was woken | the next enqueue advances the tail; a sleeping worker times out |
 //! | removing a hint from a full ring | a pass without a hint, and others out of order | as after setting READY |
 //! | clearing a sleeper's bit | the worker is not woken | the worker times out |
@@ -41,7 +42,8 @@ use super::ring::{
 };
 use super::slot::{SlotState, SlotWord};
 
-/// Once in this many claims, a worker checks the low-priority ring first, to prevent starvation.
+/// A worker checks the low-priority hint ring first once in this many claims, so that low-priority
+/// passes do not starve.
 pub const LOW_PRIORITY_EVERY: u32 = 8;
 
 /// The shared state of a board: slots, hint rings and the bitmap of sleeping workers.
@@ -67,7 +69,8 @@ impl<S> Clone for Board<'_, S> {
 
 impl<S> Copy for Board<'_, S> {}
 
-/// One worker's cursors into the hint rings, and its position in the rotation between priorities.
+/// One worker's cursors into the hint rings, and the count of claims that determines when low
+/// priority goes first.
 #[derive(Clone, Debug, Default)]
 pub struct Walker {
     cursors: [RingCursor; 2],
@@ -75,8 +78,8 @@ pub struct Walker {
 }
 
 impl Walker {
-    /// Resets the cursors, so that skipped passes are reconsidered. Call this when the worker can
-    /// run more passes than before.
+    /// Resets the cursors, so that skipped passes are reconsidered. Call this when the worker
+    /// becomes able to run passes that it could not run before.
     pub fn rewind(&mut self) {
         self.cursors = Default::default();
     }
@@ -97,8 +100,8 @@ impl<S: Memory> Board<'_, S> {
     /// Marks a FREE slot as READY and adds a hint for it. The owner must have written the call, and
     /// must call [`Board::take_sleeper`] next.
     ///
-    /// Returns the position to pass as `near` for the client's next hint in this ring, or `None` if
-    /// the slot is not free. A `near` of 0 is always valid.
+    /// Returns the ring position to use as `near` when this client next publishes a pass of the
+    /// same priority, or `None` if the slot is not free. A `near` of 0 is always valid.
     #[inline(always)]
     pub fn publish(&self, slot: u32, free: SlotWord, priority: Priority, near: u64) -> Option<u64> {
         let ready = free.ready()?;
@@ -112,8 +115,9 @@ impl<S: Memory> Board<'_, S> {
         let ring = self.memory.hints(priority);
         match ring.enqueue(near, slot, ready.generation()) {
             Some(next) => {
-                // Skip the prefetch for the first slot of a word. Its pass may be the only one in
-                // flight, and the worker would then take the cache line back before it is used.
+                // Skip the prefetch for the first slot of a bitmap word. That slot's pass may be
+                // the only one in flight, and the worker would then take the prefetched cache line
+                // back before the client uses it.
                 if !slot.is_multiple_of(WORD_SLOTS) {
                     ring.prefetch_ahead(self.memory, next);
                 }
@@ -123,11 +127,12 @@ impl<S: Memory> Board<'_, S> {
         }
     }
 
-    /// Compacts a full ring by rotating it once, and then adds the hint.
+    /// Makes room in a full hint ring by removing every hint and adding the valid ones again. Then
+    /// adds the new hint.
     ///
-    /// Hints of cancelled passes are dropped. Valid hints, which remain because no worker can run
-    /// them, move to the tail in their original order. The ring has two cells per slot, so a
-    /// rotation frees at least half of it, which amortizes the cost.
+    /// Hints of cancelled passes are dropped. Valid hints, which are still there because no worker
+    /// can run their passes, move to the tail in their original order. The ring has two cells per
+    /// slot, so this frees at least half of the ring, which amortizes the cost.
     #[cold]
     fn hint_into_full_ring(self, slot: u32, ready: SlotWord, priority: Priority) -> u64 {
         let ring = self.memory.hints(priority);
@@ -154,7 +159,8 @@ impl<S: Memory> Board<'_, S> {
         }
     }
 
-    /// Makes the state word of a slot without a hint visible to a worker that is about to sleep.
+    /// Ensures that a worker which is about to sleep sees this slot as READY, even though the slot
+    /// has no hint.
     fn publish_unhinted(&self, slot: u32) {
         // Part of the `sleepers` total order (`SeqCst`).
         self.memory.word(slot).fetch_or(0, SeqCst);
@@ -211,7 +217,7 @@ impl<S: Memory> Board<'_, S> {
         word.fetch_and(!bit, AcqRel) & bit != 0
     }
 
-    /// Claims the next hinted pass that the worker can run.
+    /// Claims the next pass in the hint rings that the worker can run.
     #[inline(always)]
     pub fn claim(
         &self,
@@ -222,8 +228,8 @@ impl<S: Memory> Board<'_, S> {
         self.claim_if(walker, worker, move |pass| can_run(pass.closure))
     }
 
-    /// Claims the next hinted pass that `accepts` returns `true` for. The walker does not return to
-    /// a pass that it skipped until it is [rewound](Walker::rewind).
+    /// Claims the next pass in the hint rings for which `accepts` returns `true`. The walker does
+    /// not return to a pass that it skipped until it is [rewound](Walker::rewind).
     #[inline(always)]
     pub fn claim_if(
         &self,
@@ -246,8 +252,8 @@ impl<S: Memory> Board<'_, S> {
 
     /// Scans `slots` and claims a pass that the worker can run, even one without a hint.
     ///
-    /// A hinted pass in any slot takes precedence, because the scan may have just missed it and
-    /// found a later pass.
+    /// A pass in the hint rings takes precedence, whatever its slot, because the scan may have just
+    /// missed that pass and found a later one.
     pub fn scan(
         &self,
         slots: std::ops::Range<u32>,
@@ -307,7 +313,8 @@ impl<S: Memory> Board<'_, S> {
     /// and must be woken.
     #[inline(always)]
     pub fn announce(&self, completions: &S::Word, bits: u64, sleeping: &S::Word) -> bool {
-        // Pair `announced`: synchronizes with `gather`. Also part of the `completions` total order.
+        // Pair `announced`: synchronizes with `take_announced`. Also part of the `completions`
+        // total order.
         completions.fetch_or(bits, SeqCst);
         S::Word::order_after_write();
         sleeping.load(SeqCst) != 0
@@ -419,8 +426,8 @@ impl<S: Memory> Board<'_, S> {
     /// Adds a hint for each READY pass in `slots` that has none, and returns their number. A hint
     /// is missing if its client was killed before adding it, or if the ring was full.
     ///
-    /// A requeued pass may be skipped because of an old hint that a worker is about to drop as
-    /// stale. The next call handles that pass.
+    /// A requeued pass may be skipped because the ring still has its old hint, even though a worker
+    /// is about to drop that hint as stale. The next call then adds a new one.
     pub fn rehint(&self, slots: impl IntoIterator<Item = u32>) -> u32 {
         let mut waiting: Vec<(u32, SlotWord)> = slots
             .into_iter()

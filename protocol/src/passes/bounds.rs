@@ -1,4 +1,4 @@
-//! The shared bounds of passes, each with the reason for its value.
+//! The bounds that several pass modules use, each with the reason for its value.
 
 use std::time::Duration;
 
@@ -35,8 +35,9 @@ pub const PASS_NAME_BYTES_MAX: usize = 48;
 /// slot has for rarely used fields.
 pub const PASS_TRACE_BYTES_MAX: usize = 112;
 
-/// The interval at which clients and workers scan the slots for unannounced changes, which is also
-/// their longest sleep. It bounds the delay when a killed process leaves a step undone.
+/// The interval at which clients and workers scan the slots for changes that nobody notified them
+/// of. It is also their longest sleep, so it bounds the delay when a killed process leaves a step
+/// undone.
 pub const PASS_POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// The interval between the heartbeats of workers and clients.
@@ -44,7 +45,8 @@ pub const PASS_BEAT_EVERY: Duration = Duration::from_millis(100);
 /// The interval at which a watchdog checks the heartbeats.
 pub const PASS_WATCH_EVERY: Duration = Duration::from_millis(50);
 
-/// The default time for which a heartbeat must be stalled before the row's lock is checked.
+/// How long the heartbeat of a worker or client must be stalled, by default, before a watchdog
+/// checks its file lock.
 pub const PASS_GRACE: Duration = Duration::from_millis(300);
 
 const _: () = assert!(
@@ -65,8 +67,9 @@ pub const PASS_CREATION_WAIT: Duration = Duration::from_secs(30);
 /// takes less time than this.
 pub const PASS_NO_WORKER_AFTER: Duration = Duration::from_secs(5);
 
-/// The extra starts that a pass gets beyond its limit if its process keeps dying while other passes
-/// run too. This bounds the crashes caused by a faulty pass that never runs alone.
+/// The number of times that a pass can start beyond its attempt limit, if its process keeps dying
+/// while other passes are running too. This bounds the crashes caused by a faulty pass that never
+/// gets to run alone.
 pub const PASS_EXTRA_STARTS: u8 = 3;
 
 const _: () = assert!(

@@ -1,8 +1,9 @@
 //! Decides how much memory a slot's buffers get, and when it is released.
 //!
 //! The buffers are holes in a sparse file. Before it submits a pass, the client allocates whole
-//! pages for the arguments and as many for the result, at least one. A worker allocates the rest of
-//! a longer result. The memory stays with the slot for its next passes, until the slot is idle.
+//! pages for the arguments, and the same number of pages (at least one) for the result. If the
+//! result is longer, the worker allocates the rest. The slot keeps this memory for later passes,
+//! until it has been idle for a while.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ pub const PASS_RELEASE_AFTER: Duration = Duration::from_secs(2);
 
 const _: () = assert!(PASS_PAYLOAD_BYTES_END / PAGE_BYTES < u8::MAX as usize);
 
-/// The memory that a client allocates for a slot. A greater reservation covers a smaller one.
+/// The amount of buffer memory that a client allocates for a slot. A greater value includes all the
+/// memory of a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BufferReservation(pub u8);
 

@@ -1,5 +1,6 @@
-//! Completion bitmaps, which tell a client which of its slots are done. Each slot has one bit, 64
-//! to a word, which the worker sets after DONE.
+//! Completion bitmaps, which tell a client which of its slots are done. Each slot has one bit, and
+//! each word holds 64 bits. A worker *announces* a reply by setting the slot's bit after it has
+//! marked the slot DONE.
 //!
 //! Invariant: when [`take_announced`] finds a reply, it also finds every reply that the same worker
 //! announced earlier. Once sorted by submission, one worker's replies are therefore delivered in
@@ -7,9 +8,11 @@
 //!
 //! Two cases need care. First, the words are read one at a time, so an earlier reply may be
 //! announced in a word that was already read. After finding a reply, the client therefore reads all
-//! other words again. Second, a client that takes a reply without clearing its bit leaves a stale
-//! bit, which could be mistaken for the slot's next pass before that pass is announced. Such a
-//! *doubtful* bit counts only if the slot is done, and its own word is then read again too.
+//! other words again.
+//!
+//! Second, a client can take a reply without clearing its bit. That stale bit could be mistaken for
+//! the announcement of the slot's next pass. A bit that might be stale is called *doubtful*. It
+//! counts only if the slot is DONE, and the word that contains it is then read again too.
 
 use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 
@@ -27,8 +30,9 @@ pub trait CompletionBitmap {
     fn is_done(&self, index: usize, bit: u32) -> bool;
 }
 
-/// Moves the set bits of `completions` into `found`, which must have the same number of words. Only
-/// a new bit extends the loop, so it terminates whatever other processes write.
+/// Moves the set bits of `completions` into `found`, which must have the same number of words.
+/// Words are read again only after a bit is found for the first time, so the loop ends no matter
+/// what other processes write.
 #[inline]
 pub fn take_announced(completions: &impl CompletionBitmap, found: &mut [u64]) {
     let (mut index, mut unread) = (0, found.len());

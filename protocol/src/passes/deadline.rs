@@ -1,4 +1,5 @@
-//! The deadline of a running pass, and the clock that excludes pauses from it.
+//! The deadline of a running pass, and the clock that postpones it by the time for which the
+//! process was suspended.
 //!
 //! Each process enforces the deadlines of its own workers, because only that process can tell when
 //! it was unable to run. This also works across PID namespaces, and no process ever signals another
@@ -28,7 +29,7 @@ const TIME: u64 = ABANDONED - 1;
 pub struct Deadline(pub u64);
 
 impl Deadline {
-    /// The word of a worker that runs no pass with a deadline.
+    /// The value for a worker that is not running a pass with a deadline.
     pub const NONE: Self = Self(0);
 
     /// Returns the deadline that expires at `time`.
@@ -65,7 +66,8 @@ impl Deadline {
 pub struct RunClock {
     previous: Instant,
     now: Instant,
-    /// The part of the time between `previous` and `now` that does not count.
+    /// How long the process was suspended between `previous` and `now`. This time does not count
+    /// towards deadlines.
     paused: Duration,
     /// The deadline of each worker after its last check.
     checked: SortedMap<WorkerIndex, Deadline>,
@@ -85,14 +87,16 @@ impl RunClock {
         } else if self.paused.is_zero() {
             gap
         } else {
-            // On an overloaded machine every round can be late, and deadlines must still expire.
+            // If the previous check was late too, count one interval as running time. On an
+            // overloaded machine every check can be late, and deadlines must still expire.
             gap - PASS_WATCH_EVERY
         };
         (self.previous, self.now) = (self.now, now);
     }
 
-    /// Returns the word that replaces `found`, the deadline of a worker whose pass may run for
-    /// `limit`. The deadline is postponed after a pause, and flagged once it has expired.
+    /// Returns the new value for a worker's deadline, whose current value is `found`. `limit` is
+    /// the time limit of the worker's pass. The deadline is postponed if the process was suspended,
+    /// and flagged once it has expired.
     pub fn check(
         &mut self,
         worker: WorkerIndex,
@@ -102,12 +106,13 @@ impl RunClock {
     ) -> Deadline {
         let Some(mut time) = found.time().filter(|_| !found.is_overdue()) else { return found };
         if self.checked.get(&worker) != Some(&found) {
-            // The pass started after the previous round, but its worker may have read the clock
-            // before a pause.
+            // The pass started after the previous check, so its time cannot count from any earlier.
+            // Its worker may have read the clock before the process was suspended.
             time = time.max(self.previous + limit);
         }
         if !self.paused.is_zero() {
-            // A pass that started after the pause gains nothing from it.
+            // Postpone the deadline, but not beyond a full time limit from now, because the pass
+            // may have started after the process resumed.
             time = (time + self.paused).min(self.now + limit).max(time);
         }
         let flag = match (self.now > time, is_disposable) {
@@ -132,8 +137,9 @@ mod tests {
         Instant::from_micros(ms * 1_000)
     }
 
-    /// Returns the first of `rounds` in which a pass is overdue. Its worker read the clock at
-    /// `read_ms`, and published the deadline at `published_ms`.
+    /// Checks a pass's deadline at each time in `rounds`, and returns the first time at which the
+    /// pass is overdue. Its worker read the clock at `read_ms`, and published the deadline at
+    /// `published_ms`.
     fn overdue_at(read_ms: u64, published_ms: u64, rounds: &[u64]) -> Option<u64> {
         let (mut clock, mut deadline) = (RunClock::new(at(0)), Deadline::at(at(read_ms) + LIMIT));
         rounds.iter().copied().find(|ms| {

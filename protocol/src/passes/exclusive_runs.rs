@@ -3,11 +3,12 @@
 //! Such a pass stays queued until some process has no running passes, and that process then takes
 //! it. Meanwhile, every process that could run it stops claiming other passes.
 //!
-//! Passes that the process itself submitted are exempt, unless they too must run alone. A running
-//! closure may be waiting for one of them, so holding them back could deadlock the process.
+//! A process still claims the passes that it submitted itself, unless they too must run alone.
+//! These passes are *exempt*, because a running closure may be waiting for one of them, and
+//! delaying them could deadlock the process.
 //!
-//! A closure can also depend on a deferred pass through another process, which cannot be detected.
-//! A [`ClaimPause`] is therefore lifted at intervals.
+//! A closure can also wait for a delayed pass indirectly, through another process, and that cannot
+//! be detected. A [`ClaimPause`] is therefore lifted at intervals.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use super::bounds::PASS_EXTRA_STARTS;
 use super::slot::SlotWord;
 use crate::time::Instant;
 
-/// How long a process initially delays other passes for an exclusive run. A running closure that
-/// depends on a delayed pass stalls for this time, but with a shorter time fewer retries would run
-/// alone.
+/// How long a process initially delays other passes for an exclusive run. This is a trade-off: a
+/// running closure that waits for a delayed pass stalls for this long, but a shorter time would let
+/// fewer retries run alone.
 pub const PASS_EXCLUSIVE_WAIT: Duration = Duration::from_secs(5);
 
 /// A period in which a process stops claiming other passes, to allow an exclusive run.
@@ -33,10 +34,11 @@ pub struct ClaimPause {
 impl ClaimPause {
     /// Returns `true` if the paused workers may claim other passes at `now`.
     ///
-    /// The pause is lifted after [`PASS_EXCLUSIVE_WAIT`], and then toggles each time its age doubles. The
-    /// lifted periods resolve deadlocks. The paused periods grow until they outlast the running
-    /// passes, so even a busy process becomes idle. Each retry after the first doubles all periods,
-    /// so that a pass that crashes late runs alone for longer.
+    /// The pause is first lifted after [`PASS_EXCLUSIVE_WAIT`]. It then switches between lifted and
+    /// in force each time its age doubles. Lifting it resolves deadlocks. The periods in force keep
+    /// growing until all running passes finish within one, so even a busy process eventually
+    /// becomes idle. Each retry after the first doubles all periods, so that a pass that takes long
+    /// to crash runs alone for longer.
     pub fn is_lifted(self, now: Instant) -> bool {
         let first = PASS_EXCLUSIVE_WAIT.as_micros()
             << self.attempt.saturating_sub(1).min(PASS_EXTRA_STARTS);
@@ -45,8 +47,9 @@ impl ClaimPause {
     }
 }
 
-/// Returns `true` if a paused worker may claim the pass with this READY word. `is_own` is set if
-/// the worker's process submitted the pass.
+/// Returns `true` if a worker that is paused for an exclusive run is still allowed to claim the
+/// pass whose slot has this READY state word. `is_own` is set if the worker's own process submitted
+/// the pass.
 pub fn is_exempt(word: SlotWord, is_own: bool, is_lifted: bool) -> bool {
     if word.runs_alone() { is_own && is_lifted && word.attempt() == 0 } else { is_own || is_lifted }
 }
@@ -56,7 +59,8 @@ pub fn is_exempt(word: SlotWord, is_own: bool, is_lifted: bool) -> bool {
 pub enum ExclusiveRunStatus {
     /// The worker claims ordinary passes, and may be running one.
     Free,
-    /// The worker claims only exempt passes, so that another worker can run a pass alone.
+    /// The worker claims only the passes that `is_exempt` allows, so that another worker can run a
+    /// pass alone.
     Paused,
     /// The worker is paused, and waits to run a pass alone.
     Waiting,
@@ -124,7 +128,7 @@ mod tests {
                 let (alone, free) = (count(&workers, ExclusiveRunStatus::Alone), count(&workers, ExclusiveRunStatus::Free));
                 prop_assert!(alone == 0 || (alone, free) == (1, 0), "{workers:?}");
             }
-            // Only the first worker has the suspect's closure.
+            // Only the first worker has the closure of the pass that must run alone.
             (0..5).for_each(|round| step(&mut workers, round % 4, round % 4 == 0));
             prop_assert_eq!(workers[0], ExclusiveRunStatus::Alone);
             (0..8).for_each(|round| step(&mut workers, round % 4, false));

@@ -2,7 +2,7 @@
 //!
 //! The bytes of the lock file are locked but never read, except for the first ones, which hold the
 //! instance id of the pass file. Byte-range locks can extend past the end of a file, so there is
-//! room for any number of rows.
+//! room for any number of workers and clients.
 
 use super::bounds::{PASS_CLIENTS_MAX, PASS_WORKERS_MAX};
 use super::ids::{ClientIndex, WorkerIndex};

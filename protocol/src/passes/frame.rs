@@ -14,9 +14,9 @@ pub const INLINE_BYTES: usize = 48;
 const LENGTH_BITS: u32 = 20;
 const _: () = assert!(PASS_PAYLOAD_BYTES_END < 1 << LENGTH_BITS);
 
-/// The flag in a call descriptor that marks the reply as unwanted, because another client took over
-/// the range, or the client stopped waiting at the deadline. The range's owner sets it, and the
-/// slot's next call clears it.
+/// The flag in a call descriptor that marks the reply as unwanted. Either another client has taken
+/// over the slot, or the client stopped waiting at the deadline. The client that owns the slot sets
+/// the flag, and writing the slot's next call clears it.
 pub const DISOWNED: u64 = 1 << 60;
 
 /// The flag in a call descriptor that indicates that the client polls for the reply. It affects
@@ -86,14 +86,15 @@ pub enum ReplyStatus {
     Panicked = 2,
     /// The worker died on every allowed attempt. No bytes.
     Poisoned = 3,
-    /// The result was longer than a payload: the bytes are its length, as a little-endian `u64`.
+    /// The result exceeded the maximum payload size: the bytes are its length, as a little-endian
+    /// `u64`.
     TooLong = 4,
     /// The call in the slot was invalid. No bytes.
     Unreadable = 5,
     /// The last attempt exceeded its deadline. No bytes.
     TimedOut = 6,
-    /// The worker's process died while it also ran other passes, and this pass may not start again.
-    /// No bytes.
+    /// The worker's process died while it also ran other passes, and this pass is not allowed to
+    /// start again. No bytes.
     Interrupted = 7,
     /// The filesystem had no space for the result. No bytes.
     NoSpace = 8,

@@ -98,8 +98,8 @@ const fn field(
 
 /// The fields of all records.
 ///
-/// A process that locks a dead holder's row writes on that holder's behalf, to free the row or to
-/// record when the death was detected.
+/// A process that locks the row of a dead worker or client also writes some of that row's fields,
+/// to free the row or to record when the death was detected.
 pub const FIELDS: &[LayoutField] = &[
     field("header", "magic", 0, 8, FieldWriter::Creator, "last, once the file is complete"),
     field("header", "version", 8, 4, FieldWriter::Creator, "at creation"),
@@ -475,7 +475,7 @@ pub struct Layout {
     pub slots: usize,
     /// The slots' rarely used fields, in slot order.
     pub extras: usize,
-    /// For each slot, the number of bytes of its result buffer that have memory.
+    /// For each slot, how many bytes of its result buffer are allocated.
     pub allocated: usize,
     /// The size of the part that is always allocated. The rest of the file is sparse.
     pub fixed_bytes: usize,

@@ -1,5 +1,5 @@
-//! Remembers how many replies were dropped for each client name, so that a returning client can
-//! learn of the loss even after its row was reused.
+//! Remembers how many replies were dropped for each client name, so that a restarted client can
+//! learn of the loss even if another client has taken its row in the client table.
 //!
 //! Each record is one word, `hash of the name:44 | count:20`, so a process that is killed cannot
 //! leave half a record. If the table is full, a new name replaces an arbitrary record.
@@ -12,15 +12,16 @@ use super::atomic::AtomicWord;
 
 const COUNT: u64 = (1 << 20) - 1;
 
-/// Adds `count` dropped replies to the record of `name`. A client without a name has no successor,
-/// so nothing is recorded for it.
+/// Adds `count` dropped replies to the record of `name`. Nothing is recorded for a client without a
+/// name, because no later client inherits its replies.
 pub fn record<W: AtomicWord>(table: &[W], name: &str, count: u64) {
     if name.is_empty() || count == 0 {
         return;
     }
     let hash = xxh3_64(name.as_bytes());
     let key = hash & !COUNT;
-    // Losing a race only moves the count to another word, and `take` adds up all of them.
+    // If the compare-and-swap loses a race, the count goes into another word. That is harmless,
+    // because `take` adds up all words of a name.
     let add_to = |wanted: u64| {
         table.iter().any(|word| {
             let found = word.load(Acquire);

@@ -1,9 +1,9 @@
 //! Passes: small calls from one process to another on the same machine, through shared memory.
 //!
 //! Each client owns a range of slots. It writes a call into a free slot, marks the slot ready, and
-//! adds a hint to a ring. A worker in any process claims the *slot*, runs the closure, writes the
-//! reply into the same slot and marks it done. The client then collects the reply, which frees the
-//! slot.
+//! adds a *hint*, which names the slot, to a ring buffer. A worker in any process claims the slot,
+//! runs the closure, writes the reply into the same slot and marks it done. The client then
+//! collects the reply, which frees the slot.
 //!
 //! The slot's state word ([`slot`]) is the source of truth and says who may access the slot's
 //! bytes. The [`ring`] only tells workers where to look. A process that is killed between any two

@@ -3,12 +3,14 @@
 //! Waking a thread costs tens of microseconds, while a poll costs tens of nanoseconds. A waiting
 //! thread therefore spins while it expects work sooner than a wake-up would take.
 //!
-//! Taking passes one at a time moves cache lines between CPUs for each pass, so the side that is
-//! ahead pauses briefly to let a batch accumulate. This applies to a worker that has emptied the
-//! ring after several claims, and to a client that polls with at least 64 passes in flight. The
-//! pause grows with the batch, up to 256 `pause` instructions (about 10 µs). A worker pauses that
-//! long only for clients that poll, and otherwise for under a microsecond. A client that submits
-//! between polls checks for replies every 2 µs.
+//! Handling passes one at a time moves cache lines between CPUs for each pass. Whichever of the
+//! worker and the client is faster therefore pauses briefly, to let a batch accumulate. A worker
+//! pauses when it finds the hint ring empty after several claims. A client pauses when it polls
+//! with at least 64 passes in flight.
+//!
+//! The pause grows with the batch, up to 256 `pause` instructions (about 10 µs). A worker pauses
+//! that long only if its client polls for replies, and otherwise for under a microsecond. A client
+//! that submits between polls checks for replies every 2 µs.
 
 use std::time::Duration;
 
@@ -22,11 +24,12 @@ const WAKE: Duration = Duration::from_micros(50);
 /// The number of polls between two clock reads.
 const POLLS_PER_CLOCK_READ: u32 = 64;
 
-/// After a streak of this many claims, a worker's next empty poll waits for `WORKER_PAUSES` pause
-/// instructions (about 40 ns each), so that a batch accumulates.
+/// After a streak of this many claims, a worker that finds no pass executes `WORKER_PAUSES` CPU
+/// pause instructions (about 40 ns each), so that a batch accumulates.
 ///
-/// `STREAK_END_POLLS` empty polls end a streak. A client that awaits each reply takes longer than that to
-/// submit its next pass, so it is not delayed.
+/// A streak ends after `STREAK_END_POLLS` polls that find no pass. A client that awaits each reply
+/// takes longer than those polls to submit its next pass, so it never causes a streak and is not
+/// delayed.
 const BATCH_AFTER_CLAIMS: u32 = 4;
 const WORKER_PAUSES: u32 = 20;
 const STREAK_END_POLLS: u32 = 3;
@@ -34,14 +37,15 @@ const STREAK_END_POLLS: u32 = 3;
 /// The number of pause instructions per claim in a longer streak. The worker thus pauses about as
 /// long as the streak took, up to a few microseconds.
 ///
-/// A worker that is faster than its client would otherwise follow closely, and take each cache line
-/// while the client is writing it.
+/// Without the pause, a worker that is faster than its client would stay just behind it, and take
+/// each cache line while the client is still writing to it.
 const PAUSES_PER_CLAIM: u32 = 2;
 const PAUSES_MAX: u32 = 256;
 const STREAK_MAX: u32 = 512;
 
-/// With at least this many passes in flight, a waiting client lets replies accumulate. It pauses
-/// once per `IN_FLIGHT_PER_PAUSE` passes, which is a small fraction of their minimum run time.
+/// With at least this many passes in flight, a waiting client lets replies accumulate. It executes
+/// one CPU pause instruction for every `IN_FLIGHT_PER_PAUSE` passes in flight, which is a small
+/// fraction of the least time that those passes can take.
 const BATCH_IN_FLIGHT: u32 = 64;
 const IN_FLIGHT_PER_PAUSE: u32 = 5;
 
@@ -50,16 +54,16 @@ const IN_FLIGHT_PER_PAUSE: u32 = 5;
 const SKIP_IN_FLIGHT: u32 = 2;
 const RECHECK_US: u64 = 2;
 
-/// The cap on each sample of the expected wait, so that a long idle period does not slow down the
-/// next busy one.
+/// Longer waits count as only this long in the moving average of waits, so that a long idle period
+/// does not slow down the next busy one.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// How long a client keeps polling inline after the last reply. This is a small fraction of the
-/// wake-up latency.
+/// How long a submitting thread keeps polling for replies itself after the last one arrived. This
+/// is a small fraction of the time needed to wake the collector thread.
 const POLL_INLINE: Duration = Duration::from_micros(3);
 
-/// After this many consecutive failures, inline polling is tried only once per [`SPENT_TRIES`]
-/// submissions.
+/// After polling on the submitting thread has found no reply this many times in a row, it is tried
+/// only once per [`SPENT_TRIES`] submissions.
 const BUDGET: u32 = 8;
 const SPENT_TRIES: u32 = 64;
 
@@ -94,10 +98,11 @@ pub enum IdleAction {
 pub struct AdaptiveSpin {
     spin: Spin,
     polls: u32,
-    /// The number of successful polls in the current streak, which survives a few empty polls.
+    /// The number of polls that found work in the current streak. A few empty polls do not end a
+    /// streak.
     finds: u32,
-    /// The length of the last streak. It is halved at each empty poll rather than reset, which
-    /// gives the next burst a head start.
+    /// The length of the last streak. Each empty poll halves it instead of resetting it, so the
+    /// worker keeps pausing while the client starts its next batch.
     streak: u32,
     streak_max: u32,
     since: Option<Instant>,
@@ -136,9 +141,9 @@ impl AdaptiveSpin {
         self.polls = 0;
     }
 
-    /// Sets whether the last pass's client polls for its reply. Only then do pauses grow with the
-    /// streak, because that was measured to reduce the throughput of batches through the actors by
-    /// a quarter.
+    /// Sets whether the client of the last pass polls for its reply. Only for such clients do the
+    /// worker's pauses grow with its streak of claims. For batches submitted through the actors,
+    /// longer pauses were measured to reduce throughput by a quarter.
     #[inline(always)]
     pub fn set_polled(&mut self, is_polled: bool) {
         self.streak_max = if is_polled { STREAK_MAX } else { BATCH_AFTER_CLAIMS };

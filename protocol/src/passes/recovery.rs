@@ -1,19 +1,22 @@
 //! The watchdog's state machine. It recovers the passes of dead workers and clients, and reports
 //! workers that joined, were lost or overran a deadline.
 //!
-//! A row's lock is probed when its heartbeat stalls ([`HeartbeatMonitor`]), when its process exits, and at
-//! every full scan. Only the lock proves that a process is dead. Each effect is idempotent and is
-//! performed while holding the row's lock, so it is safe to run several watchdogs on one directory,
-//! and for a watchdog to stop between two effects.
+//! Each worker and client has a row in the pass file, and holds a file lock for that row. The
+//! watchdog *probes* the row by trying to take the lock. It does so when the row's heartbeat stalls
+//! ([`HeartbeatMonitor`]), when its process exits, and at every full scan. Only a free lock proves
+//! that a process is dead.
+//!
+//! Each effect is idempotent, and is performed while holding the row's lock. It is therefore safe
+//! to run several watchdogs on one directory, and for a watchdog to stop between two effects.
 //!
 //! The state machine reads the directory's rows directly ([`DirectoryRows`]), from shared memory that any
 //! process may write at any time. It emits effects in this order:
 //!
 //! 1. Recover dead workers, so that their passes are requeued before anything else is examined.
-//! 2. Add hints for waiting passes that have none, in one walk over the rings.
-//! 3. Recover dead clients, whose passes have hints by now.
-//! 4. Once those effects have been performed, report joins and losses according to the current
-//!    worker table.
+//! 2. Add any waiting passes that are missing from the hint rings, in one walk over the rings.
+//! 3. Recover dead clients, whose waiting passes are all in the hint rings by now.
+//! 4. Once those effects have been performed, report the workers that joined, died or left,
+//!    according to the current worker table.
 //! 5. Report workers that keep running a pass past its deadline, once per run.
 
 use std::collections::VecDeque;
@@ -57,7 +60,8 @@ pub trait DirectoryRows {
     fn client_process(&self, client: ClientIndex) -> Self::Process;
     /// Returns the deadline of a worker's running pass.
     fn deadline(&self, worker: WorkerIndex) -> Deadline;
-    /// Returns how long a client's replies are kept after its death, if it has set that.
+    /// Returns how long a client's replies are kept after its death, or `None` if the client has
+    /// not chosen a time.
     fn retention(&self, client: ClientIndex) -> Option<Duration>;
     /// Reads a worker's description from its row.
     fn worker(&self, worker: WorkerIndex) -> Self::Worker;
@@ -66,12 +70,13 @@ pub trait DirectoryRows {
 /// An input to [`Recovery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input<P> {
-    /// Check the heartbeats and deadlines. This costs one load per row, and no system call unless a
-    /// heartbeat has stalled.
+    /// Check the heartbeats and deadlines. This costs one atomic load per worker or client row, and
+    /// no system call unless a heartbeat has stalled.
     CheckHeartbeats,
-    /// Probe the lock of every row that is held now, and look for passes without hints.
+    /// Test the file lock of every current worker and client, and look for waiting passes that are
+    /// missing from the hint rings.
     FullScan,
-    /// A process has exited, so probe its rows.
+    /// A process has exited, so test the file locks of its workers and clients.
     ProcessEnded(P),
 }
 
@@ -84,15 +89,15 @@ pub enum Effect<W> {
     /// Try to lock this worker's row. If that succeeds, the worker is dead: requeue or poison its
     /// passes, and free the row.
     ProbeWorker(WorkerIndex),
-    /// Add a hint for each waiting pass of these clients that has none.
+    /// Add these clients' waiting passes to the hint rings, if they are missing there.
     Rehint(Vec<ClientIndex>),
     /// Try to lock this client's row. If that succeeds, the client is gone: mark it as left, and
     /// free the row if its slots are empty.
     ReclaimClient {
         /// The client's row.
         client: ClientIndex,
-        /// If the client had left by this time, its retention has expired, so drop its replies
-        /// first.
+        /// If the client left at or before this time, its replies have been kept long enough, and
+        /// must be dropped first.
         left_by: Instant,
     },
     /// A worker has joined since the last check.
@@ -128,9 +133,9 @@ struct KnownWorker<W> {
 }
 
 impl<R: DirectoryRows> Recovery<R> {
-    /// Creates the state machine. It probes a row whose heartbeat has stalled for `grace`. It keeps
-    /// a dead client's replies for `orphans_after` from when the death was detected, unless the
-    /// client has set its own retention.
+    /// Creates the state machine. It tests the file lock of a worker or client whose heartbeat has
+    /// stalled for `grace`. It keeps a dead client's replies for `orphans_after` from when the
+    /// death was detected, unless the client has set its own retention.
     pub fn new(rows: R, grace: Duration, orphans_after: Duration) -> Self {
         let workers = usize::from(rows.workers());
         Self {
@@ -187,8 +192,8 @@ impl<R: DirectoryRows> Recovery<R> {
     }
 
     fn process_ended(&mut self, now: Instant, process: R::Process) {
-        // Ignore the epoch of worker rows, because a worker killed while joining or leaving may not
-        // appear to hold its row.
+        // Probe the process's worker rows even if their epoch says that they are free, because a
+        // worker may have been killed while joining or leaving.
         let workers = self.worker_rows().filter(|row| self.rows.worker_process(*row) == process);
         let clients = self.client_rows().filter(|row| {
             self.rows.client_process(*row) == process && self.rows.client_epoch(*row) % 2 == 1

@@ -1,9 +1,11 @@
-//! The hint ring, a lock-free queue that tells workers which slots are ready.
+//! The hint ring, a lock-free queue that tells workers which slots are ready. Each entry, called a
+//! hint, names one slot.
 //!
-//! A cell is `lap:24 | generation:20 | slot + 1:20`, and is empty if its slot field is zero.
-//! Position `p` is cell `p mod cells` in lap `p div cells`. A cell that is empty in its position's
-//! lap can take a hint. The hint stays until its slot is claimed or it is found to be stale. The
-//! cell is then emptied *and advanced to the next lap*.
+//! The ring is an array of cells. A cell is `lap:24 | generation:20 | slot + 1:20`, and is empty if
+//! its slot field is zero. Position `p` is cell `p mod cells` in lap `p div cells`. A position is
+//! *open*, and can take a hint, if its cell is empty and holds that position's lap. The hint stays
+//! until its slot is claimed or it is found to be stale. The cell is then emptied *and advanced to
+//! the next lap*.
 //!
 //! To enqueue, a process (1) writes the hint to the first open cell with a compare-and-set, and (2)
 //! occasionally advances the tail. To dequeue, it (1) claims the slot, (2) empties the cell, and
@@ -11,8 +13,8 @@
 //!
 //! The head and tail only say where to start searching. They are updated once per eight positions,
 //! which saves touching one shared cache line per pass. The cells record what was enqueued and
-//! dequeued, so a process that is killed between two steps blocks nobody. If a hint is lost with
-//! its process or does not fit in the ring, a scan of the slots finds the pass.
+//! dequeued, so a process that is killed between two steps blocks nobody. If a process dies before
+//! adding a hint, or the hint does not fit in the ring, a scan of the slots finds the pass.
 //!
 //! A hint carries the low bits of its slot's generation. Otherwise the hint of a cancelled pass
 //! would stand for the next pass in that slot and let it run out of order.
@@ -21,9 +23,9 @@
 //! [`RingCursor`]. All closures can therefore share one ring, in one order, without blocking each
 //! other.
 //!
-//! Laps and generations are truncated. A process that is paused between a read and its
-//! compare-and-set for exactly a whole number of wrap-arounds may misplace or erase a hint. This is
-//! recovered like any other lost hint.
+//! A cell holds only the low bits of the lap and the generation. If a process is suspended between
+//! a read and its compare-and-set, and those bits wrap around to exactly the same values meanwhile,
+//! it may misplace or erase a hint. That pass is recovered like any other whose hint was lost.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 
@@ -40,15 +42,15 @@ const GENERATION_MASK: u64 = (1 << GENERATION_BITS) - 1;
 
 const _: () = assert!((PASS_SLOTS_MAX as u64) < 1 << SLOT_BITS);
 
-/// How many ring positions ahead of a claim a slot is prefetched. Fetching a cache line from
-/// another CPU takes as long as a few short calls.
+/// When a worker claims a pass, it prefetches the slot of the hint this many positions ahead.
+/// Fetching a cache line from another CPU takes as long as running a few short passes.
 const AHEAD: u64 = 4;
 
-/// Cells that share a cache line.
+/// The number of ring cells in one cache line.
 const LINE_CELLS: u64 = 8;
 
-/// How many cache lines of the ring a client prefetches ahead. Fetching one from a distant CPU
-/// takes as long as filling two.
+/// How many cache lines of the hint ring a client prefetches ahead. Fetching one line from a
+/// distant CPU takes as long as filling two lines with hints.
 const LINES_AHEAD: u64 = 3;
 
 /// The slots that hints point at.
@@ -69,8 +71,8 @@ pub trait PassSlots {
     fn prefetch_word(&self, _word: &Self::Word) {}
 }
 
-/// How far the head and tail may lag before they are updated, capped at half the ring. This lag is
-/// cheap, because that many cells share one cache line.
+/// How many positions the head and tail can fall behind before they are updated. The lag is capped
+/// at half the ring. It is cheap, because this many cells share one cache line.
 const BEHIND: u64 = 8;
 
 /// A worker's position in a hint ring.
@@ -82,7 +84,7 @@ pub struct RingCursor {
     clear_from: u64,
 }
 
-/// A slot that was claimed, and the word that proves it.
+/// A claimed slot, and the state word that proves the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotClaim {
     /// The slot.
@@ -123,7 +125,7 @@ struct HintCell(u64);
 
 /// The status of a ring position, according to its cell.
 enum CellStatus {
-    /// The cell is empty and in the position's lap.
+    /// The position can take a hint, because its cell is empty and holds the position's lap.
     Open,
     /// Holds the position's hint.
     Hint,
@@ -215,8 +217,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
 
     #[cold]
     fn fill_first_open(self, mut at: u64, slot: u32, generation: u64) -> Option<u64> {
-        // Each failed attempt means that another process enqueued a hint. More consecutive failures
-        // than cells indicate corrupt memory.
+        // Each failed attempt means that another process enqueued a hint. If the consecutive
+        // failures outnumber the ring's cells, the memory is corrupt.
         for _ in 0..2 * self.cells.len() {
             let found = HintCell(self.cell(at).load(Acquire));
             match found.status(self.lap(at)) {
@@ -229,8 +231,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         None
     }
 
-    /// Prefetches a later cache line of the ring whenever a line has been filled. A worker last
-    /// wrote that line, one lap ago.
+    /// Prefetches a later cache line of the ring whenever a line has been filled with hints. This
+    /// helps because a worker was the last to write that later line, one lap ago.
     #[inline(always)]
     pub(super) fn prefetch_ahead<S: PassSlots<Word = W>>(&self, slots: &S, next: u64) {
         if next.is_multiple_of(LINE_CELLS) {
@@ -255,7 +257,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         cell.compare_exchange(found.0, emptied.0, AcqRel, Relaxed).is_ok()
     }
 
-    /// Claims the first hinted pass at or after the cursor that `can_run` accepts.
+    /// Claims the first pass that `can_run` accepts, among the hints at or after the cursor.
     #[inline(always)]
     pub fn claim<S: PassSlots<Word = W>>(
         &self,
@@ -269,8 +271,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
             *cursor = RingCursor { at: head, clear_from: head };
         }
         let mut claimed = None;
-        // Bound the walk to one lap, plus another for cells that others empty meanwhile. The next
-        // call continues from the cursor.
+        // Walk at most two laps: one for the whole ring, and one for cells that other processes
+        // empty meanwhile. The next call continues from the cursor.
         for _ in 0..2 * self.cells.len() {
             let at = cursor.at;
             let found = HintCell(self.cell(at).load(SeqCst));
@@ -305,8 +307,9 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         claimed
     }
 
-    /// Advances the head over dequeued cells, for a worker that has skipped a hint. Otherwise the
-    /// head would stay behind after that hint is gone, and would eventually appear to be ahead.
+    /// Advances the head past the cells that have been dequeued. Called by a worker that has
+    /// skipped a hint. Otherwise the head would stay behind even after that hint is gone, and would
+    /// appear to be ahead once the lap counter wraps around.
     #[cold]
     fn settle(self, head: u64, end: u64) {
         let is_past = |at: &u64| {

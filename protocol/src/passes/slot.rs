@@ -33,7 +33,7 @@ const ATTEMPT_SHIFT: u32 = GENERATION_BITS + WORKER_BITS + 2;
 const STATE_SHIFT: u32 = ATTEMPT_SHIFT + ATTEMPT_BITS;
 const ATTEMPT: u64 = (ATTEMPT_MAX as u64) << ATTEMPT_SHIFT;
 
-/// The bits that describe the pass, whichever state it is in and whichever worker has it.
+/// The bits that describe the pass itself. They are kept when the state or the worker changes.
 const PASS: u64 = ATTEMPT | ALONE | SPARED | GENERATION_MASK;
 
 /// The mask of the generation. At a million passes per second, a slot's generation wraps around
@@ -129,7 +129,8 @@ impl SlotWord {
         self.0 & (ATTEMPT | ALONE) != 0
     }
 
-    /// Marks a FREE word so that the slot's next pass runs alone from its first attempt.
+    /// Sets the flag in a FREE state word that makes the slot's next pass run alone from its first
+    /// attempt.
     pub const fn alone(self) -> Self {
         Self(self.0 | ALONE)
     }

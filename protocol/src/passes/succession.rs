@@ -1,13 +1,15 @@
 //! Chooses the range of slots for a new client.
 //!
-//! A client that dies leaves passes in its range, which are meant for the next client with the same
-//! name. A new client therefore prefers its predecessor's range, then an empty range. It takes the
-//! range of a dead client with another name only as a last resort, because the replies in it are
-//! then dropped. A client with an empty name has no successor.
+//! A client that dies leaves passes in its range, and their replies are meant for the next client
+//! with the same name. A new client therefore prefers the range of a dead client with its own name,
+//! and then an empty range. It takes the range of a dead client with another name only as a last
+//! resort, because the replies in it are then dropped. Nobody inherits the replies of a client with
+//! an empty name.
 //!
-//! A client that requested more than the default retention keeps its range for all of that time.
-//! The other ranges are taken in the order in which they would expire, so that a series of crashes
-//! cannot lock new clients out.
+//! If a dead client asked to keep its replies for longer than the default, no client with another
+//! name takes its range until that time is over. The ranges of other dead clients can be taken
+//! early, starting with the one that would expire first, so that a series of crashes cannot lock
+//! new clients out.
 
 use std::time::Duration;
 
@@ -18,20 +20,20 @@ use crate::time::Instant;
 /// occupy its slots.
 pub const PASS_ORPHANS_AFTER: Duration = Duration::from_secs(60);
 
-/// The client whose passes occupy a range.
+/// The client whose passes occupy a range of slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occupant {
     /// Whether the client has a name.
     pub is_named: bool,
     /// When the client's death was noticed, if it was.
     pub left: Option<Instant>,
-    /// How long the client's replies are kept, if it has set that.
+    /// How long the client's replies are kept, or `None` if the client has not chosen a time.
     pub retention: Option<Duration>,
 }
 
 impl Occupant {
-    /// Returns the rank of the range among those that a client with another name may take, lowest
-    /// first. Returns `None` if the range must not be taken.
+    /// Returns the sort key that decides which range of slots a client with another name takes
+    /// over, lowest first. Returns `None` if this range must not be taken.
     pub fn eviction_rank(self, now: Instant) -> Option<Instant> {
         if !self.is_named {
             return Some(Instant::ZERO);

@@ -1,7 +1,8 @@
 //! Decides when a pass is returned to its client because no worker can run it.
 //!
-//! The client checks its waiting passes periodically. A pass's timer starts at the first check at
-//! which no live worker has its closure, and is reset by any check at which one does.
+//! The client checks its waiting passes periodically. A pass's timer starts when a check first
+//! finds that no live worker has its closure. The timer is reset whenever a check finds such a
+//! worker.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,9 +11,8 @@ use super::ids::{ClosureId, PassId};
 use crate::sorted::OrderBy;
 use crate::time::Instant;
 
-/// The factor by which the wait for a worker is extended for a pass that needs an exclusive run.
-/// Such a pass usually follows a crash, and a supervisor may back off before it restarts the
-/// worker.
+/// A pass that must run alone waits this many times as long for a worker as other passes. Such a
+/// pass usually follows a crash, and a supervisor may back off before it restarts the worker.
 pub const PASS_RESTART_FACTOR: u32 = 12;
 
 /// Tracks how long each of a client's passes has waited without a suitable worker.
@@ -44,13 +44,15 @@ impl UnservedPasses {
     }
 }
 
-/// The passes that met a condition at the last check, and the first check at which each did.
+/// Tracks how long passes have continuously met a condition that the caller checks. Maps each pass
+/// to the time of the first check at which it met the condition.
 #[derive(Debug, Default)]
 pub struct PassTimers(HashMap<PassId, Instant>);
 
 impl PassTimers {
-    /// Records the passes that meet the condition, each with its limit, and forgets all others.
-    /// Returns those that have reached their limit, in ascending order.
+    /// Takes the passes that currently meet the condition, each with its time limit, and forgets
+    /// all other passes. Returns those that have met the condition for their whole limit, sorted by
+    /// id.
     pub fn expired(
         &mut self,
         now: Instant,

@@ -1,11 +1,12 @@
-//! The shared bounds of the transport, each with the reason for its value.
+//! The bounds that several transport modules use, each with the reason for its value.
 
 use std::time::Duration;
 
 use crate::bounds::{NAME_BYTES_MAX, RESPONSE_TIMEOUT};
 
-/// The interval between a stream's receipts. Four fit into the [`RESPONSE_TIMEOUT`], after which the
-/// stream counts as stalled.
+/// The interval at which the receiver of application traffic acknowledges frames with a receipt.
+/// Four intervals fit into the [`RESPONSE_TIMEOUT`], after which a stream without receipts counts
+/// as stalled.
 pub const PARCEL_RECEIPT_EVERY: Duration = Duration::from_millis(500);
 
 /// The maximum number of datagrams per second that a node accepts from one address or node name,

@@ -1,10 +1,10 @@
 //! Decides which connections a listener keeps when it is full.
 //!
 //! A new connection is never refused for lack of room, because idle connections could then use up
-//! the whole limit. Instead the listener closes the oldest connection of the address that has the
-//! most. Each phase of the handshake has its own limit, so a connection never displaces one in a
-//! later phase. If more than 128 nodes start a handshake with one seed at once, some of them have
-//! to retry.
+//! the whole limit. Instead the listener finds the IP address with the most connections, and closes
+//! the oldest of them. Each phase of the handshake has its own limit, so a connection never evicts
+//! one in a later phase. If more than 128 nodes start a handshake with one seed at once, some of
+//! them have to retry.
 
 use std::cmp::Reverse;
 use std::collections::{HashSet, VecDeque};
@@ -19,9 +19,9 @@ use crate::transport::rates::Rates;
 /// descriptor.
 const PARCEL_STREAMS_MAX: usize = 1_024;
 
-/// The maximum number of connections per port in each of the two handshake phases. A peer without a
-/// key can therefore tie up four times this many file descriptors across both ports, which is half
-/// of the default process limit of 1,024.
+/// The maximum number of connections per port in each of the two handshake phases. With two ports,
+/// a peer without an encryption key can therefore tie up four times this many file descriptors,
+/// which is half of the default process limit of 1,024.
 pub const HANDSHAKES_MAX: usize = 128;
 
 /// The maximum number of connections from one address in each handshake phase. It lets all nodes of
@@ -32,8 +32,9 @@ pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
 /// the burst size. This costs less than a tenth of a CPU.
 const HANDSHAKE_RATE_MAX: u32 = 8 * MACHINE_NODES_MAX;
 
-/// The number of valid handshake openings that a port remembers in order to reject replays. This
-/// takes 1.5 MB, and covers weeks of one node's attempts to reach a seed that is down.
+/// The number of valid opening messages of handshakes that a port remembers in order to reject
+/// replays. This takes 1.5 MB. It is as many as one node sends in weeks of trying to reach a seed
+/// that is down.
 pub const OPENINGS_MAX: usize = 1 << 16;
 
 /// The phase of a connection, which reflects how far its peer is authenticated.
@@ -43,7 +44,8 @@ pub enum ConnectionPhase {
     Accepted,
     /// The peer has sent a valid opening message, which may be a replay.
     Opened,
-    /// The peer has proven that it has a key.
+    /// The peer has completed the handshake, which proves that it has an encryption key if the
+    /// stream is encrypted.
     Confirmed,
     /// The peer is a member, and sends application traffic on this connection.
     Parcels,
@@ -63,8 +65,8 @@ pub struct InboundConnection {
 pub struct Connections {
     phases: [PhaseTable; 4],
     replies: Rates<IpAddr>,
-    /// The fingerprints of the last [`OPENINGS_MAX`] answered openings. `answered_in_order` lists
-    /// them oldest first.
+    /// The fingerprints of the last [`OPENINGS_MAX`] opening messages that this listener answered.
+    /// `answered_in_order` lists them oldest first.
     answered: HashSet<u64>,
     answered_in_order: VecDeque<u64>,
 }
@@ -96,9 +98,10 @@ impl Connections {
         self.phases.iter_mut().for_each(|table| table.remove(connection));
     }
 
-    /// Returns whether to reply to a valid opening from `source`, which is the expensive part of a
-    /// handshake. An opening with a known [fingerprint](super::handshake::Responder::fingerprint)
-    /// is rejected without counting against any rate limit.
+    /// Returns whether to reply to a valid opening message from `source`. Replying is the expensive
+    /// part of a handshake. A message with a known
+    /// [fingerprint](super::handshake::Responder::fingerprint) is a replay, and is rejected without
+    /// counting against any rate limit.
     pub fn may_reply(&mut self, now: Instant, source: IpAddr, fingerprint: Option<u64>) -> bool {
         if fingerprint.is_some_and(|it| self.answered.contains(&it))
             || !self.replies.admit(now, source)

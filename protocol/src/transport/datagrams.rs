@@ -1,10 +1,13 @@
 //! Encrypts outgoing datagrams, and filters incoming ones before they reach the state machines.
 //!
-//! Record precedence alone does not make replays harmless. An old record loses only while a newer
-//! one is remembered, which it is not after a restart. Each replayed ping also costs a reply, and
-//! each replayed nudge a query. An encrypted datagram is therefore accepted by only one node (its
-//! name is authenticated), by only one process of that node (its generation), and only once (the
-//! sender's replay window). No clocks are compared.
+//! Newer member records override older ones, but that alone does not make replayed datagrams
+//! harmless. A node rejects an old record only while it remembers a newer one, and it forgets them
+//! all when it restarts. Each replayed ping also costs a reply, and each replayed nudge costs a
+//! store query.
+//!
+//! An encrypted datagram is therefore accepted by only one node (the receiver's name is
+//! authenticated), by only one process of that node (so is its generation), and only once (the
+//! receiver keeps a replay window for each sender). No clocks are compared.
 //!
 //! Invariant: forged and replayed datagrams count against no rate limit. Otherwise a spoofed source
 //! address could silence a member.
@@ -76,8 +79,8 @@ impl Datagrams {
         seal::seal(key, self.label, to, self.sealed, &nonce(), &message)
     }
 
-    /// Validates and decodes the datagram in `bytes`, which may be overwritten. Also returns the id
-    /// of its key, if it was encrypted.
+    /// Validates and decodes the datagram in `bytes`, which may be overwritten. If the datagram was
+    /// encrypted, also returns the id of its encryption key.
     ///
     /// # Errors
     /// [`DatagramError`]: it is to be dropped without an answer.
@@ -113,9 +116,9 @@ impl Datagrams {
         Ok((datagram::decode(version, opened.message)?, Some(opened.key)))
     }
 
-    /// Filters a datagram addressed to an earlier process of this node, keeping only a bare ping.
-    /// Either it is a replay, or its sender has missed the restart and will learn of it from the
-    /// ack.
+    /// Filters a datagram that is addressed to an earlier process of this node. Only a ping is
+    /// accepted, and its piggybacked gossip is removed. Either the ping is a replay, or its sender
+    /// has missed the restart and will learn of it from the ack.
     fn stale_ping(&mut self, now: Instant, datagram: Datagram) -> Result<Datagram, DatagramError> {
         let Datagram { from, body, .. } = datagram;
         if !matches!(body, DatagramBody::Ping { .. }) || !self.stale_pings.admit(now, ()) {

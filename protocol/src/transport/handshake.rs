@@ -11,13 +11,13 @@
 //! generations. The prologue adds the initiator's wire version and the port. If the responder's
 //! version differs, the confirmation repeats it, so that both versions are authenticated.
 //!
-//! An opening can be recorded and replayed, so the responder trusts its peer only after the
-//! confirmation, which costs no extra round trip. A reply that consists only of the prefix rejects
-//! the key. It is not authenticated, so it is used only for logging. A completed handshake also
-//! serves as the answer to a stream ping.
+//! The opening message can be recorded and replayed, so the responder trusts its peer only after
+//! the confirmation, which costs no extra round trip. To reject the initiator's encryption key, the
+//! responder replies with only the prefix. That reply is not authenticated, so it is used only for
+//! logging. A completed handshake also serves as the answer to a TCP ping.
 //!
-//! Without a key, the same three frames are sent unencrypted. There is thus one path to test, and
-//! enabling encryption does not change the timing.
+//! Without an encryption key, the same three frames are sent unencrypted. There is thus only one
+//! code path to test, and enabling encryption does not change the timing.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -42,7 +42,8 @@ use crate::wire::version::WireVersion;
 
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 const TAG_BYTES: usize = 16;
-/// The space in a handshake frame after its prefix, an ephemeral key and a tag.
+/// The space left for a `Hello` in a handshake frame, after the prefix, an ephemeral key and an
+/// authentication tag.
 const HELLO_BYTES_MAX: usize = HANDSHAKE_BYTES_MAX - 4 - 32 - TAG_BYTES;
 /// The maximum size of a Noise message.
 const RECORD_BYTES: usize = 65_535;
@@ -69,7 +70,7 @@ pub struct Local {
     pub mesh: MeshIdentity,
     /// This node.
     pub me: Sender,
-    /// This node's keys.
+    /// This node's encryption keys.
     pub keyring: Keyring,
 }
 
@@ -113,7 +114,8 @@ pub fn handshake_len(header: [u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamEr
     if length > HANDSHAKE_BYTES_MAX { Err(StreamError::Foreign) } else { Ok(length) }
 }
 
-/// Returns the frame that rejects a peer's opening, if the cause is its key or wire version.
+/// Returns the frame that tells a peer that its opening message was rejected. Returns `None` unless
+/// `error` concerns the peer's encryption key or wire version.
 pub fn refusal(local: &Local, error: &StreamError) -> Option<Vec<u8>> {
     use StreamError::{KeyUnknown, NotSealed, Version};
     matches!(error, KeyUnknown(_) | NotSealed | Version(_))
@@ -210,8 +212,8 @@ impl Responder {
         }
     }
 
-    /// Returns a hash that identifies an encrypted opening. A valid opening with a different hash
-    /// cannot be made without the key.
+    /// Returns a hash that identifies the opening message, if it was encrypted. Without the
+    /// encryption key, nobody can make a valid opening message with a different hash.
     pub fn fingerprint(&self) -> Option<u64> {
         self.fingerprint
     }
@@ -246,11 +248,11 @@ impl Unconfirmed {
     }
 }
 
-/// Encrypts and decrypts the frames of one stream, which must be processed in order. Without a key,
-/// it only encodes and decodes them.
+/// Encrypts and decrypts the frames of one stream, which must be processed in order. Without an
+/// encryption key, it only encodes and decodes them.
 ///
-/// An encrypted payload is a sequence of 65,535-byte Noise messages, followed by a shorter one. A
-/// frame that is truncated between two messages is therefore rejected.
+/// An encrypted payload is a sequence of 65,535-byte Noise messages, and always ends with a shorter
+/// one. A frame that is truncated between two messages is therefore rejected.
 #[derive(Debug)]
 pub struct Cipher {
     noise: Option<(KeyId, Box<TransportState>)>,
@@ -265,13 +267,13 @@ impl Cipher {
         Self { noise, versions }
     }
 
-    /// Returns whether a new stream would use a different key. The initiator then reconnects, one
-    /// step of the key rotation before its peer drops the old key.
+    /// Returns whether a new stream would use a different encryption key. If so, the initiator
+    /// reconnects. In a key rotation, this happens one step before its peer removes the old key.
     pub fn is_outdated(&self, keyring: &Keyring) -> bool {
         self.key() != keyring.sends_with()
     }
 
-    /// Returns whether the keyring still accepts this stream's key.
+    /// Returns whether the keyring still accepts this stream's encryption key.
     pub fn is_accepted(&self, keyring: &Keyring) -> bool {
         keyring.accepts(self.key())
     }
@@ -347,7 +349,8 @@ impl Versions {
     }
 }
 
-/// Checks a prefix. Returns the versions, the byte of the key, and the bytes after the prefix.
+/// Validates the prefix of a handshake frame. Returns the wire versions of both ends, the byte that
+/// identifies the encryption key, and the bytes after the prefix.
 fn split_prefix(ours: WireVersion, payload: &[u8]) -> Result<(Versions, u8, &[u8]), StreamError> {
     match payload.strip_prefix(&MAGIC.to_be_bytes()) {
         Some([theirs, key, rest @ ..]) => {

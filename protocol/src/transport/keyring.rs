@@ -111,7 +111,7 @@ pub struct KeyError {
     characters: usize,
 }
 
-/// How strictly a node that has keys enforces encryption.
+/// How strictly a node with encryption keys enforces encryption.
 ///
 /// To turn on encryption in a running mesh, go through the three stages in order. Apply each stage
 /// to all nodes before you start the next.

@@ -1,8 +1,9 @@
 //! The rules of the streams that carry the traffic of applications.
 //!
-//! A stream carries payloads in one direction. The sender's [`ParcelOutbox`] packs them into frames, and the
-//! receiver's [`ParcelInbox`] puts them together again. Nothing is sent twice. [`Progress`] detects a stalled
-//! stream from the receipts that travel back, and [`Backoffs`] spaces the attempts to connect.
+//! A stream carries payloads in one direction. The sender's [`ParcelOutbox`] packs them into
+//! frames, and the receiver's [`ParcelInbox`] reassembles them. Nothing is sent twice. The receiver
+//! sends back receipts, which acknowledge frames, and [`Progress`] uses them to detect a stalled
+//! stream. [`Backoffs`] delays the attempts to reconnect.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,11 +16,12 @@ use crate::wire::bounds::PARCEL_PIECES_MAX;
 use crate::wire::parcel::{ParcelPiece, ParcelService};
 use crate::wire::stream::StreamError;
 
-/// The payload bytes in one frame. Encrypting them occupies the arbiter for about 50 µs, and even a
-/// slow link completes a frame before it counts as stalled.
+/// The maximum number of payload bytes in one frame. Encrypting them occupies the arbiter for about
+/// 50 µs, and even a slow link delivers a frame before the stream would count as stalled.
 pub const PARCEL_FRAME_BYTES: usize = 60 << 10;
 
-/// How long an unused stream stays open. By then its receipts have cost more than a new handshake.
+/// How long an unused stream stays open. After this time, its periodic receipts have cost more than
+/// a new handshake would.
 const PARCEL_STREAM_IDLE: Duration = Duration::from_secs(60);
 
 /// The first backoff after a stream has failed. It is short, because the peer may merely not have
@@ -29,11 +31,12 @@ const PARCEL_BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest backoff, and so the longest time for which a repaired link stays unused.
 const PARCEL_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A failure within this time after a backoff has ended doubles that backoff. The value exceeds the
-/// time that a connection attempt takes to fail.
+/// If a stream fails within this time after the previous backoff ended, the next backoff is twice
+/// as long. The value exceeds the time that a connection attempt takes to fail.
 const PARCEL_BACKOFF_MEMORY: Duration = Duration::from_secs(10);
 
-/// The backoff for a peer of an older wire version. It can be long, because an upgrade ends it.
+/// The backoff for a peer whose wire version is too old for application traffic. It can be long,
+/// because an upgraded peer has a new generation, to which the backoff does not apply.
 const PARCEL_OLD_PEER_BACKOFF: Duration = Duration::from_secs(600);
 
 /// The memory that a queued payload takes besides its bytes.
@@ -43,13 +46,14 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub struct ParcelOutbox {
     queue: VecDeque<(ParcelService, Vec<u8>)>,
-    /// The bytes of the first payload that earlier frames have carried.
+    /// How many bytes of the first queued payload were already sent in earlier frames.
     offset: usize,
     bytes: usize,
 }
 
 impl ParcelOutbox {
-    /// Queues the payloads that are within the limits. Returns the others.
+    /// Queues each payload that fits the size limits for one payload and for the queue. Returns the
+    /// payloads that do not fit.
     #[must_use]
     pub fn push(&mut self, service: ParcelService, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         let mut refused = Vec::new();
@@ -65,7 +69,8 @@ impl ParcelOutbox {
         refused
     }
 
-    /// Returns the payloads whose last piece was not taken, so that the peer cannot have received them.
+    /// Returns the payloads that have not been completely put into frames. The peer cannot have
+    /// received them.
     pub fn into_unsent(self) -> SortedMap<ParcelService, Vec<Vec<u8>>> {
         let mut unsent = SortedMap::<ParcelService, Vec<Vec<u8>>>::new();
         for (service, payload) in self.queue {
@@ -79,12 +84,13 @@ impl ParcelOutbox {
         self.queue.is_empty()
     }
 
-    /// Returns whether the stream can end here without cutting a payload.
+    /// Returns whether no payload is partly sent, so that closing the stream now would not truncate
+    /// one.
     pub fn is_between_payloads(&self) -> bool {
         self.offset == 0
     }
 
-    /// Takes the pieces of the next frame.
+    /// Removes and returns the payloads, or the part of one, that go into the next frame.
     ///
     /// Only a frame's first payload is ever split, so even a busy stream often reaches a payload
     /// boundary.
@@ -128,7 +134,8 @@ impl ParcelInbox {
     /// Returns the payloads that a frame completes, in order.
     ///
     /// # Errors
-    /// Returns an error if a payload is too large or changes its service. Close the stream then.
+    /// Returns an error if a payload is too large, or if its pieces name different services. The
+    /// caller must then close the stream.
     pub fn receive(
         &mut self,
         pieces: Vec<ParcelPiece>,
@@ -155,7 +162,7 @@ impl ParcelInbox {
     }
 }
 
-/// The sender's view of one stream.
+/// Tracks how many frames were sent on one stream, and how many the receiver has acknowledged.
 #[derive(Debug)]
 pub struct Progress {
     sent: u64,
@@ -176,8 +183,9 @@ impl Progress {
         self.sent_at = now;
     }
 
-    /// Processes a receipt. If frames are outstanding and it confirms none of them, the stall timer
-    /// is not reset.
+    /// Processes a receipt, which says that the peer has received `frames` frames in total. This
+    /// resets the stall timer, unless some frames are unacknowledged and the receipt covers none of
+    /// them.
     pub fn confirm(&mut self, now: Instant, frames: u64) {
         if frames == self.sent || (self.confirmed + 1..self.sent).contains(&frames) {
             (self.confirmed, self.confirmed_at) = (frames, now);
@@ -205,7 +213,7 @@ impl Progress {
 pub enum StreamFailure {
     /// The stream could not be opened, or it broke or stalled.
     Broken,
-    /// The peer's wire version has no such streams.
+    /// The peer's wire version does not support streams for application traffic.
     OldPeer,
 }
 

@@ -1,9 +1,9 @@
 //! Per-sender rate limits, kept in tables of bounded size.
 //!
 //! Datagrams over the limit are dropped before their updates are decoded, so a flood from one
-//! address is cheap to discard and traffic from other senders still gets through. With a key, only
-//! authentic datagrams that are not replays count against the limit. Otherwise a spoofed source
-//! address could use up a member's share.
+//! address is cheap to discard and traffic from other senders still gets through. With an
+//! encryption key, only authentic datagrams that are not replays count against the limit. If forged
+//! ones counted, a spoofed source address could use up a member's quota.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -72,8 +72,8 @@ impl<K: Eq + Hash> Rates<K> {
 
     /// Returns whether a request from `from` is within its quota, and if so counts it.
     pub fn admit(&mut self, now: Instant, from: K) -> bool {
-        // Throttle the sweep, so that a flood from new addresses does not cause a full scan per
-        // request.
+        // Limit how often idle senders are removed, so that a flood from new addresses does not
+        // cause a full scan per request.
         if self.used_until.len() >= SOURCES_MAX && now.saturating_since(self.swept) >= BURST / 10 {
             self.used_until.retain(|_, until| *until > now);
             self.swept = now;

@@ -13,18 +13,21 @@ use crate::wire::datagram::Sender;
 /// arrived.
 const REPLAY_WINDOW: usize = 32;
 
-/// A silent sender's replay window is forgotten after this many other senders were seen, counting
-/// each generation separately. The value equals a full member table. At most twice as many windows
-/// are kept, about 15 MB, and only peers with a key can create one.
+/// A sender's replay window can be forgotten once this many other senders have been seen since its
+/// last datagram. Each generation of a node counts as a separate sender. The value is the capacity
+/// of the member table. At most twice this many windows are kept, which is about 15 MB, and only
+/// peers with an encryption key can create one.
 const REPLAY_SENDERS_MAX: usize = MEMBERS_MAX;
 
 /// A replay window for each generation of each sender. Only authenticated datagrams create a
 /// window.
 #[derive(Debug, Default)]
 pub(super) struct ReplayWindows {
-    /// The windows used since the last rotation, at most [`REPLAY_SENDERS_MAX`].
+    /// The recently used windows. When there are [`REPLAY_SENDERS_MAX`] of them, they replace those
+    /// in `earlier`.
     recent: HashMap<Sender, Window>,
-    /// The windows not used since the last rotation. The next rotation drops them.
+    /// The windows that have not been used since `recent` was last full. They are dropped when it
+    /// is full again.
     earlier: HashMap<Sender, Window>,
 }
 

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! The nonce is the 16 random bytes followed by the header. Among 2^48 datagrams under one key, the
-//! probability of a repeated nonce is below 2^-32. Reusing the header leaves room for replay
-//! protection within 44 bytes of overhead. A timestamp would be shorter, but would make membership
-//! depend on synchronized clocks.
+//! probability of a repeated nonce is below 2^-32. Using the header as part of the nonce saves
+//! enough bytes to fit replay protection into 44 bytes of overhead. Detecting replays by a
+//! timestamp would take fewer bytes, but would make membership depend on synchronized clocks.
 //!
 //! The associated data is the header followed by the receiver's name, which is not sent. Only the
 //! intended node therefore accepts the datagram.

@@ -1,8 +1,9 @@
-//! The shared bounds of the wire format, each with the reason for its value.
+//! The bounds that several wire format modules use, each with the reason for its value.
 
 use crate::bounds::{FRAME_BYTES_MAX, MEMBER_BYTES_MAX};
 
-/// The maximum number of payloads in one frame, which a service handles without yielding.
+/// The maximum number of payloads in one frame. It is bounded because the receiving service handles
+/// all of them without yielding.
 pub const PARCEL_PIECES_MAX: usize = 1_024;
 
 /// The maximum number of member records in one chunk of a state exchange. Each record takes at most

@@ -190,8 +190,8 @@ pub(crate) fn header(key: Option<KeyId>, label: Label) -> [u8; DATAGRAM_HEADER_B
     header
 }
 
-/// Checks a header against this node's `label`. Returns the sender's version, the byte of the key,
-/// and the bytes after the header.
+/// Checks a header against this node's `label`. Returns the sender's wire version, the byte that
+/// identifies the encryption key, and the bytes after the header.
 pub(crate) fn split_header(
     label: Label,
     bytes: &[u8],
@@ -244,7 +244,7 @@ pub(crate) fn sender_of(message: &[u8]) -> Result<Sender, DatagramError> {
     Ok(codec::decode_first::<Sender, DATAGRAM_DECODE_BYTES_MAX>(message)?.0)
 }
 
-/// Fills a datagram up to its budget, measuring each part before it goes in.
+/// Builds a datagram within the size limit, by measuring each part before adding it.
 #[derive(Debug)]
 pub struct DatagramWriter {
     datagram: Datagram,
@@ -259,7 +259,8 @@ impl DatagramWriter {
     /// bounds.
     pub fn new(from: Sender, body: DatagramBody) -> Self {
         let datagram = Datagram { from, body, updates: Vec::new(), loads: Vec::new() };
-        // Fewer than 251 items fit, so each list's length prefix stays one byte long.
+        // Fewer than 251 updates or load reports fit into a datagram, so the length prefix of each
+        // list stays one byte long.
         let left = DATAGRAM_BODY_BYTES_MAX.checked_sub(codec::encoded_len(&datagram));
         Self { datagram, left: left.expect("a body fits a datagram") }
     }

@@ -38,7 +38,8 @@ pub struct MeshIdentity {
     virtual_nodes: u32,
     /// The lease term, in milliseconds.
     lease_ms: u32,
-    /// The only part that may differ between nodes. It travels in the prefix of a handshake.
+    /// The wire version, which is the only field that is allowed to differ between nodes. It is
+    /// sent in the prefix of a handshake frame.
     #[serde(skip)]
     pub(crate) version: WireVersion,
 }
@@ -62,7 +63,7 @@ impl MeshIdentity {
         Self { version, ..self }
     }
 
-    /// Returns the label of this node's datagrams.
+    /// Returns the mesh id and wire version for the headers of this node's datagrams.
     pub fn label(&self) -> Label {
         Label { mesh: self.mark(), version: self.version }
     }

@@ -23,7 +23,7 @@ pub enum ParcelFrame {
     Pieces(
         #[serde(deserialize_with = "codec::bounded::<PARCEL_PIECES_MAX, _, _>")] Vec<ParcelPiece>,
     ),
-    /// Ends the stream without a loss. The receiver confirms it at once.
+    /// Ends the stream cleanly, with no payload lost. The receiver acknowledges this frame at once.
     Close,
 }
 
@@ -39,12 +39,12 @@ pub struct ParcelPiece {
     pub bytes: Vec<u8>,
 }
 
-/// A frame from the node that has accepted the stream, sent at regular intervals.
+/// An acknowledgement, which the node that accepted the stream sends at regular intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParcelReceipt {
     /// The number of [`ParcelFrame`]s that the accepting node has read.
     pub frames: u64,
-    /// Whether the accepting node may have lost payloads for the opposite direction since the
+    /// Whether payloads that the accepting node sent to the other node may have been lost since the
     /// previous receipt.
     pub has_lost: bool,
 }

@@ -32,7 +32,7 @@ pub enum Request {
         /// The newcomer's record.
         me: Member,
     },
-    /// Requests the peer's member table, unless its digest matches.
+    /// Requests the peer's member table, unless that table has the same hash as the requester's.
     Sync {
         /// The [digest](crate::membership::Members::digest) of the requester's table.
         digest: u64,
@@ -49,8 +49,8 @@ pub enum Request {
 impl Request {
     /// Returns the response, if the handshake already implies it.
     ///
-    /// The handshake identifies the peer one round trip sooner than a frame could, so a ping gets
-    /// no response frame.
+    /// A ping gets no response frame, because the handshake has already identified the peer, one
+    /// round trip sooner.
     pub fn implied_response(&self) -> Option<GossipResponse> {
         (*self == Self::Ping).then_some(GossipResponse::Pong)
     }
@@ -59,7 +59,7 @@ impl Request {
 /// The response to a [`Request`]. The stream's handshake identifies the responder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GossipResponse {
-    /// The response to a join, or to a sync whose digest differs.
+    /// The response to a `Join`, or to a `Sync` if the two member tables differ.
     State {
         /// The responder's member table.
         members: Vec<Member>,
@@ -72,7 +72,7 @@ pub enum GossipResponse {
         /// The address of that node.
         holder: SocketAddr,
     },
-    /// Acknowledges a ping, a sync whose digest matches, or a batch of records.
+    /// Acknowledges a `Ping` or a `Push`, or answers a `Sync` if the two member tables match.
     Pong,
 }
 
@@ -92,7 +92,7 @@ pub enum StreamError {
     /// The other side is of another mesh.
     #[error(transparent)]
     OtherMesh(#[from] MeshMismatch),
-    /// The peer reports that it does not have this node's sending key.
+    /// The peer reports that it does not have the encryption key that this node sends with.
     #[error(
         "the peer does not have key {0}, which this node sends with: give both nodes the same \
          keys (`meshwork status` shows the key ids)"
@@ -104,7 +104,7 @@ pub enum StreamError {
          to the mesh's key file"
     )]
     KeyRequired,
-    /// The peer accepts this node's key, but sends with a key that this node lacks.
+    /// The peer accepts this node's encryption key, but sends with a key that this node lacks.
     #[error(
         "the peer sends with key {0}, which this node does not have: give this node the mesh's \
          current keys"
@@ -150,7 +150,7 @@ pub struct Hello {
 pub enum GossipFrame {
     /// The newcomer's own record.
     Join(Member),
-    /// Records follow, in chunks.
+    /// Announces that member records follow in `Chunk` frames.
     Push,
     /// A part of a member table.
     Chunk {
@@ -160,7 +160,7 @@ pub enum GossipFrame {
         /// Whether no other chunk follows.
         last: bool,
     },
-    /// Ends a table sent as an answer.
+    /// Ends a response that contains a member table.
     End {
         /// The highest generation known for the requester's id.
         highest: Option<Generation>,
@@ -175,9 +175,9 @@ pub enum GossipFrame {
     Ping,
     /// An empty acknowledgement.
     Pong,
-    /// Requests the peer's member table, unless its digest matches.
+    /// Requests the peer's member table, unless that table has the same hash as the requester's.
     Sync {
-        /// The digest of the requester's table.
+        /// The hash of the requester's member table.
         digest: u64,
     },
 }
@@ -195,10 +195,10 @@ pub enum StealFrame {
         /// The thief's load. The victim offers enough jobs to balance the two nodes.
         load: Load,
     },
-    /// The victim's offer. The thief gets the jobs that it transfers in the store before the offer
-    /// expires.
+    /// The victim's offer. To get an offered job, the thief must transfer the job's claim to itself
+    /// in the store before the offer expires.
     Offer(Offer),
-    /// The thief's report of the jobs that it transferred. The victim keeps the rest.
+    /// The thief's report of which offered jobs it took. The victim keeps the rest.
     Settle {
         /// The id of the offer.
         offer: u64,
@@ -210,12 +210,14 @@ pub enum StealFrame {
     Parcels,
 }
 
-/// A victim's answer to a request; an empty one makes the victim a lifeline.
+/// A victim's answer to a steal request. After an empty offer, the victim remembers the thief as a
+/// lifeline, to notify it of new work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// The request's sequence number.
     pub seq: u32,
-    /// The offer's id, which the settlement repeats. It is unique within the victim's generation.
+    /// The offer's id, which the thief repeats in its `Settle` frame. It is unique within the
+    /// victim's generation.
     pub offer: u64,
     /// How long the offer is valid after it is sent, in milliseconds.
     pub expires_ms: u32,
@@ -417,7 +419,8 @@ fn extended(
     last: bool,
 ) -> Result<Vec<Member>, StreamError> {
     if members.is_empty() && !last {
-        // A peer could send empty chunks forever without reaching the size limit.
+        // Without this check, a peer could send empty chunks forever and never reach the size
+        // limit.
         return Err(StreamError::Unexpected(
             "the peer sent an empty part of its member table, but only the last part may be \
              empty",

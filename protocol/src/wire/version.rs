@@ -1,9 +1,9 @@
 //! The rule that lets nodes one wire version apart work together.
 //!
 //! Every node writes its own version, and states it in each datagram and handshake. It accepts its
-//! own version and the two adjacent ones. This needs no negotiation, because a new version may only
-//! append fields to the end of a message. A reader ignores the bytes that a newer writer has
-//! appended. The README in this folder explains how to change a message.
+//! own version and the two adjacent ones. This needs no negotiation, because the only change that a
+//! new version is allowed to make to a message is to append fields. A reader ignores the bytes that
+//! a newer writer has appended. The README in this folder explains how to change a message.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::wire::codec::{self, DecodeError};
 /// The wire version of this build.
 pub const VERSION: u8 = 6;
 
-/// The first version that follows the rule.
+/// The first wire version that follows this module's compatibility rule.
 const FIRST_COMPATIBLE: u8 = 5;
 
 /// The first version with streams for [application traffic](super::parcel).
@@ -81,7 +81,8 @@ impl WireVersion {
         }
     }
 
-    /// Returns an encoded message as this version writes it, in at most `limit` bytes.
+    /// Appends an unknown field to an encoded message, if this is a simulated future version and
+    /// the result fits in `limit` bytes.
     pub(crate) fn extend(self, mut message: Vec<u8>, limit: usize) -> Vec<u8> {
         if self.0 > VERSION && message.len() + FUTURE_FIELD.len() <= limit {
             message.extend_from_slice(FUTURE_FIELD);

@@ -15,7 +15,8 @@ use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
 
-/// The number of loop iterations between checks for whether a sweep of the slots is due.
+/// The collector checks whether a sweep of the client's slots is due once in this many loop
+/// iterations.
 const ITERATIONS_PER_SWEEP_CHECK: u32 = 1_024;
 
 impl Shared {
@@ -60,22 +61,23 @@ fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, sp
         }
         shared.sweep_if_due();
         let seen = row.wake_word().load(Acquire);
-        // Part of the `completions` total order (`SeqCst`): a later announcement wakes this thread,
-        // and the check below sees any earlier one.
+        // Part of the `completions` total order (`SeqCst`): a completion that is announced after
+        // this point wakes this thread, and the check below sees any that was announced before.
         ring.board().client_falls_asleep(row.sleeping());
         let has_completions = shared.range.has_completions();
         drop(shared);
         if !has_completions {
             wait(row.wake_word(), seen, PASS_POLL_EVERY);
         }
-        // If the client was dropped, its row may already belong to another client.
+        // If the client was dropped, its row in the client table may already belong to another
+        // client.
         let Some(_client) = weak.upgrade() else { return };
         row.sleeping().swap(0, AcqRel);
     }
 }
 
-/// Collects completions for the sink. If the sink panics, its batch counts as delivered, and it
-/// still receives later batches.
+/// Collects completions and delivers them. If the completion callback panics, the batch that it was
+/// given counts as delivered, and the callback still receives later batches.
 fn collect(shared: &Shared) {
     if let Err(reason) = guarded(|| shared.collect_routed()) {
         tracing::error!(

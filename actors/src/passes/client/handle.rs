@@ -60,8 +60,9 @@ impl PassClient {
         Ok(Self(Arc::new(shared)))
     }
 
-    /// Sets how long this client's replies are kept after it dies or is dropped, for a new client
-    /// with the same name. Every process of the directory honours this time.
+    /// Sets how long this client's replies are kept after it dies or is dropped, so that a new
+    /// client with the same name can collect them. Every process that uses the directory honours
+    /// this time.
     ///
     /// Replies that are kept for 60 seconds or less can be dropped early to make room for a new
     /// client. `PassesBuilder::orphans_after` calls this method.
@@ -73,8 +74,8 @@ impl PassClient {
         self.0.host.ring().client(self.index()).set_retention(Some(retention));
     }
 
-    /// Returns how many results of earlier clients with this name were dropped uncollected, and so
-    /// will never arrive.
+    /// Returns the number of results that were meant for earlier clients with this name, but were
+    /// dropped before anyone collected them. These results will never arrive.
     ///
     /// Check this after a restart. The number covers the results that expired or were evicted since
     /// the last client of this name joined. It grows if this client does not collect the results
@@ -172,9 +173,10 @@ impl PassClient {
     /// Use this for a pass with one attempt that must not be [interrupted](PassOutcome::Interrupted)
     /// by another pass's crash.
     ///
-    /// The process's other worker threads still run the passes that their own process submits. If
-    /// the pass runs for more than 5 seconds, they also run other passes at intervals, because it
-    /// may depend on one of them. A crash can then interrupt it.
+    /// There are two exceptions. The other worker threads of that process still run passes that the
+    /// process itself submits. And if this pass runs for more than 5 seconds, they also run other
+    /// passes at intervals, because this pass may depend on one of those. A crash of such a pass
+    /// can interrupt this one.
     ///
     /// # Errors
     ///
@@ -428,8 +430,8 @@ mod tests {
     use crate::passes::worker::registry::PassRegistry;
     use crate::passes::worker::thread::{WorkerOptions, WorkerThread};
 
-    /// The collector only checks announced completions. A reply that arrived just before the sweep
-    /// must still be delivered.
+    /// The collector only looks at slots whose completion is announced. A sweep must not clear the
+    /// announcement of a reply that has just arrived, or the reply would not be delivered.
     #[test]
     fn sweep_for_adopted_replies_leaves_other_replies_announced() {
         let directory = tempfile::tempdir().unwrap();

@@ -16,9 +16,9 @@
 //! The async methods need a tokio runtime with timers enabled, such as the one in actix. In a
 //! forked child, every handle returns an error or panics.
 //!
-//! A client does not reclaim the passes of dead workers. Some process must run a watchdog, as any
-//! process that starts `Passes` or workers does. Otherwise a pass whose worker was killed waits
-//! until a new worker takes over that worker's row.
+//! A client does not reclaim the passes of dead workers, so some process must run a watchdog. Any
+//! process that starts `Passes` or workers runs one. Without a watchdog, a pass whose worker was
+//! killed waits until a new worker takes over that worker's row in the worker table.
 
 mod collector;
 mod handle;

@@ -40,8 +40,9 @@ pub struct Pass<'a> {
     /// How many times the pass may be started, from 1 to 63. Defaults to [`PASS_ATTEMPTS`] (3).
     ///
     /// A pass is restarted only if its worker dies. If that happens on every attempt, the outcome
-    /// is [`PassOutcome::Poisoned`]. A first attempt does not count if its process dies while it
-    /// runs other passes too, but a pass that is limited to one attempt never starts twice.
+    /// is [`PassOutcome::Poisoned`]. The first attempt is not counted if the worker's process was
+    /// also running other passes when it died. Even then, a pass that is limited to one attempt
+    /// never starts twice.
     pub attempts: u8,
     /// The time limit for one attempt. Defaults to no limit.
     ///
@@ -146,8 +147,9 @@ pub enum PassOutcome<'a> {
     /// The pass exceeded its deadline on its last attempt, or in a process that is not disposable.
     /// In the second case, the closure may still be running.
     TimedOut,
-    /// The worker process died while it ran several passes, so another of them may have been the
-    /// cause. The pass was limited to one attempt, or has used three extra starts beyond its limit.
+    /// The worker process died while it was running several passes, so another of them may have
+    /// been the cause. This pass is not retried, either because it is limited to one attempt, or
+    /// because it has already started three more times than its attempt limit.
     Interrupted,
     /// The closure succeeded, but the directory's filesystem had no space for its result.
     NoSpace,
@@ -240,7 +242,8 @@ pub enum PassError {
     /// The pass exceeded its deadline.
     #[error("the pass exceeded its deadline")]
     TimedOut,
-    /// The worker process died while it ran several passes, and this pass may not start again.
+    /// The worker process died while it was running several passes, and this pass is not allowed to
+    /// start again.
     #[error(
         "the worker process died while it ran this pass and others; the pass was not retried \
          because it has no attempts left"

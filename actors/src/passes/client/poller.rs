@@ -1,5 +1,5 @@
-//! Collects replies on the submitting thread, while they arrive faster than the collector thread
-//! can wake up.
+//! Collects replies on the submitting thread, for as long as they arrive faster than the collector
+//! thread could wake up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Release, SeqCst};

@@ -1,7 +1,8 @@
 //! The state shared by all clones of a client: its slots, and the destination of each slot's
 //! completion.
 //!
-//! The cache of closure rows is a `DashMap` because every submitting thread reads it.
+//! The cache of indices into the closure table is a `DashMap`, because every submitting thread
+//! reads it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
@@ -28,22 +29,23 @@ use crate::passes::memory::range::{CollectScope, SlotRange};
 use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 
-/// The usual number of completions delivered to a client's sink at once, which is one word of the
-/// completion bitmap. The batch grows if there are more.
+/// The initial capacity of a batch for a client's completion callback. It equals the number of
+/// slots in one word of the completion bitmap. The batch grows if there are more completions.
 const PASS_SINK_BATCH: usize = 64;
 
-/// The number of successful polls between two clock reads. An empty poll has time to spare, and
-/// always reads the clock.
+/// Polls that find a completion read the clock only once in this many polls. A poll that finds
+/// nothing has time to spare, and always reads the clock.
 const POLLS_PER_CLOCK_READ: u32 = 64;
 
 pub(super) struct Shared {
     pub(super) host: Arc<PassHost>,
     pub(super) range: SlotRange,
     pub(super) options: ClientOptions,
-    /// Arguments must be shorter than this. It becomes 0 when the directory is removed, so that one
-    /// comparison checks both.
+    /// A pass's arguments must have fewer bytes than this. The value becomes 0 when the directory
+    /// is removed, so that one comparison detects both oversized arguments and a removed directory.
     too_long: AtomicUsize,
-    /// Replies to clients of this name that were dropped uncollected.
+    /// The number of replies that were meant for clients of this name, but were dropped before
+    /// anyone collected them.
     pub(super) dropped: AtomicU64,
     /// A cache of each closure's index in the closure table. All submitting threads read it
     /// concurrently.
@@ -59,18 +61,21 @@ pub(super) struct Shared {
     /// stay in use until delivery, so the number of slots bounds this queue.
     returned: Mutex<VecDeque<Completion<'static>>>,
     has_returned: AtomicBool,
-    /// The number of successful polls, which determines when the clock is read.
+    /// The number of polls that found a completion. It determines which of those polls read the
+    /// clock.
     polls: AtomicU32,
     /// An encoded [`LastPoll`]. If two threads poll concurrently, one update is lost.
     last_poll: AtomicU64,
-    /// The uncollected replies to a predecessor, and when each was first seen.
+    /// The uncollected replies that this client inherited from an earlier client of the same name,
+    /// and when it first saw each.
     adopted: Mutex<PassTimers>,
     /// The time of the next sweep of the slots, in microseconds.
     next_sweep: AtomicU64,
     unserved: Mutex<UnservedPasses>,
     /// Whether an inline poller has taken over from the collector thread.
     pub(super) polled_inline: AtomicBool,
-    /// The number of futures that await a pass. Only the collector thread serves them promptly.
+    /// The number of futures that await a pass. They need the collector thread, because an inline
+    /// poller might not deliver their completions promptly.
     pub(super) calls: AtomicUsize,
     pub(super) inline_budget: Mutex<InlinePollBudget>,
     room_wanted: AtomicUsize,
@@ -88,8 +93,8 @@ pub(super) enum CompletionRoute {
     Sink = 1,
     /// The future returned by `call`.
     Caller = 2,
-    /// The next poll, for a pass that the client's predecessor submitted. The completion is dropped
-    /// if no poll collects it in time.
+    /// The next poll, for a pass that an earlier client of the same name submitted. The completion
+    /// is dropped if no poll collects it in time.
     Adopted = 3,
 }
 
@@ -241,7 +246,7 @@ impl Shared {
         self.range.write(slot, &new).map_err(SubmitError::NoSpace)
     }
 
-    /// Submits a pass for the next poll.
+    /// Submits a pass whose completion will be collected by polling.
     #[inline(always)]
     pub(super) fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
         // Read `pass` before the first atomic operation, after which the compiler would have to
@@ -282,7 +287,8 @@ impl Shared {
         let counted = WaiterGuard::new(&self.calls);
         *lock(&self.callers[self.position(pass.slot)]) = Some(caller);
         if self.polled_inline.load(SeqCst) {
-            // The inline poller may be busy with something else when the reply comes.
+            // Ask workers to wake the collector thread, because the inline poller's thread may be
+            // busy with something else when the reply arrives.
             let sleeping = self.host.ring().client(self.range.client()).sleeping();
             self.host.ring().board().client_falls_asleep(sleeping);
         }
@@ -348,7 +354,7 @@ impl Shared {
         }) + self.take_returned(each)
     }
 
-    /// Takes the completion of one pass that was submitted for `poll`.
+    /// Takes one completion from those that are to be collected by polling.
     pub(super) fn take_one(&self) -> Option<Completion<'static>> {
         if let Some(returned) = self.pop_returned() {
             return Some(returned);
@@ -364,8 +370,9 @@ impl Shared {
         one
     }
 
-    /// Delivers completions to the sink and to waiting futures, and offers the others to `each`,
-    /// which returns `true` to accept one. Returns the number accepted.
+    /// Delivers the completions that are meant for the completion callback or for waiting futures.
+    /// Offers all other completions to `each`, which returns `true` to accept one. Returns the
+    /// number that `each` accepted.
     #[inline]
     fn collect(&self, look: CollectScope, mut each: impl FnMut(Completion<'_>) -> bool) -> usize {
         let Some(mut drain) = self.range.drain() else {
@@ -454,8 +461,8 @@ impl Shared {
         }
     }
 
-    /// Delivers completions to waiting futures and to the sink. Completions for `poll` stay in
-    /// their slots.
+    /// Delivers completions to waiting futures and to the completion callback. Completions that are
+    /// to be collected by polling stay in their slots.
     pub(super) fn collect_routed(&self) {
         let mut left = 0;
         self.collect(CollectScope::Announced, |_| {
@@ -502,8 +509,8 @@ impl Shared {
         self.next_sweep.store((now + PASS_POLL_EVERY).as_micros(), Relaxed);
         self.host.reclaim_killed();
         self.drop_adopted(now);
-        // This must follow `drop_adopted`, which also consumes the announcements of other replies.
-        // Those replies would otherwise be missed.
+        // This must run after `drop_adopted`, which clears the completion bits even of replies that
+        // it does not drop. Those replies would otherwise be missed.
         self.range.find_unannounced();
         let waiting = self.range.waiting().map(|(pass, closure, _)| (pass, closure));
         let is_served = |closure| self.is_served(closure);
@@ -525,9 +532,10 @@ impl Shared {
         }
     }
 
-    /// Finishes the passes that keep running past their deadline.
+    /// Delivers a `TimedOut` completion for each pass that is still running after its deadline.
     fn abandon_overdue(&self) {
-        // While the drain is held, no other thread can collect the replies of the overdue passes.
+        // While this thread holds `drain`, no other thread can collect the replies of the overdue
+        // passes.
         let Some(drain) = self.range.drain() else { return };
         let mut completions = Vec::new();
         for (slot, word) in self.range.overdue() {
@@ -542,7 +550,8 @@ impl Shared {
         }
     }
 
-    /// Drops the replies to a predecessor that have been available for too long.
+    /// Drops the replies that were inherited from an earlier client and have stayed uncollected for
+    /// too long.
     fn drop_adopted(&self, now: Instant) {
         let retention = self.host.ring().client(self.range.client()).retention();
         let limit = self.options.adopted_for.max(retention.unwrap_or_default());
@@ -566,7 +575,8 @@ impl Shared {
         }
     }
 
-    /// Returns whether a current worker has the closure and is not stuck in an abandoned pass.
+    /// Returns whether any worker has the closure and is not stuck in a pass that was abandoned at
+    /// its deadline.
     fn is_served(&self, closure: ClosureId) -> bool {
         self.has_worker(closure, |worker| {
             !self.host.ring().worker(worker).deadline().is_abandoned()
@@ -614,8 +624,8 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
     }
 }
 
-/// A batch of completions taken out of their slots. It is passed to the sink on drop, even if the
-/// polling callback panics.
+/// A batch of completions that were taken out of their slots. Dropping the batch passes it to the
+/// completion callback, so it is delivered even if the callback given to `poll` panics.
 struct SinkBatch<'s> {
     sink: Option<&'s Sink>,
     completions: Vec<Completion<'static>>,

@@ -14,12 +14,12 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Creates the heartbeat for a host's rows.
+    /// Creates the heartbeat writer for the workers and clients that this process has in `host`.
     pub fn new(host: &Arc<PassHost>) -> Self {
         Self { host: Arc::clone(host), process: host.process() }
     }
 
-    /// Increments the heartbeat counter of every row that this process holds.
+    /// Increments the heartbeat counter of every worker and client in this process.
     pub fn beat(&self) {
         let ring = self.host.ring();
         if !ring.is_here() {

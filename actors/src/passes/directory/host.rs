@@ -33,8 +33,9 @@ use crate::passes::memory::rows::{Holder, WorkerRow};
 use crate::passes::memory::seat::WorkerSeat;
 use crate::runtime::clock::Clock;
 
-/// How long a joining client waits for a watchdog to release the lock on its dead predecessor's
-/// row. A watchdog holds the lock for microseconds, unless it is stopped midway.
+/// How long a joining client waits for a watchdog to unlock the row of a dead client that it wants
+/// to take over. A watchdog holds that lock for only microseconds, unless its process is suspended
+/// meanwhile.
 const PASS_RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// The initial value of a row's heartbeat counter. Any nonzero value would do.
@@ -44,8 +45,8 @@ const FIRST_BEAT: u64 = 1;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// The directory already has its maximum number of workers or clients. A dead client counts
-    /// while it is within a retention of more than 60 seconds.
+    /// The directory already has its maximum number of workers or clients. A dead client that asked
+    /// to keep its replies for more than 60 seconds still counts until that time is over.
     #[error(
         "the pass directory is full: it allows {rows} {role}, and all are in use; stop its \
          processes, remove it, and raise Geometry::{role} (--max-{role} for a worker program)"
@@ -326,9 +327,9 @@ impl PassHost {
         let header = self.ring.header();
         header.requeued.fetch_add(recovered.requeued.len() as u64, AcqRel);
         header.poisoned.fetch_add(recovered.poisoned.len() as u64, AcqRel);
-        // Wake all workers: the dead one may have consumed a wake-up, and any worker may run the
-        // requeued passes. Visit each row only once, because a worker that finds nothing sleeps
-        // again and would be woken forever.
+        // Wake all workers: the dead one may have consumed a wake-up, and any worker might be able
+        // to run the requeued passes. Wake each worker only once. A worker that finds no pass goes
+        // back to sleep, so the loop might otherwise never end.
         let next = Cell::new(0);
         let is_next = |sleeper: WorkerIndex| {
             let is_later = sleeper.0 >= next.get();
@@ -342,11 +343,13 @@ impl PassHost {
         recovered
     }
 
-    /// Recovers the workers of each process that has killed itself at a deadline, because that
-    /// process may have had the directory's only watchdog.
+    /// Recovers the workers of each process that has killed itself because a pass exceeded its
+    /// deadline. This cannot be left to a watchdog, because that process may have run the
+    /// directory's only one.
     ///
-    /// This waits for [`PASS_SCAN_EVERY`] after the deadline, so that a watchdog, which also
-    /// publishes events, comes first. A lock that cannot be taken is tried again by the next call.
+    /// A worker is skipped until [`PASS_SCAN_EVERY`] after the deadline. This gives a watchdog,
+    /// which also publishes events, the chance to recover it first. If a worker's lock cannot be
+    /// taken, the next call tries again.
     pub(in crate::passes) fn reclaim_killed(&self) {
         let rows = || (0..).map(WorkerIndex).zip(self.ring.workers());
         let is_due = |row: &WorkerRow| {
@@ -357,7 +360,8 @@ impl PassHost {
         for (killed, row) in rows().filter(|(_, row)| is_due(row)) {
             let Ok(Some(lock)) = self.lock_worker(killed) else { continue };
             let process = ProcessIdentity::of(&row.holder);
-            // The flagged row comes last, so that an interrupted recovery is repeated.
+            // Recover the worker that missed the deadline last. If the recovery is interrupted,
+            // that worker's row is then still flagged, and the recovery is repeated.
             for (sibling, _) in rows().filter(|(other, row)| {
                 *other != killed && ProcessIdentity::of(&row.holder) == process
             }) {
@@ -371,8 +375,9 @@ impl PassHost {
 
     /// Returns `true` if a dead worker's process was running several passes.
     ///
-    /// The rows of a process are recovered one at a time, possibly by different processes, so the
-    /// last row would appear to have been alone. The first recovery therefore marks all of them.
+    /// The workers of a dead process are recovered one at a time, possibly by different processes,
+    /// so the last one would seem to have run the only pass. The first recovery therefore marks the
+    /// rows of all of that process's busy workers.
     fn ran_several_passes(&self, dead: WorkerIndex) -> bool {
         let row = self.ring.worker(dead);
         let (epoch, process) = (row.holder.epoch.load(Acquire), ProcessIdentity::of(&row.holder));
@@ -427,7 +432,8 @@ impl PassHost {
     ///
     /// If a dead client had the same name, the new client takes over its row. Otherwise it takes an
     /// unused row or, if there is none, the row of the dead client whose replies would expire
-    /// first. It never takes the row of a client that is within a retention of more than 60 seconds.
+    /// first. A dead client that asked to keep its replies for more than 60 seconds is never
+    /// evicted before that time is over.
     ///
     /// # Errors
     ///
@@ -506,8 +512,8 @@ impl PassHost {
 
     /// Locks a client's row, or returns `None` if its client is alive.
     ///
-    /// Waits if a watchdog briefly holds the lock, because a client that skipped the row would
-    /// never receive its predecessor's replies.
+    /// If a watchdog holds the lock, this waits for it to be released. A joining client that
+    /// skipped the row would never receive the replies of the earlier client with its name.
     fn lock_row(
         &self,
         client: ClientIndex,
@@ -519,8 +525,8 @@ impl PassHost {
             if let Some(lock) = self.lock_client(client)? {
                 return Ok(Some(lock));
             }
-            // The client's process has exited, or the client has left, possibly within this
-            // process.
+            // Whether the row's client is gone: its process has exited, or the client has left. A
+            // client that has left may have belonged to this process.
             let is_over = || {
                 self.ring.client(client).left_us().load(Relaxed) != 0
                     || ProcessIdentity::of(holder).is_gone(&self.process)
@@ -549,8 +555,8 @@ impl PassHost {
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
-    /// Marks the row of a departed client that still has passes. The caller must hold the row's
-    /// lock.
+    /// Records in a client's row that the client has left, although it still has passes. The caller
+    /// must hold the row's lock.
     pub(in crate::passes) fn mark_left(&self, client: ClientIndex) {
         let row = self.ring.client(client);
         if row.left_us().load(Relaxed) == 0 {

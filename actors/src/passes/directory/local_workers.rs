@@ -53,7 +53,8 @@ impl LocalWorkers {
         self.stop.changes.fetch_add(1, SeqCst);
     }
 
-    /// Adds a worker. Calls `start_timekeeper` if no timekeeper thread is running.
+    /// Adds a worker. Calls `start_timekeeper` if the timekeeper thread, which enforces deadlines,
+    /// is not running.
     ///
     /// The worker must call [`decide`](Self::decide) before it claims a pass.
     pub(in crate::passes) fn join(
@@ -79,7 +80,8 @@ impl LocalWorkers {
         paused.for_each(|(other, _)| wake(ring.worker(*other).wake_word()));
     }
 
-    /// Decides and records the status of a worker that is between two passes.
+    /// Decides and records a worker's status with respect to exclusive runs. The worker must be
+    /// between two passes.
     pub(in crate::passes) fn decide(
         &self,
         ring: &PassRing,
@@ -105,26 +107,29 @@ impl LocalWorkers {
         status
     }
 
-    /// Records that a worker which was not [`ExclusiveRunStatus::Free`] has claimed an exempt pass, and so is
-    /// not waiting for an exclusive run. If the pause was lifted, the next exclusive run waits for
-    /// that pass.
+    /// Records that a worker whose status was not [`ExclusiveRunStatus::Free`] has claimed a pass
+    /// that is exempt from the pause in claiming. The worker is thus not waiting to start an
+    /// exclusive run. If it could claim the pass because the pause was lifted, the next exclusive
+    /// run waits for that pass to finish.
     pub(in crate::passes) fn record_exempt_claim(&self, worker: WorkerIndex, is_lifted: bool) {
         let status = if is_lifted { ExclusiveRunStatus::Free } else { ExclusiveRunStatus::Paused };
         self.members().statuses.insert(worker, status);
     }
 
-    /// Restarts the other workers' pause when an exclusive run starts.
+    /// Restarts the period during which the other workers do not claim passes. Called when an
+    /// exclusive run starts.
     pub(in crate::passes) fn restart_pause(&self, attempt: u8) {
         self.members().pause = Some(ClaimPause { since: Clock.now(), attempt });
     }
 
-    /// Returns `true` if the paused workers may claim other passes at the moment.
+    /// Returns `true` if the workers that are paused for an exclusive run are currently allowed to
+    /// claim other passes.
     pub(in crate::passes) fn is_pause_lifted(&self) -> bool {
         self.members().pause.is_some_and(|pause| pause.is_lifted(Clock.now()))
     }
 
-    /// Calls `check` for each worker, none of which can leave meanwhile. Returns `false` if there
-    /// is no worker, in which case the calling timekeeper must exit.
+    /// Calls `check` for each worker. No worker can leave until this returns. Returns `false` if
+    /// there are no workers, in which case the calling timekeeper thread must exit.
     pub(in crate::passes) fn check_deadlines(&self, check: impl FnMut(WorkerIndex)) -> bool {
         let mut members = self.members();
         members.statuses.keys().copied().for_each(check);

@@ -77,13 +77,14 @@ impl ProcessIdentity {
     }
 }
 
-/// Bounds the search for descendants, in case one of them cannot be stopped and keeps forking.
+/// The maximum number of searches for descendant processes, in case one of them cannot be stopped
+/// and keeps forking.
 const SEARCHES_MAX: usize = 16;
 
-/// Kills every descendant of this process that it may signal.
+/// Kills every descendant process that this process has permission to signal.
 ///
-/// The descendants are stopped first. A running one could fork, and a dead one would pass its
-/// children to another parent, where they cannot be found.
+/// All descendants are suspended with SIGSTOP before any is killed. A running descendant could
+/// fork, and the children of a killed one would get another parent and could no longer be found.
 pub(in crate::passes) fn kill_descendants() {
     let here = ProcessIdentity::this();
     if !proc_shows_own_namespace() {
@@ -106,7 +107,8 @@ pub(in crate::passes) fn kill_descendants() {
     }
 }
 
-/// Returns `false` if `/proc` belongs to an outer PID namespace, whose ids mean other processes.
+/// Returns `false` if `/proc` belongs to an outer PID namespace. The process ids listed there would
+/// refer to different processes in this namespace.
 fn proc_shows_own_namespace() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:"));

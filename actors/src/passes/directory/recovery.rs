@@ -80,7 +80,8 @@ pub struct ReclaimReport {
     pub hung: Vec<WorkerSeen>,
 }
 
-/// The rows of a directory, in shared memory.
+/// Gives the recovery state machine access to a directory's worker and client tables in shared
+/// memory.
 #[derive(Debug)]
 pub struct HostRows(Arc<PassHost>);
 
@@ -159,8 +160,8 @@ impl Reclaimer {
         &mut self.driver
     }
 
-    /// Handles an input and executes all resulting effects, for a process without actors. Adds the
-    /// findings to `report`.
+    /// Handles an input and executes all resulting effects. Adds the findings to `report`. This is
+    /// for processes that run no actors.
     ///
     /// # Errors
     ///

@@ -199,8 +199,8 @@ impl PassRates {
     }
 }
 
-/// Returns the total increase in the rows' counts. Each row is `(index, epoch, count)`, and a new
-/// holder's count starts at zero.
+/// Returns the total increase in the counts of workers or clients. Each tuple is
+/// `(index, epoch, count)`. A worker or client that is missing from `earlier` counts from zero.
 fn total_increase(earlier: &[(u16, u64, u64)], later: &[(u16, u64, u64)]) -> u64 {
     let before = |index, epoch| {
         let found = earlier.iter().find(|row| row.0 == index && row.1 == epoch);
@@ -327,7 +327,7 @@ fn client_rows(
     Ok(rows)
 }
 
-/// Returns the row's epoch if it has a holder, alive or dead.
+/// Returns the row's epoch if a worker or client, alive or dead, occupies the row.
 fn epoch_if_held(holder: &Holder) -> Option<u64> {
     let epoch = holder.epoch.load(Acquire);
     (epoch % 2 == 1).then_some(epoch)

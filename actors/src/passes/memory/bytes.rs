@@ -30,7 +30,8 @@ use super::locks::ByteLock;
 use super::map::copy;
 use super::ring::PassRing;
 
-/// A flag added to a result's length when allocation fails, so that no later write fits either.
+/// A flag that is set in a result's length when allocation fails. It makes the length so large that
+/// all later writes fail too.
 const NO_SPACE: u64 = 1 << 62;
 
 /// The slots of a client whose lock is held, and which of them are free.
@@ -46,7 +47,8 @@ pub(super) struct OwnedSlots {
     current: AtomicUsize,
     /// A bit for each free slot that must not be reused yet.
     held: Box<[AtomicU64]>,
-    /// The ring position of the last hint, for each priority.
+    /// For each priority, the position in the hint ring at which this client last announced a pass
+    /// to workers.
     near: [AtomicU64; 2],
     drain: Mutex<FoundSlots>,
     _lock: ByteLock,
@@ -173,8 +175,8 @@ impl OwnedSlots {
         Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
     }
 
-    /// Takes a slot from the first word that has a free one, so that later slots get memory only
-    /// when all earlier ones are in use.
+    /// Takes a slot from the first bitmap word that has a free slot, so that memory is allocated
+    /// for later slots only when all earlier ones are in use.
     #[cold]
     fn take_from_any_word(&self) -> Option<u32> {
         let take =
@@ -223,8 +225,8 @@ impl OwnedSlots {
         self.free.iter().map(count).sum()
     }
 
-    /// Returns the first slot of the current word, if it is in use. A pass gets this slot when no
-    /// other pass is in flight.
+    /// Returns the first slot of the current bitmap word, if that slot is in use. A pass gets this
+    /// slot when no other pass is in flight.
     #[inline(always)]
     pub(super) fn leading(&self) -> Option<u32> {
         let index = self.current.load(Relaxed);
@@ -376,7 +378,8 @@ impl DrainToken<'_> {
 pub(super) struct Collector<'d> {
     slots: &'d OwnedSlots,
     word: usize,
-    /// Slots of `word` that were freed, and whose bits are not set yet.
+    /// A bitmap of the slots in `word` that were freed, but are not yet marked in the client's
+    /// `free` bitmap.
     freed: u64,
 }
 
@@ -480,7 +483,7 @@ impl OwnedWorker {
         self.index
     }
 
-    /// Claims the next hinted call for which `accepts` returns `true`.
+    /// Claims the next call in the hint rings for which `accepts` returns `true`.
     #[inline(always)]
     pub(super) fn claim(
         &self,
@@ -491,7 +494,8 @@ impl OwnedWorker {
         Some(ClaimedCall::new(&self.ring, claim))
     }
 
-    /// Scans a client's slots and claims an acceptable call, even one without a hint.
+    /// Scans a client's slots and claims a call for which `accepts` returns `true`, even if the
+    /// call is missing from the hint rings.
     pub(super) fn scan(
         &self,
         client: ClientIndex,
@@ -554,9 +558,9 @@ impl<'s> ClaimedCall<'s> {
         let slot = self.ring.table().slot(self.claim.slot);
         let buffer =
             self.ring.buffer(self.claim.slot, &slot.arguments, bytes, Layout::argument_buffer);
-        // SAFETY: the slot is CLAIMED by this worker, which keeps it while alive. The call cannot
-        // be overwritten before the slot is DONE, which consumes this token. The length was
-        // checked, and the reply does not overlap the arguments.
+        // SAFETY: the slot is CLAIMED by this worker, which keeps the claim as long as it is alive.
+        // The call cannot be overwritten before the slot is DONE, and marking it DONE consumes this
+        // token. The length was checked, and the reply does not overlap the arguments.
         let arguments = unsafe { std::slice::from_raw_parts(buffer, bytes) };
         (arguments, ReplyWriter { ring: self.ring, slot: self.claim.slot, offered: 0 })
     }
@@ -599,7 +603,8 @@ impl ReplyWriter<'_> {
         unsafe { copy(bytes, target.add(at)) };
     }
 
-    /// Returns `true` if the offered bytes fit into the result buffer, and have memory there.
+    /// Allocates memory in the result buffer for all bytes passed to `write` so far. Returns
+    /// `false` if they exceed the buffer, or if the allocation fails.
     #[inline]
     fn make_room(&mut self) -> bool {
         if self.offered > self.ring.bytes_max() as u64 {

@@ -97,7 +97,7 @@ impl MappedFile {
 
     fn map(path: &Path, file: File, header: Header, layout: Layout) -> Result<Self, OpenError> {
         let map = Mapping::of_file(&file, layout.file_bytes).map_err(io_error("map", path))?;
-        // The process may change its working directory.
+        // Store an absolute path, because the process might change its working directory.
         let path = std::path::absolute(path).map_err(io_error("resolve", path))?;
         Ok(Self { map: Arc::new(map), file, path, header, layout })
     }
@@ -140,7 +140,7 @@ impl MappedFile {
         }
     }
 
-    /// Allocates memory for bytes of the file that may be a hole.
+    /// Allocates memory for a byte range of the sparse file, in case the range is still a hole.
     ///
     /// # Errors
     ///
@@ -149,7 +149,8 @@ impl MappedFile {
         if bytes == 0 { Ok(()) } else { allocate(&self.file, offset as u64, bytes as u64) }
     }
 
-    /// Punches a hole in the file. The bytes must not be in use.
+    /// Frees the memory of a byte range by punching a hole in the file. The bytes must not be in
+    /// use.
     pub(super) fn release(&self, offset: usize, bytes: usize) {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         // A filesystem that cannot punch holes keeps the memory, which is harmless.

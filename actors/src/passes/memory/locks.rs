@@ -5,8 +5,9 @@
 //! holder is gone. The file is never mapped.
 //!
 //! The lock file and the pass file contain the same instance id. A lock file that was deleted and
-//! recreated while in use would make live processes look dead, so a mismatch is rejected. So is a
-//! file that belongs to another user, and a pass file from another boot whose locks are still held.
+//! recreated while in use would make live processes look dead, so opening fails if the ids differ.
+//! It also fails if a file belongs to another user, or if the pass file is from another boot and
+//! its locks are still held.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -20,12 +21,12 @@ use super::trust::check_owner;
 
 use meshwork_protocol::sorted::SortedSet;
 
-/// The lock file: a byte for each row.
+/// The lock file, which has one lockable byte for each row of the worker and client tables.
 #[derive(Debug)]
 pub struct LockFile {
     file: OpenLocks,
-    /// The bytes locked through this open file. The kernel would grant those locks again, which
-    /// would not prove that their holder is dead.
+    /// The bytes that are locked through this open file. The kernel would grant those locks a
+    /// second time to the same open file, which would make their live holders look dead.
     held: Mutex<SortedSet<u64>>,
     mark: ProcessMark,
 }

@@ -88,7 +88,8 @@ fn watch_forks() -> Result<(), OpenError> {
     Ok(())
 }
 
-/// A request that a signal handler can make: a flag, and a counter that announces changes.
+/// A flag that a signal handler can safely raise, together with a counter that threads poll to
+/// notice changes.
 #[derive(Debug, Default)]
 pub(in crate::passes) struct Alarm {
     pub(in crate::passes) is_raised: AtomicBool,
@@ -200,8 +201,8 @@ pub(super) enum LockCommand {
     Free,
 }
 
-/// This process's mapping of a pass file. It never moves, and stays valid until the last reference
-/// to it and its last [`Section`] are dropped.
+/// This process's mapping of a pass file. It never moves, and stays valid as long as any reference
+/// to it or any of its [`Section`]s exists.
 #[derive(Debug)]
 pub(super) struct Mapping {
     base: NonNull<u8>,
@@ -234,8 +235,8 @@ unsafe impl Sync for Mapping {}
 impl Mapping {
     /// Maps the first `bytes` of a file, which must never be truncated.
     ///
-    /// A forked child does not inherit the mapping. Otherwise it could outlive its parent and still
-    /// reference bytes that the parent's successor writes.
+    /// A forked child does not inherit the mapping. Otherwise the child could outlive its parent,
+    /// and still refer to bytes that another process writes after taking over the parent's slots.
     ///
     /// # Errors
     ///
@@ -243,10 +244,11 @@ impl Mapping {
     pub(super) fn of_file(file: &File, bytes: usize) -> io::Result<Self> {
         let map = MmapOptions::new().len(bytes).map_raw(file)?;
         map.advise(Advice::DontFork)?;
-        // On a disk filesystem, readahead makes large folios, and writing one byte of such a folio
-        // allocates all of its blocks.
+        // Disable readahead. On a disk filesystem it groups pages into large folios, and writing
+        // one byte of a folio allocates disk blocks for all of it.
         map.advise(Advice::Random)?;
-        // `mmap` returns a null address only on request.
+        // This is not expected to fail, because `mmap` returns a null address only if the caller
+        // asks for that address.
         let base = NonNull::new(map.as_mut_ptr()).ok_or(io::ErrorKind::OutOfMemory)?;
         let backing = Backing::File(ManuallyDrop::new(map));
         Ok(Self { base, bytes, backing, mark: ProcessMark::here() })
@@ -345,8 +347,8 @@ unsafe impl SharedRecord for PassSlot {}
 
 /// A slice of records in a mapping. It keeps the mapping alive.
 ///
-/// It must not be dereferenced in a forked child, which has no mapping. Its owner checks the
-/// [`ProcessMark`] first.
+/// A section must not be dereferenced in a forked child, which has no mapping. The section's owner
+/// checks the [`ProcessMark`] first.
 #[derive(Debug)]
 pub(super) struct Section<T> {
     first: NonNull<T>,
@@ -377,7 +379,8 @@ impl<T: SharedRecord> Deref for Section<T> {
 /// `to` must be valid for writes of `from.len()` bytes, and must not overlap `from`.
 #[inline(always)]
 pub(super) unsafe fn copy(from: &[u8], to: *mut u8) {
-    // SAFETY: each piece lies within `from`, which the slice checks, and so within `to`.
+    // SAFETY: slicing checks that each piece lies within `from`, so the piece also lies within
+    // `to`.
     let piece = |at: usize, bytes: usize| unsafe {
         to.add(at).copy_from_nonoverlapping(from[at..at + bytes].as_ptr(), bytes);
     };

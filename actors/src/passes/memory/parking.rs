@@ -20,7 +20,7 @@ pub fn wait(word: &AtomicU32, value: u32, at_most: Duration) {
         tv_sec: at_most.as_secs() as i64,
         tv_nsec: i64::from(at_most.subsec_nanos()),
     };
-    // The caller rechecks its condition however the wait ends.
+    // Ignore the result, because the caller rechecks its condition no matter why the wait ended.
     let _ = futex::wait(word, futex::Flags::empty(), value, Some(&timeout));
 }
 

@@ -1,8 +1,8 @@
 //! Progress reports of running passes. Each worker's row holds the latest one, under a seqlock.
 //!
 //! A report records the claim that it belongs to, and is valid only while the slot still has that
-//! claim. A pass that never reports therefore costs no writes, and a worker killed in the middle of
-//! a report cannot block a reader.
+//! claim. Old reports thus need no clearing, so a pass that never reports costs no writes. Also, a
+//! worker that is killed in the middle of a report cannot block a reader.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::fence;
@@ -15,8 +15,8 @@ use meshwork_protocol::progress::Progress;
 use super::ring::PassRing;
 use super::rows::ProgressRecord;
 
-/// The number of attempts to read a report that is being written. The reader then gives up until
-/// its next poll.
+/// The maximum number of attempts to read a report while it is being written. After that, the
+/// reader gives up until its next poll.
 const READS_MAX: u32 = 64;
 
 /// The latest progress report of a running pass.

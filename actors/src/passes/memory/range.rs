@@ -23,24 +23,28 @@ use super::locks::ByteLock;
 use super::ring::PassRing;
 use super::rows::PaddedWord;
 
-/// The increment of the submission sort key. The lower bits hold the slot's position in its range.
+/// How much the sort key that orders passes by submission grows with each pass. The bits below this
+/// value hold the slot's position in its client's range.
 const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 
 /// The slots of one client, together with the lock on the client's row.
 #[derive(Debug)]
 pub struct SlotRange {
     slots: OwnedSlots,
-    /// For each slot, the [`BufferReservation`] that this client has allocated. Accessed with the slot's token.
+    /// For each slot, the [`BufferReservation`] that this client has allocated. Only the holder of
+    /// a slot's token accesses that slot's entry.
     reserved: Box<[AtomicU8]>,
     /// Locked while idle slots are taken out of use to release their memory.
     idle: Mutex<IdleSlots>,
     is_releasing: AtomicBool,
     /// A bit for each reply that a collector found but left in its slot.
     left: Box<[AtomicU64]>,
-    /// A bit for each slot that holds a pass of another client, which is dead, or an abandoned pass.
+    /// A bit for each slot whose reply will be dropped: its pass belongs to a different client that
+    /// has died, or was abandoned at its deadline.
     inherited: Box<[AtomicU64]>,
-    /// A bit for each reply that a sweep announced on its worker's behalf. It stays set until the
-    /// worker's own completion bit is cleared.
+    /// A bit for each reply whose completion bit was set by a sweep, because the worker had not set
+    /// it. The worker may still do so, and this bit stays set until the worker's own completion bit
+    /// is cleared.
     guessed: Box<[AtomicU64]>,
     /// The sort key of each slot's pass, in submission order. `last_order` is the latest key. There
     /// is no lock, so concurrently submitted passes are unordered.
@@ -58,8 +62,8 @@ pub struct ReplyDrain<'r> {
 impl SlotRange {
     /// Creates the range of a client whose lock is held.
     ///
-    /// Free slots become available. Replies in the other slots are adopted, except for disowned
-    /// ones, which are dropped and counted.
+    /// Free slots become available. The client inherits the replies in the other slots, except for
+    /// replies that are marked as disowned, which it drops and counts.
     pub(in crate::passes) fn new(ring: Arc<PassRing>, client: ClientIndex, lock: ByteLock) -> Self {
         let slots = OwnedSlots::new(ring, client, lock);
         let bits = || (0..slots.words()).map(|_| AtomicU64::new(0)).collect();
@@ -136,7 +140,8 @@ impl SlotRange {
         self.slots.reserve_all(count).or_else(|| self.after_release().reserve_all(count))
     }
 
-    /// Waits for the slots whose memory is being released, so that they do not appear to be in use.
+    /// Waits until any release of idle slots' memory has finished. During a release, those slots
+    /// appear to be in use.
     #[cold]
     fn after_release(&self) -> &OwnedSlots {
         if self.is_releasing.load(SeqCst) {
@@ -207,7 +212,8 @@ impl SlotRange {
         &self.reserved[(slot - self.slots.first()) as usize]
     }
 
-    /// Allocates the memory for a call with `arguments` bytes, unless the slot has it.
+    /// Allocates the buffer memory for a call with `arguments` bytes, unless the slot already has
+    /// enough.
     #[inline(always)]
     fn make_room(&self, slot: u32, arguments: usize) -> io::Result<()> {
         let needed = BufferReservation::for_arguments(arguments);
@@ -220,7 +226,8 @@ impl SlotRange {
     #[cold]
     fn allocate(&self, slot: u32, needed: BufferReservation) -> io::Result<()> {
         let ring = self.ring();
-        // The result comes first, because that records that the slot has memory to release.
+        // Allocate the result buffer first, because doing so records that the slot has memory that
+        // must be released later.
         ring.allocate_result(slot, needed.result_bytes())?;
         if let Some(file) = ring.file() {
             file.commit(ring.layout().argument_buffer(slot), needed.argument_bytes())?;
@@ -238,7 +245,7 @@ impl SlotRange {
         self.is_releasing.store(false, SeqCst);
     }
 
-    /// Releases the memory of all free slots, when the client is gone.
+    /// Releases the memory of all free slots. Called when the client has left or died.
     pub(in crate::passes) fn release_free(&self) {
         self.release_memory(self.all());
     }
@@ -254,15 +261,16 @@ impl SlotRange {
         }
     }
 
-    /// Iterates over this client's passes that keep running past their deadline, each with its
-    /// CLAIMED word.
+    /// Iterates over this client's passes that are still running after their deadline. Yields the
+    /// slot and the CLAIMED state word of each.
     pub(in crate::passes) fn overdue(&self) -> impl Iterator<Item = (u32, SlotWord)> + '_ {
         (0..).zip(self.ring().workers()).filter_map(|(worker, row)| {
             let deadline = Some(row.deadline()).filter(|deadline| deadline.is_abandoned())?;
             let slot = u32::try_from(row.current().load(Relaxed).checked_sub(1)?).ok()?;
             let word = self.all().contains(&slot).then(|| self.word(slot))?;
             let is_running = word.state() == Some(SlotState::Claimed) && word.worker().0 == worker;
-            // The worker may have moved on to the slot's next pass.
+            // Read the deadline again, because the worker may have started the slot's next pass
+            // meanwhile.
             let is_same = row.deadline() == deadline;
             (is_running && is_same && !self.is_inherited(slot)).then_some((slot, word))
         })
@@ -416,7 +424,7 @@ impl ReplyDrain<'_> {
     }
 }
 
-/// These methods require the caller to hold the `Drain`.
+/// These methods require the caller to hold the range's `ReplyDrain`.
 impl SlotRange {
     /// Finds the slots that may be DONE, prefetches them, and sorts them in submission order.
     fn find(&self, with_left: bool, FoundSlots { bits, order }: &mut FoundSlots) {
@@ -432,7 +440,8 @@ impl SlotRange {
                 order.push(self.order[position as usize].load(Relaxed));
             }
         }
-        // The keys form a few sorted runs, which a stable sort merges.
+        // The sort keys consist of a few runs that are already sorted, so the stable sort only has
+        // to merge them.
         order.order_by(Ord::cmp);
     }
 
@@ -443,8 +452,8 @@ impl SlotRange {
 
     /// Returns whether `slot` is DONE and holds the only pass in flight.
     ///
-    /// Checks the state before recounting, because another thread may have submitted this pass
-    /// since the caller counted the passes in flight.
+    /// Checks the slot's state first, and then counts the passes in flight again, because another
+    /// thread may have submitted this pass after the caller's count.
     #[inline(always)]
     fn is_done_alone(&self, slot: u32) -> bool {
         let (index, bit) = self.slots.bit_of(slot);
@@ -472,7 +481,8 @@ impl CompletionBitmap for OwnCompletions<'_> {
         &self.lines[index].0
     }
 
-    /// Always includes the leading slot, which may be collected without clearing its bit.
+    /// Returns the slots whose completion bits may be stale. This always includes the word's first
+    /// slot, whose reply can be collected without clearing its bit.
     #[inline(always)]
     fn doubtful(&self, index: usize) -> u64 {
         1 | self.range.guessed[index].load(Relaxed)
@@ -483,8 +493,8 @@ impl CompletionBitmap for OwnCompletions<'_> {
     }
 }
 
-/// Replies that were found but not yet offered. If the callback panics, dropping this keeps them
-/// for a later collection.
+/// Replies that were found but not yet offered to the callback. If the callback panics, this
+/// guard's `drop` keeps them for a later collection.
 struct RemainingReplies<'r> {
     range: &'r SlotRange,
     order: &'r [u64],

@@ -27,7 +27,8 @@ use super::rows::{
     ClientRow, ClosureRow, Extras, HeaderWords, PaddedWord, PassSlot, RingEnds, WorkerRow,
 };
 
-/// The slots, the hint rings and the bitmap of sleeping workers, on which [`Board`] operates.
+/// The data on which [`Board`] operates: the slots, the hint rings (the queues in which workers
+/// look for passes), and the bitmap of sleeping workers.
 pub struct SlotTable {
     slots: Section<PassSlot>,
     /// The head and tail of each priority's hint ring.
@@ -104,7 +105,8 @@ impl Memory for SlotTable {
 pub struct PassRing {
     table: SlotTable,
     extras: Section<Extras>,
-    /// For each slot, how many bytes of its result buffer have memory. Written by the slot's owner.
+    /// For each slot, how many bytes of its result buffer are allocated. Only the slot's current
+    /// owner writes its entry.
     allocated: Section<AtomicU64>,
     header: Section<HeaderWords>,
     workers: Section<WorkerRow>,
@@ -113,7 +115,7 @@ pub struct PassRing {
     beats: Section<AtomicU64>,
     completions: Section<PaddedWord>,
     map: Arc<Mapping>,
-    /// `None` if the ring is in heap memory.
+    /// The mapped pass file, or `None` if heap memory is used instead.
     file: Option<MappedFile>,
     layout: Layout,
     mark: ProcessMark,
@@ -265,19 +267,20 @@ impl PassRing {
         &self.extras[slot as usize]
     }
 
-    /// Returns how long one attempt of the timed call in a slot may run, in microseconds. Returns 0
-    /// if there is no such slot.
+    /// Returns the time limit for one attempt of the call in a slot, in microseconds. The call must
+    /// have a deadline. Returns 0 if there is no such slot.
     pub(in crate::passes) fn limit_us(&self, slot: u64) -> u64 {
         self.extras.get(slot as usize).map_or(0, |extras| extras.deadline_us.load(Relaxed))
     }
 
-    /// Returns how many bytes of a slot's result buffer are known to have memory.
+    /// Returns how many bytes of a slot's result buffer are known to be allocated.
     #[inline]
     pub(super) fn allocated(&self, slot: u32) -> usize {
         self.allocated[slot as usize].load(Relaxed) as usize
     }
 
-    /// Allocates memory for the first `bytes` of a slot's result buffer. Only for the slot's owner.
+    /// Allocates memory for the first `bytes` of a slot's result buffer. The caller must own the
+    /// slot.
     #[cold]
     pub(super) fn allocate_result(&self, slot: u32, bytes: usize) -> io::Result<()> {
         let payload_bytes = self.layout.geometry.payload_bytes as usize;
@@ -289,7 +292,8 @@ impl PassRing {
         Ok(())
     }
 
-    /// Releases the memory of the buffers of consecutive slots of one client. Only for their owner.
+    /// Releases the buffer memory of `count` consecutive slots of one client. The caller must own
+    /// those slots.
     pub(super) fn release_buffers(&self, first: u32, count: usize) {
         if let Some(file) = &self.file {
             let bytes = count * self.layout.geometry.payload_bytes as usize;
@@ -382,7 +386,8 @@ impl PassRing {
                 Err(found) => found,
             };
             (found == wanted).then(|| {
-                // The worker that took the row may have been killed before it wrote the name.
+                // Write the name if it is missing, because the worker that added this closure may
+                // have been killed before it wrote the name.
                 if !name.is_empty() && row.name.bytes.load(Acquire) == 0 {
                     row.name.write(name);
                 }
@@ -406,8 +411,9 @@ impl PassRing {
         self.range(client).filter(is_used).filter(|slot| !self.is_disowned(*slot)).count()
     }
 
-    /// Marks all passes in a client's slots as disowned, when a client with a different name takes
-    /// over the range. The caller must hold the row's lock.
+    /// Marks all passes in a client's slots as disowned, so that their replies will be dropped.
+    /// Called when a client with a different name takes over the slots. The caller must hold the
+    /// lock on the client's row.
     pub(in crate::passes) fn disown(&self, client: ClientIndex) {
         for slot in self.range(client) {
             let word = SlotWord::from_bits(self.table.word(slot).load(Acquire));
@@ -417,8 +423,8 @@ impl PassRing {
         }
     }
 
-    /// Returns whether the call in a slot was disowned, such as by a differently named client that
-    /// took over the range.
+    /// Returns whether the call in a slot is disowned, which means that its reply will be dropped.
+    /// For example, a client with a different name may have taken over the slots.
     pub(super) fn is_disowned(&self, slot: u32) -> bool {
         self.table.call(slot).load(Relaxed) & DISOWNED != 0
     }
@@ -438,9 +444,9 @@ impl PassRing {
         self.board().recover(dead, death, poison, |slot| self.notify_client(slot))
     }
 
-    /// Returns a pointer to arguments or a result of length `bytes`, which are either inline or in
-    /// the slot's separate buffer. Only the slot's owner, according to its state word, may
-    /// dereference it.
+    /// Returns a pointer to a slot's arguments or result. Their length, `bytes`, determines whether
+    /// they are inline or in the slot's separate buffer. The pointer may be dereferenced only by
+    /// the client or worker that currently owns the slot.
     #[inline(always)]
     pub(super) fn buffer(
         &self,

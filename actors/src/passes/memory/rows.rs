@@ -85,7 +85,7 @@ pub struct HeaderWords {
     pub requeued: AtomicU64,
     /// The number of passes that ran out of attempts.
     pub poisoned: AtomicU64,
-    /// The number of replies that clients took over from their predecessors.
+    /// The number of replies that clients inherited from earlier clients with the same name.
     pub adopted: AtomicU64,
     /// The number of replies that were dropped uncollected.
     pub orphaned: AtomicU64,
@@ -93,11 +93,11 @@ pub struct HeaderWords {
     pub(in crate::passes) losses: [AtomicU64; PASS_LOSSES_MAX],
 }
 
-/// The process that holds a row.
+/// The process that holds a row of the worker table or the client table.
 #[repr(C, align(64))]
 #[derive(Debug)]
 pub struct Holder {
-    /// Odd while the row is held.
+    /// A counter that is odd while a process holds the row, and even while the row is free.
     pub epoch: AtomicU64,
     /// The process id.
     pub pid: AtomicU32,
@@ -109,14 +109,14 @@ pub struct Holder {
     pub joined_us: AtomicU64,
 }
 
-/// A worker's row.
+/// One row of the worker table.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub struct WorkerRow {
     /// The process that holds the row.
     pub holder: Holder,
     pub(in crate::passes) wake: AtomicU32,
-    /// A bit for each closure that the worker can run, indexed by the closure's row.
+    /// A bit for each closure that the worker can run, at the closure's index in the closure table.
     pub runs: [AtomicU64; PASS_CLOSURES_MAX / 64],
     hot: WorkerHot,
     /// The worker's name.
@@ -156,13 +156,14 @@ struct WorkerHot {
 }
 
 impl WorkerRow {
-    /// Returns the word that holds the running timed pass's slot index plus one, or 0 if there is
-    /// none.
+    /// Returns the word that identifies the running pass, if that pass has a deadline. The word
+    /// holds the pass's slot index plus one, or 0 if no such pass is running.
     pub fn current(&self) -> &AtomicU64 {
         &self.hot.current
     }
 
-    /// Returns the [`Deadline`] word of the running timed pass, which is 0 if there is none.
+    /// Returns the word that holds the running pass's [`Deadline`]. The word is 0 if no pass with a
+    /// deadline is running.
     pub fn deadline_us(&self) -> &AtomicU64 {
         &self.hot.deadline_us
     }
@@ -172,8 +173,8 @@ impl WorkerRow {
         Deadline(self.hot.deadline_us.load(Acquire))
     }
 
-    /// Returns the word that is set to the row's epoch if its process died while running several
-    /// passes.
+    /// Returns the word that records whether the worker's process died while running several
+    /// passes. If it did, the word equals the row's epoch.
     pub(in crate::passes) fn crowded(&self) -> &AtomicU64 {
         &self.hot.crowded
     }
@@ -189,7 +190,7 @@ impl WorkerRow {
     }
 }
 
-/// A client's row.
+/// One row of the client table.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub struct ClientRow {
@@ -223,7 +224,8 @@ impl ClientRow {
         &self.hot.left_us
     }
 
-    /// Returns how long the client's replies are kept after its death, if it has set that.
+    /// Returns how long the client's replies are kept after its death, or `None` if the client has
+    /// not chosen a time.
     pub fn retention(&self) -> Option<Duration> {
         let micros = self.hot.retention_us.load(Relaxed);
         (micros != 0).then(|| Duration::from_micros(micros))
@@ -245,7 +247,7 @@ impl ClientRow {
     }
 }
 
-/// A closure's row. Once assigned, it is never freed.
+/// One row of the closure table. Once it is assigned to a closure, it is never freed.
 #[repr(C, align(64))]
 #[derive(Debug)]
 pub struct ClosureRow {

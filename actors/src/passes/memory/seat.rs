@@ -77,7 +77,7 @@ impl WorkerSeat {
     ) -> Option<ClaimedCall<'_>> {
         let Self { worker, walker } = self;
         let clients = (0..).map(ClientIndex).zip(worker.ring().clients());
-        // Skip the ranges that no client has ever used.
+        // Skip the slots of client rows that have never been used.
         clients
             .filter(|(_, row)| row.holder.epoch.load(Acquire) != 0)
             .find_map(|(client, _)| worker.scan(client, walker, accepts))

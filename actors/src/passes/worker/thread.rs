@@ -187,8 +187,8 @@ impl ClosureTable {
     }
 }
 
-/// Publishes the worker's closures in its row, so that clients know which worker to wake and when
-/// none can run a pass.
+/// Lists the worker's closures in its row of the worker table. Clients use the list to choose which
+/// worker to wake, and to detect that no worker can run a pass.
 fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
     let mut runs = [0; PASS_CLOSURES_MAX / 64];
     for (id, closure) in registry.all() {
@@ -196,7 +196,8 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
             Some(row) => {
                 runs[usize::from(row) / 64] |= 1 << (row % 64);
                 let known = ring.closures()[usize::from(row)].name.read();
-                // Another worker may have taken the row, and not have written the name yet.
+                // The name is empty if another worker has just added this closure, and has not
+                // written its name yet.
                 if !known.is_empty() && known != NameField::cut(&closure.name) {
                     tracing::error!(
                         closure = %closure.name,
@@ -231,7 +232,8 @@ pub struct Worker {
     seat: WorkerSeat,
     registry: PassRegistry,
     closure_table: ClosureTable,
-    /// Whether the client of the last hinted pass polls for its reply.
+    /// Whether the last pass that this worker claimed from a hint ring belongs to a client that
+    /// polls for the reply.
     is_polled: bool,
 }
 
@@ -256,15 +258,16 @@ impl Worker {
         })
     }
 
-    /// Claims the next hinted pass, calls `on_claim`, and runs the pass. Returns `false` if there
-    /// is none.
+    /// Claims the next pass in the hint rings, calls `on_claim`, and runs the pass. Returns `false`
+    /// if there is none.
     #[inline(always)]
     pub fn run_next(&mut self, on_claim: impl FnOnce()) -> bool {
         self.run_ordinary::<false>(on_claim)
     }
 
-    /// Runs the next hinted pass that can run beside others. If `RUNS_EXCLUSIVE` is set, the worker
-    /// claims nothing queued behind a pass that it must run alone.
+    /// Runs the next pass in the hint rings that does not have to run alone. If `RUNS_EXCLUSIVE` is
+    /// set and the worker finds a pass that it must run alone, it claims no pass that is queued
+    /// behind that one.
     #[inline(always)]
     fn run_ordinary<const RUNS_EXCLUSIVE: bool>(&mut self, on_claim: impl FnOnce()) -> bool {
         self.refresh();
@@ -339,8 +342,9 @@ impl Worker {
                     ExclusiveRunStatus::Paused | ExclusiveRunStatus::Waiting => {
                         let (own, is_lifted) =
                             (own_clients(host), host.local_workers().is_pause_lifted());
-                        // Register as asleep only if a pass could be exempt, so that other clients do
-                        // not waste a wake-up on this worker.
+                        // Register as asleep only if some pass could be exempt from the pause in
+                        // claiming. Otherwise clients would waste a wake-up on a worker that cannot
+                        // claim their passes.
                         if is_lifted || !own.is_empty() {
                             ring.fall_asleep(worker);
                         }
@@ -379,8 +383,8 @@ impl Worker {
             None => seat.scan_if(accepts),
         };
         if let Some(call) = call {
-            // This worker was woken for another pass. Forward the wake-up, so that the other pass
-            // does not wait for this one.
+            // If this worker was meanwhile woken for another pass, wake a different worker, so that
+            // the other pass does not wait for the one just claimed.
             if !ring.board().wake_up(worker) {
                 ring.wake_worker(|other| other != worker);
             }
@@ -438,7 +442,8 @@ fn own_clients(host: &PassHost) -> Vec<ClientIndex> {
     own.map(|(client, _)| client).collect()
 }
 
-/// Leaves the worker's pass claimed while the timekeeper kills the process.
+/// Blocks forever, so that the worker's pass stays claimed while the timekeeper thread kills the
+/// process.
 #[cold]
 fn await_death() -> ! {
     loop {
@@ -477,7 +482,8 @@ fn run(
     let (args, mut writer) = claimed.parts();
     let fencing_token = pass.fencing_token(attempt);
     let given = PassCall { args, pass, attempt, fencing_token, registry, place };
-    // The result is wider than a register, so move it out only on failure.
+    // The closure's `Result` does not fit in a register, so copy it out of `guarded` only if it is
+    // an error.
     let mut failure = None;
     let ran = guarded(|| {
         if let Err(error) = closure(&given, &mut PassReply(&mut writer)) {
@@ -576,7 +582,8 @@ fn returned(writer: &mut ReplyWriter<'_>) -> ReplyDescriptor {
 #[cold]
 fn text(status: ReplyStatus, text: &str, writer: &mut ReplyWriter<'_>) -> ReplyDescriptor {
     let mut end = 0;
-    // The first page always has memory.
+    // If the filesystem has no space for the whole text, truncate it to the buffer's first page,
+    // which is always allocated.
     for limit in [writer.limit(), PAGE_BYTES] {
         end = text.floor_char_boundary(limit);
         writer.clear();
@@ -637,7 +644,8 @@ mod tests {
     #[test]
     fn attempt_has_a_span_when_tracing_is_enabled() {
         const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-        // With only one subscriber, tracing lets another test's thread disable a callsite for all.
+        // Register a second subscriber. If only one exists, `tracing` lets another test's thread
+        // disable a callsite for all threads.
         let _second = tracing::Dispatch::new(SpanRecorder(Arc::default()));
         let directory = tempfile::tempdir().unwrap();
         let (host, registry) =

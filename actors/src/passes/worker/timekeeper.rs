@@ -1,5 +1,5 @@
-//! The thread that enforces the deadlines of this process's workers, and stops them if the pass
-//! file is removed.
+//! The timekeeper thread, which enforces the deadlines of this process's passes, and stops the
+//! workers if the pass file is removed.
 //!
 //! It is a thread of its own because it must work in a process without actors, and while the
 //! application blocks its arbiters. It exits with the last worker.
@@ -50,7 +50,7 @@ fn check(host: &PassHost, clock: &mut RunClock, worker: WorkerIndex) {
     let slot = row.current().load(Relaxed).wrapping_sub(1);
     let limit = Duration::from_micros(host.ring().limit_us(slot));
     let next = clock.check(worker, found, limit, host.local_workers().is_disposable.load(Acquire));
-    // The exchange fails if the pass has finished meanwhile.
+    // The compare-and-swap fails if the pass has finished meanwhile.
     let is_changed = next != found
         && row.deadline_us().compare_exchange(found.0, next.0, AcqRel, Relaxed).is_ok();
     if is_changed && next.is_fatal() {
@@ -59,7 +59,8 @@ fn check(host: &PassHost, clock: &mut RunClock, worker: WorkerIndex) {
 }
 
 fn die(host: &PassHost, limit: Duration) -> ! {
-    // The other closures are about to see their subprocesses fail, which must not become their result.
+    // Killing the subprocesses can make other running closures fail. Set the flag first, so that
+    // those failures are not reported as the results of their passes.
     host.local_workers().is_dying.store(true, SeqCst);
     host.local_workers().stop.raise();
     // The overdue closure may hold the lock on stderr, so another thread prints.

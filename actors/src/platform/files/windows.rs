@@ -46,7 +46,8 @@ pub fn is_private_folder(folder: &Metadata) -> bool {
     folder.is_dir()
 }
 
-/// Returns a path in the temporary directory, of which each user has their own.
+/// Returns a path in the temporary directory. On Windows, each user has a separate temporary
+/// directory.
 pub fn temporary_path_of_user(name: &str) -> PathBuf {
     std::env::temp_dir().join(name)
 }

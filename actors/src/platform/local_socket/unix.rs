@@ -22,16 +22,17 @@ pub type ServerStream = UnixStream;
 pub struct Listener {
     socket: UnixListener,
     path: PathBuf,
-    /// The socket file's device and inode, because another file may replace it before the listener
-    /// is dropped.
+    /// The socket file's device and inode. They show whether another file has replaced the socket
+    /// by the time the listener is dropped.
     identity: Option<(u64, u64)>,
 }
 
 impl Listener {
     /// Listens at `path`, replacing any file there.
     pub fn bind(path: &Path) -> io::Result<Self> {
-        // The socket gets its mode before it listens, so that no other user can connect whatever the
-        // umask. It listens before it gets its name, so that it is never taken for a stale socket.
+        // Set the socket's permissions before listening, so that no other user can connect,
+        // whatever the umask. Listen before renaming the socket to its final path, so that it is
+        // never mistaken for a stale socket.
         let unnamed = path.with_extension(std::process::id().to_string());
         let socket = UnixSocket::new_stream()?;
         socket.bind(&unnamed)?;
@@ -51,7 +52,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         if fs::symlink_metadata(&self.path).is_ok_and(|file| identity(&file) == self.identity) {
-            // The next listener replaces a file that remains.
+            // If the removal fails, the next listener replaces the file.
             let _ = fs::remove_file(&self.path);
         }
     }

@@ -14,7 +14,8 @@ use tokio::net::windows::named_pipe::{
 
 const PREFIX: &str = r"\\.\pipe\meshwork-";
 const NAME_BYTES_MAX: u64 = 256;
-/// Another client has taken the pipe's free instance, and the listener has not yet created the next.
+/// The error code that means that another client has taken the pipe's free instance, and the
+/// listener has not yet created the next one.
 const ERROR_PIPE_BUSY: i32 = 231;
 const BUSY_BACKOFF: Duration = Duration::from_millis(10);
 
@@ -37,7 +38,8 @@ impl Listener {
         let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let name = format!("{PREFIX}{random:016x}");
         let free = ServerOptions::new().first_pipe_instance(true).create(&name)?;
-        // A partly written file would not be recognized as a stale socket.
+        // Write under a temporary name and then rename, because a partly written file would not be
+        // recognized as a stale socket.
         let unnamed = path.with_extension(std::process::id().to_string());
         fs::write(&unnamed, &name)
             .and_then(|()| fs::rename(&unnamed, path))
@@ -56,7 +58,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         if pipe_name(&self.path).is_ok_and(|name| name.as_ref() == Some(&self.name)) {
-            // The next listener replaces a file that remains.
+            // If the removal fails, the next listener replaces the file.
             let _ = fs::remove_file(&self.path);
         }
     }

@@ -56,8 +56,9 @@ struct Settings {
     generic_plans: bool,
 }
 
-/// Returns the fewest table partitions that awa accepts, which makes its statements cheaper to
-/// plan. They need a separate schema, because the migrations fix the sizes in the default one.
+/// Returns a configuration with the fewest table partitions that awa accepts, which makes its
+/// statements cheaper to plan. This needs a separate schema, because awa's migrations hard-code the
+/// partition counts of the default schema.
 fn storage_config() -> QueueStorageConfig {
     QueueStorageConfig {
         schema: "awa_small".to_owned(),
@@ -96,8 +97,8 @@ impl Awa {
 }
 
 impl Queue for Awa {
-    // Compares the jobs enqueued with those completed. Querying the view `awa.jobs` instead can
-    // take a minute after 10,000 jobs.
+    // Compares the number of enqueued jobs with the number of completed ones. Querying the view
+    // `awa.jobs` instead can take a minute after 10,000 jobs.
     const UNFINISHED_SQL: &str = "SELECT FROM awa_small.job_id_seq WHERE is_called AND last_value >
         (SELECT coalesce(sum(completed_count), 0) FROM awa_small.receipt_completion_batches)
         + (SELECT count(*) FROM awa_small.done_entries WHERE state = 'completed')
@@ -105,8 +106,9 @@ impl Queue for Awa {
 
     async fn start(&mut self, plan: &Plan, url: &str) -> Result<()> {
         let settings = self.settings;
-        // Each connection plans awa's large statements separately, and again after a rotation has
-        // truncated a table. Small pools and rare rotations keep the plans cached.
+        // Each connection plans awa's large statements separately, and plans them again whenever
+        // awa's table rotation has truncated a table. Small pools and rare rotations keep the plans
+        // cached.
         let (workers, connections, rotate_ms) = match plan.workload {
             Workload::NoOp => (1_024, 12, 1_000),
             _ => (SLOTS as u32, 6, 60_000),

@@ -14,7 +14,8 @@ use crate::jobs::BATCH;
 
 /// The number of nodes.
 pub const NODES: usize = 8;
-/// The number of keys. They fit into the caches of all nodes together, but not into one.
+/// The number of distinct cache keys. Their values fit into the caches of all nodes together, but
+/// not into one node's cache.
 pub const KEYS: usize = 2_000;
 /// The number of values that each node caches.
 pub const CACHE_SIZE: usize = 400;
@@ -24,7 +25,8 @@ const SKEW: f64 = 0.9;
 const LOAD: Duration = Duration::from_millis(50);
 /// The time that a job takes once it has its value.
 const WORK: Duration = Duration::from_millis(5);
-/// Latency is measured while this many jobs arrive every [`TICK`].
+/// The number of jobs that arrive every [`TICK`] during the steady load, in which latency is
+/// measured.
 const JOBS_PER_TICK: usize = 10;
 const TICK: Duration = Duration::from_millis(10);
 
@@ -51,7 +53,7 @@ pub struct Figures {
     pub steady_hits: f64,
     /// The median time from enqueue to completion under the steady load.
     pub p50_ms: f64,
-    /// The 99th percentile of that time.
+    /// The 99th percentile of the time from enqueue to completion under the steady load.
     pub p99_ms: f64,
 }
 
@@ -86,7 +88,7 @@ pub trait Queue {
 #[derive(Default)]
 struct State {
     caches: [Cache; NODES],
-    /// The latency of each job of the current phase, and whether it was a hit.
+    /// The latency of each job of the current phase, and whether the job had a cache hit.
     finished: Vec<(Duration, bool)>,
 }
 
@@ -146,7 +148,7 @@ fn lookups(keys: &[usize]) -> Vec<Lookup> {
     keys.iter().map(|&key| Lookup { key, enqueued_us }).collect()
 }
 
-/// Waits for the jobs of a phase, and returns their share of hits and their sorted latencies.
+/// Waits for the jobs of a phase, and returns their cache hit rate and their sorted latencies.
 async fn finish(jobs: usize) -> Result<(f64, Vec<Duration>)> {
     let all = async {
         while state().finished.len() < jobs {
@@ -176,7 +178,7 @@ pub async fn measure(plan: &Plan, queue: &impl Queue) -> Result<()> {
     backlog(plan.jobs.div_ceil(2)).await?;
     let (backlog_hits, jobs_per_s) = backlog(plan.jobs).await?;
 
-    // A fixed schedule, so that a slow enqueue does not delay the next one.
+    // Enqueue on a fixed schedule, so that a slow enqueue does not delay the next one.
     let keys: Vec<_> = keys.take(plan.jobs.div_ceil(6)).collect();
     let started = tokio::time::Instant::now();
     let tick = async |(nth, keys): (usize, &[usize])| {

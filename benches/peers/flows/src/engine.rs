@@ -39,7 +39,7 @@ pub(crate) trait Engine: Sized + Send + Sync + 'static {
     /// Starts [`NODES`] nodes on the empty database at `url`.
     async fn launch(url: &str) -> Result<Vec<Self>>;
 
-    /// Starts a flow and awaits its result, with the library's single call for that.
+    /// Starts a flow and awaits its result, using the library method that does both in one call.
     fn call(&self, flow: Flow) -> impl Future<Output = Result<u32>> + Send;
 
     fn start(&self, flow: Flow) -> impl Future<Output = Result<Self::Handle>> + Send;

@@ -69,7 +69,7 @@ fn main() -> Result<()> {
 
 fn start_server() -> Server {
     let server = Server::start(true);
-    // The test server raises these two above the stock values.
+    // Restore PostgreSQL's defaults for these two settings, which the test server raises.
     for setting in ["shared_buffers = '128MB'", "max_wal_size = '1GB'"] {
         server.ask("postgres", &format!("ALTER SYSTEM SET {setting}"));
     }
@@ -101,7 +101,8 @@ fn run_side(server: &Server, plan: &Plan, side: Side) -> Result<Measurement> {
     };
     let measurement = measurement.with_context(|| format!("{label} failed"))?;
     eprintln!("{label}: {:.2} (flows: {})", measurement.value, measurement.flows);
-    // Otherwise autovacuum would clean these tables at the cost of the next measurement.
+    // Drop the database, or autovacuum would clean its tables during the next measurement and
+    // distort it.
     server.ask("postgres", "DROP DATABASE flows WITH (FORCE)");
     Ok(measurement)
 }

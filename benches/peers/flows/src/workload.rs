@@ -17,9 +17,10 @@ use tokio_postgres::NoTls;
 use crate::engine::{Engine, Flow, NODES};
 use crate::signals::Message;
 
-/// Lets the nodes open their connections and prepare their statements.
+/// The length of the warm-up, in which the nodes open their connections and prepare their
+/// statements.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// Lets the handler reach its next wait before each signal.
+/// The delay before each signal is sent, which gives the handler time to start waiting for it.
 const SIGNAL_PAUSE: Duration = Duration::from_millis(20);
 /// A measurement fails if it exceeds its planned duration by this much.
 const OVERRUN_MAX: Duration = Duration::from_secs(300);
@@ -124,15 +125,16 @@ async fn run<E: Engine>(plan: &Plan, url: &str) -> Result<Measurement> {
     Ok(Measurement { value, server_cpu_ms: ms_per_unit(cpu_used) / flows as f64, flows })
 }
 
-/// Starts flows for `duration`, lets the last ones finish, and returns the time of each.
+/// Keeps starting flows for `duration`, lets the last ones finish, and returns how long each flow
+/// took.
 async fn run_callers<E: Engine>(
     nodes: &Arc<[E]>,
     workload: Workload,
     duration: Duration,
 ) -> Result<Vec<Duration>> {
     let end = Instant::now() + duration;
-    // Callers are tasks, because on a multi-threaded runtime the future of `block_on` would need an
-    // extra thread switch for each reply from the server.
+    // Spawn the callers as tasks. If they ran directly in `block_on` on a multi-threaded runtime,
+    // each reply from the server would cost an extra thread switch.
     let mut callers = JoinSet::new();
     for caller in 0..workload.callers() {
         let nodes = Arc::clone(nodes);
@@ -151,7 +153,8 @@ async fn run_callers<E: Engine>(
     Ok(times)
 }
 
-/// Returns the time of one flow or, if it receives signals, the sum of their latencies.
+/// Runs one flow and returns how long it took. For a flow that receives signals, returns the sum of
+/// the signals' latencies instead.
 async fn time_flow<E: Engine>(nodes: &[E], turn: usize, workload: Workload) -> Result<Duration> {
     let (node, flow) = (&nodes[turn % NODES], workload.flow());
     let (result, time) = if let Flow::Signals(count) = flow {

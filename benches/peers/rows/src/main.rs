@@ -1,7 +1,9 @@
-//! Prints how many River jobs per second increment a row under `SELECT .. FOR UPDATE`, on four clients.
+//! Prints the jobs per second of four River clients, when each job increments a database row under
+//! `SELECT .. FOR UPDATE`.
 //!
-//! The arguments are a URL and the numbers of senders, keys and jobs. A job completes outside its
-//! transaction, in River's batches, which is faster than its transactional completion.
+//! The arguments are a database URL and the numbers of senders, rows (keys) and jobs. River records
+//! the completions in batches, outside the jobs' transactions. This is faster than River's
+//! transactional completion.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};

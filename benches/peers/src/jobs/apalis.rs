@@ -22,8 +22,8 @@ async fn nothing(_: String, left: Data<Left>) -> Result<(), BoxDynError> {
     Ok(())
 }
 
-/// Measures jobs per second on SQLite. `synchronous` is off, which apalis's `setup` also sets on
-/// one of its connections.
+/// Measures jobs per second on SQLite, with `synchronous` turned off. apalis's own `setup` also
+/// turns it off, on one of its connections.
 pub(super) async fn run_sqlite(file: &Path, jobs: usize) -> Result<f64> {
     let options = SqliteConnectOptions::new().filename(file).create_if_missing(true);
     let options = options.journal_mode(SqliteJournalMode::Wal).synchronous(SqliteSynchronous::Off);

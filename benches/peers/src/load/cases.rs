@@ -20,7 +20,7 @@ pub(super) enum Side {
 }
 
 impl Side {
-    /// The sides of a default run.
+    /// The libraries that a default run measures.
     pub(super) const ALL: [Self; 5] =
         [Self::Meshwork, Self::Graphile, Self::GraphileUnbatched, Self::River, Self::Awa];
     pub(super) const PEERS: [Self; 4] =

@@ -46,7 +46,8 @@ pub(super) fn render(results: &Results) -> Result<String> {
     Ok(svg + "</svg>\n")
 }
 
-/// Draws one figure. The nodes are on a logarithmic axis, and the values on a linear one from zero.
+/// Draws the chart of one measured quantity. The number of nodes is on a logarithmic axis, and the
+/// values are on a linear axis that starts at zero.
 fn panel(
     svg: &mut String,
     results: &Results,

@@ -21,7 +21,7 @@ const COLUMNS: [(Figure, &str, usize); 9] = [
     (Figure::MemoryMib, "memory MiB", 1),
 ];
 
-/// The figures of one side in one case.
+/// The measured figures of one library for one workload at one size.
 #[derive(Serialize)]
 pub(super) struct Row {
     #[serde(flatten)]

@@ -39,14 +39,15 @@ impl Queue for River {
         WHERE state IN ('available', 'pending', 'retryable', 'running', 'scheduled', 'discarded')";
 
     async fn start(&mut self, plan: &Plan, url: &str) -> Result<()> {
-        // River fetches one job per free worker, so only many workers give it large batches.
+        // River fetches one job per free worker, so it needs many workers to fetch large batches.
         let (connections, workers, cooldown_ms) = match plan.workload {
             Workload::NoOp => (100, 2_000, 20),
             Workload::Backlog | Workload::Latency => (10, SLOTS, plan.job_ms() / 5),
             _ => (10, SLOTS, 1),
         };
         let cooldown = self.cooldown.unwrap_or(Duration::from_millis(cooldown_ms));
-        // A worker that finishes during a fetch stays idle until the next completion or poll.
+        // Poll often under a backlog, because a River worker that finishes during a fetch stays
+        // idle until the next completion or poll.
         let poll = self.poll.unwrap_or(match plan.workload {
             Workload::Backlog | Workload::Latency => cooldown,
             _ => riverqueue::FETCH_POLL_INTERVAL_DEFAULT,

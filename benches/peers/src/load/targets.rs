@@ -12,9 +12,11 @@ use self::Bound::{AtLeast, AtMost};
 use super::cases::{Case, Side, control, name};
 use super::results::Results;
 
-/// A peer's CPU time for single enqueues counts only if its median start is within this limit.
+/// For single enqueues, another library's CPU time is compared with meshwork's only if that
+/// library's median time from enqueue to start is within this limit.
 const PROMPT_START_MS: f64 = 10.0;
-/// Throughput at this share of the slots' capacity meets the target, whatever the peers reach.
+/// meshwork meets its throughput target if it reaches this share of the most that its slots allow,
+/// even if another library is faster.
 const CAPACITY_SHARE: f64 = 0.92;
 
 #[derive(Clone, Copy, Serialize)]

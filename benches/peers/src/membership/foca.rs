@@ -101,7 +101,7 @@ struct World<'a> {
     messages: u64,
 }
 
-/// Runs one mesh.
+/// Simulates one mesh of foca nodes.
 pub(crate) fn run(cluster: &Cluster, seed: u64, gossip: Gossip) -> Forecast {
     let mut world = World::new(cluster, seed, gossip);
     let mut seen = Forecast::default();
@@ -254,8 +254,8 @@ impl<'a> World<'a> {
         self.now = end;
     }
 
-    /// Advances time until every member knows all others, for at most `periods` periods. A member
-    /// that knows no other announces itself again.
+    /// Advances time until every member knows all others, for at most `periods` protocol periods.
+    /// If `joining` is set, a member that knows no other member announces itself to the seed again.
     fn until_full(&mut self, periods: u32, joining: bool) -> Option<Duration> {
         let (start, period) = (self.now, self.cluster.swim.protocol_period);
         let seed = self.nodes[0].as_ref().map(|node| node.identity().clone());

@@ -13,25 +13,25 @@ use super::common::echo::ARG_BYTES;
 use super::common::pinning::as_worker;
 use super::common::scenario::Client;
 
-/// The channel's capacity, which equals that of the peer's rings.
+/// The channel's capacity, which equals that of subetha-cxc's ring buffers.
 const CAPACITY: usize = 1_024;
 
 /// How a message carries its arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Payload {
-    /// Arguments of any length on the heap, as in the peer's benchmark.
+    /// Arguments of any length on the heap, as in subetha-cxc's benchmark.
     Vec,
     /// Fixed-length arguments inside the message, which need no allocation.
     Array,
 }
 
-/// A message with the same shape as the peer's passes.
+/// A message with the same shape as subetha-cxc's passes.
 enum Call {
     Vec { closure: u32, args: Vec<u8> },
     Array { closure: u32, args: [u8; ARG_BYTES] },
 }
 
-/// The sending end, and the thread that drains.
+/// A channel's sender, and the thread that receives its messages.
 pub(super) struct Channel {
     payload: Payload,
     sender: Option<SyncSender<Call>>,

@@ -1,5 +1,5 @@
-//! The subetha-cxc side: its scheduler acts as the worker, and its submitter and collector use the
-//! same rings.
+//! Runs the scenarios on subetha-cxc, called the peer. Its scheduler acts as the worker, and shares
+//! its ring buffers with a submitter and a collector.
 //!
 //! A scheduler always runs a worker thread. In a client, that thread would compete with the real
 //! worker for passes and CPUs. The client here therefore opens the rings without a scheduler, which
@@ -25,8 +25,8 @@ use super::worker::{self, WorkerSide};
 /// The size of a pass's arguments: a 56-byte slot minus the 10-byte header.
 pub(super) const ARG_BYTES: usize = 46;
 
-/// The number of slots per ring, as in the peer's own benchmark. It is twice the number of passes
-/// in flight, so that no result is dropped.
+/// The number of slots per ring buffer, as in subetha-cxc's own benchmark. It is twice the number
+/// of passes in flight, so that no result is dropped.
 const RING_SLOTS: usize = 1_024;
 
 /// The number of heartbeat rows, as in the peer's own benchmark.
@@ -66,8 +66,8 @@ impl Paths {
 }
 
 impl Peer {
-    /// Creates fresh rings and then starts the worker, because creating the rings concurrently can
-    /// crash.
+    /// Creates fresh ring buffers before starting the worker, because subetha-cxc can crash if the
+    /// client and the worker create them concurrently.
     pub(super) fn open(place: Place) -> Result<Self> {
         let directory = shared_directory();
         let paths = Paths::of(directory.path());

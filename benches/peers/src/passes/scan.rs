@@ -1,7 +1,8 @@
 //! Measures a watchdog scan of the heartbeat table when all workers are alive.
 //!
-//! The time for meshwork includes reading the clock. The peer needs no clock, because it counts its
-//! own scans. Every row's heartbeat is updated every 10 ms.
+//! The time for meshwork includes reading the clock. subetha-cxc needs no clock, because it
+//! measures time by counting its own scans. The heartbeat of every occupied row is updated every 10
+//! ms.
 
 use std::fmt;
 
@@ -43,7 +44,7 @@ pub(super) fn ours_ns(slots: usize, occupied: Occupied) -> f64 {
     scan::scan_ns(slots, occupied.rows(slots))
 }
 
-/// Returns the time of one of the peer's scans, in nanoseconds.
+/// Returns the time of one subetha-cxc scan, in nanoseconds.
 pub(super) fn peer_ns(slots: usize, occupied: Occupied) -> Result<f64> {
     let directory = shared_directory();
     let scheduler = start_scheduler(directory.path(), slots)?;

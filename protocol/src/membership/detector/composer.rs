@@ -11,15 +11,15 @@ use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::{DatagramBody, DatagramWriter, Sender};
 
-/// The maximum age of a forwarded load report. The jobs in an older report have finished or been
-/// stolen.
+/// The maximum age of a forwarded load report. The jobs that an older report counted have since
+/// finished or been stolen.
 const LOAD_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// One in this many datagrams carries the sender's record, even if that is unchanged.
 const OWN_RECORD_EVERY: u32 = 8;
 
-/// The maximum number of members checked for a load report per datagram, including those that have
-/// none.
+/// The maximum number of members whose load reports are looked up for one datagram. Members without
+/// a report count too.
 const LOADS_CHECKED_MAX: usize = 64;
 
 /// Builds datagrams from this node's record and load, the queued updates, and other members' loads.
@@ -34,8 +34,8 @@ pub(super) struct Composer {
     pub(super) loads: LoadTable,
     pub(super) queue: GossipQueue,
     load_cursor: Option<NodeId>,
-    /// Whether each datagram carries any accusation against its receiver (Lifeguard's buddy
-    /// system).
+    /// Whether every datagram to an accused member includes the accusation, so that the member can
+    /// refute it (Lifeguard's buddy system).
     pub(super) has_buddy: bool,
 }
 
@@ -78,10 +78,10 @@ impl Composer {
 
     /// Encodes a datagram.
     ///
-    /// The receiver's record comes first, if the receiver must refute it or has been superseded.
-    /// This node's record follows, if it changed recently or may be unknown. Then come the queued
-    /// updates, each sent at most `limit` times, and the load reports. Space is reserved for this
-    /// node's own load.
+    /// The receiver's own record comes first, if the record says that the receiver is not alive, or
+    /// has a newer generation than the receiver. This node's record follows, if it changed recently
+    /// or the receiver might not know it. Then come the queued updates, each sent at most `limit`
+    /// times, and the load reports. Space is reserved for this node's own load.
     pub(super) fn compose(
         &mut self,
         now: Instant,

@@ -84,9 +84,9 @@ pub struct DetectorCounters {
     pub accusations: u64,
     /// Failed probes that led to no accusation, because no other member replied either.
     pub accusations_withheld: u64,
-    /// Rounds that accused nobody because this node's own timers were late.
+    /// Probe rounds whose results were discarded because this node's own timers fired late.
     pub rounds_voided: u64,
-    /// Pings meant for another id.
+    /// Received pings that were addressed to another node id.
     pub pings_misaddressed: u64,
     /// Pings from unknown peers that were left unanswered because of the rate limit.
     pub stranger_replies_withheld: u64,

@@ -36,10 +36,10 @@ impl IndirectProbes {
     /// Records that ping `seq` is sent to `target` on behalf of `asker`. Returns `false` if too
     /// many are in flight.
     ///
-    /// The nack must arrive before the requester's probe times out. Sending it after a fifth of a
-    /// `period` leaves the rest of the probe's second half for two network trips. A late ack is
-    /// still relayed for one period, or for twice the target's round-trip timeout `reply_timeout` if that
-    /// is longer.
+    /// The nack must arrive before the requester's probe times out. The requester waits for half a
+    /// `period`, so a nack that is sent after a fifth of a period leaves time for the request and
+    /// the nack to cross the network. An ack that arrives after the nack is still forwarded, within
+    /// one period or twice the target's round-trip timeout `reply_timeout`, whichever is longer.
     pub(super) fn begin(
         &mut self,
         now: Instant,

@@ -1,22 +1,22 @@
 //! Detects that this node is isolated from the mesh.
 //!
 //! If neither the probed members nor the indirect probers reply, it is more likely that this node
-//! cannot send or receive than that all the others are dead. The node therefore suspects itself
-//! first. It accuses no member until it has tried several, then reports itself as isolated, and
-//! does not gossip the deaths that it infers in the meantime. Once it is reachable again, it
-//! extends its suspicions by the duration of the isolation.
+//! cannot send or receive than that all the others are dead. The node therefore accuses no member
+//! until it has probed several. It then reports itself as isolated, and does not gossip the deaths
+//! that it infers while isolated. Once it is reachable again, it extends its suspicion timeouts by
+//! the duration of the isolation.
 
 use crate::time::Instant;
 
-/// The number of consecutive probes without a reply from any member after which a node considers
-/// itself isolated.
+/// A node considers itself isolated after this many consecutive probes during which no member
+/// replied.
 const SILENT_PROBES: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
     /// When this node last received a reply.
     answered_at: Option<Instant>,
-    /// The number of probes that have failed in silence since the last reply.
+    /// The number of consecutive probes during which no member replied.
     silent: u32,
     /// When the current isolation started, if any.
     since: Option<Instant>,
@@ -54,7 +54,8 @@ impl Isolation {
         begins
     }
 
-    /// Resets the count of silent probes after a local stall, which says nothing about the peers.
+    /// Resets the count of unanswered probes. Called after this node has stalled, because replies
+    /// missed during a stall say nothing about the peers.
     pub(super) fn void(&mut self) {
         self.silent = 0;
     }

@@ -1,6 +1,7 @@
 //! Finds the members that leave this node's pings unanswered.
 //!
-//! Indirect probes and streams keep such a member alive, although it receives none of this node's hints.
+//! Such a member still counts as alive if it answers indirect probes or TCP pings, but the hints
+//! that this node sends it by datagram do not arrive.
 
 use crate::id::{Generation, NodeId, Owner};
 use crate::sorted::{SortedMap, SortedSet};

@@ -27,7 +27,7 @@ impl PeerRecords {
         self.get(id).is_some_and(Member::is_present)
     }
 
-    /// Returns the number of present members.
+    /// Returns the number of alive or suspected members.
     pub(super) fn present(&self) -> usize {
         self.present
     }
@@ -38,7 +38,7 @@ impl PeerRecords {
         self.by_id.insert(member.id.clone(), self.records.intern(member));
     }
 
-    /// Removes a member, and returns whether it was present.
+    /// Removes a member, and returns whether it was alive or suspected.
     pub(super) fn remove(&mut self, id: &NodeId) -> bool {
         let was_present = self.by_id.remove(id).is_some_and(|member| member.is_present());
         self.present -= usize::from(was_present);

@@ -2,7 +2,8 @@
 
 use crate::id::NodeId;
 
-/// A shuffled order of the present members, each probed once before it is shuffled again.
+/// The alive and suspected members in random order. Each is probed once, and then the order is
+/// shuffled again.
 #[derive(Debug, Default)]
 pub(super) struct ProbeOrder {
     order: Vec<NodeId>,
@@ -25,7 +26,7 @@ impl ProbeOrder {
         }
     }
 
-    /// Returns a random present member.
+    /// Returns a random member that is alive or suspected.
     pub(super) fn any(&self, rng: &mut fastrand::Rng) -> Option<NodeId> {
         rng.choice(&self.order).cloned()
     }

@@ -15,8 +15,9 @@ use crate::wire::datagram::Sender;
 
 /// The maximum number of probes in flight.
 ///
-/// With round trips of up to [`CONNECT_TIMEOUT`], a probe lasts at most 30 default periods. With
-/// shorter periods, pings over this limit are still sent, but lead to no verdict.
+/// With round trips of up to [`CONNECT_TIMEOUT`], a probe lasts at most 30 protocol periods of the
+/// default length. With shorter periods, this maximum can be reached. Further pings are then still
+/// sent, but cannot make their target a suspect.
 const PROBES_MAX: usize = 32;
 
 /// The number of pings remembered, so that late acks still yield round-trip times.
@@ -156,7 +157,8 @@ impl Probes {
         self.by_seq.values().map(|probe| probe.indirect_at.unwrap_or(probe.ends)).min()
     }
 
-    /// Cancels the probes of `id`, except those of the exact record `but`.
+    /// Cancels the probes of `id`, except those that target the same process and incarnation as the
+    /// record `but`.
     pub(super) fn forget(&mut self, id: &NodeId, but: Option<&Member>) {
         let is_of = |probe: &PendingProbe, member: &Member| {
             (probe.process, probe.incarnation) == (member.generation_at(), member.incarnation)

@@ -220,7 +220,8 @@ fn confirmations_shorten_a_suspicion() {
     assert_eq!(ends, [6.0, 3.5, 2.04, 1.0]);
 }
 
-/// Without a cap, every accusation in a flood would further delay all later suspicions.
+/// The start times of suspicions are staggered. Without a cap, every accusation in a flood would
+/// further delay all later suspicions.
 #[test]
 fn accusation_flood_does_not_delay_next_suspicion_indefinitely() {
     let (a, b) = (member("a", 10), member("b", 20));
@@ -546,7 +547,7 @@ fn probe_timeout_adapts_to_round_trip_time() {
     };
     let asked = detector.probes.next_at().unwrap();
     assert!(asked >= ms(400) && asked < ms(410), "others are asked after {asked:?}");
-    // Meanwhile each period has a probe of its own.
+    // While the first probe awaits its ack, a new probe starts in each period.
     for now in [200, 300] {
         detector.handle_timeout(ms(now));
         assert_eq!(datagrams(&mut detector).len(), 1);
@@ -567,7 +568,7 @@ fn datagram_to_non_alive_member_carries_its_record_first() {
         let (_, ack) = datagrams(&mut detector).remove(0);
         assert_eq!(ack.updates[..2], [said, member("me", 1)]);
     }
-    // A superseded generation is sent the newer generation's record.
+    // A process that pings with an outdated generation is sent the record of the newer generation.
     let newer = Member { generation: Generation(2), gossip: addr(11), ..a.clone() };
     let mut detector = detector(std::slice::from_ref(&newer));
     detector.handle_datagram(

@@ -67,7 +67,7 @@ pub enum Input {
         result: Result<(Sender, GossipResponse), DialError>,
     },
     /// This node has registered the generation that [`Effect::GenerationTooLow`] asked for, or a
-    /// higher one: join again with it.
+    /// higher one. The state machine joins again with the new generation.
     GenerationChanged(Generation),
     /// This node has become isolated (`true`) or has reconnected (`false`).
     Isolated(bool),
@@ -111,13 +111,13 @@ pub enum Effect {
         /// The id of the [`Input::Request`].
         id: u64,
     },
-    /// The mesh knows an equal or newer generation of this name. Register a higher one, and report
-    /// it with [`Input::GenerationChanged`].
+    /// The mesh knows a process with this node's name and an equal or newer generation. Register a
+    /// higher generation, and report it with [`Input::GenerationChanged`].
     GenerationTooLow {
         /// The lowest acceptable generation.
         at_least: Generation,
     },
-    /// A member has admitted this generation.
+    /// A member has admitted this node, in its current generation, to the mesh.
     Joined,
     /// Every seed leads to this node itself, so there is no other node to join yet.
     OwnSeed,
@@ -146,7 +146,8 @@ pub struct MemberCounters {
     pub false_alarms: u64,
     /// Records rejected as invalid, such as those without a usable address.
     pub records_unusable: u64,
-    /// Records and newcomers turned away because the table is full of present members.
+    /// The number of records and newcomers that were rejected because the table was full of alive
+    /// or suspected members.
     pub table_full: u64,
     /// State exchanges that got a response.
     pub syncs: u64,

@@ -203,7 +203,7 @@ fn a_verdict_applies_only_to_the_record_that_was_probed() {
     let other = Member { accusers: by(&["b"]), ..with(&a, 2, MemberState::Suspect) };
     let confirmed = Member { accusers: by(&["b", "me"]), ..other.clone() };
     assert_eq!(hear(&mut members, &[other]), [changed(&[confirmed])]);
-    // A refutation arrives just before the verdict of the expired suspicion.
+    // A refutation arrives just before the `Dead` verdict of a suspicion that has timed out.
     hear(&mut members, &[with(&a, 3, MemberState::Alive)]);
     members.handle_verdict(ms(3), &verdict(2, MemberState::Dead));
     assert_eq!(effects(&mut members), []);
@@ -222,7 +222,8 @@ fn alive_record_with_full_accuser_list_can_still_be_accused() {
     assert_eq!(ghost.state, MemberState::Suspect);
 }
 
-/// A service's DNS name resolves to the addresses of all its nodes.
+/// A service's DNS name resolves to the addresses of all its nodes, so dialling it again can reach
+/// a different node. The first retry comes soon, and later ones are periodic.
 #[test]
 fn seed_leading_to_self_is_retried_soon_and_host_name_periodically() {
     let mut members = members(&["mesh:7946", "10.0.0.9:7946"]);
@@ -591,8 +592,8 @@ fn any_record() -> impl Strategy<Value = Member> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Reordering or duplicating updates does not change the table, except that a member known to
-    /// be alive becomes suspect instead of dead.
+    /// Reordering or duplicating updates does not change the resulting table, with one exception: a
+    /// member that is reported dead only becomes suspect if it was already known to be alive.
     #[test]
     fn tables_converge_regardless_of_update_order(
         records in proptest::collection::vec(any_record(), 0..24),

@@ -32,7 +32,7 @@ impl Payload {
         Self { sleep_ms, enqueued_us: None, is_delayed: false, fails_once: false, padding }
     }
 
-    /// Returns a job whose time to start is measured from now.
+    /// Returns a job that records the time from now until its handler starts.
     pub(crate) fn timed(sleep_ms: u64) -> Self {
         Self { enqueued_us: Some(EPOCH.elapsed().as_micros() as u64), ..Self::new(sleep_ms) }
     }
@@ -62,7 +62,8 @@ pub(crate) async fn await_finished(jobs: usize) {
     }
 }
 
-/// Returns the median time to start of the timed jobs since the previous call.
+/// Returns the median time from enqueue to start, over the jobs that have recorded that time since
+/// the previous call.
 pub(crate) fn take_median_start() -> Option<Duration> {
     let mut delays =
         std::mem::take(&mut *START_DELAYS.lock().unwrap_or_else(PoisonError::into_inner));

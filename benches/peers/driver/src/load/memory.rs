@@ -12,7 +12,7 @@ use super::monitor::connect;
 use super::plan::Plan;
 use super::queue::Queue;
 
-/// Connections that fill the queue.
+/// The number of connections that fill the queue.
 const LOADERS: usize = 2;
 /// Jobs per transaction while the queue is filled.
 const CHUNK: usize = 1_000;

@@ -15,7 +15,7 @@ const BACKENDS: &str = "FROM pg_stat_activity WHERE datname = current_database()
 /// Distinguishes the benchmark's connections from those of the nodes.
 const APPLICATION: &str = "load-driver";
 
-/// Opens a connection that does not count as a node's.
+/// Opens a connection that is excluded from the count of the nodes' connections.
 pub(crate) async fn connect(url: &str) -> Result<Client> {
     let mut config: Config = url.parse()?;
     let (client, connection) = config.application_name(APPLICATION).connect(NoTls).await?;
@@ -23,7 +23,8 @@ pub(crate) async fn connect(url: &str) -> Result<Client> {
     Ok(client)
 }
 
-/// A connection for monitoring queries, whose CPU time is excluded from the server's.
+/// A connection for monitoring queries. The CPU time of these queries is excluded from the server's
+/// measured CPU time.
 pub(crate) struct Monitor {
     client: Client,
     pub(crate) cpu: ServerCpu,
@@ -69,8 +70,8 @@ impl Monitor {
             .await
     }
 
-    /// Waits until the query `unfinished` returns no rows, and returns the start time of that last
-    /// query.
+    /// Repeats the query `unfinished` until it returns no rows, and returns the time at which its
+    /// last run started.
     pub(crate) async fn await_empty(&self, unfinished: &str) -> Result<Instant> {
         let query = format!("SELECT EXISTS ({unfinished})::int");
         loop {

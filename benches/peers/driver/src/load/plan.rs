@@ -8,7 +8,7 @@ use serde::Serialize;
 
 /// The number of jobs that a node runs concurrently.
 pub const SLOTS: usize = 8;
-/// Single enqueues per second, over all nodes.
+/// The number of individually enqueued jobs per second, summed over all nodes.
 pub(crate) const SINGLES_PER_S: u32 = 200;
 
 /// What one measurement does.
@@ -47,7 +47,8 @@ impl Workload {
         matches!(self, Self::Snapshot | Self::NoSnapshot | Self::Memory)
     }
 
-    /// Returns the default number of jobs. `seconds` scales the workloads that are not slow.
+    /// Returns the default number of jobs. The number is proportional to `seconds`, except for the
+    /// slow workloads, which have a fixed size.
     pub fn jobs(self, nodes: usize, seconds: f64) -> usize {
         let per_s = match self {
             Self::Backlog | Self::Latency => capacity(nodes),
@@ -66,7 +67,8 @@ pub fn capacity(nodes: usize) -> f64 {
     (nodes * SLOTS * 1_000) as f64 / backlog_job_ms(nodes) as f64
 }
 
-/// Jobs get longer above 16 nodes, so that a small server can still keep every slot busy.
+/// Returns the duration of one job in a backlog. With more than 16 nodes, jobs take longer, so that
+/// a small database server can still keep every slot busy.
 fn backlog_job_ms(nodes: usize) -> u64 {
     50 * nodes.max(16) as u64 / 16
 }

@@ -12,7 +12,8 @@ use super::plan::{Plan, Workload};
 use super::queue::Queue;
 use crate::jobs::BATCH;
 
-/// Enqueueing pauses at this many unfinished jobs, so that it continues throughout the run.
+/// Enqueueing pauses while this many jobs are unfinished, which spreads the enqueues over the whole
+/// run.
 const UNFINISHED_MAX: usize = 10_000;
 
 pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figures> {
@@ -31,7 +32,8 @@ pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figu
         }
         anyhow::Ok(())
     };
-    // The last 5 % are excluded, because the nodes then run out of jobs that are due.
+    // The last 5 % of the jobs are not measured, because the nodes then run out of jobs that are
+    // due.
     let rate_at_end = async {
         job::await_finished(jobs * 85 / 100).await;
         let (started, before) = (Instant::now(), job::finished());

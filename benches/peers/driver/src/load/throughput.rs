@@ -16,7 +16,8 @@ use super::plan::{Plan, SINGLES_PER_S, Workload};
 use super::queue::Queue;
 use crate::jobs::BATCH;
 
-/// Concurrent callers in `no-op`, where a single caller would be the bottleneck.
+/// The number of concurrent enqueue calls in the `no-op` workload, where a single caller would be
+/// the bottleneck.
 const NO_OP_CALLERS: usize = 4;
 
 pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figures> {

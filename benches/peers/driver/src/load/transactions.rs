@@ -26,7 +26,8 @@ pub(crate) async fn measure<Q: Queue>(plan: &Plan, queue: &mut Q) -> Result<Figu
     connect(&plan.url).await?.batch_execute(TABLES).await?;
     queue.start(plan, &plan.url).await?;
     let mut clients = try_join_all((0..CLIENTS).map(|_| connect(&plan.url))).await?;
-    // Active backends report their statistics once per second, so this excludes most of the startup.
+    // Active backends report their statistics once per second, so this wait keeps most of the
+    // startup's WAL flushes out of the measurement.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
 
     let arguments = serde_json::to_string(&Payload::new(plan.job_ms()))?;
