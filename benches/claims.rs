@@ -23,7 +23,8 @@ use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register};
 use serde::Serialize;
 
-/// The claims per case and round. Kept small so that all three cases see the same background noise.
+/// The number of claims per case and round. Kept small so that all three cases see the same
+/// background noise.
 const CLAIMS: usize = 200;
 const ROUNDS: usize = 90;
 const FOREIGN: usize = 1_000_000;

@@ -22,7 +22,8 @@ const REQUESTS_PER_CLIENT: usize = 250;
 const IMPORTED_JOBS: usize = 50_000;
 const NOTE: &str = "Bitte an der Hintertür abgeben und zweimal läuten";
 
-/// Gets a command for the binary and its working folder, and returns the jobs per second.
+/// A function that takes a command for the binary and its working folder, and returns the jobs
+/// accepted per second.
 type Workload = fn(Command, &Path) -> f64;
 
 const WORKLOADS: [(&str, Workload); 3] =
@@ -111,7 +112,7 @@ fn main() -> anyhow::Result<()> {
     for (name, workload) in WORKLOADS {
         let (mut figures, mut rates) = (Figures::default(), vec![0.0; binaries.len()]);
         for round in 0..ROUNDS {
-            // A run may slow the next one, so the order changes.
+            // A run may slow down the next one, so rotate the order of the binaries in each round.
             for nth in (0..binaries.len()).map(|nth| (nth + round) % binaries.len()) {
                 rates[nth] = run(workload, &binaries[nth]);
             }

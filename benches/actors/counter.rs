@@ -17,7 +17,7 @@ impl DurableActor for Counter {
     const NAME: &'static str = "counter";
 }
 
-/// The reply is the name of the actor's node.
+/// Increments the counter. The reply is the name of the actor's node.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Add;
 
@@ -37,7 +37,7 @@ pub(crate) fn add(key: usize) -> Enqueue<Add> {
     Counter::message(key.to_string(), &Add)
 }
 
-/// A map of 2,500 entries, which has 50 KB as JSON.
+/// An actor whose state is a map of 2,500 entries, which takes 50 KB as JSON.
 #[derive(Serialize, Deserialize)]
 struct Stock(BTreeMap<String, u32>);
 

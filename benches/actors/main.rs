@@ -1,14 +1,15 @@
 //! Measures durable actors and batch handlers against ordinary jobs, on PostgreSQL and SQLite.
 //!
-//! Run with `cargo bench --bench actors [-- PART.. --quick --json]`. The parts `calls`, `rates` and `moves` run
-//! by default. `memory` takes several minutes, and `river` builds that library. `--quick` runs one round
-//! instead of three. The JSON has the figures of PostgreSQL at the top, and the others under `sqlite`.
+//! Run with `cargo bench --bench actors [-- PART.. --quick --json]`. The parts `calls`, `rates` and
+//! `moves` run by default. `memory` takes several minutes, and `river` has to build the River job
+//! queue. `--quick` runs one round instead of three. The JSON has the figures for PostgreSQL at the
+//! top level, and those for SQLite under `sqlite`.
 //!
-//! With `rates river`, jobs of River update a row under `SELECT .. FOR UPDATE`. That is the equivalent of an
-//! actor in a plain job queue.
+//! The arguments `rates river` also measure River jobs that update a row under
+//! `SELECT .. FOR UPDATE`. That is the equivalent of an actor in a plain job queue.
 //!
-//! `--only=sqlite` and `--only=postgres` select a store. Use one with `memory`, because the second store would
-//! reuse the heap of the first.
+//! `--only=sqlite` and `--only=postgres` select a store. Select one when you run the `memory` part,
+//! because the second store's run would reuse the heap of the first.
 
 mod calls;
 mod counter;
@@ -33,7 +34,7 @@ const SENDERS: usize = 256;
 const KEYS: usize = 10_000;
 const JOBS: usize = 20_000;
 
-/// The number of states that nodes have read from the store.
+/// The number of actor states that nodes have read from the store.
 static LOADS: AtomicU32 = AtomicU32::new(0);
 
 /// Returns the throughput when each sender enqueues one job at a time.
@@ -56,7 +57,8 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
             assert!(cluster[n % NODES].call(add(key)).await.is_ok());
         }
     };
-    // The first pass brings back the actors that an overload has moved away from their owners.
+    // Only the second iteration is measured. The first returns actors to their owner nodes, after
+    // the overload above has moved them away.
     for _ in 0..2 {
         LOADS.store(0, Ordering::Relaxed);
         join_all((0..10).map(call)).await;
@@ -75,8 +77,8 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     it.add("batch_over_single", batch / single);
 }
 
-/// Measures the upper bound on the throughput of messages to many keys, using stateless jobs with
-/// the same ordering and routing.
+/// Measures the upper bound on the throughput of messages to many actors, using stateless jobs that
+/// are ordered and routed like messages.
 async fn bound(cluster: &Cluster, it: &mut Figures) {
     let noop = sent(cluster, JOBS, |_| Enqueue::new(&NoOp)).await;
     let addressed = |key: String| Enqueue::new(&NoOp).serial(&key).key(key).pinned();

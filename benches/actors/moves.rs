@@ -9,7 +9,7 @@ use meshwork_bench_support::cluster::builder;
 
 use crate::counter::{add, register};
 
-/// In a child process, runs a node until its input ends.
+/// If this is a child process of the benchmark, runs a node until standard input is closed.
 pub(crate) async fn serve_if_child() {
     let [Ok(name), Ok(db), Ok(seed)] = ["BENCH_NODE", "BENCH_DB", "BENCH_SEED"].map(std::env::var)
     else {

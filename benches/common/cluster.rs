@@ -72,7 +72,7 @@ impl Cluster {
         Self(nodes)
     }
 
-    /// Starts [`NODES`] nodes with default settings, and waits for their ring to settle.
+    /// Starts [`NODES`] nodes with default settings, and waits for their hash ring to stabilize.
     pub async fn start(db: &str, register: fn(MeshBuilder) -> MeshBuilder) -> Self {
         let cluster = Self::of(NODES, |n| register(builder(&format!("node-{n}"), db))).await;
         sleep(Duration::from_secs(2)).await;
@@ -95,7 +95,7 @@ impl Cluster {
         jobs as f64 / began.elapsed().as_secs_f64()
     }
 
-    /// Returns the rate of jobs that are enqueued in batches.
+    /// Enqueues jobs in batches, and returns how many of them succeed per second.
     pub async fn backlog<J: Job>(
         &self,
         jobs: Range<usize>,

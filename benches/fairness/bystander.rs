@@ -57,7 +57,8 @@ impl Delays {
     }
 }
 
-/// Measures the most work done between two polls of another task on the same thread.
+/// Measures the maximum amount of work that is done between two polls of another task on the same
+/// thread.
 #[derive(Clone, Default)]
 pub(crate) struct WorkPerSlice {
     most: Rc<Cell<usize>>,

@@ -75,7 +75,7 @@ struct Measured {
     polls_per_message: f64,
     messages_per_turn_max: f64,
     messages_per_s: f64,
-    /// Jain's index of the tenants' time.
+    /// Jain's fairness index of the time that each tenant received.
     jain: f64,
     /// The largest relative deviation of three tenants from their weighted shares.
     weights_off: f64,

@@ -112,7 +112,7 @@ async fn weighted() -> f64 {
             executor.spawn(tenant, future).expect("there is room");
         }
     }
-    // The previous scenario's executor keeps running on this thread.
+    // The previous scenario's executor is still running on this thread during this measurement.
     actix_rt::time::sleep(LASTS).await;
     let all: f64 = used.values().map(|used| used.get().as_secs_f64()).sum();
     let weights = f64::from(WEIGHTS.iter().sum::<u32>());

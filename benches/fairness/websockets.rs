@@ -52,7 +52,7 @@ pub(crate) async fn measure(server: Server) -> Measured {
             });
         }
     });
-    // One thread of clients for each tenant; the server's thread is this one.
+    // Each tenant's clients run on a thread of their own. The server runs on the current thread.
     let idle = in_a_thread(move || requests(addr)).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let over = is_over.clone();

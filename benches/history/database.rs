@@ -75,8 +75,8 @@ impl<'a> Database<'a> {
         if self.server.is_none() {
             return ["jobs", "job_states"].into_iter().for_each(fill);
         }
-        // Leave no free space in the copied pages. New jobs have shorter rows that would fit there,
-        // whereas a real history has long since filled that space.
+        // Leave no free space in the pages of the copied jobs. Otherwise the shorter rows of new
+        // jobs would fit there, whereas in a real history that space was filled long ago.
         let fillfactor = self.number(
             "SELECT option_value FROM pg_class, pg_options_to_table(reloptions)
             WHERE oid = 'meshwork.job_states'::regclass AND option_name = 'fillfactor'",
@@ -113,9 +113,11 @@ impl<'a> Database<'a> {
         self.server.inspect(|_| drop(self.ask("VACUUM ANALYZE")));
     }
 
-    /// Empties the kernel's cache of the files, which leaves the database only its own buffers.
+    /// Evicts the database's files from the kernel's page cache, so that only the database's own
+    /// buffers stay warm.
     ///
-    /// No node may be running, because closing a file drops this process's locks on it.
+    /// Do not call this while a node is running, because closing a file drops this process's locks
+    /// on it.
     pub(crate) fn evict(&self) {
         self.server.inspect(|_| drop(self.ask("CHECKPOINT")));
         evict(&self.folder);

@@ -1,8 +1,8 @@
 //! Compares a store that has 20,000,000 finished jobs with an empty one, on PostgreSQL and SQLite.
 //!
-//! Run with `cargo bench --bench history [-- postgres|sqlite --quick --json]`. It needs 20 GB in the
-//! temporary folder, and `--quick` stores 4,000,000 jobs instead. The JSON has the figures of PostgreSQL at
-//! the top, and the others under `sqlite`.
+//! Run with `cargo bench --bench history [-- postgres|sqlite --quick --json]`. It needs 20 GB in
+//! the temporary folder. With `--quick`, it stores only 4,000,000 jobs. The JSON has the figures
+//! for PostgreSQL at the top level, and those for SQLite under `sqlite`.
 //!
 //! The stores are measured alternately, each time with a cold page cache. The large store is
 //! measured twice: undisturbed, and while an extra node prunes it.
@@ -61,7 +61,8 @@ async fn start(db: &Database<'_>) -> Cluster {
 /// Starts a node that deletes the oldest `jobs`, and returns the node once pruning begins.
 async fn pruner(db: &Database<'_>, jobs: usize) -> Mesh {
     let age = Duration::from_millis(unix_ms() + 1_000 - db.number(OLDEST) as u64 - jobs as u64);
-    // The node is alone on its ring, so it prunes. It begins a second after its start.
+    // The node is the only member of its hash ring, so it is the node that prunes. Pruning begins
+    // one second after the node starts.
     let node = builder("pruner", &db.url)
         .slots(0)
         .retention(Retention::new().succeeded((jobs > 0).then_some(age)));
@@ -70,7 +71,8 @@ async fn pruner(db: &Database<'_>, jobs: usize) -> Mesh {
     node
 }
 
-/// Returns the jobs that a node deletes per second once it has been behind for a minute.
+/// Returns the number of jobs that a node deletes per second, once its pruning has had a backlog
+/// for a minute.
 async fn prune_rate(db: &Database<'_>, stored: usize) -> f64 {
     let node = pruner(db, stored).await;
     sleep(Duration::from_secs(60)).await;
@@ -82,7 +84,8 @@ async fn prune_rate(db: &Database<'_>, stored: usize) -> f64 {
     jobs / took.as_secs_f64()
 }
 
-/// Returns the p99 from enqueue to start at a steady rate, in milliseconds.
+/// Returns the p99 latency from enqueue to start, in milliseconds, for jobs that arrive at a steady
+/// rate.
 async fn p99_ms(cluster: &Cluster) -> f64 {
     let began = actix_rt::time::Instant::now();
     let call = async |n: u32| {
@@ -95,17 +98,18 @@ async fn p99_ms(cluster: &Cluster) -> f64 {
     waits[waits.len() * 99 / 100] as f64 / 1e3
 }
 
-/// Returns the jobs per second, the server's CPU time per job in microseconds, and the p99.
+/// Returns the jobs per second, the server's CPU time per job in microseconds, and the p99 start
+/// latency in milliseconds.
 async fn measure_round(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 3] {
     let (cluster, share) = (start(db).await, usize::from(prunes));
     cluster.backlog(0..2_000, order).await;
     let (node, before) = (pruner(db, share * JOBS).await, cpu());
     let rate = cluster.backlog(0..JOBS, order).await;
-    // The rest of the pruning counts towards the CPU time.
+    // Wait for the pruning to finish, so that all of it counts towards the CPU time.
     sleep(Duration::from_secs(4 * share as u64)).await;
     let cpu_us = (cpu() - before) * 1e6 / JOBS as f64;
     node.shutdown(Duration::ZERO).await;
-    // One round of pruning deletes the jobs of a minute.
+    // One round of pruning deletes one minute's worth of jobs.
     let node = pruner(db, share * 60 * STEADY_PER_S as usize).await;
     let p99 = p99_ms(&cluster).await;
     node.shutdown(Duration::ZERO).await;

@@ -1,4 +1,5 @@
-//! Measures the two costs of rollups, which are too small to show in a comparison of throughputs.
+//! Measures the cost of rollups: recording each job in memory, and writing the rollups to the
+//! store. Both are too small to show in a comparison of throughputs.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

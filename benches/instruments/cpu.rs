@@ -34,7 +34,8 @@ impl ServerCpu {
                 .filter(|&pid| Stat::read(pid).is_some_and(|stat| stat.parent == self.postmaster))
                 .filter_map(run_time)
                 .sum();
-            // A child that was reaped during the scan may be missing from both terms.
+            // Scan again if a child exited meanwhile, because its time may be missing from both
+            // `running` and `before`.
             if reaped() == Some(before) {
                 return Ok(running + before);
             }

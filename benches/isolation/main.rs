@@ -1,8 +1,8 @@
 //! Measures how much one tenant's flood delays another tenant in an actix-web server.
 //!
 //! Run with `cargo bench --bench isolation [-- --json]`. It takes about 50 seconds. The server has
-//! one worker and listens on loopback. One thread floods it as one tenant, while a *bystander* of
-//! another tenant times one exchange after another, with a pause of 2 ms between them.
+//! one worker and listens on loopback. One thread floods it as one tenant. Meanwhile a client of
+//! another tenant, the *bystander*, times one round trip after another, 2 ms apart.
 //!
 //! - *requests*: 500 connections each keep a request in flight. A request takes 100 microseconds.
 //! - *empty requests*: like *requests*, but the handler does nothing, which shows the overhead.
@@ -168,8 +168,8 @@ fn measure(server: Running, load: Load, flooded: bool) -> Row {
     }
 }
 
-/// Returns each exchange's duration in milliseconds, and the number of flood units served ahead of
-/// it.
+/// Returns the duration of each round trip in milliseconds, and the number of the flood's requests,
+/// chunks or messages that were served ahead of it.
 fn sample(bystander: &mut Client, time: Duration) -> (Vec<f64>, Vec<u64>) {
     let end = Instant::now() + time;
     let (mut times_ms, mut ahead) = (Vec::new(), Vec::new());

@@ -21,7 +21,7 @@ pub(crate) const MESSAGE_BYTES: usize = 32;
 /// A client's frame: two bytes of header, four of mask, and the message.
 pub(crate) const FRAME_BYTES: usize = 6 + MESSAGE_BYTES;
 
-/// The requests, chunks and messages that the flooding tenant has been served.
+/// The number of requests, chunks and messages that have been served to the flooding tenant.
 pub(crate) static UNITS: AtomicU64 = AtomicU64::new(0);
 /// The value of [`UNITS`] when the bystander was last served.
 pub(crate) static UNITS_AT_BYSTANDER: AtomicU64 = AtomicU64::new(0);
@@ -105,7 +105,8 @@ impl Running {
     }
 
     pub(crate) fn stop(self) {
-        // The call sends the command; the future would only wait.
+        // Calling `stop` already sends the command. The returned future would only wait for the
+        // server to stop.
         drop(self.handle.stop(false));
         self.thread.join().expect("the server stops");
     }
@@ -150,7 +151,7 @@ async fn download(request: HttpRequest, chunks: web::Path<usize>) -> HttpRespons
 }
 
 /// Echoes frames as an app on actix-ws does: a spawned task reads the request's payload, and sends
-/// frames to the response's body through a channel. The handshake omits the key.
+/// frames to the response's body through a channel. The handshake omits the WebSocket key.
 async fn socket(request: HttpRequest, mut payload: web::Payload) -> HttpResponse {
     let work = worker_for(&request, Duration::from_micros(20));
     let (sender, mut echoes) = tokio::sync::mpsc::channel(32);

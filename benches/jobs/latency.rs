@@ -70,7 +70,7 @@ async fn node(
         .expect("a node")
 }
 
-/// Two nodes that know each other.
+/// Starts two nodes, and waits until each knows the other.
 async fn pair(fresh: &mut TempStore) -> ([Mesh; 2], mpsc::UnboundedReceiver<Start>) {
     let (told, starts) = mpsc::unbounded_channel();
     let here = node(fresh, "here", &[], told.clone()).await;
@@ -82,7 +82,7 @@ async fn pair(fresh: &mut TempStore) -> ([Mesh; 2], mpsc::UnboundedReceiver<Star
 }
 
 /// Returns the median and p99 microseconds from an enqueue on one node to the start on an idle node
-/// that owns the key.
+/// that owns the job's routing key.
 pub(crate) fn started_by_key_owner(kind: Kind) -> [f64; 2] {
     System::new().block_on(async {
         let mut fresh = kind.fresh();
@@ -91,7 +91,8 @@ pub(crate) fn started_by_key_owner(kind: Kind) -> [f64; 2] {
         let keys = keys.filter(|key| here.hash_ring().owner_of(key) == Some(there.id()));
         let mut took = Vec::new();
         for key in keys.take(STARTS) {
-            // Otherwise a faster outcome would make the next job wait longer for its nudge.
+            // Wait out the minimum interval between nudges. Otherwise, the sooner a job finished,
+            // the longer the next job would wait for its nudge.
             actix_rt::time::sleep(2 * NUDGE_PAUSE).await;
             let job = ReportStart { sent_us: now_us(), work_ms: 0 };
             let ticket = here.enqueue(Enqueue::new(&job).key(&key)).await.expect("there is room");

@@ -138,7 +138,8 @@ pub(crate) fn runs(run: impl AsyncFn() -> f64) -> f64 {
     median((0..RUNS).map(|_| System::new().block_on(run())))
 }
 
-/// Runs `work` a total of `jobs` times across `callers` closed loops, and returns the rate.
+/// Runs `work` a total of `jobs` times in `callers` concurrent loops, and returns the calls per
+/// second.
 async fn all(callers: usize, jobs: usize, work: impl AsyncFn()) -> f64 {
     let each = jobs.div_ceil(callers);
     let began = Instant::now();

@@ -1,4 +1,4 @@
-//! Measures the share of keyed jobs that run on the key's owner.
+//! Measures the share of jobs with a routing key that run on the node that owns the key.
 //!
 //! Four nodes with 8 slots share a PostgreSQL database, so random placement would score 25 %. Each
 //! job has one of 10,000 keys at random, and takes 50 to 150 ms.
@@ -21,7 +21,8 @@ const SLOTS: usize = 8;
 /// The jobs per second that keep every slot busy.
 const CAPACITY: f64 = (NODES * SLOTS) as f64 * 10.0;
 
-/// The name of each load, its share of [`CAPACITY`], its jobs, and the target in percent.
+/// For each load: its name, its share of [`CAPACITY`], its number of jobs, and the target
+/// percentage of jobs that run on their key's owner.
 const LOADS: [(&str, Option<f64>, usize, u32); 3] = [
     ("light load", Some(0.1), 200, 98),
     ("half load", Some(0.5), 800, 85),
@@ -116,7 +117,8 @@ impl Bench {
         let (mut at, mut commands) = (Instant::now(), Vec::new());
         let batch = match (way, share) {
             (_, None) => jobs,
-            // A process and a connection per job would overload a small machine at this rate.
+            // Enqueue ten jobs per command. At this rate, a process and a connection per job would
+            // overload a small machine.
             (EnqueueMethod::CommandLine, Some(0.5..)) => 10,
             _ => 1,
         };
@@ -167,7 +169,8 @@ impl Bench {
         self.client.execute(enqueue, &[&keys, &ms]).await.expect("it enqueues");
     }
 
-    /// Sums the jobs that succeeded, the keyed jobs that started, and those on their owner.
+    /// Returns three counts, summed over the nodes: jobs that succeeded, keyed jobs that started,
+    /// and keyed jobs that started on their key's owner.
     fn counters(&self) -> [u64; 3] {
         self.nodes.iter().map(Mesh::metrics).fold([0; 3], |[done, started, hits], it| {
             [done + it.jobs_succeeded, started + it.keyed_jobs, hits + it.keyed_jobs_on_owner]

@@ -1,5 +1,6 @@
-//! Measures what an unreached mesh-wide limit costs, how fully a reached one is used, and whether
-//! its backlog delays other jobs. Each run has four nodes with eight slots each.
+//! Measures mesh-wide limits: the overhead of a limit that is never reached, how fully jobs use a
+//! limit that is reached, and whether the jobs that wait for a limit delay other jobs. Each run has
+//! four nodes with eight slots each.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 const NODES: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
-/// How long a reached limit is observed.
+/// The duration of a measurement of jobs that have reached their limit.
 const WINDOW: Duration = Duration::from_secs(3);
 const CONCURRENCY: u32 = 2;
 const RATE: u32 = 200;
@@ -50,7 +51,7 @@ fn job(ms: u64) -> Enqueue<TimedJob> {
     Enqueue::new(&TimedJob { ms, is_recorded: false })
 }
 
-/// Nodes on a new database: in `server`, or else in a SQLite file.
+/// Nodes that share a new PostgreSQL database or SQLite file.
 struct Bench {
     nodes: Cluster,
     runs: Arc<Runs>,
@@ -83,7 +84,8 @@ impl Bench {
         Self { nodes, runs, _folder: folder }
     }
 
-    /// Watches the nodes' counters, because awaiting outcomes would query the database.
+    /// Waits until `jobs` jobs have succeeded. Polls the nodes' counters, because awaiting outcomes
+    /// would query the database.
     async fn finish(&self, jobs: usize) {
         let done = || self.nodes.iter().map(|node| node.metrics().jobs_succeeded).sum::<u64>();
         let deadline = Instant::now() + 120 * SECOND;
@@ -108,14 +110,16 @@ struct Row {
     /// Throughput under each of the [`unreached`] limits, relative to jobs without a limit.
     unreached_10ms: [f64; 3],
     unreached_noop: [f64; 3],
-    /// The share of a reached limit that is used, on an idle mesh and beside an unlimited backlog.
+    /// The utilization of a concurrency limit that has a backlog: on an otherwise idle mesh, and
+    /// beside a backlog of jobs without a limit.
     concurrency_use: [f64; 2],
     concurrency_peak: usize,
     rate_use: f64,
     /// The largest number of starts in excess of the rate, over any interval. The limit allows
     /// [`BURST`].
     rate_excess: f64,
-    /// The median time to enqueue and run another job, without and with a backlog at a limit.
+    /// The median time to enqueue and run a job with another limit key, without and with a backlog
+    /// of jobs that wait for their limit.
     bystander_ms: [f64; 2],
 }
 
@@ -155,7 +159,8 @@ async fn unreached_ratios(
     ratios.map(median)
 }
 
-/// Runs a backlog of 50 ms jobs with one key, followed by `others` without a key.
+/// Runs a backlog of 50 ms jobs that share one limit key, followed by `others` jobs without a limit
+/// key.
 async fn reached(server: Option<&Server>, limit: Limit, others: usize) -> Vec<(Instant, Instant)> {
     let cluster = Bench::start(server, Some(("partner/*".into(), limit))).await;
     let limited = |_| Enqueue::new(&TimedJob { ms: 50, is_recorded: true }).limit("partner/acme");
@@ -179,7 +184,8 @@ fn peak(runs: &[(Instant, Instant)]) -> usize {
     runs.iter().map(|(began, _)| running(*began)).max().unwrap_or(0)
 }
 
-/// Returns the highest level of a bucket that each start fills and the rate drains.
+/// Returns the largest number of starts in excess of the rate. This is the highest level of a leaky
+/// bucket that gains one unit per start and drains at `RATE`.
 fn rate_excess(runs: &[(Instant, Instant)]) -> f64 {
     let (mut level, mut highest, mut last) = (0.0_f64, 0.0_f64, runs[0].0);
     for (began, _) in runs {

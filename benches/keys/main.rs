@@ -12,7 +12,8 @@ use std::process::ExitCode;
 use meshwork_bench_support::report;
 use serde_json::{Map, Value};
 
-/// A part prints its table and returns its figures. Its argument is whether `--quick` was given.
+/// One part of the benchmark, which prints its table and returns its figures. Its argument is
+/// whether `--quick` was given.
 type Part = fn(bool) -> Value;
 
 const PARTS: &[(&str, Part)] =

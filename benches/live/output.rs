@@ -1,6 +1,7 @@
 //! Measures the delay and the cost of jobs' output, and the load of idle readers.
 //!
-//! The readers are on a node without slots, so each item comes from one of the two other nodes.
+//! The readers are on a node that runs no jobs, so each output item comes from one of the two other
+//! nodes.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -22,12 +23,13 @@ use tokio_postgres::{Client, NoTls};
 const JOBS: u32 = 100;
 const EMIT_EVERY: Duration = Duration::from_millis(20);
 const ITEMS_PER_JOB: u32 = 250;
-/// The connections that share the baseline's inserts.
+/// The number of connections over which the baseline spreads its inserts.
 const POOL: u32 = 20;
 const READERS: usize = 1_000;
-/// One period of autovacuum and of the nodes' housekeeping.
+/// The duration of an idle measurement. It spans one period of autovacuum and of the nodes'
+/// housekeeping.
 const IDLE: Duration = Duration::from_secs(60);
-/// The time for the ring to settle, or for the readers' polls to slow down.
+/// The time to wait for the hash ring to stabilize, or for the readers' polls to slow down.
 const SETTLE: Duration = Duration::from_secs(5);
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -138,14 +140,15 @@ pub(crate) async fn streams(url: &str, it: &mut Figures) -> Result<()> {
     for _ in 0..3 {
         let noop = it.add("noop_ms", noop_ms(&cluster[1]).await?);
         let first = EPOCH.elapsed() + Duration::from_secs(1);
-        // The jobs are out of phase, as independent ones would be.
+        // Stagger the jobs, so that they emit at different moments, as independent jobs would.
         let jobs = (0..JOBS).map(|n| {
             cluster[1 + n as usize % 2].enqueue(Enqueue::new(&Emit(first + EMIT_EVERY * n / JOBS)))
         });
         let tickets = try_join_all(jobs).await?;
         let readers: Vec<_> =
             tickets.iter().map(|job| actix_rt::spawn(read(cluster[0].output(job, 0)))).collect();
-        // Reading the CPU time blocks the readers' thread, so it has to end before the first item.
+        // Read the CPU time shortly before the first item is emitted, because reading it blocks the
+        // readers' thread.
         sleep_until(*EPOCH + first - Duration::from_millis(100)).await;
         let (before, mut delays) = (cpu.read()?, Vec::<Duration>::new());
         for reader in readers {

@@ -1,4 +1,5 @@
-//! A Redis server on loopback, and as much of its protocol (RESP) as one channel of JSON messages needs.
+//! A Redis server on loopback, and a minimal client for its protocol (RESP) that supports one
+//! channel of JSON messages.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -68,7 +69,8 @@ impl Connection {
         Ok(self.socket.flush().await?)
     }
 
-    /// Reads a reply or a message, and returns its last element. Compact JSON has no line breaks.
+    /// Reads a reply or a message, and returns its last element. Reading by lines works because
+    /// compact JSON has no line breaks.
     pub(crate) async fn read(&mut self) -> Result<&str> {
         let elements: usize = self.read_line().await?.strip_prefix('*').unwrap_or("0").parse()?;
         for _ in 0..elements {

@@ -1,4 +1,4 @@
-//! Compares topics with Redis, and floods one.
+//! Compares topics with Redis, and measures the effects of flooding a topic.
 //!
 //! The first node publishes, and the other three subscribe. With both systems, the publisher and the
 //! subscribers run on the main thread, and a message is decoded once per node.
@@ -20,9 +20,9 @@ use tokio::sync::broadcast;
 use crate::redis::{Connection, Redis};
 
 const SUBSCRIBERS: usize = 1_000;
-/// The messages of one round. They fit into a subscriber's backlog, so none is missed.
+/// The number of messages per round. They all fit into a subscriber's backlog, so none is missed.
 const BURST: usize = 2_000;
-/// Longer than the default lease term.
+/// The duration of a flood. It is longer than the default lease term.
 const FLOOD: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -70,7 +70,8 @@ async fn publish(node: &Mesh, topic: &Topic<Line>, lines: &[Line]) -> Result<()>
     Ok(())
 }
 
-/// Returns the microseconds from publishing to receiving. A pause lets all threads fall asleep first.
+/// Returns the microseconds from publishing to receiving. If `pause` is set, waits that long first,
+/// so that all threads are asleep.
 async fn delay(
     pause: Option<Duration>,
     subscriber: &mut impl Subscriber,

@@ -30,11 +30,11 @@ use self::statements::{Measured, WorkSource};
 const NODES: usize = 64;
 /// The number of convergence runs.
 const CONVERGENCE_RUNS: usize = 10;
-/// A run that takes longer has failed.
+/// A convergence run that takes longer than this has failed.
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(12);
 /// The number of bursts for measuring the time to the first steal.
 const BURSTS: usize = 21;
-/// Demo runs of each kind.
+/// The number of demo runs for each set of flags.
 const DEMO_RUNS: usize = 3;
 
 /// Maps a number of nodes to a figure.
@@ -56,7 +56,7 @@ struct Report {
     steal_load_age_p50_ms: f64,
     steal_load_age_p99_ms: f64,
     by_nodes: Costs,
-    /// The relative throughput with 10 and with 100 dashboard readers.
+    /// The throughput with 10 and with 100 dashboard readers, relative to no dashboard.
     watched_throughput: [f64; 2],
     watched_throughput_saturated: [f64; 2],
 }
@@ -227,7 +227,7 @@ async fn first_steals() -> Vec<f64> {
     }
     let mut times = Vec::new();
     for burst in 0..BURSTS {
-        // Wait until all nodes are idle and have registered their lifelines.
+        // Wait until all nodes are idle and have asked their peers to notify them of new work.
         tokio::time::sleep(Duration::from_millis(700)).await;
         let busy = &nodes[burst % nodes.len()];
         let others = nodes.iter().filter(|node| node.id() != busy.id());

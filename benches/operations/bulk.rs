@@ -17,13 +17,14 @@ use crate::http;
 pub(crate) struct Action {
     action: &'static str,
     seconds: f64,
-    /// The number of responses, each of which advances the page's progress bar.
+    /// The number of HTTP responses, each of which advances the dashboard's progress bar.
     responses: usize,
     /// The median, 99th percentile and maximum of the time from a job's enqueue to its outcome.
     job_ms: [f64; 3],
 }
 
-/// Applies `action` to the jobs of the queue, as the page does. Returns the number of responses.
+/// Applies `action` to the jobs of the queue `imports`, as the dashboard does. Returns the number
+/// of responses.
 async fn apply(page: SocketAddr, action: &str, status: &str, expected: u64) -> usize {
     let filter = json!({ "queue": "imports", "status": [status] });
     let (mut cursor, mut changed, mut responses) = (Value::Null, 0, 0);

@@ -1,8 +1,10 @@
-//! Copies the rows of the flow with the unique key `model`, and of the actor `account/model`.
+//! Fills a store with copies of the database rows of two originals: the flow with the unique key
+//! `model`, and the actor `account/model`.
 
 use crate::database::{DATABASE, Database};
 
-/// A table, the condition for the model's rows, and the columns that differ in the copy number `i`.
+/// A table's name, the condition that selects the original's rows, and the columns that get other
+/// values in copy number `i`.
 type Table<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 
 const UNIQUE: (&str, &str) = ("unique_key", "'order-' || i");
@@ -75,7 +77,7 @@ pub(crate) fn fill(database: &Database, copies: u64) {
                     insert(table, &columns, &model, copies)
                 ));
             }
-            // Otherwise autovacuum would catch up during the measurements.
+            // Vacuum now, or autovacuum would run during the measurements.
             ask("VACUUM ANALYZE");
             ask("CHECKPOINT");
         }

@@ -20,7 +20,8 @@ pub(crate) enum Database {
     Postgres(Server),
 }
 
-/// Selects the job with the number `i`, from a relation `numbers`. Both databases accept the text.
+/// Returns a query that generates one job for each number `i` in the relation `numbers`. It is
+/// valid in both SQLite and PostgreSQL.
 fn history(schema: &str, bulk_until: u64) -> String {
     let finished_ms = unix_ms() - 600_000;
     format!(
@@ -98,7 +99,7 @@ impl Database {
         }
     }
 
-    /// Returns the CPU time of the server's processes for the open connections.
+    /// Returns the CPU time of the PostgreSQL processes that serve the open connections.
     pub(crate) fn server_cpu(&self) -> Duration {
         let Self::Postgres(server) = self else { return Duration::ZERO };
         let backends = format!("SELECT pid FROM pg_stat_activity WHERE datname = '{DATABASE}'");
@@ -150,7 +151,7 @@ impl Database {
                     history("meshwork.", first + bulk_jobs - 1),
                     inserts("meshwork.", id, state_key, "OVERRIDING SYSTEM VALUE"),
                 );
-                // Otherwise autovacuum would catch up during the measurements.
+                // Vacuum now, or autovacuum would run during the measurements.
                 for script in [&script, "VACUUM ANALYZE", "CHECKPOINT"] {
                     server.ask(DATABASE, script);
                 }

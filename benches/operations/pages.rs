@@ -1,7 +1,7 @@
 //! Times the requests behind the pages of actors and flows, on a store that is full of both.
 //!
-//! One real flow and one real actor are copied by SQL. The other flow has 10,000 children in a paused
-//! queue, and the other actor has a timer and 1,000 messages in that queue.
+//! One real flow and one real actor are copied many times by SQL. A second flow has 10,000 children
+//! in a paused queue, and a second actor has a timer and 1,000 messages in that queue.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Measures the cost of ten open dashboard pages, plus a scrape of each node every 5 s.
 //!
-//! The throughput of no-op jobs varies by far more than that cost from one second to the next. One mesh
-//! therefore runs jobs without a break, and the viewers send each second's requests at once. The nodes'
-//! reads and counts for the overview are confined to the same short slice, and keep their usual frequency.
-//! The cost is the shortfall in jobs during that slice, compared with the time before and after it.
+//! The throughput of no-op jobs varies by far more than that cost from one second to the next. One
+//! mesh therefore runs jobs without a break, and the viewers send each second's requests together
+//! in one short interval, the *watched slice*. The reads and counts that nodes make for the
+//! overview keep their usual frequency, but also happen only in that slice. The cost is the
+//! shortfall in jobs during the slice, compared with the time before and after it.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -23,14 +24,15 @@ use crate::http;
 const PAGES: usize = 10;
 /// How often an open page requests the overview.
 const REFRESH_S: usize = 2;
-/// Three of the pages show these lists, and reload them as often as a scrape happens.
+/// Three of the open pages show these job lists, and reload them every `SCRAPE_S` seconds.
 const LISTS: [&str; 3] = [
     "GET /api/v1/jobs",
     "GET /api/v1/jobs?status=dead",
     "GET /api/v1/jobs?status=due&queue=exports",
 ];
 const SCRAPE_S: usize = 5;
-/// The shortest watched slice. A count or a slow request extends it.
+/// The minimum length of a watched slice, the interval in which viewers are active. A count of the
+/// store's jobs or a slow request extends it.
 const WATCHED: Duration = Duration::from_millis(250);
 /// The pause between watched slices. On average, a slice and a pause add up to one second.
 const PAUSE_MS: RangeInclusive<u64> = 500..=1_000;
@@ -83,7 +85,7 @@ impl Slice {
     }
 }
 
-/// The effect of viewers on the growth of a reading. All fields are per second.
+/// The effect of viewers on the growth of a counter. All fields are per second.
 struct Effect {
     unwatched: f64,
     added: f64,
@@ -92,7 +94,7 @@ struct Effect {
 }
 
 async fn effect(cluster: &Dashboards, seconds: usize, reading: impl Fn() -> f64) -> Effect {
-    // Nodes take a few seconds to start and to return the space of deleted jobs.
+    // Warm up: nodes take a few seconds to start, and to free the disk space of deleted jobs.
     for nth in 0..seconds.min(WARM_UP_S) {
         tokio::join!(watch(cluster, nth), sleep(Duration::from_secs(1)));
     }
@@ -108,7 +110,8 @@ async fn effect(cluster: &Dashboards, seconds: usize, reading: impl Fn() -> f64)
         let sum = |of: fn(&Slice) -> f64| slices.iter().map(of).sum::<f64>();
         sum(|it| it.growth) / sum(|it| it.seconds)
     };
-    // Each watched slice carries one second of the viewers' work, and is compared with its neighbours.
+    // Each watched slice contains one second's worth of the viewers' work, and is compared with the
+    // pauses before and after it.
     let excess = |(it, around): (&Slice, &[Slice])| it.growth - it.seconds * rate(around);
     let excess: Vec<f64> = watched.iter().zip(pauses.windows(2)).map(excess).collect();
     let n = excess.len() as f64;

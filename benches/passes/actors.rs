@@ -17,7 +17,7 @@ use crate::common::echo::ECHO;
 use crate::common::shared_directory;
 use crate::worker::Role;
 
-/// Passes submitted one after another in a round.
+/// The number of passes that are submitted one at a time in a round.
 const SINGLES: usize = 2_000;
 /// The number of batches in a round.
 const BATCHES: usize = 4_000;

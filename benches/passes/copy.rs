@@ -1,4 +1,5 @@
-//! Compares sending 64 KiB between processes as passes with a hand-written copy between threads.
+//! Compares two ways to transfer 64 KiB: as a pass between processes, and with a hand-written copy
+//! between threads.
 //!
 //! The hand-written version shares [`DEPTH`] buffers between two threads, each buffer with a word
 //! that marks its current owner. One thread copies in and the other copies out. Both versions make

@@ -15,7 +15,7 @@ use crate::worker::Role;
 /// The number of timed batches of back-to-back round trips.
 const BATCHES: usize = 100;
 const BATCH: u64 = 1_000;
-/// How long an idle worker is watched.
+/// How long the CPU use of an idle worker is measured.
 const WATCHED: Duration = Duration::from_secs(5);
 /// The number of passes that the worker runs before it goes idle.
 const WARM_UP: u64 = 50_000;

@@ -5,7 +5,8 @@
 //! that run this same program.
 //!
 //! The floors (hardware baselines) and the results compared with them are measured on two pinned
-//! CPUs, in both placements. The benchmark fails if a result is faster than its floor.
+//! CPUs, which the client and the worker regularly swap. The benchmark fails if a result is faster
+//! than its floor.
 
 mod actors;
 mod common;
@@ -53,8 +54,8 @@ struct Report {
     actor_batch_per_s: f64,
     failover_ms: f64,
     copy_ratio_64k: f64,
-    /// This and the next two fields are median ratios of a round trip to its floor from the same
-    /// round.
+    /// This and the next two fields are median ratios of a round-trip time to its hardware baseline
+    /// from the same round.
     depth1_over_floor: f64,
     idle_spin_over_floor: f64,
     idle_sleep_over_floor: f64,
@@ -86,8 +87,8 @@ struct ExtraFigures {
     passes_64k_per_s: f64,
 }
 
-/// Round trips and their floors. They are measured together, because a hypervisor may move the
-/// virtual CPUs.
+/// Round-trip times and their hardware baselines. They are measured together, because a hypervisor
+/// may move the virtual CPUs between measurements.
 struct RoundTrips {
     floors: Floors,
     depth1_ns: f64,
@@ -230,7 +231,7 @@ fn count() -> Option<Counted> {
     })
 }
 
-/// Returns `None`, because only x86-64 instructions are decoded.
+/// Returns `None`, because counting needs an instruction decoder, which exists only for x86-64.
 #[cfg(not(target_arch = "x86_64"))]
 fn count() -> Option<Counted> {
     None

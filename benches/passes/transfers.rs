@@ -1,9 +1,9 @@
 //! Counts the machine-independent costs of a pass: cache line transfers and locked instructions.
 //!
-//! One process alternates between the production client and worker code and is single-stepped.
-//! Every access to the pass file is decoded, including prefetches. An access counts as a transfer
-//! if the other side touched that line last, unless both sides have only read it since it was
-//! written. The first access to a line also counts.
+//! One process alternates between the production code of the two sides, client and worker, and is
+//! single-stepped. Every access to the pass file is decoded, including prefetches. An access counts
+//! as a transfer if the other side touched that cache line last, except for a read of a line that
+//! both sides already share. The first access to a line also counts.
 //!
 //! In each iteration, the worker runs 16 passes, and the client collects and submits as many as it
 //! can. A side that finds no work polls once. Concurrent sides would also poll in the middle of
@@ -34,8 +34,9 @@ use nix::unistd::Pid;
 const LINE_BYTES: u64 = 64;
 const WORKER_BATCH: u32 = 16;
 
-/// The passes that run untraced, which is more than one lap of the ring. `WARM_UP` passes are then
-/// single-stepped to learn each cache line's owner, before `COUNTED` passes are measured.
+/// The number of passes that run before tracing begins, enough for more than one lap of the
+/// shared-memory ring. `WARM_UP` passes are then single-stepped to learn each cache line's owner,
+/// before `COUNTED` passes are measured.
 const UNTRACED: u32 = 20_480;
 const WARM_UP: u32 = 128;
 const COUNTED: u32 = 128;
@@ -46,7 +47,7 @@ const SWITCH_TO_WORKER: Signal = Signal::SIGUSR2;
 const COUNT: Signal = Signal::SIGALRM;
 const END: Signal = Signal::SIGTERM;
 
-/// Far more instructions than even an unoptimized build needs.
+/// The maximum number of instructions to single-step. Even an unoptimized build needs far fewer.
 const STEPS_MAX: u32 = 20_000_000;
 
 /// The mean counts per pass.
@@ -59,8 +60,8 @@ pub(crate) struct Counts {
 
 /// Runs the traced process: echoes passes of 48 bytes, with `depth` in flight.
 pub(crate) fn play(directory: &Path, depth: u32) {
-    // At depth 1, the warm-up must cover a lap of the ring, so that the last user of each cache
-    // line is known.
+    // The ring is kept small: even with one pass in flight, the warm-up must cover a lap of it, so
+    // that the last user of each cache line is known.
     let geometry = Geometry { clients: 1, slots_per_client: depth.max(64), ..Geometry::default() };
     let (host, registry) =
         (PassHost::open(directory, Some(geometry)).expect("a directory"), PassRegistry::new());
@@ -97,7 +98,7 @@ pub(crate) fn play(directory: &Path, depth: u32) {
     say(END);
 }
 
-/// Steps through a command that calls [`play`].
+/// Single-steps a command that calls [`play`], and returns the counts per pass.
 pub(crate) fn count(command: &mut Command) -> Counts {
     let mut child = command.spawn().expect("this program can be started again");
     let pid = Pid::from_raw(child.id() as i32);
@@ -175,8 +176,9 @@ impl Tracer {
         true
     }
 
-    /// Makes `clock_gettime` return zero. Single-stepping is so slow that work due ten times per
-    /// second would otherwise run every few passes, instead of once in a million.
+    /// Makes `clock_gettime` return zero. Periodic work that is due ten times per second normally
+    /// runs once in a million passes. Single-stepping is so slow that, with a real clock, it would
+    /// run every few passes.
     fn stop_the_clock(&self, at: user_regs_struct) {
         for word in [at.rsi, at.rsi + 8] {
             ptrace::write(self.pid, word as *mut c_void, 0).expect(STOPPED);

@@ -21,7 +21,7 @@ pub(crate) const BUSY: &str = "busy";
 /// hangs. A later attempt returns its start time.
 pub(crate) const HANG: &str = "hang";
 
-/// Longer than any run of the benchmark.
+/// How long a hanging closure sleeps. This is longer than any run of the benchmark.
 const UNTIL_KILLED: Duration = Duration::from_secs(3_600);
 
 const WORKER: &str = "--worker";

@@ -1,8 +1,9 @@
 //! Runs the headline workloads alternately with this source tree and with an earlier release.
 //!
 //! Run with `cargo bench --bench releases [-- WORKLOAD.. --against=COMMIT --rounds=N --json]`. Each
-//! figure, the ratio too, is the median of its rounds. Every run has its own process and database. The
-//! earlier release is exported with git and built in `target/releases`, which takes several minutes once.
+//! figure, including the ratio, is the median of its rounds. Every run has its own process and
+//! database. The earlier release is exported with git and built in `target/releases`, which takes
+//! several minutes the first time.
 //!
 //! `--profile` adds a run of this tree, and prints the SQL functions in which the server spent most time.
 
@@ -15,10 +16,10 @@ use meshwork_bench_support::report;
 use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
-/// The newest release.
+/// The commit of the newest release, which is the default for `--against`.
 const PREVIOUS: &str = "c8962690";
 
-/// The name of each workload in `workloads.rs`, and its figure.
+/// The name of each workload in `workloads.rs`, and a description of the figure that it prints.
 const WORKLOADS: [(&str, &str); 17] = [
     ("quiet-tenant", "a quiet tenant's job beside a backlog, SQLite, ms"),
     ("sqlite", "no-op jobs per second, SQLite"),
@@ -39,7 +40,8 @@ const WORKLOADS: [(&str, &str); 17] = [
     ("sql-flushes", "WAL flushes per 100 jobs from those clients"),
 ];
 
-/// The workloads that are also compared with plain jobs, which run again in each of their rounds.
+/// The workloads that are also compared with jobs without options. For that, each of their rounds
+/// also runs the `postgres` workload.
 const WITH_OPTIONS: [&str; 4] =
     ["serial-keys", "unreached-keys", "unreached-rate", "unreached-handler"];
 
@@ -88,7 +90,8 @@ fn build(tree: &Path, packages: &[&str]) -> PathBuf {
     // With a shared target folder, cargo would confuse the crates of the two trees.
     cargo.current_dir(tree).arg("bench").arg("--target-dir").arg(tree.join("target"));
     cargo.args(packages).args(["--bench", "workloads", "--no-run"]);
-    // Build scripts watch some of the variables that cargo sets for a benchmark, and would run again.
+    // Remove the variables that cargo has set for this benchmark. Build scripts watch some of them,
+    // and would run again if the nested cargo inherited them.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
         {
@@ -164,7 +167,8 @@ fn main() -> ExitCode {
             };
             let figures: Vec<[f64; 2]> = (0..rounds).map(round).collect();
             let [previous, current] = [0, 1].map(|nth| median(figures.iter().map(|it| it[nth])));
-            // The machine's speed changes less within a round than between rounds.
+            // Take the ratio within each round, because the machine's speed changes less within a
+            // round than between rounds.
             let ratio = median(figures.iter().map(|[previous, current]| current / previous));
             let of_plain = (!shares.is_empty()).then(|| median(shares));
             let share = of_plain.map(|it| format!("{it:>10.2}")).unwrap_or_default();

@@ -71,7 +71,8 @@ impl Cluster {
         }
     }
 
-    /// Watches the nodes' counters, because awaiting outcomes would query the database.
+    /// Waits until `jobs` jobs have succeeded. Polls the nodes' counters, because awaiting outcomes
+    /// would query the database.
     async fn finish(&self, jobs: usize) {
         let done = || self.nodes.iter().map(|node| node.metrics().jobs_succeeded).sum::<u64>();
         let deadline = Instant::now() + Duration::from_secs(120);
@@ -82,7 +83,7 @@ impl Cluster {
     }
 
     async fn jobs_per_second(&self, jobs: usize, make: impl Fn(usize) -> Enqueue<Nap>) -> f64 {
-        // Each connection first has to plan its statements.
+        // Warm up, because each database connection first has to plan its statements.
         let warm_up = jobs / 10;
         self.enqueue(warm_up, &make).await;
         self.finish(warm_up).await;
@@ -92,7 +93,8 @@ impl Cluster {
         jobs as f64 / began.elapsed().as_secs_f64()
     }
 
-    /// Returns the utilization, in percent, of a limit with two permits by 50 ms jobs.
+    /// Runs 50 ms jobs under a concurrency limit of two, and returns the limit's utilization in
+    /// percent.
     async fn use_of_limit(self, target: LimitTarget) -> f64 {
         let cluster = self.limit(target, 2).await;
         cluster.enqueue(500, |_| job(50).tenant("acme").limit("acme")).await;
@@ -121,7 +123,8 @@ impl Cluster {
     async fn server_cpu(&self, jobs: usize, work: impl Future) -> f64 {
         sleep(Duration::from_secs(1)).await;
         let before = server_cpu_ns();
-        // This keeps any connections open, because only a live backend has a CPU time.
+        // Keep any connections that `work` returns open, because a backend's CPU time can be read
+        // only while it is alive.
         let _connections = work.await;
         self.finish(jobs).await;
         server_cpu_ns().saturating_sub(before) as f64 / 1e3 / jobs as f64

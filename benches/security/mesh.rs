@@ -61,8 +61,8 @@ impl SealedMesh {
     }
 }
 
-/// The modes in which a node sends plaintext and ciphertext. A node can switch between them without
-/// losing messages.
+/// The encryption mode in which a node sends plaintext, and the one in which it sends ciphertext. A
+/// node can switch between them without losing messages.
 pub(crate) const CLEAR_AND_SEALED: [Encryption; 2] = [Encryption::Accept, Encryption::Send];
 
 pub(crate) fn keyring(encryption: Encryption) -> Keyring {

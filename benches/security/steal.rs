@@ -38,7 +38,8 @@ async fn hold(_: Digest) -> Result<(), JobError> {
     std::future::pending().await
 }
 
-/// Returns the microseconds of a plaintext steal, and the ratio of an encrypted steal to it.
+/// Returns the duration of a plaintext steal in microseconds, and the duration of an encrypted
+/// steal relative to that.
 pub(crate) async fn compare() -> (f64, f64) {
     let cluster = SealedMesh::start(2, |n, node| {
         node.job(hold).slots(1).stealing(n == 0).buffer(8 * BATCH).steal_rate_limit(0)

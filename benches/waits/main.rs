@@ -107,14 +107,15 @@ async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<(
     Ok(())
 }
 
-/// Copies the rows of one waiting job a million times, and alternates between that database and an empty one.
+/// Compares the throughput of an empty database with that of one with a million waiting jobs, which
+/// are copies of one real job.
 async fn crowd(server: &Server, it: &mut Figures) -> Result<()> {
     let (empty, crowded) = (database(server), database(server));
     let clusters =
         [Cluster::start(&empty, register).await, Cluster::start(&crowded, register).await];
     let rate = async |nth: usize| clusters[nth].backlog(0..JOBS, |_| Enqueue::new(&NoOp)).await;
     let job = waiters(&clusters[1], 1).await?[0].id();
-    // Memory grows during the first rounds, with or without waiting jobs.
+    // Warm up, because memory use grows during the first rounds even without waiting jobs.
     for nth in [0, 1].repeat(9) {
         rate(nth).await;
     }

@@ -20,9 +20,10 @@ use crate::connect;
 
 const SLOTS: usize = 4;
 const LONG_JOB: Duration = Duration::from_secs(1);
-/// Two lease renewals of each node.
+/// How long the idle load is measured. Each node renews its lease twice in this time.
 const IDLE: Duration = Duration::from_secs(10);
-/// A cancellation takes a lease renewal, and a node sends at most one per second.
+/// The delay before each cancellation. A node learns of a cancellation by renewing its lease, which
+/// it does at most once per second.
 const BETWEEN_CANCELLATIONS: Duration = Duration::from_millis(1_050);
 
 static STARTED: LazyLock<Notify> = LazyLock::new(Notify::new);
@@ -56,8 +57,9 @@ async fn run(task: Task, cx: JobContext) -> Result<(), JobError> {
     Ok(())
 }
 
-/// Returns the median milliseconds from an enqueue, a signal and a cancellation to the job's outcome.
-/// `Mesh` and `Client` have the same methods, but no common trait.
+/// Returns three median latencies in milliseconds: from an enqueue, from a signal and from a
+/// cancellation to the job's outcome. This is a macro because `Mesh` and `Client` have the same
+/// methods, but no common trait.
 macro_rules! times {
     ($caller:expr) => {{
         let (caller, mut medians) = (&$caller, Vec::new());
@@ -89,7 +91,7 @@ macro_rules! times {
     }};
 }
 
-/// Returns the share of the slots' time that long jobs use if they all arrive at the first node.
+/// Returns the utilization of all nodes' slots when all long jobs are enqueued on the first node.
 async fn slot_use(workers: &[Mesh]) -> Result<f64> {
     let (rounds, began) = (4, Instant::now());
     let jobs = (0..rounds * SLOTS * workers.len()).map(|_| Enqueue::new(&Task::Sleep));

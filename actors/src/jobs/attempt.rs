@@ -44,7 +44,8 @@ pub struct Polling {
 
 impl Polling {
     fn begin(&self, now: Instant, Serial(serial): Serial) {
-        // `Release`: a thread that reads this serial also sees that the previous poll has ended.
+        // `Release` ordering ensures that a thread that reads this serial number also sees that the
+        // previous poll has ended.
         self.serial.store(serial, Ordering::Release);
         self.since_us.store(now.as_micros(), Ordering::Release);
     }
@@ -113,7 +114,8 @@ pub(crate) fn warn_of_long_poll(warnings: &Throttle, spec: &JobSpec, took: Durat
 pub(crate) fn executor_for(tenants: Arc<TenantOptionsMap>, metrics: &Metrics) -> FairExecutor {
     let options = ExecutorOptions {
         weight: Rc::new(move |tenant| tenants.of(tenant).share()),
-        // The node's job slots and turn slots already limit the number of futures.
+        // No bound is needed here: the node's slots for jobs and for actor turns already limit the
+        // number of futures.
         tenant_max: usize::MAX,
         max: usize::MAX,
         ..ExecutorOptions::default()
@@ -152,7 +154,8 @@ impl Default for DropTracker {
 }
 
 impl DropTracker {
-    /// Returns the value that a handler's task drops after the handler.
+    /// Returns a token for a handler's task. The task drops the token after it has dropped the
+    /// handler.
     pub(crate) fn token(&self) -> mpsc::Sender<()> {
         self.channel.0.clone()
     }
@@ -196,8 +199,8 @@ pub async fn run_attempt(handlers: Arc<Handlers>, attempt: Attempt, grace: Durat
     if let Some(output) = steps.output.get() {
         Box::pin(output.finish(matches!(end, AttemptEnd::Succeeded(_)))).await;
     }
-    // A sleep does not consume an attempt, even if the attempt timed out while the sleep waited for
-    // other steps.
+    // If the attempt timed out while a sleep was waiting for the flow's other steps, treat it as
+    // snoozed. A sleep must not consume an attempt.
     if matches!(end, AttemptEnd::TimedOut { .. })
         && let Some(snooze) = steps.get().and_then(|mut flow| flow.on_timeout.take())
     {

@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The maximum size of the log that is stored with a failed attempt, which is twice that of its error.
+/// The maximum size of the log that is stored with a failed attempt. It is twice the maximum size
+/// of the attempt's error message.
 const ATTEMPT_LOG_BYTES_MAX: usize = 8 << 10;
 
-/// Until a subscriber records events, attempts allocate no log.
+/// Whether attempts allocate a log. It stays `false` until a tracing subscriber is set up to record
+/// their events.
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
 tokio::task_local! {
@@ -15,7 +17,8 @@ tokio::task_local! {
     pub static CURRENT: Option<AttemptLog>;
 }
 
-/// The events of one attempt as JSON texts, and their size. Clones share them.
+/// The events of one attempt as JSON strings, and their total size in bytes. Clones share the same
+/// log.
 #[derive(Clone, Debug, Default)]
 pub struct AttemptLog(Arc<Mutex<(VecDeque<String>, usize)>>);
 

@@ -127,13 +127,14 @@ pub struct Setup {
     pub metrics: Arc<Metrics>,
     /// The cell in which the deque's length is published.
     pub load: Arc<LoadCell>,
-    /// The owner of each key, as a snapshot.
+    /// A snapshot of the hash ring, which maps each routing key to its owner.
     pub ring: Arc<ArcSwap<HashRing>>,
     /// A snapshot of the member table.
     pub table: Arc<ArcSwap<MemberTable>>,
     /// The default attempt limit of each handler.
     pub max_attempts: BTreeMap<HandlerName, u32>,
-    /// The store's notifications of jobs that no node has accepted, if it sends any.
+    /// The store's notifications about jobs that were inserted without going through a node. `None`
+    /// if the store sends no notifications.
     pub notices: Option<Notices>,
 }
 
@@ -143,15 +144,15 @@ pub struct Setup {
 pub struct DequeOwner {
     driver: Driver<Dispatcher>,
     setup: Setup,
-    /// The snapshot that the state machine received last.
+    /// The snapshot of the hash ring that was last passed to the state machine.
     ring: Arc<HashRing>,
     table: Arc<MemberTable>,
     generation: Option<Generation>,
-    /// The counters that the metrics already include.
+    /// The values of the dispatcher's counters when they were last added to the metrics.
     counted: DequeCounters,
     /// The jobs accepted in the current time slice.
     inserts: PendingInserts<EnqueueReplySender>,
-    /// Keeps a flood of failed inserts away from the lease keeper's arbiter.
+    /// Throttles reports of failed inserts, so that they cannot flood the lease keeper's arbiter.
     failures: Throttle,
     /// The events that the current dispatch has produced for `ActorHost`.
     host_events: Vec<HostEvent>,
@@ -205,7 +206,8 @@ impl DequeOwner {
                 return Box::pin(async { Err(error) });
             }
         };
-        // Release any displaced jobs to the store before the new ones are inserted.
+        // If the new jobs displaced others from the deque, release those to the store before the
+        // insert.
         self.dispatch(ctx);
         let (caller, accepted) = oneshot::channel();
         if self.inserts.push(plans, caller) {
@@ -312,7 +314,7 @@ impl Carrier for DequeOwner {
     }
 }
 
-/// Gives the machine the outcome of a store request when it arrives.
+/// Awaits a store request in the background, and passes its result to the state machine.
 fn answer(ctx: &FairContext<DequeOwner>, request: impl Future<Output = Input> + 'static) {
     let me = ctx.address();
     actix_rt::spawn(async move { me.do_send(Answered(request.await)) });

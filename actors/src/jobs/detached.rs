@@ -32,7 +32,7 @@ impl Placer {
         Self { origin: origin(), ring: HashRing::from_members(nodes, VIRTUAL_NODES) }
     }
 
-    /// Returns the owner that inserts the jobs, which has no lease.
+    /// Returns the placeholder owner under which the jobs are inserted. It has no lease.
     pub fn owner(&self) -> Owner {
         Owner { node: self.origin.clone(), generation: Generation::default() }
     }
@@ -44,7 +44,7 @@ impl Placer {
     /// Returns an [`EnqueueError`] if the job exceeds a limit.
     pub fn place(&self, request: UntypedEnqueue) -> Result<NewJob, EnqueueError> {
         let spec = checked_job(request.into_detached_job(&self.origin, unix_ms()))?;
-        // A job without a key is placed by its id.
+        // A job without a routing key is placed by its id.
         let owner = match &spec.key {
             Some(key) => self.ring.owner_of(key),
             None => self.ring.owner_of(&spec.id.to_string()),

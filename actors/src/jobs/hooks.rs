@@ -108,7 +108,8 @@ pub(super) struct HookGuard {
     has_ended: bool,
 }
 
-/// Runs an attempt between the `before` and `after` hooks. Used for attempts that no shard starts.
+/// Runs an attempt between the `before` and `after` hooks. Used for attempts that are not started
+/// by a shard.
 pub async fn hooked(
     hooks: &Hooks,
     attempt: Attempt,

@@ -18,8 +18,8 @@
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - [`CancelClaims`] and [`AuditClaims`] to the host of actors;
-//! - when the lease is lost, [`CancelAll`] to both, [`ClearDeque`] to the deque owner and
-//!   [`ForgetSteals`] to the stealer;
+//! - when the lease is lost, [`CancelAll`] to the executor and the host of actors, [`ClearDeque`]
+//!   to the deque owner and [`ForgetSteals`] to the stealer;
 //! - when a new generation is registered, [`GenerationChanged`] to the membership store.
 
 use std::collections::HashMap;
@@ -123,7 +123,8 @@ pub struct Setup {
     pub identity: Arc<Identity>,
     /// This node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Shows whether the node has held jobs.
+    /// The node's load. The lease keeper reads it to learn whether the node has held jobs since the
+    /// last check.
     pub load: Arc<LoadCell>,
 }
 
@@ -207,7 +208,8 @@ impl LeaseKeeper {
         Self::forward_reply(ctx, released, Input::Released);
     }
 
-    /// Logs what an answer reveals about the store, and stops the node if the store is gone.
+    /// Updates and logs the store's health from the answer in `input`. Stops the node if the store
+    /// is gone.
     fn check_store(&mut self, input: &Input) {
         if let Some(error @ StoreError::Gone(reason)) = input.store_error() {
             self.store_health.failed(self.driver.now(), error);
@@ -483,7 +485,8 @@ impl Handler<LeaseInput> for LeaseKeeper {
 /// Logs a failed request other than a renewal. The state machine retries it.
 fn warn_of_failure(input: &Input) {
     match input {
-        // Another process has this node's name. The resulting effect reports that.
+        // Another process has registered this node's name. The state machine's resulting effect
+        // reports that, so nothing is logged here.
         Input::Registered(Err(StoreError::Taken(..))) => {}
         Input::Registered(Err(error)) => {
             tracing::error!(

@@ -64,22 +64,23 @@ pub struct LowWater(pub usize);
 #[rtype(result = "()")]
 pub struct Reports(pub Vec<ExecutorReport>);
 
-/// Asks `DequeOwner` whether it would accept a job, which a signal may start.
+/// Asks `DequeOwner` whether it would accept a job. Used for a signal that may have to start its
+/// job.
 #[derive(Message)]
 #[rtype(result = "Result<(), crate::request::enqueue::EnqueueError>")]
 pub struct CheckJob(pub JobSpec);
 
-/// Asks `DequeOwner` which jobs its claims skip, and why.
+/// Asks `DequeOwner` which jobs it skips when it claims from the store, and why.
 #[derive(Message)]
 #[rtype(result = "Vec<Exclusion>")]
 pub struct ReadExclusions;
 
-/// Asks `DequeOwner` for which jobs this node is quarantined.
+/// Asks `DequeOwner` which jobs this node has stopped taking because of a quarantine.
 #[derive(Message)]
 #[rtype(result = "Vec<JobScope>")]
 pub struct ReadQuarantined;
 
-/// A thief's request, for `DequeOwner`.
+/// Asks `DequeOwner` to offer jobs to a thief.
 #[derive(Message)]
 #[rtype(result = "Offer")]
 pub struct Surrender {
@@ -116,7 +117,8 @@ pub struct ClearDeque;
 #[rtype(result = "()")]
 pub struct RequestFailed;
 
-/// Asks `DequeOwner` or `TenantExecutor` to compare the jobs that it holds with a listing.
+/// Asks `DequeOwner` or `TenantExecutor` to compare the jobs that it holds with the store's list of
+/// this node's claims.
 #[derive(Message)]
 #[rtype(result = "Audit")]
 pub struct AuditClaims(pub Audit);
@@ -155,7 +157,7 @@ pub struct ForgetSteals;
 #[rtype(result = "()")]
 pub struct Run(pub Vec<Input>);
 
-/// The store's answer to completions, for `TenantExecutor`.
+/// Passes `TenantExecutor` the store's answer to a request that recorded completed attempts.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Finished {
@@ -179,12 +181,13 @@ pub struct NewHandler {
     /// The generation that holds the claim. The handler is polled only under this generation's
     /// lease.
     pub generation: Generation,
-    /// Decides the race between the shard, which sets this to start the handler, and the executor,
-    /// which sets it to recall the handler.
+    /// The shard sets this flag to start the handler, and the executor sets it to withdraw the
+    /// handler. The first to set it wins.
     pub is_taken: Arc<AtomicBool>,
     /// Lets the executor abort the handler.
     pub registration: AbortRegistration,
-    /// Dropped with the handler.
+    /// A token that is dropped with the handler, so that the executor can wait until the handler is
+    /// gone.
     pub alive: mpsc::Sender<()>,
 }
 
@@ -201,7 +204,8 @@ pub struct ChangeSlot {
 pub struct SlotsHandle(pub(super) WeakRecipient<ChangeSlot>);
 
 impl SlotsHandle {
-    /// Frees the slot of a running flow. Returns `false` if the flow may not stay in memory without it.
+    /// Frees the slot of a running flow. Returns `false` if the flow is not allowed to stay in
+    /// memory without a slot.
     pub async fn release(&self, claim: Claim) -> bool {
         self.change(ChangeSlot { claim, is_wanted: false }).await
     }
@@ -233,7 +237,8 @@ pub struct CancelAll;
 #[rtype(result = "()")]
 pub struct CancelClaims(pub Vec<Claim>);
 
-/// The store does not have these claims for this node, so `TenantExecutor` cancels their handlers.
+/// Makes `TenantExecutor` cancel the handlers of these claims, because the store does not list the
+/// claims as this node's.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DisownClaims(pub Vec<Claim>);
@@ -298,16 +303,18 @@ pub enum OutcomeError {
     /// Contains the reason.
     #[error("the job's result cannot be deserialized as the output type of this job: {0}")]
     NotDecoded(String),
-    /// The node has stopped, or the client is closed. Request the outcome from another one.
+    /// The node has stopped, or the client is closed. Request the outcome from another node or
+    /// client.
     #[error("the node has stopped")]
     Stopped,
-    /// The caller is the handler of a durable actor.
+    /// The caller is the handler of a durable actor, which is not allowed to await a job.
     #[error(
         "a durable actor cannot await a job, which might be waiting for the actor; use \
          DurableContext::send, and let the receiver send a message back"
     )]
     InActor,
-    /// The item at this offset of the job's output cannot be deserialized, for this reason.
+    /// An item of the job's output cannot be deserialized. Contains the item's offset and the
+    /// reason.
     #[error(
         "item {0} of the job's output cannot be deserialized; read it as the type that the handler emits: {1}"
     )]
@@ -407,8 +414,8 @@ pub enum JobEvent {
     },
     /// This node has stopped taking some jobs, because they fail here but succeed on its peers.
     ///
-    /// The node still runs one such job now and then, and sends
-    /// [`QuarantineEnded`](Self::QuarantineEnded) once it takes them again.
+    /// The node still runs one such job now and then as a probe. It sends
+    /// [`QuarantineEnded`](Self::QuarantineEnded) when it takes these jobs normally again.
     Quarantined {
         /// The jobs that this node leaves to its peers.
         scope: JobScope,
@@ -432,7 +439,7 @@ pub struct JobEvents(pub Vec<JobEvent>);
 #[rtype(result = "()")]
 pub struct MessageEvents(pub Vec<(JobEvent, bool)>);
 
-/// Asks `DequeOwner` to nudge nodes, which may include its own.
+/// Asks `DequeOwner` to nudge the listed nodes, which may include this node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
@@ -443,7 +450,8 @@ pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
 #[rtype(result = "()")]
 pub struct ShedMessages(pub SortedMap<Tenant, Duration>);
 
-/// Asks `DequeOwner` which handlers have waiting jobs and no present node that runs them.
+/// Asks `DequeOwner` which handlers are unserved: they have waiting jobs, but no live node runs
+/// them.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "StoreResult<Vec<UnservedHandler>>")]
 pub struct ReadUnserved;

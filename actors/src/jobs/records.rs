@@ -78,7 +78,7 @@ pub(super) fn stolen(
     activity.steals.observe(took);
 }
 
-/// Counts the start of a job that ran in a serial chunk led by another job.
+/// Counts the start of a job that ran in a serial chunk, but was not the chunk's first job.
 pub(super) fn followed(metrics: &Metrics, spec: &JobSpec) {
     metrics.jobs_started.increment();
     let (queue, waited) = (
@@ -98,8 +98,8 @@ pub(crate) fn started(metrics: &Metrics, spec: &JobSpec, node: &NodeId, waited: 
     }
 }
 
-/// Counts a finished attempt. `recorded` is `None` if the job will run again. `error` is also
-/// `None` if the job was snoozed.
+/// Counts a finished attempt. `recorded` is `None` if the job will run again. For a snoozed job,
+/// both `recorded` and `error` are `None`.
 pub(crate) fn ended(
     metrics: &Metrics,
     job: &JobSpec,

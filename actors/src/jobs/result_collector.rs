@@ -17,8 +17,10 @@
 //! - a `Finished` hint to the node that accepted a job, when the job finishes on this node;
 //! - a `Cancelled` hint to the node that runs a cancelled job, or [`JobCancelled`] if that is this
 //!   node;
-//! - watches, and the hints that answer them, to the relay;
-//! - job events to subscribers, and the starts and ends of attempts to the jobs' followers.
+//! - requests to watch jobs for their outcomes, and the hints that answer such requests, to the
+//!   relay;
+//! - job events to subscribers, and the starts and ends of attempts to callers that follow those
+//!   jobs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -76,7 +78,7 @@ pub struct Recipients {
     pub cancel: Recipient<Call<Cancel>>,
     /// `LeaseKeeper`.
     pub cancelled: Recipient<JobCancelled>,
-    /// Notifies the nodes that accepted the jobs that finish here.
+    /// Sends a hint to the node that accepted a job, when that job finishes on this node.
     pub hints: Hints,
 }
 
@@ -94,7 +96,7 @@ pub struct ResultCollector {
     live: Option<Live>,
     metrics: Arc<Metrics>,
     subscribers: Subscribers<JobEvent, MetricsSnapshot>,
-    /// None in a process that only has passes.
+    /// `None` in a process that has passes but no jobs.
     recipients: Option<Recipients>,
 }
 
@@ -106,7 +108,8 @@ impl ResultCollector {
         Self { me: Some(identity.node.clone()), ..collector }
     }
 
-    /// Announces the starts and ends of attempts, and cancellations, through `live`.
+    /// Makes the collector publish through `live` when an attempt starts or ends, or a job is
+    /// cancelled.
     #[must_use]
     pub fn announcing(self, live: Live) -> Self {
         Self { live: Some(live), ..self }
@@ -243,7 +246,7 @@ impl<M: Message> MessageResponse<ResultCollector, M> for WhileAwaited<M::Result>
         actix_rt::spawn(async move {
             tokio::select! {
                 biased;
-                // The caller may give up at the same time.
+                // Sending fails if the caller has just given up, which is harmless.
                 answer = self.0 => drop(caller.send(answer)),
                 () = caller.closed() => {}
             }

@@ -39,7 +39,7 @@ impl Extensions {
         self.0.contains_key(&of)
     }
 
-    /// Returns the wall-clock time, by the [`TestClock`] if there is one.
+    /// Returns the wall-clock time, read from the [`TestClock`] if the extensions contain one.
     pub fn now_ms(&self) -> u64 {
         self.get::<TestClock>().map_or_else(unix_ms, |clock| clock.0.load(Ordering::SeqCst))
     }
@@ -94,7 +94,8 @@ pub trait HandlerRunner: Send + Sync {
     fn version(&self) -> u32 {
         0
     }
-    /// Returns the rule for closing chunks, if this is a batch handler.
+    /// Returns the rule that decides when a chunk stops taking jobs and runs, if this is a batch
+    /// handler.
     fn chunk_rule(&self) -> Option<ChunkRule> {
         None
     }

@@ -6,7 +6,7 @@
 //!
 //! The handshake identifies the stealing node, which must be a live member with the generation
 //! recorded in the member table. Any other node gets an empty offer, without involving the deque
-//! owner. So does every node if stealing from this node is disabled.
+//! owner. If stealing from this node is disabled, every node gets an empty offer.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub struct Recipients {
 
 /// The actor that serves steal requests.
 pub struct StealListener {
-    /// Taken when the actor starts.
+    /// Moved into the listening task when the actor starts.
     port: Option<(TcpListener, Endpoint, Victim)>,
 }
 
@@ -117,7 +117,8 @@ impl Victim {
                     channel.send(&StealFrame::Offer(offer)).await?;
                 }
                 Some(StealFrame::Settle { offer, taken }) => {
-                    // Awaited, so that no thief can fill the mailbox.
+                    // Await the reply, so that a thief cannot flood the deque owner with these
+                    // messages.
                     let settle = Settle { thief: owner(&thief), offer, taken };
                     if self.recipients.settle.send(settle).await.is_err() {
                         break;

@@ -37,7 +37,8 @@ pub(super) enum SessionCommand {
     Settle { offer: u64, taken: Vec<JobId> },
 }
 
-/// One connection to a victim: requests are answered in order, settlements are not answered.
+/// One connection to a victim. The victim answers steal requests in order, and does not answer
+/// `Settle` frames.
 pub(super) struct StealSession {
     pub(super) endpoint: Endpoint,
     pub(super) load: Arc<LoadCell>,

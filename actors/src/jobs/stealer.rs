@@ -9,7 +9,7 @@
 //!
 //! It sends:
 //!
-//! - steal requests and settlements to victims;
+//! - steal requests to victims, and settlements, which report the offered jobs that this node took;
 //! - `Transfer` and `ClaimsOf` to the store;
 //! - [`RequestFailed`] and [`LinkObserved`] to the lease keeper;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] to the deque owner;
@@ -91,7 +91,7 @@ pub struct StoreRecipients {
 
 /// The dependencies of a stealer.
 pub struct Setup {
-    /// This node's identity, keys and metrics.
+    /// This node's identity, encryption keys and metrics.
     pub endpoint: Endpoint,
     /// This node's load.
     pub load: Arc<LoadCell>,
@@ -112,8 +112,8 @@ pub struct Stealer {
 }
 
 struct VictimConnection {
-    /// This node's generation at the time of the handshake. A victim serves only the current
-    /// generation.
+    /// This node's generation at the time of the handshake. A victim offers jobs only if that is
+    /// still this node's current generation.
     generation: Generation,
     member: Member,
     commands: mpsc::Sender<SessionCommand>,

@@ -17,24 +17,26 @@ use serde_json::value::RawValue;
 use crate::output::appender::AttemptOutput;
 use crate::store::notices::MailSubscription;
 
-/// A write of a step. It can be awaited after the handler has dropped the step.
+/// The future of a step's write to the store. It can still be awaited after the handler has dropped
+/// the step.
 pub type StepWrite = Shared<BoxFuture<'static, StoreResult<Saved>>>;
 
-/// Checks that the values that would complete a wait can be decoded.
+/// A function that checks whether the values that would complete a flow's wait can be decoded.
 pub type DecodeCheck = fn(&[&RawValue]) -> Result<(), String>;
 
 /// The steps of an attempt. A job without steps never has a [`FlowState`].
 #[derive(Default)]
 pub struct Steps {
     flow: OnceLock<Box<Mutex<FlowState>>>,
-    /// The name of the handler's job type, which may differ from the job's, and the attempt's timeout.
+    /// The name of the handler's job type, and the attempt's timeout. The name may differ from the
+    /// one stored with the job.
     pub handler: OnceLock<(&'static str, Option<Duration>)>,
     /// Set if the handler's result does not survive a round trip through JSON. Describes the
     /// difference.
     pub lossy_result: OnceLock<serde_json::Error>,
-    /// The output, if this attempt or an earlier one has emitted any.
+    /// The job's output, if this attempt or an earlier one has emitted an output item.
     pub output: OnceLock<Arc<AttemptOutput>>,
-    /// Set once the attempt has reported progress to followers.
+    /// Set once the attempt has reported progress to the callers that follow the job.
     pub has_announced: OnceLock<()>,
 }
 
@@ -42,19 +44,20 @@ pub struct Steps {
 pub struct FlowState {
     /// The flow's state machine.
     pub journal: Journal,
-    /// The wakers of the parked steps.
+    /// The wakers of the steps that are waiting, by step name.
     pub parked: HashMap<Arc<str>, Waker>,
     /// Wakes the task that polls the handler.
     pub supervisor: Option<Waker>,
-    /// The writes that may be in flight.
+    /// The step writes that may still be in flight.
     pub writes: Vec<StepWrite>,
     /// The write of the latest batch of notes.
     pub notes: Option<StepWrite>,
-    /// The subscription to the store's hints for this job. Set at the flow's first wait or child.
+    /// The subscription to the store's hints for this job. Set when the flow first waits or starts
+    /// a child.
     pub hints: Option<MailSubscription>,
-    /// Tracks which waits need no poll of the store.
+    /// Tracks which of the flow's waits do not need to poll the store.
     pub polls: WaitPolls,
-    /// The source and the check of each wait whose signal did not decode.
+    /// The mailbox source and the decode check of each wait whose signal could not be decoded.
     pub rejected: Vec<(MailSource, DecodeCheck)>,
     /// The origin of the error that the handler has returned.
     pub origin: Origin,
@@ -67,13 +70,14 @@ pub struct FlowState {
 }
 
 impl FlowState {
-    /// Notes that the source with this digest may be ready.
+    /// Records a hint that the mailbox source whose hash is `digest` may be ready.
     pub fn hint(&mut self, digest: u32) {
         self.polls.hint(digest);
         self.journal.branches.hint(digest);
     }
 
-    /// Returns the time by the journal's clock.
+    /// Returns the current time on the journal's clock, which starts at zero when this state is
+    /// created.
     pub fn now(&self) -> Instant {
         Instant::ZERO + self.began.elapsed()
     }
@@ -85,12 +89,12 @@ impl Steps {
         self.handler.get()?.1
     }
 
-    /// Locks the state, if the attempt has one.
+    /// Locks the flow state, if the attempt has one.
     pub fn get(&self) -> Option<MutexGuard<'_, FlowState>> {
         self.flow.get().map(|flow| flow.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Locks the state, and first creates it if the attempt has none.
+    /// Locks the flow state, creating it first if the attempt has none.
     pub fn get_or_init(&self, journal: impl FnOnce() -> Journal) -> MutexGuard<'_, FlowState> {
         let new = || {
             Box::new(Mutex::new(FlowState {

@@ -49,8 +49,10 @@ use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use crate::store::messages::{AskStore, Call};
 
-/// The maximum number of recalled attempts that a node remembers, so as not to count them twice.
-/// The bound is needed because an attempt that moves to another node never returns.
+/// The maximum number of recalled attempts that a node remembers, so that it does not count their
+/// starts twice. An attempt is recalled if it is withdrawn from its shard before its first poll.
+///
+/// The bound is needed because the entry of an attempt that moves to another node is never removed.
 const RECALLED_MAX: usize = 4_096;
 
 /// The interval between checks for blocked arbiters while any handler is running.
@@ -96,7 +98,8 @@ pub struct Setup {
     pub slots: usize,
 }
 
-/// Controls a handler on a shard: recalls it before it starts, or aborts it afterwards.
+/// Controls a handler on a shard: recalls (withdraws) it before its first poll, or aborts it
+/// afterwards.
 struct HandlerControl {
     job: Arc<ClaimedJob>,
     is_taken: Arc<AtomicBool>,
@@ -112,16 +115,19 @@ pub struct TenantExecutor {
     driver: Driver<Executor>,
     setup: Setup,
     running: HashMap<Serial, HandlerControl>,
-    /// The attempts that were recalled after their start was counted. They may return through the store.
+    /// The attempts that were withdrawn from their shard after their start was counted. If this
+    /// node claims one again, its start is not counted twice.
     recalled: SortedSet<(JobId, u32)>,
     alive: DropTracker,
-    /// The task that awaits the newest `Start`. Each such task waits for the one before it, because
-    /// replies from one commit could otherwise be delivered, and their jobs run, out of order.
+    /// The task that awaits the reply to the newest `Start`. Each such task waits for the one
+    /// before it. Otherwise, the replies from one commit could be delivered out of order, and their
+    /// jobs would run out of order.
     last_start: Option<actix_rt::task::JoinHandle<()>>,
     is_check_scheduled: bool,
     long_polls: Throttle,
     failures: records::FailureLog,
-    /// The handlers and events of the current dispatch. The handlers are listed by shard.
+    /// The handlers to start, listed by shard. Like `events`, they are collected during a dispatch
+    /// and sent at its end.
     begins: Vec<Vec<NewHandler>>,
     events: Vec<JobEvent>,
     idle_waiters: Vec<oneshot::Sender<()>>,
@@ -206,7 +212,8 @@ impl TenantExecutor {
         });
     }
 
-    /// Logs a blocking handler. Its shard cannot do so if the poll never returns.
+    /// Logs a handler that blocks its thread. The shard itself cannot log it if the poll never
+    /// returns.
     fn log_blocked(&self, blocked: &Input) {
         let Input::Blocked { shard, serial } = blocked else { return };
         let Some(HandlerControl { job, .. }) = self.running.get(serial) else { return };

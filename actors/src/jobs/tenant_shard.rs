@@ -84,7 +84,8 @@ impl Handler<Begin> for TenantShard {
         let queued = |handler: &NewHandler| {
             (handler.attempt.job.spec.tenant.clone(), handler.attempt.in_deque)
         };
-        // Skip recalled handlers, which start elsewhere.
+        // Skip the handlers that the executor has withdrawn from this shard, since they start
+        // elsewhere.
         let begin = handlers.iter().filter(|handler| !handler.is_taken.load(Ordering::Acquire));
         self.setup.metrics.record_queue_times(begin.map(queued).collect());
         handlers.into_iter().for_each(|handler| self.begin(handler));
@@ -121,17 +122,18 @@ impl TenantShard {
         };
         let (answers, of_attempt) = (self.answers.clone(), span.clone());
         let run = async move {
-            // The handler stays recallable until its first poll, because an earlier handler may
-            // block the shard.
+            // The executor can withdraw the handler until its first poll, because an earlier
+            // handler may block this shard.
             if is_taken.swap(true, Ordering::AcqRel) {
-                // The handler was recalled, and runs elsewhere.
+                // The executor has withdrawn the handler, which runs elsewhere.
                 return;
             }
             let hooked = hooks.map(|(hooks, attempt)| Box::new(HookGuard::begin(hooks, *attempt)));
             let mut log = AttemptLog::if_enabled();
             let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
             let failed_step = steps.get().and_then(|flow| flow.journal.failed_steps.failed_step());
-            // The flow's subscription to hints ends before its next attempt can begin.
+            // This ends the flow's subscription to the store's hints before its next attempt can
+            // begin.
             drop(steps);
             let result = AttemptResult::of(end.as_ref());
             of_attempt.record("outcome", result.name());
@@ -153,7 +155,8 @@ impl TenantShard {
             });
         };
         let run = Abortable::new(run.instrument(span), registration);
-        // `map` drops the handler first. An async block would reserve space for `run` twice.
+        // `map` drops the handler before its closure drops `alive`. An async block would reserve
+        // memory for `run` twice.
         let spawned = self.executor.spawn(tenant, run.map(|_| drop(alive)));
         debug_assert!(spawned.is_ok(), "it has no bounds");
     }

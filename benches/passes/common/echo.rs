@@ -42,7 +42,7 @@ pub(crate) struct Echoes {
 }
 
 impl Echoes {
-    /// Joins the passes of a directory.
+    /// Joins the pass file in `directory` as a client.
     pub(crate) fn join(directory: &Path) -> Self {
         let host = PassHost::open(directory, None).expect("a fresh directory");
         let options = ClientOptions { name: "bench".to_owned(), ..ClientOptions::default() };

@@ -16,7 +16,7 @@ use super::{IDLE, median};
 const LINE_BATCH: u32 = 1_000;
 const LINE_WARM_UP: usize = 20;
 const LINE_BATCHES: usize = 201;
-/// Round trips after 5 ms of sleep.
+/// The number of round trips that are each timed after 5 ms of sleep.
 const IDLE_TRIPS: usize = 100;
 const WAKES_OF_NOBODY: u32 = 100_000;
 const WAKES: usize = 50;
@@ -68,8 +68,9 @@ impl Floors {
 #[derive(Default)]
 struct Line(AtomicU64);
 
-/// Returns the round-trip time after a sleep, and back to back. Neither side pauses while it spins,
-/// because a pause takes as long as a transfer between nearby cores.
+/// Returns two round-trip times of a cache line: after a sleep, and back to back. Neither thread
+/// executes a pause instruction while it spins, because that takes as long as a transfer between
+/// nearby cores.
 fn line_round_trips_ns() -> (f64, f64) {
     const END: u64 = u64::MAX;
     let (Line(there), Line(back)) = &<(Line, Line)>::default();

@@ -1,5 +1,6 @@
-//! Pins the two sides to separate CPUs. Otherwise the scheduler sometimes puts both on one CPU, and
-//! a floor can then be slower than the result that it should bound.
+//! Pins the client and the worker to separate CPUs. Otherwise the scheduler sometimes puts both on
+//! one CPU, and a hardware baseline can then be slower than the result for which it should be a
+//! lower bound.
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
@@ -7,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// The CPUs that this program may use. Choose them with `taskset`.
+/// The CPUs that this program is allowed to use. Choose them with `taskset`.
 pub(crate) static ALLOWED: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let set = sched_getaffinity(None).expect("a thread knows its processors");
     (0..CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect()

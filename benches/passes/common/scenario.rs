@@ -12,7 +12,7 @@ const WARM_UP: u64 = 50_000;
 const PASSES: u64 = 2_000_000;
 /// The number of passes per measurement of submission cost.
 const SUBMITS: u64 = 500_000;
-/// Submissions between two readings of the clock.
+/// The number of submissions between two readings of the clock.
 const BURST: u64 = 64;
 /// The number of round trips per measurement.
 const ROUND_TRIPS: usize = 100;
@@ -92,7 +92,7 @@ fn burst_ns(client: &mut impl Client) -> f64 {
 }
 
 /// Alternates between one submission and one poll, like the compared library's own benchmark.
-/// Unlike there, a rejected pass is resubmitted until it is accepted.
+/// Unlike that benchmark, this resubmits a rejected pass until it is accepted.
 fn pump_one_by_one(client: &mut impl Client, passes: u64) {
     let mut collected = 0;
     for submitted in 0..passes {

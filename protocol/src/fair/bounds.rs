@@ -10,8 +10,8 @@ pub const TENANT_WEIGHT_MAX: u32 = 1_000;
 /// 10 ms, and the cost of switching stays small compared with the work in a time slice.
 pub const TENANT_QUANTUM: Duration = Duration::from_micros(100);
 
-/// The maximum number of idle tenants whose credit or debt is remembered, which takes about 400 KB.
-/// Most are remembered for only one round.
+/// The maximum number of idle tenants whose balance of unused or overdrawn time is remembered. That
+/// many take about 400 KB. Most are remembered for only one round.
 pub const TENANTS_IDLE_MAX: usize = 4_096;
 
 /// The maximum number of tenants whose rate-limit state is tracked, which takes about 1 MB. Beyond
@@ -19,7 +19,7 @@ pub const TENANTS_IDLE_MAX: usize = 4_096;
 /// every claim has to skip each tenant that is at its limit.
 pub const GATES_MAX: usize = 4_096;
 
-/// Starts and completions of jobs that run longer than this are not batched. The store would save
-/// little, and a job that is started early would wait long for its slot. A batch is at most this
-/// much work.
+/// The longest run time of jobs whose starts and completions are written to the store in batches.
+/// For longer jobs the store would save little, and a job whose start was recorded early would wait
+/// long for its slot. One batch also holds at most this much work.
 pub const BATCH_SERVICE_MAX: Duration = Duration::from_millis(400);

@@ -22,7 +22,7 @@ use crate::queue::{HandlerQueue, QueueSet};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, micros};
 
-/// The pairs of tenant and handler whose jobs may not start for now.
+/// The pairs of tenant and handler whose jobs are currently not allowed to start.
 pub type BlockedKinds = SortedSet<(Tenant, HandlerName)>;
 
 /// The conditions of a node's claim: which jobs to skip, for example because of a per-node limit,
@@ -39,13 +39,13 @@ pub struct ClaimFilter {
     pub kinds: BlockedKinds,
     /// Whether crash suspects are skipped.
     pub suspects: bool,
-    /// The conditions for taking jobs whose keys belong to other nodes. With `None`, such jobs get
-    /// no special treatment.
+    /// The conditions for taking jobs whose routing keys belong to other nodes. With `None`, such
+    /// jobs get no special treatment.
     pub reserve: Option<Reserve>,
     /// Whether a tenant's jobs are taken by age alone, whichever node they were placed on.
     pub by_age: bool,
-    /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs in lanes that
-    /// it cannot take from. It does not yield to the lanes in this set.
+    /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs that it
+    /// cannot take itself. The set lists the exceptions: lanes whose jobs are left no permits.
     pub yields_except: Option<SortedSet<HandlerQueue>>,
     /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
     pub chunked: SortedSet<HandlerName>,
@@ -54,7 +54,7 @@ pub struct ClaimFilter {
 }
 
 impl ClaimFilter {
-    /// Whether the claim may also start a job that it takes.
+    /// Whether the store is allowed to mark `job` as started in the same request that claims it.
     pub fn may_start(&self, job: &ClaimedJob) -> bool {
         job.may_start_at_once()
             && !(self.chunked.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
@@ -77,9 +77,10 @@ pub struct NodeGates {
     tenants: GatesOf<Tenant>,
     handlers: GatesOf<HandlerName>,
     queues: GatesOf<Option<QueueName>>,
-    /// The deferred tenants, each with the highest priority that may wait in the store.
+    /// The tenants that are deferred in favour of others, each with the highest priority of its
+    /// jobs that may be waiting in the store.
     deferred: SortedMap<Tenant, Option<i16>>,
-    /// The highest waiting priority among the tenants whose deferral has ended.
+    /// The highest priority of the waiting jobs of tenants whose deferral has ended.
     resumed: Option<i16>,
 }
 
@@ -147,13 +148,13 @@ impl NodeGates {
         !self.handlers.closed.contains(handler)
     }
 
-    /// Whether jobs of the tenant may wait in the store until its gate opens.
+    /// Whether the store may hold jobs of the tenant that are waiting for its gate to open.
     pub fn is_awaited(&self, tenant: &Tenant) -> bool {
         self.tenants.gates.get(tenant).is_some_and(|gate| gate.awaited.is_some())
             || self.deferred.get(tenant).is_some_and(Option::is_some)
     }
 
-    /// Returns `true` if a job of this tenant and handler may start.
+    /// Returns `true` if a job of this tenant and handler is allowed to start.
     pub fn is_open(&self, tenant: &Tenant, handler: &HandlerName) -> bool {
         self.is_open_to(tenant) && self.is_open_for(handler)
     }
@@ -208,8 +209,9 @@ impl NodeGates {
             .chain(self.deferred.keys().map(move |of| tenant(of, Obstacle::OtherTenants)))
     }
 
-    /// Notes that a claim skips the [exclusions](Self::exclusions), so that jobs may wait for each of
-    /// them. Returns the claim's conditions with only the weights set.
+    /// Records that a claim is about to skip the [exclusions](Self::exclusions), so the store may
+    /// be left with jobs that wait for any of them. Returns a claim filter in which only the
+    /// tenants' weights are set.
     pub fn begin_claim(&mut self) -> ClaimFilter {
         self.tenants.await_all();
         self.handlers.await_all();
@@ -218,8 +220,8 @@ impl NodeGates {
         ClaimFilter { options: self.options.clone(), ..ClaimFilter::default() }
     }
 
-    /// Takes the highest priority of the stored jobs that were waiting for gates that have since
-    /// opened. `i16::MIN` means that the priority is unknown.
+    /// Returns and clears the highest priority of the stored jobs whose gates have opened since the
+    /// last call. `i16::MIN` means that the priority is unknown.
     pub fn take_awaited(&mut self, now: Instant) -> Option<i16> {
         let Self { sharing, tenants, handlers, queues, .. } = self;
         let by_queues = queues.take_awaited(now, |queue| cap(sharing, queue.as_ref()));
@@ -293,7 +295,7 @@ impl NodeGates {
         self.sharing.handlers.get(handler)?.concurrency
     }
 
-    /// Returns the concurrency limit of a tenant that has reached it.
+    /// Returns the tenant's concurrency limit if the tenant has reached it.
     pub fn reached_concurrency(&self, tenant: &Tenant) -> Option<u32> {
         let inside = self.tenants.gates.get(tenant)?.inside;
         self.sharing.tenants.of(tenant).limits().concurrency.filter(|most| inside >= *most)
@@ -346,7 +348,7 @@ fn time_of(at: u128, rate: Option<Rate>) -> Instant {
     Instant::from_micros(u64::try_from(at).unwrap_or(u64::MAX))
 }
 
-/// The gates of all tenants, or of all handlers.
+/// The gates of all tenants, all handlers or all queues.
 #[derive(Clone, Debug)]
 struct GatesOf<K> {
     gates: SortedMap<K, Gate>,
@@ -426,8 +428,8 @@ impl<K: Ord + Clone> GatesOf<K> {
         }
     }
 
-    /// Evicts the idle gate whose bucket refills first. A closed gate is evicted only if no open
-    /// one can be.
+    /// Evicts the idle gate whose bucket refills first. A closed gate is evicted only if there is
+    /// no open, idle gate.
     fn evict_one(&mut self) {
         let is_idle = |(_, key): &&(Instant, K)| self.gates[key].inside == 0;
         let next = self.filling.first().or_else(|| self.opening.iter().find(is_idle));
@@ -479,15 +481,17 @@ impl<K: Ord + Clone> GatesOf<K> {
     }
 }
 
-/// The conditions under which a claim takes *reserved* jobs, whose keys belong to other nodes.
+/// The conditions under which a claim takes *reserved* jobs, whose routing keys belong to other
+/// nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reserve {
     /// A reserved job is skipped until it has been due for this long.
     pub age: Duration,
-    /// The number of jobs that the node needs to keep its slots busy. If only one tenant has jobs
-    /// of a priority, reserved jobs fill the claim to at most this size, and the claim ends there.
-    /// With several tenants, reserved jobs stay in the rotation, because fairness outranks
-    /// affinity.
+    /// The number of jobs that the node needs to keep its slots busy.
+    ///
+    /// If only one tenant has jobs of a priority, the claim takes reserved jobs only until it has
+    /// this many jobs, and then ends. If several tenants do, reserved jobs stay in the round robin
+    /// of tenants, because fairness matters more than affinity.
     pub need: usize,
 }
 

@@ -1,9 +1,9 @@
 //! Resource usage per tenant, in a table of bounded size.
 //!
-//! Users choose tenant names, so there can be any number of them, and only the heaviest users get a
-//! row. When the table has [`TENANTS_REPORTED_MAX`] rows, the lowest-ranked row is merged into a single
-//! total for all other tenants. The new tenant inherits that row's rank, so a tenant that becomes
-//! busy late still gets a lasting row quickly.
+//! Users choose tenant names, so there can be any number of tenants, and only the busiest get a row
+//! in the table. If a new tenant arrives when the table has [`TENANTS_REPORTED_MAX`] rows, the
+//! lowest-ranked row is merged into a single total for all other tenants. The new tenant inherits
+//! that row's rank, so a tenant that becomes busy late soon ranks high enough to keep its row.
 //!
 //! Source: Metwally, Agrawal, El Abbadi, *Efficient computation of frequent and top-k elements in
 //! data streams* (ICDT 2005).
@@ -67,7 +67,7 @@ pub struct Ledger<K> {
     /// that it evicted.
     rows: SortedMap<K, (Duration, Usage)>,
     others: Usage,
-    /// The time in stalling polls, of the tenants that have a row.
+    /// For each tenant in `rows`, the total duration of its polls that stalled their thread.
     stalls: SortedMap<K, Duration>,
 }
 
@@ -109,7 +109,8 @@ impl<K: Ord + Clone> Ledger<K> {
         *self.stalls.entry(tenant.clone()).or_default() += took;
     }
 
-    /// Returns the total time of the tenant's polls that took at least 100 ms, since it got its row.
+    /// Returns the total duration of the tenant's polls that took at least 100 ms, counted since
+    /// the tenant entered the table.
     pub fn stalled(&self, tenant: &K) -> Duration {
         self.stalls.get(tenant).copied().unwrap_or_default()
     }

@@ -27,7 +27,7 @@ pub struct Overload {
     swept_at: Instant,
 }
 
-/// A period in which every job that a tenant started had waited too long.
+/// A period in which all of a tenant's jobs that started had waited longer than its `wait_max`.
 #[derive(Clone, Debug)]
 struct LatePeriod {
     since: Instant,
@@ -58,9 +58,10 @@ impl Overload {
     /// when a job starts within `wait_max`, or when no job is waiting and none has started for
     /// [`OVERLOAD_WINDOW`].
     ///
-    /// `waits` returns whether a job of the tenant waits on this node. `may_wait` returns whether
-    /// one was left in the store and is not known to have started. Such a job counts as waiting
-    /// only for the latest queueing delay, by which time it should have started on some node.
+    /// `waits` returns whether a job of the tenant is waiting on this node. `may_wait` returns
+    /// whether one was left in the store and is not known to have started. A job in the store stops
+    /// counting as waiting once the latest queueing delay has passed again, because it should have
+    /// started on some node by then.
     pub fn refuses(
         &self,
         now: Instant,
@@ -131,7 +132,8 @@ mod tests {
         assert_eq!(refuses(&it, 302, &a, [false, false]), Some(ms(21)));
         assert_eq!(refuses(&it, 9_000, &a, [true, false]), Some(ms(21)), "others still wait");
         assert_eq!(refuses(&it, 303, &a, [false, false]), None);
-        // A job left in the store prolongs the rejection until it should have started.
+        // A job that was left in the store prolongs the rejection until the time by which that job
+        // should have started.
         assert_eq!(refuses(&it, 323, &a, [false, true]), Some(ms(21)));
         assert_eq!(refuses(&it, 324, &a, [false, true]), None);
     }

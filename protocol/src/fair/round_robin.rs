@@ -33,8 +33,8 @@ pub struct RoundRobin<K> {
     rotation: VecDeque<K>,
     /// The tenants that have used up their balance for this round.
     spent: VecDeque<K>,
-    /// The remaining slices for newcomers before the next round begins. Later arrivals do not
-    /// increase it.
+    /// The number of time slices that newly active tenants still get before the next round begins.
+    /// Tenants that arrive later do not increase it.
     ahead: usize,
     round: u64,
     newcomer_was_last: bool,
@@ -103,8 +103,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
     /// afterwards.
     pub fn begin(&mut self) -> Option<(K, Duration)> {
         loop {
-            // Newcomers may arrive forever, so start a new round once the exhausted tenants have
-            // waited enough.
+            // New tenants may keep arriving forever, so start a new round once the tenants that
+            // have used up their balance have waited long enough.
             let have_waited = self.ahead == 0 && self.newcomer_was_last && !self.spent.is_empty();
             if self.rotation.is_empty() && (self.newcomers.is_empty() || have_waited) {
                 self.next_round();
@@ -123,7 +123,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
                 let lasts_ns = balance_ns.min(self.quantum_ns).unsigned_abs();
                 return Some((tenant, Duration::from_nanos(lasts_ns)));
             }
-            // The tenant was charged while it was queued.
+            // A charge used up the tenant's balance while it was waiting for its slice.
             self.spend(tenant);
         }
     }
@@ -146,8 +146,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         if self.idle == self.accounts.len() {
             self.forget_idle(|_| false);
         } else if self.idle > TENANTS_IDLE_MAX {
-            // Drop the idle tenants without debt, which gains them at most a quantum. If too many
-            // remain, forgive their debts too.
+            // Forget the idle tenants without debt. Being forgotten gains such a tenant at most one
+            // quantum. If too many idle tenants remain, forget those with debts too.
             self.forget_idle(|account| account.balance_ns < 0);
             if self.idle > TENANTS_IDLE_MAX / 2 {
                 self.forget_idle(|_| false);
@@ -186,7 +186,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         self.accounts.is_empty()
     }
 
-    /// Queues `tenant` for the next round, behind the current newcomers and at most one more.
+    /// Queues `tenant` for the next round. Only the current newcomers and at most one more run
+    /// before that round.
     fn spend(&mut self, tenant: K) {
         if self.spent.is_empty() {
             self.ahead = self.newcomers.len() + 1;
@@ -216,7 +217,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
         self.ahead = self.newcomers.len() + 1;
         if !self.newcomers.is_empty() {
-            // These rounds are too frequent for a sweep. `end` bounds the number of idle tenants.
+            // While newcomers wait, rounds are too frequent to scan for idle tenants in each. `end`
+            // still bounds the number of idle tenants.
             return;
         }
         let (round, quantum_ns) = (self.round, self.quantum_ns);
@@ -437,8 +439,8 @@ mod tests {
                 round.end(&next, us(took), is_more);
                 prop_assert!(round.debt(&next) <= TENANT_DEBT_MAX);
                 busy.remove(&next);
-                // The bound is one slice per tenant for each round that the largest debt takes to
-                // repay.
+                // A tenant waits for at most one slice of each of the 6 tenants, in each of the
+                // rounds that it takes to repay the largest debt.
                 for waited in busy.values_mut() {
                     *waited += 1;
                     prop_assert!(*waited <= 6 * 21, "{waited}");

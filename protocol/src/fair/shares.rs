@@ -1,14 +1,18 @@
 //! Accounts for the slot time of each tenant, which decides whose job starts next.
 //!
 //! Each tenant has a *position*: the slot time that it has used, divided by its weight. The tenant
-//! with the lowest position goes next. A job is charged its tenant's typical duration when it
-//! starts, further time while it runs long, and the difference when it ends. A new or returning
-//! tenant starts just under one job after the tenant that was served last. It therefore goes before
-//! a flood, but gains nothing by being idle, and a stream of new tenants starves nobody.
+//! with the lowest position goes next. When a job starts, its tenant is charged the typical
+//! duration of its jobs. A long job is charged further while it runs, and the charge is corrected
+//! when the job ends.
 //!
-//! A running job cannot be preempted, so tenants with long jobs must also *leave room*: one slot
-//! for each recently active tenant that has no backlog and no long job, up to an eighth of the
-//! slots. A tenant's jobs count as long until one of them has ended.
+//! A new or returning tenant gets the position of the tenant that was served last, plus slightly
+//! less than the cost of one job. It therefore goes before a tenant that floods the node, but gains
+//! nothing by being idle, and a stream of new tenants starves nobody.
+//!
+//! A running job cannot be preempted, so tenants with long jobs must also *leave room*: they keep
+//! one slot free for each recently active tenant that has no backlog and no long job, up to an
+//! eighth of the slots. A tenant's jobs are assumed to be long until the first of them has
+//! finished.
 //!
 //! Source: Goyal, Vin, Cheng, *Start-time fair queueing* (SIGCOMM 1996).
 
@@ -36,7 +40,7 @@ const UNMEASURED: Duration = Duration::from_millis(1);
 /// The minimum interval between charges for running jobs.
 const CHARGE_EVERY: Duration = Duration::from_millis(100);
 
-/// At most one in this many slots is kept free, rounded up.
+/// At most one in this many slots, rounded up, is kept free for other tenants.
 const KEPT_ONE_IN: usize = 8;
 
 /// The accounts of the tenants that are active on a node.
@@ -47,7 +51,8 @@ pub struct Shares {
     runs: HashMap<JobId, ChargedJob>,
     /// The position of the tenant that was served last.
     reached: u128,
-    /// Seven eighths of the typical up-front charge for a job, over all tenants.
+    /// The slot time that is added to an arriving tenant's position: seven eighths of the typical
+    /// up-front charge for a job, over all tenants.
     entry_cost: Option<Duration>,
     slots: usize,
     now: Instant,
@@ -56,7 +61,7 @@ pub struct Shares {
     moved: Vec<Tenant>,
 }
 
-/// A job that the executor has.
+/// A job in the executor, and the time that its tenant has been charged for it so far.
 #[derive(Clone, Debug)]
 struct ChargedJob {
     tenant: Tenant,
@@ -68,15 +73,16 @@ struct ChargedJob {
 struct SlotAccount {
     weight: u32,
     position: u128,
-    /// Refunds that would have moved the position below [`Shares::reached`].
+    /// The refunded time that was not applied, because it would have moved the position below
+    /// [`Shares::reached`]. It is deducted from later charges.
     pending_refund: u128,
     /// The smoothed duration of the tenant's jobs.
     duration: Option<Duration>,
     running: usize,
     is_queued: bool,
-    /// Whether the tenant had more jobs queued when its last job started, and still has.
+    /// Whether the tenant has had jobs in the deque ever since its last job started.
     has_backlog: bool,
-    /// The priority of further jobs that the store is likely to hold.
+    /// The priority of the tenant's further jobs, if the store is likely to hold any.
     stored: Option<i16>,
     active_at: Instant,
 }
@@ -99,8 +105,8 @@ impl SlotAccount {
         self.pending_refund += refund - back;
     }
 
-    /// Returns `true` if the tenant's jobs are known to be short. Short jobs need not leave room,
-    /// because the executor starts them in batches.
+    /// Returns `true` if the tenant's jobs are known to be short. Short jobs need not leave slots
+    /// free for other tenants, because the executor starts them in batches.
     fn is_short(&self) -> bool {
         self.duration.is_some_and(|duration| duration <= BATCH_SERVICE_MAX)
     }
@@ -129,7 +135,7 @@ impl SlotAccount {
     }
 }
 
-/// Sums and orderings of the accounts, so that no start has to visit them all.
+/// Totals and sorted sets over the accounts, so that starting a job never has to scan all accounts.
 #[derive(Clone, Debug, Default)]
 struct AccountIndex {
     stored: SortedSet<Tenant>,
@@ -172,7 +178,8 @@ impl AccountIndex {
 }
 
 impl Shares {
-    /// Sets the number of the node's slots. No room is kept until it is known.
+    /// Sets the number of the node's slots. Until it is set, no slots are kept free for other
+    /// tenants.
     pub fn set_slots(&mut self, slots: usize) {
         self.slots = slots;
     }
@@ -237,8 +244,8 @@ impl Shares {
         self.runs.insert(job, ChargedJob { tenant: tenant.clone(), since: self.now, charged });
     }
 
-    /// Settles the charge for a job that held its slot for `ran`, or that never ran. Does nothing if
-    /// the job is settled already.
+    /// Corrects the up-front charge for a job that held its slot for `ran`, or that never ran if
+    /// `ran` is `None`. Does nothing if the charge was already corrected.
     pub fn finish(&mut self, job: &JobId, ran: Option<Duration>) {
         let Some(ChargedJob { tenant, charged, .. }) = self.runs.remove(job) else { return };
         let smoothed = |known: Option<Duration>, new| known.map_or(new, |known| ewma(known, new));
@@ -255,8 +262,9 @@ impl Shares {
     }
 
     /// Records the tenants that a claim returned jobs for. Each entry has the tenant, its weight,
-    /// and the priority of the further jobs that the store likely holds. Other tenants stay awaited
-    /// only if the claim skipped them.
+    /// and the priority of the further jobs that the store likely holds. Any other tenant with no
+    /// job in the deque is no longer expected to have jobs in the store, unless the claim skipped
+    /// it.
     pub fn claimed(
         &mut self,
         tenants: &[(&Tenant, u32, Option<i16>)],
@@ -356,8 +364,8 @@ impl Shares {
         for (tenant, time) in due {
             self.update(&tenant, |account| account.charge(time));
         }
-        // Advance `reached` even while no job starts, so that a new tenant is not owed the time
-        // before it arrived.
+        // Advance `reached` even while no job starts. Otherwise a new tenant would be owed the slot
+        // time that others used before it arrived.
         let busy = self.accounts.values().filter(|it| it.idle_since().is_none());
         let awaited = self.index.awaited.first().map(|(position, _)| *position);
         let lowest = busy.map(|account| account.position).chain(awaited).min().unwrap_or(0);

@@ -1,9 +1,10 @@
 //! The comparison of the claims that the store lists for a node with the jobs that the node holds.
 //!
-//! An [`Audit`] begins with the store's listing and visits the deque, the executor and `ActorHost`.
-//! Each removes the jobs that it holds. Jobs move only in that direction, so the audit cannot miss
-//! a moving job. The differences that remain may be due to requests in flight, so
-//! [`Orphans`](super::lease::Orphans) repairs only those that persist.
+//! An [`Audit`] begins with the store's list of the claims, and visits the deque, the executor and
+//! `ActorHost` in turn. Each removes from the list the jobs that it holds. Jobs move between them
+//! only in that same order, so the audit cannot miss a moving job. The differences that remain may
+//! be due to requests in flight, so [`Orphans`](super::lease::Orphans) repairs only those that
+//! persist.
 
 use crate::id::Generation;
 use crate::job::Claim;
@@ -11,7 +12,8 @@ use crate::sorted::SortedSet;
 use crate::store::{Holdings, RunningClaim};
 use crate::time::Instant;
 
-/// One listing of a node's claims, and its differences from the node's own state.
+/// The store's list of a node's claims at one moment (a *listing*), and its differences from the
+/// node's own state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Audit {
     /// The generation whose claims were listed.
@@ -39,13 +41,14 @@ impl Audit {
         Self { generation, sent_at, listed, forgotten, stranded, disowned, starting_since }
     }
 
-    /// Iterates over the running claims that nobody has confirmed.
+    /// Iterates over the claims that the store shows as running, but that no actor has confirmed
+    /// holding.
     pub(crate) fn stranded(&self) -> impl Iterator<Item = Claim> {
         self.stranded.iter().map(|it| it.claim)
     }
 
-    /// Removes claims that the node holds. `starting_since` is the time of an unanswered request that may
-    /// have started others.
+    /// Removes the claims that the node holds from the audit's differences. `starting_since` is the
+    /// time of an unanswered store request that may have started further jobs.
     pub(crate) fn confirm(&mut self, held: &SortedSet<Claim>, starting_since: Option<Instant>) {
         self.forgotten.retain(|claim| !held.contains(claim));
         self.stranded.retain(|running| !held.contains(&running.claim));

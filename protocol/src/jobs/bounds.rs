@@ -13,15 +13,15 @@ pub const LONG_POLL: Duration = Duration::from_millis(50);
 /// the store instead.
 pub const INLINE_ARGUMENT_BYTES_MAX: usize = 32 << 10;
 
-/// How long a steal offer stays open before the victim takes it back. It covers one connect and two
-/// responses.
+/// How long a steal offer stays open before the victim takes it back. This is long enough for the
+/// thief to connect once and to wait for two responses.
 pub const OFFER_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The amount of work that a node claims in advance, regardless of the deque's configured capacity.
 ///
 /// With short jobs, a deque of fixed size would be empty before the next claim is committed. This
-/// is long enough to cover a commit on a slow disk, and short enough that an idle node could not
-/// have run the jobs much sooner.
+/// much work outlasts a commit on a slow disk, yet is so little that an idle node could not have
+/// run the jobs much sooner.
 pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 
 /// The upper limit on the configured capacity of a deque. The length is reported to peers as a
@@ -39,13 +39,13 @@ pub const STEAL_RATE_MAX: u32 = 1_000;
 pub const OFFER_INLINE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// The longest time that a thief waits for a response before it counts the request as failed. The
-/// connection has its own timeouts. This one covers a response that is lost inside the node, or
+/// connection has its own timeouts. This one is for a response that is lost inside the node, or
 /// delayed by a slow handshake.
 pub const ASK_TIMEOUT: Duration = Duration::from_millis(3_500);
 
-/// The maximum size of a batch, and the capacity for in-flight inserts that tenants share. 65,536
-/// jobs of 1 KiB hold 64 MiB of memory while they wait for the store. Beyond this, callers are told
-/// to retry.
+/// The maximum number of jobs in an enqueued batch. It is also the number of in-flight inserts that
+/// all tenants share, beyond which callers are told to retry. 65,536 jobs of 1 KiB hold 64 MiB of
+/// memory while they wait for the store.
 pub const INSERTS_MAX: usize = 1 << 16;
 
 /// The number of in-flight inserts that a tenant may have regardless of other tenants. It keeps the
@@ -66,13 +66,14 @@ pub const NUDGE_PAUSE: Duration = Duration::from_millis(2);
 /// transactions that send a notification.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 
-/// The default of `affinity_wait`. It covers a route, a nudge and a claim on a distant database, and
-/// the wait for a slot on a half-loaded node with short jobs.
+/// The default of `affinity_wait`. It is long enough to route a job, nudge the owner of its routing
+/// key and let that node claim it, even on a distant database. It also allows for the wait for a
+/// slot on a half-loaded node with short jobs.
 pub const AFFINITY_WAIT: Duration = Duration::from_millis(50);
 
-/// The minimum time that a job which was started early waits for a slot before its start is undone.
-/// This is over ten times the expected wait for short jobs, to allow for busy CPUs, but still feels
-/// immediate to a person.
+/// The minimum time that a job whose start was committed in advance waits for a free slot before
+/// that start is undone. This is over ten times the expected wait for short jobs, to allow for busy
+/// CPUs, but still feels immediate to a person.
 pub const STARTED_AHEAD_WAIT: Duration = Duration::from_millis(250);
 
 /// The longest time that a job suspected of crashing a node holds back other jobs. The limit
@@ -81,8 +82,11 @@ pub const STARTED_AHEAD_WAIT: Duration = Duration::from_millis(250);
 pub const EXCLUSIVE_RUN_MAX: Duration = Duration::from_secs(5);
 
 /// The longest total time that a job waits for the exclusive runs of crash suspects, however many
-/// there are. This is enough to run 60 of 64 one-second suspects alone, so a job that keeps
-/// crashing its node costs the other jobs one of their five attempts.
+/// there are.
+///
+/// A job that keeps crashing its node interrupts other jobs too. With this limit, 60 of 64
+/// one-second suspects get to run alone over the repeated crashes, so the innocent jobs lose only
+/// one of their five attempts.
 pub const EXCLUSIVE_RUNS_TOTAL_MAX: Duration = Duration::from_secs(15);
 
 /// The delay before retrying a failed write of an attempt's start or result.
@@ -94,19 +98,21 @@ pub const AWAITS_MAX: usize = 1 << 17;
 /// The maximum number of jobs in one outcome lookup.
 pub const LOOKUP_JOBS_MAX: usize = 512;
 
-/// The maximum number of awaited jobs that are polled per [`OUTCOME_POLL`] without a hint. With
-/// [`AWAITS_MAX`] awaited jobs, each is polled every 32 s.
+/// The maximum number of awaited jobs that are looked up per [`OUTCOME_POLL`] although no hint says
+/// that they have finished. With [`AWAITS_MAX`] awaited jobs, each is looked up every 32 s.
 pub const LOOKUP_ROTATION_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
-/// The length of a watch term. A node keeps a watch for one to two terms, so a term must exceed
+/// The period by which watches expire. A watch is another process's request to be notified when a
+/// job finishes. A node keeps it for one to two periods, so this must exceed
 /// [`WATCH_AGAIN`](super::outcomes::watches::WATCH_AGAIN).
 pub const WATCH_TERM: Duration = Duration::from_secs(30);
 
-/// The interval at which the store is polled for awaited jobs for which no hint has arrived.
+/// The interval at which the store is polled for the outcomes of awaited jobs, in case no hint
+/// reports that they have finished.
 pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 
-/// The shortest interval between the polls of a client. It bounds them at 40
-/// per second, apart from the first lookups of each job.
+/// The minimum interval between a client's polls of the store for outcomes. A client thus polls at
+/// most 40 times per second, not counting the first lookups of each job.
 pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
 
 const _: () = assert!(
@@ -135,8 +141,9 @@ const _: () = assert!(
     "an offer fits a frame: a named job is an id, a token and a tag"
 );
 
-/// The maximum number of untracked claims that are remembered from one listing to the next. The
-/// rest are handled in later listings, as recovered claims leave the list.
+/// The maximum number of claims that a node remembers from one audit to the next because the store
+/// lists them but the node does not hold them. Any others are handled by later audits, once these
+/// have been recovered.
 pub const ORPHANS_MAX: usize = 4_096;
 
 /// The maximum number of jobs in one call of a batch handler. It equals the size of the largest

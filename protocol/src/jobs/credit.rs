@@ -11,15 +11,17 @@
 //! one commit, even on a node with few slots.
 //!
 //! A job that is started early can no longer be stolen, does not yield to a higher priority, and
-//! shows as running before it runs. So no job is started early if the gain would be small, which is
-//! when jobs last [`AHEAD_GAIN`] times as long as a start, or if there are no measurements yet.
+//! shows as running before it runs. So no job is started early if the gain would be small, that is,
+//! if jobs last more than [`AHEAD_GAIN`] times as long as committing a start. Nor is a job started
+//! early before those times have been measured.
 //!
 //! Under a backlog, credits are granted in batches so that many starts share one round trip to the
-//! store. The executor takes up to two more rounds of its slots, and refills them only when they have
-//! fallen to the jobs that finish during one start commit. A backlog is assumed if the slots are busy
-//! and a job that arrived since the last refill had already waited for one job duration, and at least
-//! for [`WORK_AHEAD`]. Very short jobs may never wait that long, so several rounds of jobs in the
-//! executor also count as a backlog.
+//! store. The executor takes up to two extra jobs per slot. It refills this surplus only when it
+//! has fallen to the number of jobs that finish during one start commit.
+//!
+//! A backlog is assumed if the slots are busy and a job that arrived since the last refill had
+//! already waited for one job duration, and at least for [`WORK_AHEAD`]. Very short jobs may never
+//! wait that long, so a backlog is also assumed if the executor holds several jobs per slot.
 
 use std::time::Duration;
 
@@ -33,12 +35,12 @@ use crate::time::micros;
 /// of a round trip over many jobs, and other nodes can still steal them.
 const CLAIM_AHEAD: Duration = Duration::from_millis(500);
 
-/// The longest time that a completion waits for the next batch of starts. A crash during this time
-/// runs the job again.
+/// The longest time that a job's completion is held back so that it can be committed with the next
+/// batch of starts. If the node crashes during this time, the job runs again.
 const COMPLETION_HOLD_MAX: Duration = BATCH_SERVICE_MAX;
 
-/// The maximum time that a job which was started early waits for a slot. A limit that is set during
-/// this wait does not apply to the job.
+/// The maximum time that a job whose start was committed in advance waits for a free slot. A limit
+/// that a user sets during this wait does not apply to the job.
 pub const STARTED_AHEAD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Jobs that run longer than this are never started before a slot is free, however slow a start
@@ -57,7 +59,7 @@ const BACKLOG_ROUNDS: usize = 4;
 #[derive(Clone, Debug)]
 pub struct CreditLine {
     slots: usize,
-    /// Credits that are unspent, or whose job has not left its slot.
+    /// The number of granted credits that are unspent, or whose job has not left its slot.
     granted: usize,
     start_us: u64,
     /// The smoothed time for which one credit's job or chunk holds its slot.
@@ -67,7 +69,7 @@ pub struct CreditLine {
     /// The longest wait of the jobs that arrived since the last refill.
     waited_us: u64,
     is_batching: bool,
-    /// Whether the next grant refills the batch, however much of it is left.
+    /// Whether the next grant refills the batch of credits even if much of the batch is left.
     is_refill_due: bool,
 }
 
@@ -108,7 +110,8 @@ impl CreditLine {
         more
     }
 
-    /// Makes the next [`grant`](Self::grant) refill the batch early.
+    /// Makes the next [`grant`](Self::grant) refill the batch of credits even if it has not run
+    /// low.
     pub fn refill(&mut self) {
         self.is_refill_due = true;
     }
@@ -118,15 +121,17 @@ impl CreditLine {
         self.is_batching
     }
 
-    /// Returns how long a completion may wait for the next batch of starts.
+    /// Returns how long a job's completion can be held back to be committed with the next batch of
+    /// starts.
     pub fn completion_hold(&self) -> Duration {
         Duration::from_micros(self.service_us.saturating_mul(2))
             .clamp(WORK_AHEAD, COMPLETION_HOLD_MAX)
     }
 
-    /// Returns the sizes that keep the slots busy at the current job duration.
+    /// Returns the deque and claim sizes that keep the slots busy at the current job duration.
     pub fn pace(&self) -> ExecutorPace {
-        // The deque and the claims count jobs, however many of them share a credit.
+        // Deque and claim sizes are numbers of jobs, so use the time per job even if a chunk of
+        // jobs shares one credit.
         let jobs = Self { service_us: self.job_us, ..*self };
         let claim = match jobs.service_us {
             0 => self.slots,
@@ -138,7 +143,7 @@ impl CreditLine {
         };
         ExecutorPace {
             slots: self.slots,
-            // One batch of starts, and room for the claim that replaces it.
+            // Room for one batch of jobs to start, and for the claim that replaces those jobs.
             capacity: 2 * jobs.work_ahead(),
             low_water: if self.is_batching { jobs.batch() } else { jobs.work_ahead() / 4 },
             claim: claim.min(JOBS_AHEAD_MAX),
@@ -218,7 +223,7 @@ impl CreditLine {
         wait.clamp(STARTED_AHEAD_WAIT, STARTED_AHEAD_WAIT_MAX)
     }
 
-    /// Whether jobs are started ahead of their slots.
+    /// Whether the starts of jobs are committed before a slot is free.
     fn is_ahead(&self) -> bool {
         let longest = self.start_us.saturating_mul(AHEAD_GAIN).min(micros(AHEAD_SERVICE_MAX));
         (1..=longest).contains(&self.service_us)
@@ -244,16 +249,16 @@ impl CreditLine {
         self.work_ahead().max(self.slots)
     }
 
-    /// Returns the surplus under a backlog: up to two rounds of the slots, or more for very short
-    /// jobs.
+    /// Returns the number of credits beyond the slots under a backlog: up to two per slot, or more
+    /// for very short jobs.
     fn batch(&self) -> usize {
         self.jobs_within(BATCH_SERVICE_MAX)
             .min(self.slots.saturating_mul(2))
             .max(self.surplus_max())
     }
 
-    /// Returns the surplus at which a batch is refilled. The cap keeps batches large on a slow
-    /// store.
+    /// Returns the number of surplus credits at or below which a batch is refilled. It is at most
+    /// half a batch, so that batches stay large on a slow store.
     fn refill_mark(&self) -> usize {
         let finish_meanwhile = self.jobs_within(Duration::from_micros(self.start_us));
         finish_meanwhile.max(1).min(self.batch() / 2)
@@ -277,8 +282,9 @@ pub struct ExecutorPace {
     pub low_water: usize,
     /// The size of a claim from a store with a backlog. It is 0 if jobs are long.
     pub claim: usize,
-    /// The credits that were granted only to fill a batch. An insert or a claim must not use them
-    /// to start jobs, because the executor decides which jobs may be started that early.
+    /// The number of credits that were granted only to fill a batch. An insert or a claim must not
+    /// use them to start jobs, because only the executor decides which jobs are started so long
+    /// before a slot is free.
     pub spare_credits: usize,
     /// The smoothed slot time per job, or 0 if no job has run.
     pub service_us: u64,
@@ -394,7 +400,8 @@ mod tests {
         assert_eq!((line.grant(8), line.ahead_wait()), (0, ms(1_000)));
     }
 
-    /// A line of 8 slots whose first credits are granted, and whose starts take 1 ms.
+    /// Creates a credit line for 8 slots that has granted its first credits, and whose starts take
+    /// 1 ms to commit.
     fn measured(service: Duration) -> CreditLine {
         let mut line = CreditLine::new(8);
         line.grant(0);

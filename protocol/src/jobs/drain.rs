@@ -1,13 +1,14 @@
 //! The sequence of a node's graceful shutdown.
 //!
-//! 1. The node stops stealing and rejects new jobs, except those that its own handlers enqueue.
-//!    Those are left to other nodes, and the jobs in its deque are released.
+//! 1. The node stops stealing and releases the jobs in its deque. It rejects new jobs, except those
+//!    that its own handlers enqueue, which it stores for other nodes.
 //! 2. Running handlers have until the deadline to return, and are then dropped. Running passes get
 //!    the remaining time.
 //! 3. The node stops renewing its lease and ends it locally. From here on no handler is polled and
 //!    no new generation is registered.
 //! 4. The node retires the lease, and the store requeues any jobs that the node still holds. Only
-//!    then does it announce that it is leaving, because the announcement makes its peers claim.
+//!    then does the node announce that it is leaving, because its peers react by claiming those
+//!    jobs.
 //!
 //! A phase that times out, or whose actor has stopped, counts as done, so shutdown always
 //! completes. Jobs that a failed phase leaves behind go to other nodes when the lease expires. In
@@ -181,7 +182,8 @@ impl Drain {
             (DrainPhase::StopWorkers, _) => self.next(now, DrainPhase::StopKeeper),
             (DrainPhase::StopKeeper, _) => {
                 self.effects.push_back(Effect::EndLease);
-                // A handler that could not be dropped may still run, so its lease has to expire.
+                // A handler that could not be dropped may still be running. In that case, let the
+                // lease expire instead of retiring it.
                 self.next(
                     now,
                     if self.is_blocked { DrainPhase::AnnounceLeave } else { DrainPhase::Retire },

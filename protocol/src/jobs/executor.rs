@@ -10,18 +10,19 @@
 //! grants more credits than it has slots ([`CreditLine`]). Neither commit therefore keeps a slot
 //! idle.
 //!
-//! Starts, completions and credits are sent in batches, at most one of each per iteration of the
-//! driver (`outbox.rs`). Under a backlog, completions also wait for the next batch of starts. A
+//! Starts, completions and credits are sent in batches, at most one batch of each per iteration of
+//! the driver (`outbox.rs`). Under a backlog, completions also wait for the next batch of starts. A
 //! crash uses up an attempt of every job that the store shows as started. So a job on its last
 //! attempt is never started early just to fill a batch, and its completion is never delayed.
 //!
 //! Handlers run on several arbiters (`shards.rs`). A handler that does not yield blocks its
-//! arbiter. Jobs that were sent there and have not begun are recalled, and jobs that are stalled
-//! there do not count against the slots, so other jobs can run in their place.
+//! arbiter. Jobs that were sent to that arbiter and not yet polled are *recalled*, to run on
+//! another. Jobs that are stalled there do not count against the slots, so other jobs can run in
+//! their place.
 //!
-//! Job duration is estimated from finished jobs. When long jobs follow short ones, more jobs are
-//! started than can run soon. Their starts are also undone, so that other nodes can take them and
-//! they are not mistaken for jobs that ran.
+//! Job duration is estimated from finished jobs. When long jobs follow short ones, the estimate is
+//! too low, and more jobs are started than can run soon. The extra starts are undone, so that other
+//! nodes can take those jobs, and they are not mistaken for jobs that ran.
 //!
 //! Invariant: a handler runs only after the store has confirmed its start. At most `slots` handlers
 //! or chunks (`chunks.rs`) run at once, not counting those that a blocked arbiter has stalled, or flows
@@ -67,8 +68,8 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::time::{Instant, micros};
 
-/// The maximum number of characters of a store's error that are recorded in place of a result that
-/// the store has rejected.
+/// If the store rejects a job's result, the store's error is recorded instead. This is the maximum
+/// number of characters kept from that error.
 const REJECTION_CHARS_MAX: usize = 500;
 
 /// The settings of an executor.
@@ -145,10 +146,11 @@ pub struct Executor {
     config: ExecutorConfig,
     jobs: SortedMap<Serial, TrackedJob>,
     next_serial: u64,
-    /// The unstarted jobs, oldest first. The first one is a crash suspect, waits for a suspect, or
-    /// is on its last attempt. A chunk is represented by its first job.
+    /// The unstarted jobs, oldest first. Jobs wait here because the first one is a crash suspect,
+    /// waits for a suspect, or is on its last attempt. A chunk is represented by its first job.
     waiting: VecDeque<Serial>,
-    /// When the first waiting job is released, if it is on its last attempt and waits for room.
+    /// When to release the first waiting job to the store. Set if that job is on its last attempt,
+    /// and so must not be started early to fill a batch.
     deferred_until: Option<Instant>,
     outbox: PendingWrites,
     is_flush_requested: bool,
@@ -164,7 +166,8 @@ pub struct Executor {
     chunks: Chunks,
     residents: Residents,
     shards: Shards,
-    /// The blocked kinds of job that were last reported to the dispatcher.
+    /// The pairs of tenant and handler that were last reported to the dispatcher as blocking a
+    /// thread.
     held_up: BlockedKinds,
     /// The number of jobs that hold a slot.
     running: usize,
@@ -254,7 +257,8 @@ impl Executor {
         self.credits.granted()
     }
 
-    /// Returns `true` if a handler is running, or will run even during a pause.
+    /// Returns `true` if a handler is running, or if a job's start was already requested, so that
+    /// it will run even while starts are paused.
     pub fn is_busy(&self) -> bool {
         self.jobs.values().any(|held| {
             matches!(
@@ -264,13 +268,13 @@ impl Executor {
         })
     }
 
-    /// Returns `true` if a suspect keeps other jobs from starting.
+    /// Returns `true` if the exclusive run of a crash suspect keeps other jobs from starting.
     pub fn has_exclusive_run(&self) -> bool {
         self.exclusive_runs.is_active()
     }
 
-    /// Removes the claims that this executor holds from an audit, and adds those of running handlers
-    /// that the store did not list.
+    /// Confirms to an audit the claims that this executor holds. Also records in it the running
+    /// handlers whose claims the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
         let held: SortedSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
         audit.confirm(&held, None);
@@ -401,7 +405,8 @@ impl Executor {
         }
     }
 
-    /// During a pause, or while a suspect runs alone, releases the waiting jobs that peers can run.
+    /// While starts are paused or a crash suspect runs alone, releases the waiting jobs that peers
+    /// can run.
     fn review_exclusive_run(&mut self, now: Instant) {
         if self.is_running_exclusively && self.exclusive_runs.is_active() && self.waiting.is_empty()
         {
@@ -430,7 +435,8 @@ impl Executor {
         }
     }
 
-    /// Whether one more job would be started even without a backlog.
+    /// Whether the executor would start one more job even if it were not batching starts for a
+    /// backlog.
     fn has_unbatched_room(&self) -> bool {
         let started = self.in_hand - self.waiting.len();
         started < self.credits.unbatched() || started < self.credits.unbatched() + self.held_up()
@@ -467,8 +473,8 @@ impl Executor {
                 None => self.make_ready(now, serial),
             }
         } else if may_run || is_again {
-            // A commit whose reply was lost may have started the job, and no other node would undo
-            // that.
+            // Undo the start, even if this was a retry that the store refused. An earlier request
+            // whose reply was lost may have started the job, and no other node would undo that.
             self.release([serial]);
         } else {
             self.leave(serial, None);
@@ -479,7 +485,8 @@ impl Executor {
         }
     }
 
-    /// Whether the store has answered all starts of a chunk. The last job's answer comes last.
+    /// Whether the store has confirmed the starts of all jobs in a chunk. The check runs backwards,
+    /// because the last job's answer arrives last.
     fn is_chunk_ready(&self, chunk: Serial) -> bool {
         self.chunks
             .jobs(chunk)
@@ -579,7 +586,7 @@ impl Executor {
         });
     }
 
-    /// Frees the slot of a flow that waits, if it may stay in memory.
+    /// Frees the slot of a waiting flow, if the flow is allowed to stay in memory without one.
     fn rest(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let JobPhase::Running { since, has_slot, .. } = &mut held.phase else { return };
@@ -606,7 +613,8 @@ impl Executor {
         (self.running, self.in_hand, self.began_at) = (self.running + 1, self.in_hand + 1, now);
         let job = held.job.clone();
         self.credits.take_again(1);
-        // The dispatcher has to learn first that the flow had left.
+        // This reports that the flow had left its slot, which the dispatcher must learn before it
+        // sees `Resumed`.
         self.grant_credits();
         self.report(ExecutorReport::Resumed(job));
         self.effects.push_back(Effect::Slot { serial, is_granted: true });
@@ -649,7 +657,8 @@ impl Executor {
         );
         let has_result = is_recorded || matches!(end, Some(AttemptEnd::Succeeded(_)));
         let disposition = match end {
-            // A failure may be due to the cancellation, but a successful result is kept.
+            // A cancelled job's failure may be due to the cancellation, so record it as cancelled.
+            // A successful result is kept.
             _ if held.is_cancelled && !has_result => Disposition::Cancelled,
             _ if is_disowned && !has_result => spec.cut_off(
                 "aborted because its node had lost the claim".to_owned(),
@@ -672,7 +681,8 @@ impl Executor {
         }
         let may_wait = !held.is_cancelled && !held.is_urgent && may_delay(&held.job, &disposition);
         if held.job.permit == Permit::Scarce {
-            // The next job of the limit should find a credit, and a slot if this one was urgent.
+            // Another job is waiting for this job's permit. Have a credit ready for it, and also
+            // keep the slot for it if this job was urgent.
             self.credits.refill();
             if held.is_urgent && !self.closed {
                 self.kept.keep(now, ran);
@@ -741,8 +751,9 @@ impl Executor {
         all
     }
 
-    /// Replaces a result or error that the store has rejected. If it also rejects the replacement,
-    /// the job is left to the next audits.
+    /// Replaces a result or error that the store has rejected with a plain error message. If the
+    /// store rejects that too, the executor forgets the job, and later audits of the node's claims
+    /// find it.
     fn record_rejection(&mut self, serial: Serial, reason: &str) {
         self.jobs.entry(serial).and_modify(|held| held.run.log = None);
         match self.jobs.get_mut(&serial).map(|held| &mut held.phase) {
@@ -766,8 +777,9 @@ impl Executor {
         };
         let (failed, again_in) = (disposition.is_failure(), disposition.delay());
         let (recorded, error) = disposition.into_outcome(job.attempt);
-        // Snoozes and cancellations say nothing about the node. The retries of a pinned job stay here,
-        // so one bad job could look like a broken node.
+        // Report only the attempts that show whether this node is healthy. Snoozes and
+        // cancellations do not. Nor do the retries of a pinned job: they all run here, so one bad
+        // job could look like a broken node.
         let is_repeat = job.spec.pinned && job.attempt > 1;
         if (failed || matches!(recorded, Some(Recorded::Succeeded(_)))) && !is_repeat {
             self.report(ExecutorReport::Attempt { job: job.spec.clone(), has_failed: failed });
@@ -807,7 +819,8 @@ impl Executor {
             return;
         }
         if self.shards.block(shard, blocks.job.spec.clone()) {
-            // Report the blocked kinds before the freed credits.
+            // Tell the dispatcher which tenants and handlers block a thread before it receives the
+            // freed credits.
             self.report_blocked_kinds();
             self.make_room_beside(shard, serial);
         }
@@ -897,7 +910,8 @@ impl Executor {
         if self.running < self.config.slots {
             return None;
         }
-        // Urgent jobs go to the front, so the oldest may be the first one after them.
+        // Urgent jobs are inserted at the front, so the oldest job is either one of them or the
+        // first job after them.
         let ready = || self.ready.iter().filter_map(|serial| self.jobs.get(serial));
         let urgent = ready().take_while(|held| held.is_urgent).count();
         let since = ready().take(urgent + 1).filter_map(|held| match held.phase {
@@ -907,12 +921,14 @@ impl Executor {
         Some(since.min()? + self.credits.ahead_wait())
     }
 
-    /// Returns when the running jobs will have proved the duration estimate too short. Thieves rely
-    /// on the estimate, and would otherwise not steal the jobs queued behind them.
+    /// Returns the time at which the jobs, if they are still running, prove that the estimated job
+    /// duration is too short. Thieves rely on the estimate, so until it is corrected they do not
+    /// steal this node's queued jobs.
     fn outlasted_at(&self) -> Option<Instant> {
         let is_short = (1..micros(STARTED_AHEAD_WAIT) / 2).contains(&self.credits.service_us());
-        // If jobs are waiting here, their own deadlines correct the estimate. Free slots prove
-        // nothing, because a per-node limit may keep queued jobs out of them.
+        // If jobs are waiting in the executor, the estimate is corrected when their wait times out.
+        // Otherwise the check is needed even with free slots, because a per-node limit may keep
+        // queued jobs from using them.
         let are_all_running = self.running > 0 && self.in_hand == self.running;
         (is_short && are_all_running).then(|| self.began_at + STARTED_AHEAD_WAIT)
     }
@@ -1011,7 +1027,8 @@ impl Executor {
         }
     }
 
-    /// Cancels handlers but not their jobs, which may have other owners.
+    /// Cancels the handlers of these claims. The jobs themselves are not cancelled, because other
+    /// nodes may own them now.
     fn disown(&mut self, claims: &[Claim]) {
         for (&serial, held) in self.jobs.iter_mut() {
             if let JobPhase::Running { is_disowned: is_disowned @ false, .. } = &mut held.phase
@@ -1023,8 +1040,8 @@ impl Executor {
         }
     }
 
-    /// Aborts all unfinished jobs. Pending completions are kept, because their fencing tokens
-    /// protect them without a lease.
+    /// Aborts all unfinished jobs. Pending completions are kept: the store checks their fencing
+    /// tokens, so recording them is safe even without a lease.
     fn cancel_all(&mut self) {
         let unfinished = |held: &TrackedJob| {
             !matches!(held.phase, JobPhase::Recording { .. } | JobPhase::Returning)
@@ -1105,7 +1122,8 @@ impl Executor {
         }
     }
 
-    /// Completions wait only while another batch of starts is expected and no job waits for them.
+    /// Requests a flush if any write is due. Completions are held back only while another batch of
+    /// starts is expected and no job is waiting to be started.
     fn review_outbox(&mut self, now: Instant) {
         let expects_starts = self.credits.is_batching() && !self.closed && self.in_hand > 0;
         if !expects_starts || !self.waiting.is_empty() {
@@ -1143,7 +1161,8 @@ impl Executor {
 }
 
 impl TrackedJob {
-    /// Takes over the credit, the charge and the slot of a chunk from its bearer.
+    /// Takes over a chunk's credit, its slot and its tenant's charge from the job that has held
+    /// them so far.
     fn inherit(&mut self, from: &mut Self) {
         self.is_repaid = std::mem::replace(&mut from.is_repaid, true);
         self.charged_to = self.charged_to.or_else(|| from.charged_to.take());
@@ -1168,13 +1187,14 @@ impl TrackedJob {
     }
 }
 
-/// Whether a crash ends the job permanently once it is started.
+/// Whether the job would never run again if the node crashed after starting it.
 fn is_last_attempt(job: &ClaimedJob) -> bool {
     job.spec.terms.at_most_once || job.attempt >= job.spec.max_attempts
 }
 
-/// Whether a completion may wait for a batch. A serial, debounce or unique key, or a scarce permit,
-/// blocks other jobs until the completion is recorded.
+/// Whether a completion can be held back for a batch. It cannot if the job has a serial, debounce
+/// or unique key, or a scarce permit, because those block other jobs until the completion is
+/// recorded.
 fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
     let has_key = job.spec.terms.is_exclusive() || job.spec.terms.unique.is_some();
     matches!(disposition, Disposition::Succeeded(_) | Disposition::RetryAfter { .. })

@@ -16,7 +16,7 @@ use crate::sorted::SortedMap;
 /// A node's view of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeshView {
-    /// The ring, and the handlers of each member.
+    /// The hash ring, and the handlers of each member.
     pub router: Arc<Router>,
     /// The members' roles.
     pub roles: Roles,
@@ -34,12 +34,13 @@ impl MeshView {
 /// An event that the dispatcher forwards to the host of durable actors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostEvent {
-    /// The members or the ring have changed.
+    /// The members or the hash ring have changed.
     Mesh(MeshView),
     /// The store may have jobs for this node, of any handler.
     Nudge(Nudge),
     /// The store has sent a notification.
     Notice(Notice),
-    /// This node has stored a due message, with this affinity.
+    /// This node has stored a due message for an actor. Contains the message and the node that
+    /// should handle it.
     Stored(Arc<JobSpec>, NodeId),
 }

@@ -1,7 +1,8 @@
 //! Decides when a worker has run everything that is due, so that it may exit.
 //!
-//! A job moves between the store and the node while the two are read one after the other. The node
-//! is therefore idle only after several quiet readings between which it started and finished nothing.
+//! The store and the node are read one after the other, so a single reading can miss a job that
+//! moves between them. The node therefore counts as idle only after several readings in a row have
+//! found no work, and it has started and finished no job in between.
 
 use std::time::Duration;
 
@@ -10,15 +11,15 @@ use crate::id::Owner;
 use crate::sorted::SortedMap;
 use crate::store::Upcoming;
 
-/// The pause between two readings.
+/// The interval between two readings of the store and the node.
 pub const READING_PAUSE: Duration = Duration::from_millis(200);
-/// The number of consecutive quiet readings that make a node idle.
+/// The number of consecutive readings that must find no work before a node counts as idle.
 const QUIET_READINGS: u32 = 3;
 
 /// One reading of the store and the node.
 #[derive(Clone, Debug, Default)]
 pub struct IdleReading {
-    /// The leases of other nodes, with their renewals.
+    /// The leases of other nodes, with their renewal counts.
     pub leases: SortedMap<Owner, u64>,
     /// The jobs that wait in the store for this node.
     pub upcoming: Upcoming,
@@ -28,15 +29,16 @@ pub struct IdleReading {
     pub activity: u64,
 }
 
-/// Judges the readings of one node.
+/// Decides from successive readings whether a node is idle.
 #[derive(Debug)]
 pub struct IdleWatch {
     horizon: Duration,
-    /// The leases of the first reading that have neither been renewed nor ended. They may belong to
-    /// crashed workers, whose jobs nobody would recover if every later worker exited within a term.
+    /// The leases from the first reading that have neither been renewed nor ended since. The node
+    /// waits for them, because they may belong to crashed workers. If every later worker exited
+    /// within a lease term, nobody would recover those workers' jobs.
     doubted: Option<SortedMap<Owner, u64>>,
     activity: u64,
-    /// The number of quiet readings that are still needed.
+    /// How many more readings must find no work before the node counts as idle.
     missing: u32,
 }
 
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
     use crate::id::Generation;
 
-    /// Returns how often `then` has to follow `first` until the node is idle.
+    /// Observes `first`, and returns how many readings of `then` it takes until the node is idle.
     fn readings(first: &IdleReading, then: &IdleReading) -> Option<u32> {
         let mut watch = IdleWatch::new(Duration::from_secs(5));
         assert!(!watch.observe(first));

@@ -1,10 +1,10 @@
 //! Limits the number of jobs whose insert is in flight, in total and per tenant.
 //!
-//! A tenant may have as many jobs in flight as there is capacity left free. One flooding tenant
-//! therefore stops at half the capacity, and two stop at a third each. A tenant with nothing in
-//! flight may send a batch of the maximum size if no other such batch is in flight. Each tenant may
-//! also always have a few jobs in flight, for which there is a reserve of the same size as
-//! [`INSERTS_MAX`].
+//! A tenant can have only as many jobs in flight as there is capacity still free. One flooding
+//! tenant therefore stops at half the capacity, and two stop at a third each. A tenant with nothing
+//! in flight can send a batch of the maximum size if no other such batch is in flight. In addition,
+//! each tenant is always allowed a few jobs in flight. Those come from a separate reserve, which is
+//! as large as [`INSERTS_MAX`].
 //!
 //! Invariant: at most [`INSERTS_TOTAL_MAX`] jobs are in flight, and their arguments total at most
 //! [`INSERT_BYTES_MAX`] bytes unless they belong to a single batch. A stalled store therefore costs
@@ -17,7 +17,8 @@ use super::bounds::{INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
 use crate::id::Tenant;
 use crate::sorted::SortedMap;
 
-/// The insert capacity that large batches cannot use, which is the minimum share of 16 tenants.
+/// The part of the insert capacity that large batches cannot use. It is enough for the minimum
+/// shares of 16 tenants.
 pub(super) const INSERTS_KEPT: usize = 16 * INSERTS_SHARE_MIN;
 
 /// The maximum total size of the arguments of in-flight inserts, in bytes: 1 KiB for each of

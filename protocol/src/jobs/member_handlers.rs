@@ -1,9 +1,9 @@
 //! Tracks which handlers this node and each present member can run.
 //!
-//! A member's record identifies its handlers by a digest. The set behind a digest is read from the
-//! store once and cached while any member uses it. Until its set has been read, a member counts as
-//! having no handlers, so a job is never placed on, offered to or hinted to a node that might be
-//! unable to run it.
+//! A member's record identifies its set of handlers by a hash, the *digest*. The set is read from
+//! the store once and cached while any member uses it. Until its set has been read, a member counts
+//! as having no handlers. A node that might be unable to run a job is therefore never given it,
+//! offered it or notified of it.
 
 use std::time::Duration;
 
@@ -65,7 +65,8 @@ impl MemberHandlers {
         }
     }
 
-    /// Returns a digest whose read is due, and marks the read as in flight.
+    /// Returns the digest of a handler set that should be read from the store now, and marks the
+    /// read as in flight.
     pub fn next_read(&mut self, now: Instant) -> Option<HandlersDigest> {
         let due = |at: &Option<Instant>| at.is_some_and(|at| at <= now);
         let (digest, at) = self.reads.iter_mut().find(|(_, at)| due(at))?;
@@ -78,7 +79,7 @@ impl MemberHandlers {
         self.reads.values().flatten().min().copied()
     }
 
-    /// Returns the digests of all present members, including this node.
+    /// Returns the digests of the handler sets of all present members, including this node.
     pub fn digests(&self) -> SortedSet<HandlersDigest> {
         self.others.values().copied().chain([self.here.digest()]).collect()
     }
@@ -109,7 +110,7 @@ impl MemberHandlers {
         if *node == self.me { Some(&self.here) } else { self.sets.get(self.others.get(node)?) }
     }
 
-    /// Iterates over the present peers with this digest, sorted by name.
+    /// Iterates over the present peers whose handler set has this digest, sorted by name.
     pub fn members_of(&self, digest: HandlersDigest) -> impl Iterator<Item = &NodeId> {
         self.others.iter().filter(move |(_, of)| **of == digest).map(|(node, _)| node)
     }

@@ -59,11 +59,12 @@ pub enum Notice {
         node: Option<NodeId>,
         /// The job's priority and delay.
         nudge: Nudge,
-        /// A number that is the same for all listeners and varies between announcements.
+        /// A number from which the nodes agree on which of them responds. It is the same for all
+        /// listeners, and varies between announcements.
         ticket: u64,
     },
-    /// Whether announcements reach this node. They do not behind a connection pooler, or while the
-    /// connection is down.
+    /// Whether the store's announcements reach this node. They do not reach it behind a connection
+    /// pooler, or while the connection is down.
     Listening(bool),
     /// Another process has sent a hint through the store.
     Hint(NodeId, Hint),

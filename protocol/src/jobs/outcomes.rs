@@ -6,11 +6,14 @@
 //!
 //! Jobs that finish on other nodes are looked up in the store: when a caller starts waiting, when a
 //! hint names the job, and periodically in case a hint was lost. A hint only triggers a lookup. The
-//! outcome always comes from the store. The first lookup of a new job is put off for a moment, because
-//! such a job has rarely finished, and often finishes here. It is put off for longer while the awaited jobs
-//! do finish here.
+//! outcome always comes from the store.
 //!
-//! A client, and a node with unlinked peers, also *watches* its jobs to get those hints through the store.
+//! The first lookup of a new job is briefly delayed, because such a job has rarely finished yet,
+//! and often finishes on this node. The delay is longer if recently awaited jobs have finished on
+//! this node.
+//!
+//! A client, and a node with unlinked peers, also *watches* its jobs: it asks the nodes to send
+//! those hints through the store.
 //!
 //! Invariant: each caller gets exactly one response, and no caller is starved, however many are
 //! waiting.
@@ -41,8 +44,9 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 
-/// The shortest interval between notifications of the nodes that accepted finished jobs. The first is sent
-/// at once, because a caller may be waiting for it.
+/// The minimum interval between the notifications that tell other nodes that jobs which they
+/// accepted have finished. The first notification is sent at once, because a caller may be waiting
+/// for it.
 const NOTIFY_ORIGINS_EVERY: Duration = Duration::from_millis(2);
 
 /// Identifies a caller that waits for an outcome. The driver assigns the ids and never reuses them.
@@ -158,16 +162,19 @@ pub struct Outcomes {
     to_look_up: LookupQueue,
     early: EarlyLookups,
     has_hints: bool,
-    /// Until when a client relies on its watches, because one was answered.
+    /// Until when a client relies on being notified of finished jobs, instead of polling early.
+    /// Each such notification extends the time.
     hinted_until: Instant,
     /// The job of the last [`Input::AwaitOwn`].
     last_own: Option<JobId>,
-    /// `None` unless this process watches its jobs.
+    /// This process's requests to be notified through the store when its awaited jobs finish.
+    /// `None` if it sends no such requests.
     watches: Option<OwnWatches>,
     watchers: Watchers,
     /// Whether the last caller got its answer without a lookup.
     ends_here: bool,
-    /// The latest jobs that may have ended before anybody waited for them.
+    /// The most recent jobs that were reported as possibly finished while no caller was waiting for
+    /// them.
     unawaited: VecDeque<JobId>,
     is_lookup_in_flight: bool,
     /// The callers that came after the lookup in flight was sent.
@@ -221,7 +228,8 @@ impl Outcomes {
         }
     }
 
-    /// Sets whether awaited jobs are watched through the store.
+    /// Sets whether this process asks to be notified through the store when its awaited jobs
+    /// finish.
     pub fn set_watching(&mut self, is_watching: bool) {
         if is_watching != self.watches.is_some() {
             self.watches = is_watching.then(OwnWatches::default);
@@ -242,8 +250,9 @@ impl Outcomes {
         }
     }
 
-    /// Registers a watch, and replies at once for jobs that finished before it arrived. Jobs that
-    /// did not succeed stay watched, because they may run again.
+    /// Records that `watcher` wants to be notified when these jobs finish, and notifies it at once
+    /// of those that already have. Jobs that did not succeed stay watched, because they may run
+    /// again.
     fn watched(&mut self, now: Instant, watcher: NodeId, mut jobs: Vec<JobId>) {
         for job in jobs.iter().filter(|job| self.recent.get(**job).is_none()) {
             self.watchers.add(now, *job, &watcher);
@@ -299,7 +308,9 @@ impl Outcomes {
         self.waiting_count += 1;
         self.late.extend(self.is_lookup_in_flight.then_some(waiter));
         self.to_look_up.add_to_rotation(job);
-        // Concurrent callers share their lookups, and the pacing of hints would limit their rate.
+        // If the previous job is still awaited, poll instead of relying on hints. Concurrent
+        // callers share their lookups, whereas hints are rate-limited and would cap their
+        // throughput.
         let overlaps = self.last_own.replace(job).is_some_and(|it| self.waiting.contains_key(&it));
         self.watch(now, job, overlaps);
         if now < self.hinted_until && !overlaps {
@@ -353,7 +364,7 @@ impl Outcomes {
     }
 
     /// Handles a cancellation. Notifies the nodes that run the jobs, so that they learn of it
-    /// before their next regular renewal.
+    /// before their next regular lease renewal.
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);

@@ -1,10 +1,11 @@
 //! Placement and admission: chooses the preferred node for each new job, and rejects jobs that are
 //! invalid or exceed a limit.
 //!
-//! Only nodes that have the job's handler and serve its queue are candidates. A job with a key goes to the key's owner
-//! among them on the hash ring. A job without a key goes to the node that accepted it, or to a
-//! random candidate if that node is not one. If there is no candidate, the job is assigned to the
-//! accepting node and waits in the store until a node with the handler joins.
+//! Only nodes that have the job's handler and serve its queue are candidates. A job with a routing
+//! key goes to the candidate that owns the key on the hash ring. Any other job goes to the node
+//! that accepted it if that node is a candidate, and otherwise to a random candidate. If there is
+//! no candidate, the job is assigned to the accepting node and waits in the store until a node with
+//! the handler joins.
 //!
 //! `inserts.rs` limits how many admitted jobs may be waiting for the store.
 
@@ -34,7 +35,7 @@ pub enum RunsAt {
     Elsewhere,
 }
 
-/// The handlers that jobs may name.
+/// The handlers whose jobs this node accepts.
 pub type KnownHandlers = SortedMap<HandlerName, RunsAt>;
 
 /// The reason for rejecting a batch. None of its jobs is stored.
@@ -90,7 +91,7 @@ pub enum EnqueueRefusal {
     /// A job's arguments have this number of bytes, more than [`ARGUMENT_BYTES_MAX`].
     #[error("the arguments are {0} bytes long, but at most {ARGUMENT_BYTES_MAX} are allowed")]
     ArgumentsTooLarge(usize),
-    /// A job's key has this number of bytes, more than [`KEY_BYTES_MAX`].
+    /// A job's routing, unique or serial key has this number of bytes, more than [`KEY_BYTES_MAX`].
     #[error("the key is {0} bytes long, but at most {KEY_BYTES_MAX} are allowed")]
     KeyTooLong(usize),
 }
@@ -247,13 +248,14 @@ impl JobPlacement {
         self.rng.choice(others).unwrap_or(&self.me).clone()
     }
 
-    /// Returns `true` if this node owns the job's key or, if there is no key, accepted the job.
+    /// Returns `true` if this node owns the job's routing key or, if the job has none, accepted the
+    /// job.
     pub fn owns(&self, job: &JobSpec) -> bool {
         self.owner_of(job) == Some(&self.me)
     }
 
-    /// Returns the owner of the job's key, or the accepting node if there is no key. Returns `None`
-    /// if no such node can run the job.
+    /// Returns the owner of the job's routing key, or the accepting node if the job has no such
+    /// key. Returns `None` if no such node can run the job.
     fn owner_of<'a>(&'a self, job: &'a JobSpec) -> Option<&'a NodeId> {
         let stays = |node: &NodeId| !self.is_leaving || *node != self.me;
         let runs = |node: &NodeId| stays(node) && self.runners.runs(node, job);

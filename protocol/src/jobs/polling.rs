@@ -4,16 +4,18 @@
 //! store. It holds no deque space and no jobs: the dispatcher asks it whether a claim is due, and
 //! sizes the claim itself.
 //!
-//! The store counts as empty from a short claim until one of these happens:
+//! A claim is *short* if it returns fewer jobs than requested. After a short claim, the store
+//! counts as empty until one of these happens:
 //!
 //! - A nudge reports that the store has jobs, or will have at a given time.
-//! - The poll timer fires, which covers lost nudges. A node without room sends only a read-only
-//!   *due check* (`NextDue`), so that an urgent job or another tenant does not wait behind its full
-//!   deque.
+//! - The poll timer fires, in case a nudge was lost. A node without room then sends only a
+//!   read-only *due check* (`NextDue`), which finds urgent jobs and other tenants' jobs that would
+//!   otherwise wait behind its full deque.
 //!
-//! Only a group's poller polls at the configured interval ([`Roles`]). A node wakes its group
-//! (`wakes.rs`) when the store may hold jobs that it does not take itself: its claim came back full,
-//! failed or excluded some jobs, or it has no room for due jobs.
+//! Nodes with the same handlers form a *group*, and only one of them, the *poller*, polls at the
+//! configured interval ([`Roles`]). A node wakes its group (`wakes.rs`) when the store may hold
+//! jobs that it does not take itself: its claim came back full, failed or excluded some jobs, or it
+//! has no room for due jobs.
 //!
 //! Each announcement ([`Notice::Announced`]) picks one member of the group, which then polls quickly
 //! during a *window* to find the unannounced jobs that may follow. If announcements do not reach
@@ -38,8 +40,8 @@ use crate::job::{ClaimedJob, Permit};
 use crate::store::Upcoming;
 use crate::time::Instant;
 
-/// How long a node polls quickly after an announcement. It covers [`ANNOUNCE_EVERY`], plus the time
-/// that the last unannounced transactions take to commit.
+/// How long a node polls quickly after an announcement. Further jobs go unannounced for
+/// [`ANNOUNCE_EVERY`], and the rest of the time lets the last of their transactions commit.
 pub const FAST_POLL_WINDOW: Duration = ANNOUNCE_EVERY.saturating_add(Duration::from_millis(60));
 
 /// The poll interval during [`FAST_POLL_WINDOW`]. An unannounced job waits half of it on average.
@@ -52,7 +54,8 @@ const UNANNOUNCED_POLL: Duration = Duration::from_millis(100);
 /// polls matter only if the poller is stalled or a nudge is lost.
 const FALLBACK_POLL_INTERVALS: u32 = 10;
 
-/// The head start that a node gives the member to which it has moved a retry. It must cover a claim.
+/// The head start that a node gives the member to which it has moved a retry. It must be long
+/// enough for that member to claim the job.
 const RETRY_HEAD_START: Duration = Duration::from_millis(100);
 
 /// The backoff after a failed claim. It doubles with each further failure.
@@ -62,8 +65,8 @@ const CLAIM_BACKOFF: Duration = Duration::from_millis(250);
 /// store is available again.
 const CLAIM_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The number of polls for which the result of a due check is cached. Jobs that are scheduled in
-/// the meantime cause a nudge.
+/// The number of polls for which the store's next due time is cached. Caching is safe because a job
+/// that is scheduled in the meantime causes a nudge.
 const DUE_CHECK_CACHED_POLLS: u32 = 10;
 
 /// The settings of polling.
@@ -72,7 +75,7 @@ pub struct PollConfig {
     /// The time between the polls of a group's poller, before jitter. A shorter interval recovers
     /// sooner from a lost nudge, and costs more queries.
     pub poll_interval: Duration,
-    /// The protocol period, of which up to half is added as jitter.
+    /// The period of the gossip protocol. Up to half of it is added to the poll interval as jitter.
     pub protocol_period: Duration,
 }
 
@@ -93,15 +96,17 @@ pub fn poll_jitter(id: &NodeId, period: Duration) -> Duration {
 /// The reasons for a claim that have accumulated since the last one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClaimTrigger {
-    /// The highest priority that was reported. Queued jobs below it make room.
+    /// The highest priority of the jobs that were reported to be in the store. A queued job of a
+    /// lower priority is released if the claim needs room.
     pub(crate) priority: Option<i16>,
     /// Whether a due job was reported, which some member of the group has to take.
     has_job: bool,
-    /// Whether a small claim came back full, so that the next one shows if there is a backlog.
+    /// Whether the last claim was small and came back full, so that another claim is needed to show
+    /// whether there is a backlog.
     pub(crate) is_probe: bool,
 }
 
-/// How a claim that has succeeded compares with its request.
+/// How the number of jobs that a claim returned compares with the number requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fill {
     /// The claim got fewer jobs than requested.
@@ -112,7 +117,8 @@ pub(crate) enum Fill {
     Full,
 }
 
-/// The state of a node's due checks.
+/// The state of a node's due checks, the read-only queries for which jobs wait and when the next is
+/// due.
 #[derive(Clone, Copy, Debug, Default)]
 struct DueChecks {
     /// When the store last answered a claim, or a check was sent.
@@ -125,7 +131,8 @@ struct DueChecks {
     is_fresh: bool,
     /// Whether the last check was a poll, rather than a follow-up to a short claim.
     is_poll: bool,
-    /// Whether the last claim returned no job of the priority that it made room for.
+    /// Whether the last claim was sent for a job of a reported priority, but returned only jobs of
+    /// lower priorities.
     has_missed: bool,
 }
 
@@ -144,13 +151,14 @@ pub(crate) struct ClaimPoller {
     /// When the store was found empty, and when its next job is due as far as is known.
     empty: Option<(Instant, Instant)>,
     was_full: bool,
-    /// When to claim, if nothing happens before.
+    /// When to send the next claim, unless something triggers one earlier.
     claim_at: Option<Instant>,
     /// Whether the node has no room for jobs, so that it sends due checks instead of claims.
     is_saturated: bool,
     checks: DueChecks,
     failures: u32,
-    /// Until when no claim is sent, because the last one failed or the peers go first.
+    /// No claim is sent before this time, either because the last one failed or to let the peers
+    /// claim first.
     blocked_until: Instant,
     /// The latest due time of the retries that this node has moved to peers.
     retries_until: Instant,
@@ -194,7 +202,8 @@ impl ClaimPoller {
             self.changed(Some(priority)).has_job = true;
             return;
         }
-        // Only the first due time is remembered, so the store must be asked for the next one.
+        // Only the earliest due time is remembered, so the store must be asked again for the one
+        // after it.
         self.invalidate_check();
         let (at, highest) = self.expected.unwrap_or((Instant::FAR_FUTURE, priority));
         self.expected = Some((at.min(now + due_in), highest.max(priority)));
@@ -203,7 +212,8 @@ impl ClaimPoller {
     pub(crate) fn notice(&mut self, now: Instant, notice: Notice, roles: &Roles) {
         match notice {
             Notice::Nudge(nudge) | Notice::For(_, nudge) => {
-                // Jobs whose prerequisites have finished may still have a delay.
+                // The notice may be about jobs whose prerequisites have finished but that still
+                // have a delay, so the cached due time may be wrong.
                 self.invalidate_check();
                 self.reported(now, nudge);
             }
@@ -256,8 +266,8 @@ impl ClaimPoller {
 
     // Claims.
 
-    /// Returns `true` if a claim may find jobs. The long period of a fallback poll does not apply
-    /// to a deque that has just run low.
+    /// Returns `true` if it is time to claim, because the store may have jobs. If the deque has
+    /// just run low, even a node that otherwise polls rarely uses the normal poll interval.
     pub(crate) fn is_due(&self, now: Instant, has_run_low: bool, roles: &Roles) -> bool {
         let period = self.period(roles);
         self.due_at(if has_run_low { period.min(self.interval) } else { period }) <= now
@@ -280,7 +290,8 @@ impl ClaimPoller {
         self.trigger.take().unwrap_or_default()
     }
 
-    /// Keeps the report of a due job for the next claim, or for a wake if the node has no room.
+    /// Remembers that a due job was reported, so that the node claims again, or wakes its peers if
+    /// it has no room.
     pub(crate) fn keep_report(&mut self, trigger: ClaimTrigger) {
         if trigger.has_job {
             self.changed(None).has_job = true;
@@ -292,8 +303,8 @@ impl ClaimPoller {
         if trigger.has_job || trigger.is_probe || self.window.is_some() {
             self.wakes.request();
         }
-        // The group's poller may be leaving jobs to its peers, so they must check for waiting
-        // tenants themselves.
+        // The node that polls for the group may be leaving jobs to its peers. Those peers must
+        // therefore check for themselves whether other tenants have jobs waiting.
         let is_stale = self.checks.checked_at.is_some_and(|at| at + self.interval <= now);
         self.checks.is_due |=
             trigger.priority.is_some() && is_stale && !roles.is_poller() && self.window.is_none();
@@ -311,7 +322,7 @@ impl ClaimPoller {
         self.checks.checked_at.get_or_insert(now);
     }
 
-    /// Sends no claim before `until`, and then one for a job of this priority.
+    /// Blocks claims until `until`, and then triggers a claim for a job of this priority.
     pub(crate) fn defer(&mut self, until: Instant, priority: i16) {
         self.blocked_until = until;
         self.changed(Some(priority));
@@ -341,15 +352,16 @@ impl ClaimPoller {
         if !jobs.is_empty() && self.is_unannounced && roles.finds_unannounced() {
             self.window = Some(now + FAST_POLL_WINDOW);
         }
-        // Only a due check reveals a reported job's delay, or when a rate limit admits the next
-        // jobs.
+        // Drop the cached due time. Only a new due check shows whether a reported job is delayed,
+        // or when a rate limit admits the next jobs.
         if (jobs.is_empty() && trigger.has_job) || jobs.iter().any(|job| job.permit != Permit::None)
         {
             self.invalidate_check();
         }
         let priorities = || jobs.iter().map(|job| job.spec.priority);
-        // Either another node has the reported job, or this claim began at the lowest priority. One
-        // due check determines which. `MAX` stands for any priority.
+        // If the claim returned only jobs below the reported priority, either another node has
+        // taken the reported job, or this claim searched from the lowest priority. One due check
+        // determines which. A reported priority of `i16::MAX` means that the real one is unknown.
         let missed = priorities().max().zip(trigger.priority);
         let has_missed = missed.is_some_and(|(got, above)| got < above && above < i16::MAX);
         self.checks.is_due = has_missed && !self.checks.has_missed;
@@ -370,8 +382,8 @@ impl ClaimPoller {
         is_empty
     }
 
-    /// Wakes the peers that may be able to run the jobs which a claim has excluded, or else drops a
-    /// wake that an empty store has made pointless.
+    /// Wakes the peers if a claim has skipped jobs that they may be able to run. Otherwise, if the
+    /// store is empty, cancels any pending wake-up of the peers.
     pub(crate) fn wake_for_excluded(
         &mut self,
         now: Instant,
@@ -396,12 +408,14 @@ impl ClaimPoller {
         self.was_full
     }
 
-    /// Returns `true` during a window, when no peer is polling.
+    /// Returns `true` while this node polls quickly for unannounced jobs. No peer polls during that
+    /// window.
     pub(crate) fn is_in_window(&self) -> bool {
         self.window.is_some()
     }
 
-    /// Returns `true` if polls are frequent, so that they should cause no steal requests.
+    /// Returns `true` while the node polls the store so often that an empty poll should not trigger
+    /// a steal request.
     pub(crate) fn is_polling_quickly(&self, roles: &Roles) -> bool {
         self.is_in_window() || (self.is_unannounced && roles.finds_unannounced())
     }
@@ -437,7 +451,8 @@ impl ClaimPoller {
     fn next_check_at(&self, roles: &Roles) -> Option<Instant> {
         let period = match self.window {
             _ if self.checks.is_due => Duration::ZERO,
-            // A steady stream of announcements keeps the window open indefinitely.
+            // Check during the fast-polling window too, because a steady stream of announcements
+            // keeps it open indefinitely.
             Some(_) => self.interval.max(FAST_POLL_WINDOW),
             None => self.period(roles),
         };
@@ -451,7 +466,8 @@ impl ClaimPoller {
             self.invalidate_check();
             self.reported(now, Nudge::now(priority));
         }
-        // Unannounced jobs may have a delay, which only a due check reveals.
+        // Check when the fast-polling window ends, because unannounced jobs may have a delay, which
+        // only a due check reveals.
         let has_window_ended = self.window.take_if(|end| *end <= now).is_some();
         let checks = has_window_ended || self.next_check_at(roles).is_some_and(|at| at <= now);
         if checks {

@@ -7,15 +7,16 @@
 //! 1. A trial begins when [`TRIAL_FAILURES`] of the last [`TRIAL_WINDOW`] attempts of a [`JobScope`] have
 //!    failed. The node asks a sample of its peers how their attempts in that scope went, and keeps
 //!    asking.
-//! 2. Unless most of the peers that answer fail comparably often, the node *diverts* the scope: it
-//!    leaves the jobs to its peers, which thereby get the same jobs to compare. It still takes a
-//!    single job, a *probe*, with an exponential backoff.
+//! 2. Unless most of the peers that answer fail about as often, the node *diverts* the scope: it
+//!    leaves those jobs to its peers, whose results on the same jobs can then be compared with its
+//!    own. It still takes an occasional job, a *probe*, at exponentially growing intervals.
 //! 3. If the peers succeed while [`TRIAL_PROBES`] probes in a row fail, the node reports that it is *quarantined*.
 //! 4. The trial ends after [`TRIAL_SUCCESSES`] consecutive successes, or once no job has failed for
 //!    [`TRIAL_EVIDENCE_AGE_MAX`].
 //!
-//! A scope is one tenant's jobs of one handler, so a tenant's bad jobs never affect other tenants. A
-//! whole handler is put on trial only if the failures belong to as many different tenants.
+//! A scope is one tenant's jobs of one handler, so a tenant's bad jobs never affect other tenants.
+//! A whole handler is put on trial only if the failed jobs belong to at least `TRIAL_FAILURES`
+//! different tenants.
 //!
 //! Invariant: a node diverts a scope only while a peer that runs the handler answers. A node that
 //! is alone or partitioned therefore keeps running all jobs.
@@ -35,7 +36,7 @@ use crate::time::Instant;
 /// The number of attempts per handler whose results a node remembers, to compare failure rates.
 const ATTEMPTS_REMEMBERED: usize = 64;
 
-/// The number of recent attempts in which a node looks for [`TRIAL_FAILURES`].
+/// The number of recent attempts among which [`TRIAL_FAILURES`] failures begin a trial.
 pub const TRIAL_WINDOW: usize = 16;
 
 /// The number of failures at which a node compares itself with its peers. A lower number would save
@@ -49,14 +50,14 @@ pub const TRIAL_SUCCESSES: u32 = 3;
 /// which the peers run the jobs that the node has left to them.
 pub const TRIAL_PROBES: u32 = 3;
 
-/// The shortest time between two trials of jobs that fail everywhere, and the shortest history that a
-/// trial requests from its peers.
+/// The minimum time between two trials of jobs that fail on all nodes. It is also the shortest
+/// period for which a trial requests the peers' results.
 const TRIAL_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// The number of peers that a node compares itself with.
 const TRIAL_PEERS: usize = 8;
 
-/// The most trials on one node, which bounds its requests to its peers.
+/// The maximum number of concurrent trials on one node, which bounds the requests to its peers.
 const TRIALS_MAX: usize = 64;
 
 /// The delay between a trial's first two requests to its peers. It doubles with each request.
@@ -99,7 +100,7 @@ pub enum QuarantineChange {
 pub enum Effect {
     /// Send a datagram to a peer.
     Send(NodeId, Survey),
-    /// Release the queued jobs that [`Quarantine::diverts`].
+    /// Release the queued jobs for which [`Quarantine::diverts`] returns `true`.
     Hold,
     /// Claim again, because some excluded jobs are now allowed.
     Open,
@@ -112,7 +113,8 @@ struct AttemptSample {
     at: Instant,
     tenant: Tenant,
     has_failed: bool,
-    /// Whether a trial has ended since, so that this attempt cannot begin another.
+    /// Whether a trial has ended since this attempt. If so, the attempt does not count towards a
+    /// new trial.
     is_settled: bool,
 }
 
@@ -133,7 +135,7 @@ struct Trial {
 struct Diversion {
     /// When the next probe is admitted. `None` means now.
     closed_until: Option<Instant>,
-    /// The probes since the last success.
+    /// The number of probes since the last success.
     probes: u32,
     failed_probes: u32,
     is_reported: bool,
@@ -145,7 +147,8 @@ pub struct Quarantine {
     /// The last attempts of each handler, oldest first.
     history: SortedMap<HandlerName, VecDeque<AttemptSample>>,
     trials: SortedMap<JobScope, Trial>,
-    /// Until when a scope that failed comparably on the peers is not tried again.
+    /// For each scope whose jobs failed about as often on the peers, the earliest time for another
+    /// trial.
     cooldowns: SortedMap<JobScope, Instant>,
     effects: VecDeque<Effect>,
 }
@@ -222,8 +225,9 @@ impl Quarantine {
         })
     }
 
-    /// Returns `true` if a claimed job may run here. A diverted job uses up the probe that is due,
-    /// but is still refused if it has failed before and is on its last attempt.
+    /// Returns `true` if a claimed job is allowed to run here. If the job's scope is diverted, the
+    /// job counts as the probe that is due. It is refused even then if it has failed before and is
+    /// on its last attempt.
     pub fn admit(&mut self, now: Instant, job: &ClaimedJob) -> bool {
         if self.excludes(&job.spec) {
             return false;
@@ -294,7 +298,8 @@ impl Quarantine {
     }
 
     fn tally(&self, scope: &JobScope, since: Instant) -> AttemptTally {
-        // Other tenants' attempts may have displaced those of a diverted scope from the history.
+        // Use the trial's own count, because other tenants' attempts may have pushed those of a
+        // diverted scope out of the history.
         if let Some(trial) = self.trials.get(scope) {
             return trial.own;
         }

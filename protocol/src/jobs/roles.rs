@@ -1,8 +1,9 @@
 //! Assigns the scheduler's shared duties to members.
 //!
 //! A *group* is the set of present members with the same handlers and queues. Every member derives
-//! the roles from its own view of the membership. While the views differ, a role may be held twice,
-//! which costs some polls, or by no member, which delays jobs until a fallback poll.
+//! the roles from its own view of the membership. While the views differ, two members may hold a
+//! role, which costs some extra polls. Or no member may hold it, which delays jobs until one of the
+//! rare polls that every member makes.
 //!
 //! | role | holder | why |
 //! |---|---|---|
@@ -11,8 +12,9 @@
 //! | reruns crash suspects | the group's last member | The poller should stay available. |
 //! | looks for unserved handlers | the mesh's first member | The answer is the same for all groups. |
 //!
-//! [Unlinked](crate::links) nodes count as members. The first two roles are never left to one, because
-//! its crash would go unnoticed for most of a lease term.
+//! [Unlinked](crate::links) nodes count as members. However, a node never relies on an unlinked
+//! peer for the first two roles, because that peer's crash would go unnoticed for most of a lease
+//! term.
 
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
@@ -23,7 +25,7 @@ use crate::sorted::{SortedMap, SortedSet};
 /// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProfile {
-    /// The digest of the peer's handlers and queues.
+    /// The hash of the peer's set of handlers and queues.
     pub handlers: HandlersDigest,
     /// Whether the peer is suspected of having crashed.
     pub is_suspect: bool,
@@ -129,7 +131,8 @@ impl Roles {
         self.is_poller
     }
 
-    /// Returns `true` if this node has to find the jobs that would otherwise be announced.
+    /// Returns `true` if this node has to poll for new jobs while the store's announcements do not
+    /// arrive.
     pub fn finds_unannounced(&self) -> bool {
         self.is_poller && self.has_handlers
     }
@@ -161,7 +164,8 @@ mod tests {
     use super::*;
     use crate::jobs::deque::fixtures::{handlers, node};
 
-    /// The views of `b`, `c` and `d`, which form a group beside `a` and `e`.
+    /// Returns the roles as seen by `b`, `c` and `d`, which form one group. `a` and `e` form
+    /// another.
     fn views(suspect: &str) -> [Roles; 3] {
         let set = |name| handlers(&[if ["a", "e"].contains(&name) { "other" } else { "digest" }]);
         ["b", "c", "d"].map(|me| {

@@ -1,6 +1,7 @@
 //! Sends the dispatcher's requests to the store, and turns each answer into the dispatcher's input.
 //!
-//! A request is sent before its method returns, so the store receives them in the order of the effects.
+//! Each method sends its request before it returns, so the store receives the requests in the order
+//! of the dispatcher's effects.
 
 use std::sync::Arc;
 
@@ -30,9 +31,9 @@ pub struct StoreRecipients {
     pub save_step: Recipient<Call<SaveStep>>,
     /// Claims due jobs.
     pub claim: Recipient<Call<ClaimAndReport>>,
-    /// Records completions and claims their successors.
+    /// Records the results of finished attempts, and claims the next jobs in the same request.
     pub finish_and_claim: Recipient<Call<FinishAndClaim>>,
-    /// Changes the affinity of jobs with a key.
+    /// Changes the affinity of jobs that have a routing key.
     pub route: Recipient<Call<Route>>,
     /// Reports which jobs wait, and when the next one is due.
     pub next_due: Recipient<Call<NextDue>>,
@@ -47,7 +48,8 @@ pub struct StoreRecipients {
 }
 
 impl StoreRecipients {
-    /// Claims jobs. The answer to the completions in `after` goes to `finished`.
+    /// Claims jobs. If `after` holds completed attempts, the same request records them first, and
+    /// the store's answer for them goes to `finished`.
     pub(super) fn claim(
         &self,
         request: ClaimDue,
@@ -96,7 +98,7 @@ impl StoreRecipients {
     }
 
     pub(super) fn route(&self, request: Route) -> impl Future<Output = Input> + use<> {
-        // After a failure, the next claim reports the same jobs.
+        // An error can be ignored, because the next claim reports the same jobs for routing again.
         self.route.call(request).map(|answer| Input::Routed(answer.unwrap_or_default()))
     }
 
@@ -136,7 +138,7 @@ impl StoreRecipients {
     }
 }
 
-/// Returns the error of a request if it still has to be logged.
+/// Returns a request's error for the caller to log, unless `log_if_gone` has already handled it.
 fn failure<T>(answer: &StoreResult<T>) -> Option<&StoreError> {
     answer.as_ref().err().filter(|error| !log_if_gone(error))
 }

@@ -1,16 +1,16 @@
-//! Decides what a node does about the jobs in the store whose keys belong to other nodes.
+//! Decides what a node does about the jobs in the store whose routing keys belong to other nodes.
 //!
-//! Claims skip such *reserved* jobs and report them. The node measures how long each owner's jobs
-//! have been in its reports without a break, and escalates:
+//! Claims skip such *reserved* jobs and report them to the node. For each owner of a key, the node
+//! measures how long its claims have kept reporting that owner's jobs, and escalates:
 //!
 //! | after | action |
 //! |---|---|
-//! | no time | It nudges the owner. Jobs without a present owner, such as those from SQL, are routed. |
-//! | half of `affinity_wait` | If it needs work, it takes over jobs for which it is next on the ring. |
-//! | `affinity_wait` | Its claims take reserved jobs of that age, as far as it needs work. |
+//! | no time | The node nudges the owner. Jobs without a live owner, such as those from SQL, are routed to one. |
+//! | half of `affinity_wait` | If the node needs work, it takes over jobs for which it is next on the hash ring. |
+//! | `affinity_wait` | The node's claims take as many reserved jobs of that age as the node needs. |
 //!
-//! A job's age alone is not enough. A job from a long transaction, or one that a poll finds, is
-//! already old before its owner is notified.
+//! Escalating by a job's age alone would not work. A job that was enqueued in a long transaction,
+//! or that only a poll finds, is already old before its owner is notified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,14 +25,15 @@ use crate::time::Instant;
 /// needs work, even one that has not seen it before. No job then starves if its owner is gone.
 const RESERVED_MAX: Duration = Duration::from_secs(1);
 
-/// When a node takes over an owner's jobs (an overflow), it takes this multiple of its need, so
-/// that `Route` requests are rarer than claims.
+/// When a node takes over jobs that are reserved for another node (an *overflow*), it takes this
+/// many times the jobs that it needs, so that `Route` requests are rarer than claims.
 const OVERFLOW_ROUNDS: usize = 3;
 
-/// After an overflow that found nothing, the next one waits this many times `affinity_wait`.
+/// If an attempt to take over reserved jobs found none, the next attempt waits this many times
+/// `affinity_wait`.
 const OVERFLOW_PAUSE: u32 = 4;
 
-/// An owner whose jobs were in every recent report.
+/// A node for which every recent claim has reported reserved jobs.
 #[derive(Clone, Copy, Debug)]
 struct ReportedOwner {
     since: Instant,
@@ -64,16 +65,17 @@ impl ReservedJobs {
         self.claim_at.is_some_and(|at| at <= now)
     }
 
-    /// Returns the conditions for a claim of a node that needs `need` jobs. There are none if affinity
-    /// is turned off, or no peer shares a handler with this node.
+    /// Returns the conditions under which a claim takes reserved jobs, given that this node needs
+    /// `need` jobs. Returns `None` if affinity is turned off, or if no peer shares a handler with
+    /// this node.
     pub(crate) fn reserve(&self, router: &Router, need: usize) -> Option<Reserve> {
         let age = if self.is_overdue { self.wait } else { self.wait.saturating_add(RESERVED_MAX) };
         (!self.wait.is_zero() && router.peers().share_a_handler()).then_some(Reserve { age, need })
     }
 
     /// Processes the reserved jobs that a claim reported. The claim returned `got` jobs, and the
-    /// node needed `need`. `may_overflow` is whether the node has room for more. Returns the owners
-    /// to nudge, and the request to send.
+    /// node needed `need`. `may_overflow` is whether the node has room to take over reserved jobs.
+    /// Returns the owners to nudge, and the `Route` request to send, if any.
     pub(crate) fn claimed(
         &mut self,
         now: Instant,
@@ -97,7 +99,8 @@ impl ReservedJobs {
             let seen = self.owners.entry(range.node.clone()).or_insert(first);
             let waited = now.saturating_since(seen.since).min(range.due_for);
             longest = longest.max(waited);
-            // An owner with a backlog needs no nudge for each claim.
+            // If an owner's jobs keep waiting, it has a backlog, so do not nudge it after every
+            // claim.
             if waited < self.wait / 2 || now >= seen.nudged_at + self.wait {
                 seen.nudged_at = now;
                 let highest = nudges.entry(range.node.clone()).or_insert(range.priority);
@@ -123,7 +126,7 @@ impl ReservedJobs {
         (nudges, Some(Route { router: router.clone(), ranges, overflow }))
     }
 
-    /// Records that the store has answered a route.
+    /// Records that the store has answered a `Route` request.
     pub(crate) fn routed(&mut self, now: Instant, has_moved_jobs: bool) {
         self.is_routing = false;
         if !has_moved_jobs && self.is_overdue {

@@ -3,15 +3,16 @@
 //! The executor grants *credits*, and each job or chunk that goes to it spends one. An insert or a claim
 //! that starts jobs reserves their credits until it is answered.
 //!
-//! An *urgent* job does not wait behind the jobs that the executor has started ahead. If there is no
-//! credit for it, it goes without one, and the executor grants one fewer later.
+//! An *urgent* job does not queue behind the jobs whose starts the executor has committed in
+//! advance. If there is no credit for it, it goes to the executor anyway, which later grants one
+//! credit fewer.
 
 use crate::job::ClaimedJob;
 use crate::jobs::executor::DepartedJob;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// The share of the budget that one store request holds while it may be starting jobs.
+/// The credits that are set aside for one store request in flight, because it may start jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CreditReservation {
     at: Instant,
@@ -20,7 +21,7 @@ pub(super) struct CreditReservation {
     pub(super) is_urgent: bool,
 }
 
-/// The start budget of a node.
+/// The credits that a node has for starting jobs, and counts of the jobs in its executor.
 #[derive(Debug, Default)]
 pub(super) struct StartBudget {
     credits: usize,
@@ -31,7 +32,7 @@ pub(super) struct StartBudget {
     in_executor: usize,
     /// The number of urgent jobs that are in the executor or have a reservation.
     urgent: usize,
-    /// The crash suspects in the executor, each of which runs alone.
+    /// The number of crash suspects in the executor, each of which runs alone.
     suspects: usize,
 }
 

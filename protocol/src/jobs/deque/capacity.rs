@@ -3,8 +3,9 @@
 /// The deque's space, in units of one job. Each unit is *taken* by a job (queued, or offered to a
 /// thief), *reserved* by an insert in flight, *acquired* by a claim or a steal, or free.
 ///
-/// Invariant: only free space is handed out. The four counts therefore add up to the capacity,
-/// unless readopted claims exceed it, since they arrive without a reservation.
+/// Invariant: only free space is handed out, so the four counts add up to the capacity. The
+/// exception is untracked claims that the node recovers: they arrive without a reservation, and can
+/// overfill the deque.
 #[derive(Clone, Debug)]
 pub struct Capacity {
     max: usize,
@@ -59,8 +60,8 @@ impl Capacity {
         space
     }
 
-    /// Acquires all but an eighth of the free space. Under a backlog, few jobs are enqueued
-    /// directly.
+    /// Acquires all but an eighth of the free space. That eighth suffices under a backlog, when few
+    /// new jobs go straight into the deque.
     pub fn acquire_most(&mut self, taken: usize) -> usize {
         let free = self.free(taken);
         let space = free - free / 8;

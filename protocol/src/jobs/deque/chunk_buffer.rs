@@ -1,7 +1,8 @@
 //! Holds the claimed jobs of batch handlers while their *chunks* fill.
 //!
-//! A chunk is *due* once it is full or has waited long enough. It accepts further jobs until it is full
-//! or taken. While the chunks together have reached [`CHUNK_BUFFERED_MAX`], all of them are due.
+//! A chunk is *due* once it is full or has waited long enough. Even a due chunk accepts further
+//! jobs until it is full or goes to the executor. While the buffer holds [`CHUNK_BUFFERED_MAX`]
+//! jobs or more, all chunks are due.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::time::Instant;
 /// KiB of arguments counts as a job, so the buffers take at most 64 MiB.
 pub(super) const CHUNK_BUFFERED_MAX: usize = 4 * CHUNK_JOBS_MAX;
 
-/// The key by which jobs are grouped into chunks. A capped queue has separate chunks, because they
-/// count against its slots.
+/// The key by which jobs are grouped into chunks. A queue with a slot cap has chunks of its own,
+/// because each chunk counts against that cap.
 type ChunkKey = (Tenant, HandlerName, Limited);
 
 /// A non-empty group of jobs for one call of a batch handler.
@@ -33,7 +34,7 @@ pub(super) struct PendingChunk {
     jobs: Vec<DequeEntry>,
     bytes: usize,
     due_at: Instant,
-    /// The highest priority that has joined.
+    /// The highest priority of the jobs that have joined the chunk.
     pub(super) priority: i16,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct ChunkBuffer {
     rules: SortedMap<HandlerName, ChunkRule>,
     chunks: SortedMap<u64, PendingChunk>,
     last_number: u64,
-    /// The chunk of each kind that is not full.
+    /// For each chunk key, the number of the chunk that still accepts jobs.
     open: SortedMap<ChunkKey, u64>,
     by_due: SortedSet<(Instant, u64)>,
     by_job: HashMap<JobId, u64>,
@@ -73,7 +74,7 @@ impl ChunkBuffer {
         self.rules.get(&job.handler).copied().filter(|_| job.terms.may_be_gathered())
     }
 
-    /// Whether a job waits for a chunk. A crash suspect runs alone.
+    /// Whether the job can join a chunk. A crash suspect cannot, because it runs alone.
     pub(super) fn accepts(&self, job: &ClaimedJob) -> bool {
         self.rule(&job.spec).is_some() && !job.is_suspect
     }
@@ -106,10 +107,11 @@ impl ChunkBuffer {
         }
         let number = *self.open.entry(kind.clone()).or_insert(self.last_number + 1);
         self.last_number = self.last_number.max(number);
-        // Other jobs may be waiting for this job's permits.
+        // Shorten the wait if this job holds permits, because other jobs may be waiting for them.
         let wait =
             permits::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
-        // Only the store knows how much time an expiring job has left.
+        // A job that can expire does not wait for its chunk to fill, because only the store knows
+        // how much time it has left.
         let wait = if spec.terms.expires.is_some() { Duration::ZERO } else { wait };
         let empty = PendingChunk {
             kind,
@@ -207,7 +209,7 @@ impl ChunkBuffer {
         numbers.into_iter().flat_map(|number| self.take_from(number, &predicate)).collect()
     }
 
-    /// Takes the older claim of a job that was claimed again.
+    /// Removes and returns the older entry of a job that was claimed again as `new`.
     pub(super) fn take_superseded(&mut self, new: &DequeEntry) -> Option<DequeEntry> {
         let id = new.job.spec.id;
         let number = *self.by_job.get(&id)?;

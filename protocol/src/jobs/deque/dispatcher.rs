@@ -71,7 +71,8 @@ use crate::store::Retake;
 use crate::survey::JobScope;
 use crate::time::Instant;
 
-/// The maximum number of idle peers that a victim remembers.
+/// The maximum number of idle thieves that a node remembers, so that it can notify them of new
+/// work.
 const LIFELINES_MAX: usize = 64;
 
 /// The delay before retrying a failed retake of offered jobs.
@@ -88,16 +89,16 @@ pub struct DequeConfig {
     pub steal_threshold: usize,
     /// The maximum number of jobs in one offer, from 1 to [`STEAL_BATCH_MAX`].
     pub max_steal_batch: usize,
-    /// Every n-th pop that would overtake the oldest job takes that job instead, whatever its
-    /// priority. 0 disables this.
+    /// With a value of n, every n-th time that another job would overtake the oldest job, the
+    /// oldest job runs instead, whatever its priority. 0 disables this.
     pub front_every: u32,
     /// The age from which a job runs before newer jobs of its priority.
     pub front_age_max: Duration,
-    /// How long a queued job with a key is kept from thieves.
+    /// How long a queued job with a routing key is withheld from thieves.
     pub affinity_wait: Duration,
     /// How long an offer stays open before its jobs are retaken.
     pub offer_expiry: Duration,
-    /// The maximum number of idle peers to remember. At most [`LIFELINES_MAX`].
+    /// The maximum number of idle thieves to notify of new work. At most [`LIFELINES_MAX`].
     pub lifelines_max: usize,
 }
 
@@ -119,13 +120,13 @@ impl Default for DequeConfig {
 /// The dispatcher's cumulative counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DequeCounters {
-    /// The jobs that were handed to the executor.
+    /// The number of jobs that were handed to the executor.
     pub local_pops: u64,
-    /// The jobs in `local_pops` that have a key.
+    /// How many of `local_pops` have a routing key.
     pub keyed_jobs: u64,
-    /// The jobs in `keyed_jobs` whose key this node owns.
+    /// How many of `keyed_jobs` have a routing key that this node owns.
     pub keyed_jobs_on_owner: u64,
-    /// The jobs that thieves took.
+    /// The number of jobs that thieves took.
     pub jobs_stolen_out: u64,
 }
 
@@ -136,14 +137,15 @@ struct ClaimInFlight {
     sent_at: Instant,
     /// The deque space that the claim holds.
     max: usize,
-    /// The number of jobs that the claim may take from the owners of their keys.
+    /// The maximum number of jobs that the claim takes although they are reserved for other nodes.
     need: usize,
     starts: Option<CreditReservation>,
     trigger: ClaimTrigger,
-    /// The priority of the finished jobs whose scarce permits the claim should reuse.
+    /// Set if the claim is meant to reuse scarce permits that finished jobs have freed. The value
+    /// is the priority of those jobs.
     freed: Option<i16>,
     has_exclusions: bool,
-    /// Whether the queued jobs wait for the answer.
+    /// Whether the jobs in the deque are held back until the claim is answered.
     goes_first: bool,
 }
 
@@ -155,18 +157,19 @@ struct ClaimInFlight {
 #[derive(Debug)]
 pub struct Dispatcher {
     owner: Owner,
-    /// The number of lost leases. The claims of an insert from an earlier epoch are discarded.
+    /// How many times this node has lost its lease. If that happens while an insert is in flight,
+    /// the insert's claims are discarded.
     epoch: u64,
     closed: bool,
     config: DequeConfig,
 
-    // The mesh.
+    // What the node knows about the mesh.
     placement: JobPlacement,
     router: Arc<Router>,
     roles: Roles,
     nudges: Nudges,
     unserved: UnservedWatch,
-    /// Whether a job was accepted that no member was known to run.
+    /// Whether this node has accepted a job whose handler no member was known to have.
     unplaced: bool,
     /// The handlers whose jobs the host of durable actors runs, if the node has a host.
     hosted: Option<SortedSet<HandlerName>>,
@@ -182,7 +185,7 @@ pub struct Dispatcher {
     overload: Overload,
     insert_time: InsertTime,
 
-    // The jobs in the store.
+    // What the node knows about the jobs in the store.
     poller: ClaimPoller,
     claim: Option<ClaimInFlight>,
     /// The completions that could share a commit with the next claim, and their priority.
@@ -195,19 +198,21 @@ pub struct Dispatcher {
     lifelines: Lifelines,
     /// Whether jobs were queued during the current input, so that thieves may need a hint.
     has_grown: bool,
-    /// When to notify thieves of the jobs with a key that have become available to them.
+    /// When to notify thieves that jobs with a routing key have become stealable.
     hint_keyed_at: Option<Instant>,
-    /// The number of queued jobs with a key that had waited twice `affinity_wait` at the last such hint.
+    /// The number of queued jobs with a routing key that had waited twice `affinity_wait` when
+    /// thieves were last notified of such jobs.
     overdue_keyed: usize,
     /// The deque length at which stealing should begin, so that the deque does not run dry during a
     /// round trip.
     low_water: usize,
-    /// Whether the thief gets space once the deque is low and the store is empty. This keeps a node
-    /// quiet after it found no work, and lets it try again after it found some.
+    /// Whether this node tries to steal once the deque is low and the store is empty. The flag
+    /// keeps a node from asking again after it found no work, and is set again after it found some.
     may_steal: bool,
     /// Whether every slot had a job when the node last looked for work.
     was_busy: bool,
-    /// When to release the queued jobs that the node's load hides from thieves.
+    /// When to release to the store the queued jobs that thieves cannot see in this node's load
+    /// reports.
     release_hidden_at: Option<Instant>,
     /// The unlinked peers that have one of this node's handlers.
     unlinked: Vec<NodeId>,
@@ -294,9 +299,11 @@ impl Dispatcher {
         self.capacity.max()
     }
 
-    /// Returns the number of queued jobs that any thief could get. Recently queued jobs with a key
-    /// are excluded and announced by hints, because premature requests would use up the thieves'
-    /// rate limits.
+    /// Returns the number of queued jobs that any thief could get.
+    ///
+    /// Recently queued jobs with a routing key are not counted, because requests that came too
+    /// early for them would use up the thieves' rate limits. Thieves are notified when those jobs
+    /// become stealable.
     pub fn stealable(&self) -> usize {
         if self.exclusions.suspect_routing.is_active {
             return 0;
@@ -305,7 +312,8 @@ impl Dispatcher {
         self.deque.stealable() - kept.saturating_sub(self.overdue_keyed)
     }
 
-    /// Returns the number of jobs that were offered and are neither settled nor retaken.
+    /// Returns the number of jobs in open steal offers, which no thief has confirmed and this node
+    /// has not taken back.
     pub fn in_transit(&self) -> usize {
         self.transit.jobs()
     }
@@ -352,7 +360,7 @@ impl Dispatcher {
         self.insert_time.get(now)
     }
 
-    /// Returns the handler digests of the present members, including this node.
+    /// Returns the hashes that identify the handler sets of the live members, including this node.
     pub fn handlers_of_members(&self) -> Vec<HandlersDigest> {
         self.placement.runners().digests().into_iter().collect()
     }
@@ -373,8 +381,8 @@ impl Dispatcher {
         self.return_handover();
         let buffered = self.chunk_buffer.take_where(|_| true);
         if !self.unlinked.is_empty() {
-            // Unlinked peers are not notified that this node leaves. The delay lets the release
-            // reach the store first.
+            // Wake the unlinked peers to claim the released jobs, since nothing else notifies them
+            // that this node leaves. The delay lets the release reach the store first.
             self.wake_peers(Nudge { due_in: RIVAL_CHECK, ..Nudge::WAKE });
         }
         buffered.into_iter().chain(self.deque.drain()).map(|entry| entry.job.claim()).collect()
@@ -405,8 +413,9 @@ impl Dispatcher {
                 self.hint(now);
             }
         }
-        // Keep the completions while a claim is in flight. If they were recorded separately, the
-        // next claim could overtake them and find no successor.
+        // While a claim is in flight, keep the completions for the next claim. If they were
+        // recorded separately, that claim could reach the store first, and miss the jobs that they
+        // unblock.
         if self.closed || self.claim.is_none() {
             self.return_handover();
         }
@@ -428,9 +437,11 @@ impl Dispatcher {
         }
     }
 
-    /// Nudges one peer in each group that `is_wanted` selects, and returns whether any was nudged.
-    /// `is_wanted` receives the peer and whether its group is this node's. A peer without room
-    /// wakes the rest of its group.
+    /// Nudges one peer in each group of nodes with the same handlers, if `is_wanted` selects that
+    /// peer. Returns whether any peer was nudged.
+    ///
+    /// `is_wanted` receives the peer and whether it is in this node's group. A nudged peer that has
+    /// no room wakes the rest of its group.
     fn nudge_groups(
         &mut self,
         now: Instant,
@@ -539,8 +550,9 @@ impl Machine for Dispatcher {
             Input::Inserted { plans, outcomes } => {
                 self.inserted(now, plans, outcomes.unwrap_or_default());
             }
-            // Peers place jobs here until the last handler has returned. Wakes are not passed on, because
-            // two closed nodes would send them back and forth.
+            // This node is shutting down, but peers place jobs on it until its last handler has
+            // returned, so pass their nudges on. `Nudge::WAKE` is not passed on, because two closed
+            // nodes would send it back and forth.
             Input::Nudged(nudge) if self.closed && nudge != Nudge::WAKE => {
                 self.nudge_groups(now, Nudge::WAKE, |_, _| true);
             }
@@ -565,8 +577,8 @@ impl Machine for Dispatcher {
                 if source == JobSource::Stolen {
                     self.capacity.release(jobs.len());
                     self.may_steal |= !jobs.is_empty();
-                    // Stolen jobs with a key that get no slot here may be offered to the next node
-                    // at once.
+                    // Stolen jobs with a routing key that get no slot here can be offered to the
+                    // next node at once.
                     if jobs.iter().any(|job| job.spec.key.is_some()) {
                         self.hint_keyed_at = Some(now);
                     }
@@ -577,7 +589,8 @@ impl Machine for Dispatcher {
             Input::LowWater(jobs) => self.low_water = jobs,
             Input::PeerEnded(node) => {
                 self.lifelines.forget(&node);
-                // The peer may not have acted on its last nudges.
+                // Check the store, because the peer may have stopped before claiming the jobs that
+                // it was nudged about.
                 self.poller.changed(None);
             }
             Input::Settle { thief, offer, taken } => {

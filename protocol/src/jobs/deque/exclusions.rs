@@ -14,7 +14,7 @@ use crate::peers::Peers;
 /// The conditions that currently exclude jobs from this node.
 #[derive(Debug, Default)]
 pub(super) struct Exclusions {
-    /// The kinds of job that block one of the executor's threads.
+    /// The pairs of tenant and handler that have a job which blocks one of the executor's threads.
     pub(super) blocking: BlockedKinds,
     pub(super) quarantine: Quarantine,
     pub(super) suspect_routing: SuspectRouting,
@@ -39,12 +39,13 @@ impl Exclusions {
         }
     }
 
-    /// Lists all active exclusions, including those for crash suspects and last retries.
+    /// Lists all active exclusions, including those for crash suspects and for final attempts that
+    /// are left to unlinked peers.
     pub(super) fn list(&self, peers: &Peers) -> Vec<Exclusion> {
         let mut list = Vec::new();
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
-        // A claim cannot select only crash suspects, so it skips no handler while the store may
-        // have more suspects.
+        // A claim cannot ask for crash suspects only. While the store may have more suspects,
+        // skipping a handler would skip them too, so no handler is skipped.
         if self.suspect_routing.is_active && !self.suspect_routing.expects_suspects {
             let handlers = peers.shared_handlers().cloned().map(ExcludedJobs::Handler);
             list.extend(handlers.map(|jobs| (jobs, Obstacle::Isolation)));
@@ -57,8 +58,8 @@ impl Exclusions {
         list
     }
 
-    /// Returns `true` if the node leaves some jobs to its peers. It then wakes them promptly, and does
-    /// not steal, because it cannot choose which jobs it is offered.
+    /// Returns `true` if the node leaves some jobs to its peers. Such a node wakes its peers
+    /// promptly. It also does not steal, because it cannot choose which jobs it is offered.
     pub(super) fn leaves_jobs(&self) -> bool {
         self.suspect_routing.is_active
             || self.quarantine.is_excluding()

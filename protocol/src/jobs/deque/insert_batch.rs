@@ -103,7 +103,8 @@ mod tests {
     use crate::jobs::deque::dispatcher::Dispatcher;
     use crate::jobs::deque::fixtures::{at_ms, digest_here, handlers, id, owner, spec};
 
-    /// The batches for one job per caller. The job of the caller `unique` has a unique key.
+    /// Returns the inserts for `callers` callers that enqueue one job each. The job of caller
+    /// number `unique` has a unique key.
     fn batches(callers: u64, unique: Option<u64>) -> Vec<InsertBatch<u64>> {
         let (config, here) = (Default::default(), handlers(&["digest"]));
         let mut dispatcher =

@@ -1,8 +1,8 @@
-//! Decides which queued jobs with a key a thief may have.
+//! Decides which queued jobs with a routing key a thief is allowed to take.
 //!
-//! A thief that precedes this node on the key's ring may take a job at once. The key's other nodes
-//! may take the job once it has been queued for half of `affinity_wait`, and any thief after the
-//! full `affinity_wait`.
+//! The hash ring ranks a few preferred nodes for each routing key. A thief that ranks before this
+//! node can take a job at once. The other preferred nodes can take it once it has been queued for
+//! half of `affinity_wait`, and any thief after the full `affinity_wait`.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::sorted::SortedMap;
 use crate::store::HandlerQueue;
 use crate::time::{Instant, micros};
 
-/// Evaluates which jobs with a key may be stolen at the time `now`.
+/// Evaluates which jobs with a routing key can be stolen at the time `now`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyedSteals<'a> {
     pub(super) router: &'a Router,
@@ -24,8 +24,9 @@ pub(super) struct KeyedSteals<'a> {
 }
 
 impl KeyedSteals<'_> {
-    /// Takes up to `max` jobs for `thief`: first those without a key, then up to `keyed_max` with
-    /// one, by the thief's rank for their keys.
+    /// Takes up to `max` jobs for `thief`. Jobs without a routing key come first. Up to `keyed_max`
+    /// jobs with a key follow, starting with those for whose keys the thief ranks best on the hash
+    /// ring.
     pub(super) fn steal(
         &self,
         deque: &mut Deque,
@@ -45,10 +46,12 @@ impl KeyedSteals<'_> {
         entries
     }
 
-    /// Returns the thief's rank for a job's key, if the job has one and the thief may have the job.
+    /// Returns the thief's rank among the preferred nodes for a job's routing key. Returns `None`
+    /// if the job has no such key, or if the thief is not yet allowed to take it.
     pub(super) fn rank(&self, entry: &DequeEntry, thief: &NodeId) -> Option<usize> {
         if entry.owned && self.now < entry.queued_at + self.wait / 2 {
-            // The common case needs no lookup on the ring.
+            // In the common case, a new job on its own node, no thief qualifies, so skip the lookup
+            // on the hash ring.
             return None;
         }
         let spec = &entry.job.spec;
@@ -69,14 +72,16 @@ impl KeyedSteals<'_> {
         before + self.now.saturating_since(entry.queued_at)
     }
 
-    /// Counts the jobs with a key that have waited twice `affinity_wait` without being stolen.
+    /// Counts the jobs with a routing key that have waited twice `affinity_wait` without being
+    /// stolen.
     pub(super) fn overdue(&self, deque: &Deque) -> usize {
         let keyed = deque.stealable_entries().filter(|entry| entry.job.spec.key.is_some());
         keyed.filter(|entry| self.waited(entry) >= self.wait.saturating_mul(2)).count()
     }
 
-    /// For each ring successor, counts the jobs that became available to it within the last half of
-    /// `wait`. These nodes need not be lifelines.
+    /// For each node that follows on the hash ring, counts the jobs that became stealable for it
+    /// within the last half of `wait`. This includes nodes that have not asked to be notified of
+    /// new work.
     pub(super) fn newly_available(&self, deque: &Deque) -> SortedMap<NodeId, u32> {
         let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), SortedMap::new());
         for entry @ DequeEntry { job, .. } in deque.stealable_entries() {
@@ -96,8 +101,9 @@ impl KeyedSteals<'_> {
     }
 }
 
-/// Returns how many jobs with a key a thief may take at once: enough to keep its slots busy, but not
-/// to even out the queues. An empty offer would only make it ask again, so it is at least one.
+/// Returns how many jobs with a routing key a thief can take in one steal: enough to keep its slots
+/// busy, but not to even out the two deques. The result is at least one, because an empty offer
+/// would only make the thief ask again.
 pub(super) fn need_of(thief: &Load) -> usize {
     let slots = u64::from(thief.slots);
     let ahead = (slots * micros(WORK_AHEAD)).checked_div(thief.service_us.into()).unwrap_or(0);

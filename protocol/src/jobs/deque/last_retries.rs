@@ -1,9 +1,10 @@
 //! Keeps a broken node from reclaiming a job's last attempt after moving the job to an unlinked
 //! peer.
 //!
-//! That peer may get no nudge, and the first claim wins. If the claim is this node's, it releases the
-//! job and skips the jobs of that tenant and handler until the peers have polled. Any success with
-//! such a job ends this, so a healthy node keeps its throughput.
+//! The peer may get no nudge, and whichever node claims the job first gets it. If that is this
+//! node, it releases the job, and skips all jobs of that tenant and handler until the peers have
+//! had time to poll. The skipping ends as soon as such a job succeeds here, so a healthy node keeps
+//! its throughput.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::obstacle::ExcludedJobs;
 use crate::time::Instant;
 
 /// After a job has failed on a node, how long that node leaves the job's last attempt to its
-/// unlinked peers. This covers two default poll intervals, because one poll may coincide with this
-/// node's claim.
+/// unlinked peers. This is longer than two default poll intervals, because a peer's first poll may
+/// miss the job while this node briefly has it claimed.
 const LAST_RETRY_WAIT: Duration = Duration::from_millis(2_500);
 
 /// The maximum number of last attempts that a node remembers leaving to its peers. A broken node is
@@ -40,7 +41,8 @@ impl LastRetries {
         self.0.push_front(MovedRetry { job, until: due_at + LAST_RETRY_WAIT, is_released: false });
     }
 
-    /// Returns `true` if a claim may return one of the jobs, and must therefore start none.
+    /// Returns `true` if a claim might now return one of these last attempts. Such a claim must not
+    /// start the jobs that it takes.
     pub(super) fn is_near(&self, now: Instant) -> bool {
         self.0.iter().any(|it| now < it.until && it.until <= now + 2 * LAST_RETRY_WAIT)
     }
@@ -60,7 +62,8 @@ impl LastRetries {
         self.released().map(|it| ExcludedJobs::Kind(it.job.tenant.clone(), it.job.handler.clone()))
     }
 
-    /// Notes a success. Returns `true` if it ends an exclusion.
+    /// Records that `job` has succeeded on this node. Returns `true` if claims no longer skip its
+    /// tenant and handler as a result.
     pub(super) fn succeeded(&mut self, job: &JobSpec) -> bool {
         self.forget(|it| it.job.handler == job.handler && it.job.tenant == job.tenant)
     }

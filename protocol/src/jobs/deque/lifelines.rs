@@ -14,8 +14,8 @@ use std::time::Duration;
 use crate::id::NodeId;
 use crate::time::Instant;
 
-/// The minimum interval before a victim repeats a hint to an idle peer that did not respond to the
-/// last one, unless the backlog has doubled since.
+/// The minimum interval before a victim again notifies an idle peer that did not respond to the
+/// last notification of work. It does not apply if the backlog has doubled since.
 const HINT_AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -28,10 +28,10 @@ struct Lifeline {
 /// A bounded list of the peers whose steal requests found no work, oldest first. When it is full,
 /// the oldest is evicted.
 ///
-/// A peer is removed when it is offered jobs or dies. A hint does not remove it, because the hint
-/// may be lost or too small to be worth a steal. A peer is hinted again when the available jobs
-/// have doubled, or after [`HINT_AGAIN`]. The hints per second are thus logarithmic in the deque's
-/// capacity.
+/// A peer is removed when it is offered jobs or dies. Sending it a hint does not remove it, because
+/// the hint may be lost or report too few jobs to be worth a steal. A peer gets another hint when
+/// the available jobs have doubled, or after [`HINT_AGAIN`]. The number of hints per second is thus
+/// logarithmic in the deque's capacity.
 #[derive(Clone, Debug)]
 pub struct Lifelines {
     max: usize,
@@ -72,8 +72,9 @@ impl Lifelines {
         self.waiting.retain(|lifeline| lifeline.thief != *node);
     }
 
-    /// Returns the peers to hint, longest waiting first, each with its job count from `stealable`.
-    /// At most `jobs` peers are returned, where `jobs` is the total number of stealable jobs.
+    /// Returns the peers to notify of work, longest waiting first, each with its job count from
+    /// `stealable`. At most `jobs` peers are returned, where `jobs` is the total number of
+    /// stealable jobs.
     pub fn hints(
         &mut self,
         now: Instant,
@@ -121,7 +122,7 @@ mod tests {
         (0..n).map(|i| node(&format!("n{i:03}"))).collect()
     }
 
-    /// Returns the peers to hint, assuming that each can run every job.
+    /// Returns the peers to notify of work, assuming that each can run every job.
     fn hints(lifelines: &mut Lifelines, now: Instant, jobs: u32) -> Vec<NodeId> {
         let hints = lifelines.hints(now, jobs, |_| jobs);
         hints.into_iter().map(|(node, _)| node).collect()

@@ -14,9 +14,11 @@ use crate::time::Instant;
 /// new pause.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Nudges {
-    /// The pending nudges for due jobs and for delayed jobs. Merging them would lose the due time.
+    /// For each peer, one pending nudge for due jobs and one for delayed jobs. Merging the two
+    /// would lose the due time of the delayed jobs.
     pausing: SortedMap<NodeId, [Option<Nudge>; 2]>,
-    /// The end of each pause. The queue is sorted, because all pauses are equally long.
+    /// The time at which each peer can be nudged again. The queue is sorted, because the delay is
+    /// always the same.
     ends: VecDeque<(Instant, NodeId)>,
 }
 
@@ -32,12 +34,12 @@ impl Nudges {
         true
     }
 
-    /// Returns when the next pause ends.
+    /// Returns the earliest time at which a recently nudged peer can be nudged again.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.ends.front().map(|(end, _)| *end)
     }
 
-    /// Ends the expired pauses, and returns the nudges to send.
+    /// Returns the pending nudges for the peers that can now be nudged again.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<(NodeId, Nudge)> {
         let mut nudged = Vec::new();
         while let Some((_, node)) = self.ends.pop_front_if(|(end, _)| *end <= now) {

@@ -1,8 +1,9 @@
 //! Tracks the jobs offered to thieves until each offer is settled or taken back.
 //!
-//! An offered job is in no deque, and no node runs it until the thief's transfer or the victim's
-//! retake has advanced its token. An offer is first open, then being retaken, and then removed. A
-//! settlement counts only while the offer is open.
+//! An offered job is in no deque. No node runs it until the store has advanced its fencing token,
+//! either because the thief transferred the job or because the victim took it back (a *retake*). An
+//! offer is first open, then being retaken, and then removed. The thief's report of the jobs that
+//! it took (the *settlement*) counts only while the offer is open.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -145,11 +146,11 @@ impl InTransit {
 }
 
 /// The maximum encoded size of a job without its arguments: ids, numbers, tags, four names and the
-/// key.
+/// routing key.
 const JOB_BYTES: usize = 128 + 4 * NAME_BYTES_MAX + KEY_BYTES_MAX;
 
-/// Builds the frame that offers `jobs`. A job is sent by reference if its arguments are large or
-/// the inline budget is used up.
+/// Builds the frame that offers `jobs`. Only a job's claim is sent if its arguments are large, or
+/// if the frame's room for complete jobs is used up.
 pub(crate) fn offer_frame(
     seq: u32,
     offer: u64,

@@ -1,9 +1,9 @@
 //! The ordering of the deque: which job runs next, and which jobs a thief gets.
 //!
 //! Each priority is a separate deque. Its front holds the jobs that any node could run equally well
-//! (non-owned), and its back holds the jobs whose key this node owns (hot). Both parts are ordered
-//! by arrival time and then by id, which sorts by creation time. [`Deque::pop`] applies the first
-//! of these rules that matches:
+//! (*non-owned*), and its back holds the jobs whose routing key this node owns (*owned*, or hot).
+//! Both parts are ordered by arrival time and then by id, which sorts by creation time.
+//! [`Deque::pop`] applies the first of these rules that matches:
 //!
 //! 1. A pop *overtakes* the oldest job if a job of higher priority is queued. Every
 //!    `front_every`-th such pop takes the oldest job instead, so a flood of high-priority jobs
@@ -46,8 +46,8 @@ use crate::store::jobs::claims::LISTED_TENANTS_MAX;
 use crate::store::jobs::queues::HandlerQueue;
 use crate::time::Instant;
 
-/// The age that the deque adds to a job which holds a permit of a reached mesh-wide limit. This
-/// bounds how long such jobs can overtake another job.
+/// How much older than it is a job counts if it holds a permit that other jobs are waiting for.
+/// This also bounds how long such jobs can keep overtaking another job.
 const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 
 /// A job in the deque.
@@ -55,7 +55,7 @@ const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 pub struct DequeEntry {
     /// The job and its claim.
     pub job: ClaimedJob,
-    /// Whether this node owns the job's key or, if there is no key, accepted the job.
+    /// Whether this node owns the job's routing key or, if the job has none, accepted the job.
     pub owned: bool,
     /// When the job arrived on this node. A job that returns from an offer keeps this time.
     pub queued_at: Instant,
@@ -84,9 +84,9 @@ pub struct Deque {
     by_id: HashMap<JobId, DequeLocation>,
     /// The number of stealable jobs by handler and queue. Entries are removed at 0.
     stealable: SortedMap<HandlerQueue, usize>,
-    /// The number of stealable jobs that have a key.
+    /// The number of stealable jobs that have a routing key.
     keyed: usize,
-    /// The number of jobs whose permits are scarce.
+    /// The number of queued jobs that hold a permit which other jobs are waiting for.
     scarce: usize,
     /// The jobs that were popped and are still in the executor.
     popped: HashSet<JobId>,
@@ -94,9 +94,9 @@ pub struct Deque {
     gates: NodeGates,
     shares: Shares,
     pause: DequePause,
-    /// The tenants that are deferred to leave room for others.
+    /// The tenants that are deferred so that some slots stay free for other tenants.
     crowding: SortedSet<Tenant>,
-    /// Pops in a row that overtook the oldest job.
+    /// The number of consecutive pops that overtook the oldest job.
     overtaking: u32,
 }
 
@@ -149,7 +149,7 @@ impl Deque {
         jobs.map(|(_, count)| count).sum()
     }
 
-    /// Returns the number of stealable jobs that have a key.
+    /// Returns the number of stealable jobs that have a routing key.
     pub fn keyed(&self) -> usize {
         self.keyed
     }
@@ -179,9 +179,10 @@ impl Deque {
         self.tenants.startable(&self.gates)
     }
 
-    /// Adds a job. If its id is already queued, the claim with the greater token wins. A job that
-    /// was enqueued later wins regardless, because the earlier job was deleted and the tokens
-    /// restarted.
+    /// Adds a job. If its id is already queued, the claim with the greater fencing token is kept.
+    ///
+    /// A job with the same id but a later enqueue time is kept whatever its token. In that case the
+    /// earlier job was deleted, and the tokens started again.
     pub fn push(&mut self, entry: DequeEntry) {
         if let Some(&held) = self.by_id.get(&entry.job.spec.id) {
             if !entry.supersedes(&self.classes[held.class][&held.sort_key]) {
@@ -241,14 +242,16 @@ impl Deque {
         Some(self.remove(next))
     }
 
-    /// Charges for a job that goes to the executor without having been in the deque.
+    /// Charges the tenant's share and the per-node limits for a job that goes to the executor
+    /// without having been in the deque.
     pub fn bypass(&mut self, now: Instant, job: &ClaimedJob) {
         self.shares.advance(now);
         self.shares.admit(&job.spec.tenant, self.gates.weight(&job.spec.tenant));
         self.enter(now, job, self.is_empty());
     }
 
-    /// Charges for a job that goes to the executor. See [`Shares::start`] for `is_next`.
+    /// Charges the tenant's share and the per-node limits for a job that goes to the executor. See
+    /// [`Shares::start`] for `is_next`.
     pub(super) fn enter(&mut self, now: Instant, job: &ClaimedJob, is_next: bool) {
         let spec = &job.spec;
         self.shares.start(spec.id, &spec.tenant, is_next);
@@ -336,7 +339,7 @@ impl Deque {
         [self.gates.next_deadline(), self.pause.deadline(), expiry].into_iter().flatten().min()
     }
 
-    /// Brings limits, positions and deferrals up to date.
+    /// Updates the per-node limits, the order of the tenants, and which tenants are deferred.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.gates.handle_timeout(now);
         if self.pause.deadline().is_some_and(|at| at <= now) {
@@ -359,8 +362,8 @@ impl Deque {
         self.pause_for_stored_tenant(now);
     }
 
-    /// Whether another job of the tenant would take a slot that is kept for others. A tenant with a
-    /// concurrency limit may use all of it.
+    /// Whether another job of the tenant would take a slot that is kept for other tenants. A tenant
+    /// with a concurrency limit is exempt, and can always use its full limit.
     fn must_leave_room(&self, tenant: &Tenant) -> bool {
         self.shares.must_leave_room(tenant) && !self.gates.has_concurrency_limit(tenant)
     }
@@ -373,7 +376,8 @@ impl Deque {
         }
     }
 
-    /// Begins a pause if the next tenant in the rotation has its job still in the store.
+    /// Pauses the deque for one claim if the tenant whose turn is next has its job still in the
+    /// store.
     fn pause_for_stored_tenant(&mut self, now: Instant) {
         while !self.is_paused()
             && let Some((tenant, position, priority)) = self.shares.awaited()
@@ -393,11 +397,13 @@ impl Deque {
         }
     }
 
-    /// Begins a pause if a poll has found a tenant that has no job here. `tenants` lists the first
-    /// few tenants with jobs of `priority` in the store.
+    /// Pauses the deque for one claim if a poll of the store has found jobs of a tenant that has
+    /// none in the deque. `tenants` lists the first few tenants with jobs of `priority` in the
+    /// store.
     pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant], capacity: usize) {
         let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
-        // A pause keeps one job per tenant, so it cannot make room if there are too many tenants.
+        // A paused deque still keeps one job per tenant, so pausing frees no room if there are too
+        // many tenants.
         let can_make_room = self.tenants.depths().count() <= capacity / 2;
         if can_make_room && (tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent)) {
             self.begin_pause(now, priority);
@@ -409,7 +415,7 @@ impl Deque {
         self.pause.deadline().is_some()
     }
 
-    /// Notes the jobs of a claim, before they are added.
+    /// Records which tenants a claim has returned jobs for. Call this before the jobs are added.
     pub fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
         if jobs.is_empty() {
             return;
@@ -421,7 +427,8 @@ impl Deque {
         }
         let rounds = |tenant, count: u32| count.div_ceil(self.gates.weight(tenant).max(1));
         let most = counts.iter().map(|(tenant, (count, _))| rounds(tenant, *count)).max();
-        // A tenant that has missed a whole round of the claim has no jobs left in the store.
+        // A claim takes jobs from the tenants in rounds. A tenant that got nothing in a whole round
+        // has no jobs left in the store.
         let tenants = counts.iter().map(|(&tenant, &(count, priority))| {
             let has_more = Some(rounds(tenant, count) + 1) >= most;
             (tenant, self.gates.weight(tenant), has_more.then_some(priority))
@@ -432,7 +439,7 @@ impl Deque {
         self.end_pause(now);
     }
 
-    /// Notes that the claim that was sent at `asked_at` came back short.
+    /// Records that the claim that was sent at `asked_at` returned fewer jobs than requested.
     pub fn drained(&mut self, now: Instant, asked_at: Instant) {
         let (gates, pause) = (&self.gates, &self.pause);
         self.shares.drained(|tenant| !gates.is_open_to(tenant) || pause.covered(tenant, asked_at));
@@ -495,8 +502,8 @@ impl Deque {
         jobs.into_iter().map(|location| self.remove(location)).collect()
     }
 
-    /// Removes the newer half of the jobs that a limit blocks, and at least `least`. Removes none
-    /// if fewer are blocked.
+    /// Removes the newer half of the jobs that a limit blocks, but no fewer than `least`. Removes
+    /// none if fewer than `least` are blocked.
     pub fn pop_held_up(&mut self, least: usize) -> Vec<DequeEntry> {
         let held_up = self.len() - self.startable();
         if held_up < least.max(1) {
@@ -510,8 +517,8 @@ impl Deque {
         let mut jobs: Vec<DequeLocation> = jobs.collect();
         jobs.order_by_key(|job| Reverse(job.sort_key.1));
         if self.is_paused() {
-            // The store's claim rotation has already passed these tenants, so each keeps its oldest
-            // job.
+            // Each deferred tenant keeps its oldest job, because it has already had its turn in the
+            // store's round robin of tenants.
             let mut kept = SortedSet::new();
             jobs.reverse();
             jobs.retain(|job| {
@@ -600,7 +607,7 @@ impl Deque {
 
 /// Accounting for chunks, whose jobs wait in [`ChunkBuffer`](super::chunk_buffer::ChunkBuffer).
 impl Deque {
-    /// Charges the limits that count each job of a chunk.
+    /// Counts a job that joins a chunk against the limits of its tenant and its handler.
     pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
         self.gates.enter(now, &job.tenant, &job.handler);
         self.leave_room(&job.tenant);
@@ -619,7 +626,8 @@ impl Deque {
         self.gates.is_open_in(job.terms.queue.as_ref()) && !self.must_leave_room(&job.tenant)
     }
 
-    /// Charges for the slot of a chunk that goes to the executor, in the name of its last job.
+    /// Charges one slot for a chunk that goes to the executor. The charge is recorded under the id
+    /// of the chunk's last job.
     pub(super) fn start_chunk(&mut self, now: Instant, jobs: &[DequeEntry]) {
         let Some(last) = jobs.last().map(|it| &it.job.spec) else { return };
         self.shares.admit(&last.tenant, self.gates.weight(&last.tenant));
@@ -632,7 +640,7 @@ impl Deque {
         self.popped.extend(jobs.iter().map(|it| it.job.spec.id));
     }
 
-    /// Returns the highest priority of the jobs that may begin.
+    /// Returns the highest priority of the queued jobs that no limit blocks.
     pub(super) fn next_priority(&self) -> Option<i16> {
         Some(self.tenants.next(&self.gates)?.1.level(&self.gates)?.0)
     }
@@ -959,7 +967,7 @@ mod tests {
             })
         }
 
-        /// `rank` orders the tenants.
+        /// Removes the next job to run. The tenant with the lowest `rank` goes first.
         fn pop(
             &mut self,
             now: Instant,

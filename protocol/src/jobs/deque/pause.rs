@@ -1,9 +1,10 @@
 //! Pauses the deque for one claim, so that tenants whose jobs are in the store get their share.
 //!
-//! A deque with enough jobs does not claim, and so would run all of them before any job in the
-//! store, even if another tenant is next. During a *pause*, the tenants in the deque are deferred.
-//! The deque is then low, and the claim that follows skips them. The pause ends when a claim
-//! returns jobs or finds the store empty, and after [`TENANT_PAUSE_MAX`] at the latest.
+//! A node whose deque has enough jobs does not claim. It would therefore run all of them before any
+//! job in the store, even if it is another tenant's turn. During a *pause*, the tenants in the
+//! deque are deferred. The deque then counts as low, which triggers a claim that skips those
+//! tenants. The pause ends when a claim returns jobs or finds the store empty, and after
+//! [`TENANT_PAUSE_MAX`] at the latest.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::time::Instant;
 /// normally ends the pause much sooner, so this matters only if it fails or is never sent.
 const TENANT_PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The current or most recent pause.
+/// The current or most recent pause of the deque.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DequePause {
     tenants: SortedSet<Tenant>,

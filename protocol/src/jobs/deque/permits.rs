@@ -1,15 +1,16 @@
 //! Keeps a node from wasting the permits of mesh-wide limits.
 //!
 //! A claimed job holds a permit of each of its limits, whether or not it has a slot. A node that
-//! encounters such jobs therefore claims only as many as it will start soon, releases a job that
-//! waits longer, and claims again as soon as it frees a scarce permit.
+//! encounters such jobs therefore claims only as many as it will start soon, and releases any that
+//! wait too long. It claims again as soon as it frees a *scarce* permit, one that other jobs are
+//! waiting for.
 //!
-//! A claim leaves a permit to a *rival*, an earlier job in a lane that only other nodes serve.
-//! Those nodes may have no slot for the rival, so a lane that leaves its permit unused is overtaken
-//! for a while.
+//! A claim leaves a permit unused if there is a *rival*: an earlier job that needs it, in a lane
+//! that only other nodes serve. Those nodes may have no slot for the rival. If the permit stays
+//! unused, this node's claims *overtake* the lane for a while, and take the permits themselves.
 //!
-//! A node that skips a tenant cannot tell whether that tenant's jobs are next, so it regularly
-//! offers a freed permit to its peers before it claims again.
+//! A node whose claims skip a tenant cannot tell whether that tenant's jobs are next in line for a
+//! permit. It therefore regularly lets its peers claim a freed permit first.
 
 use std::time::Duration;
 
@@ -22,8 +23,9 @@ use crate::queue::HandlerQueue;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 
-/// How long a node limits its deque after claiming a job under a mesh-wide limit. The time spans
-/// several claims, because any one claim may find that another node has just taken the permits.
+/// How long a node keeps its deque short after claiming a job under a mesh-wide limit. This spans
+/// several claims, because a single claim may return no such job only because another node has just
+/// taken the permits.
 const LIMITED_FOR: Duration = Duration::from_secs(3);
 
 /// How long a job may wait in the deque while other jobs wait for its permit.
@@ -34,22 +36,24 @@ pub(crate) const SCARCE_WAIT_MAX: Duration = Duration::from_millis(250);
 /// short jobs.
 pub(crate) const SPARE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a node that skips a tenant may reuse a scarce permit before offering it to its peers.
-/// An offer that no peer takes leaves the permit unused for two [`RIVAL_CHECK`]s, or 4 % of this
-/// time.
+/// How long a node whose claims skip a tenant keeps reusing a scarce permit before it offers the
+/// permit to its peers. If no peer takes it, the permit is unused for twice [`RIVAL_CHECK`], or 4 %
+/// of this time.
 const OFFER_EVERY: Duration = Duration::from_secs(1);
 
-/// The number of rival checks for one job after which the other lane counts as having no free slot.
+/// How many times a node leaves a permit to the same job of another lane before it concludes that
+/// the lane's nodes have no free slot.
 pub(crate) const RIVAL_CHECKS: u32 = 5;
 
-/// How long a node remembers its rival checks. A node with long jobs may claim only rarely.
+/// How long a node remembers how often it has left a permit to a job. The time is long, because a
+/// node with long jobs may claim only rarely.
 const RIVAL_MEMORY: Duration = Duration::from_secs(600);
 
-/// The maximum number of rivals whose checks a node remembers.
+/// The maximum number of jobs for which a node remembers how often it has left them a permit.
 const RIVALS_KEPT: usize = 256;
 
-/// How long a rival lane is overtaken once it counts as having no free slot. Rival checks therefore
-/// waste 5 % of a limit's capacity.
+/// How long a node stops leaving permits to a lane whose nodes seem to have no free slot. With this
+/// value, waiting for such a lane wastes 5 % of a limit's capacity.
 pub(crate) const RIVAL_OVERTAKEN: Duration = Duration::from_secs(2);
 
 /// How long a job may wait for a slot with each kind of permit, most restrictive first.
@@ -66,13 +70,14 @@ pub(super) fn wait_max(permit: Permit) -> Option<Duration> {
     WAITS.iter().find(|(kind, _)| *kind == permit).map(|(_, wait)| *wait)
 }
 
-/// The state of a rival to which a claim has left a permit.
+/// The record of a rival, a job in another lane to which a claim has left a permit.
 #[derive(Clone, Copy, Debug, Default)]
 struct Yield {
-    /// The number of checks that found the permit unused. At [`RIVAL_CHECKS`], the lane is
-    /// overtaken.
+    /// The number of checks that found the permit unused. At [`RIVAL_CHECKS`], claims stop leaving
+    /// permits to the lane.
     checks: u32,
-    /// When the next check counts, or when the overtaking ends.
+    /// The earliest time at which another check is counted. For an overtaken lane, the time at
+    /// which claims leave permits to it again.
     until: Instant,
 }
 
@@ -85,26 +90,29 @@ impl Yield {
 /// Tracks the permits that a node holds, frees and leaves to other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct PermitTracker {
-    /// When a claim last returned each kind of permit in [`WAITS`]. Cleared once claims have
-    /// returned only other jobs for `LIMITED_FOR`.
+    /// For each kind of permit in [`WAITS`], when a claim last returned a job that holds one.
+    /// Cleared once claims have returned only jobs without that kind for `LIMITED_FOR`.
     seen_at: [Option<Instant>; 2],
     /// Whether a job has released its permit for lack of a slot, and no handler has returned since.
     is_stalled: bool,
-    /// The highest priority that the node has released or left unclaimed while stalled.
+    /// The highest priority of the jobs that the node has released or left unclaimed while
+    /// `is_stalled` was set.
     deferred: Option<i16>,
     /// The number of scarce permits freed since the last claim, and their jobs' highest priority.
     freed: Option<(usize, i16)>,
-    /// When to offer a permit to the peers. Cleared by any handover at which the node skips no
-    /// tenant.
+    /// When to offer a freed permit to the peers. Cleared whenever a permit is freed while this
+    /// node's claims skip no tenant.
     offer_at: Option<Instant>,
     /// A lower bound on the [`deadline`] of every queued job.
     check_at: Option<Instant>,
-    /// The rivals by lane and job. A lane that uses its permits has a new rival each time.
+    /// The jobs to which claims have left permits, by lane and job. If a lane uses its permits,
+    /// each claim reports a different job, so no job's checks add up.
     rivals: SortedMap<(HandlerQueue, u64), Yield>,
 }
 
 impl PermitTracker {
-    /// Returns how many jobs the deque may hold beyond the credits, or `None` if there is no bound.
+    /// Returns how many more jobs than it has credits the deque is allowed to hold, or `None` if
+    /// there is no such bound.
     pub(super) fn jobs_ahead(&self, pace: &ExecutorPace) -> Option<usize> {
         let (_, (_, wait)) = self.seen_at.iter().zip(WAITS).find(|(at, _)| at.is_some())?;
         Some(if self.is_stalled { 0 } else { pace.jobs_within(wait / 2) })
@@ -115,7 +123,7 @@ impl PermitTracker {
         self.is_stalled
     }
 
-    /// Notes the jobs of a claim.
+    /// Records which kinds of permit the jobs of a claim hold.
     pub(super) fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
         for (seen_at, (permit, _)) in self.seen_at.iter_mut().zip(WAITS) {
             seen_at.take_if(|at| !jobs.is_empty() && *at + LIMITED_FOR <= now);
@@ -125,12 +133,13 @@ impl PermitTracker {
         }
     }
 
-    /// Sets the timer for jobs that are in the deque.
+    /// Schedules a check for the time at which the first of these queued jobs has to release its
+    /// permits.
     pub(super) fn watch<'a>(&mut self, entries: impl IntoIterator<Item = &'a DequeEntry>) {
         self.check_by(entries.into_iter().filter_map(deadline));
     }
 
-    /// Sets the timer for these deadlines.
+    /// Schedules a check for the earliest of these deadlines, unless an earlier check is scheduled.
     pub(super) fn check_by(&mut self, deadlines: impl Iterator<Item = Instant>) {
         self.check_at = deadlines.chain(self.check_at).min();
     }
@@ -152,7 +161,7 @@ impl PermitTracker {
     }
 
     /// Returns `true` if a claim for a job of this priority has to wait until a handler returns.
-    /// The job may need a permit too, which the node would again hold without a slot.
+    /// Otherwise the node might again hold a permit for a job that has no slot.
     pub(super) fn defer(&mut self, priority: i16) -> bool {
         self.deferred = self.deferred.max(self.is_stalled.then_some(priority));
         self.is_stalled
@@ -185,7 +194,8 @@ impl PermitTracker {
 
     /// Returns the lanes to which a claim leaves no permits.
     pub(crate) fn overtaken(&mut self, now: Instant) -> SortedSet<HandlerQueue> {
-        // A claim that reports no rival proves nothing, because it may not have reached the limit.
+        // Rivals are forgotten only by age. A claim that reports no rival does not prove that there
+        // is none, because the claim may not have reached the limit.
         let kept = |lane: &Yield| if lane.is_overtaken() { Duration::ZERO } else { RIVAL_MEMORY };
         self.rivals.retain(|_, lane| now < lane.until + kept(lane));
         let overtaken = self.rivals.iter().filter(|(_, lane)| lane.is_overtaken());
@@ -214,7 +224,8 @@ impl PermitTracker {
         lane.checks = if is_served { lane.checks + 1 } else { RIVAL_CHECKS };
         lane.until = now + RIVAL_CHECK;
         if lane.is_overtaken() {
-            // Claims report rival lanes one at a time, so extend all overtaken lanes together.
+            // Claims report rival lanes one at a time, so extend the overtaking of all overtaken
+            // lanes to the same end time.
             let overtaken = self.rivals.values_mut().filter(|lane| lane.is_overtaken());
             overtaken.for_each(|lane| lane.until = now + RIVAL_OVERTAKEN);
         }

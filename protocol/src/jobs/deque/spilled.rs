@@ -1,5 +1,5 @@
-//! Remembers which tenants have jobs left in the store because the deque was full, so that their
-//! later jobs do not overtake those.
+//! Remembers which tenants have jobs that were left in the store because the deque was full, so
+//! that a tenant's newer jobs do not overtake them.
 
 use crate::id::Tenant;
 use crate::sorted::SortedMap;
@@ -42,7 +42,8 @@ impl Spilled {
         self.of_others = None;
     }
 
-    /// Whether a job of `tenant` at `priority` would overtake one that waits.
+    /// Whether a new job of `tenant` at `priority` would overtake one that waits in the store if it
+    /// entered the deque.
     pub(super) fn is_before(&self, tenant: &Tenant, priority: i16) -> bool {
         let waiting = self.by_tenant.get(tenant).copied();
         waiting.max(self.of_others).is_some_and(|waiting| priority <= waiting)

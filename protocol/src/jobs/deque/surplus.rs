@@ -12,7 +12,7 @@ use crate::time::Instant;
 /// exceeds the time between two batches of starts.
 const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Measures how fast the deque moves.
+/// Measures how fast the jobs in the deque are started.
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
     /// When the current measurement began, and how many jobs the node had started by then.
@@ -32,9 +32,10 @@ impl Surplus {
 
     /// Ends a measurement that is due, and returns the jobs to release.
     ///
-    /// There are two sets: jobs that a per-node limit blocks, and jobs that would not start within
-    /// another interval. A set is returned if any of its jobs has waited for the whole interval.
-    /// Its newer jobs are included, so that they do not overtake that job.
+    /// Two sets of jobs are candidates: those that a per-node limit blocks, and those that would
+    /// not start within another interval at the measured rate. If any job of a set has waited for
+    /// the whole interval, the whole set is returned, so that the newer jobs do not overtake that
+    /// job.
     pub(super) fn take_due(
         &mut self,
         now: Instant,

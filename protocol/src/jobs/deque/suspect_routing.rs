@@ -1,9 +1,9 @@
 //! Keeps the reruns after a crash from delaying other jobs.
 //!
 //! A *crash suspect* was running when its node crashed, and is retried in an exclusive run
-//! (`executor/exclusive_runs.rs`). During that run, the node leaves all other work to its peers. That
-//! helps only if the peers are not doing the same, so one member of each group, the *suspect
-//! runner*, gets all suspects.
+//! (`executor/exclusive_runs.rs`). During that run, the node leaves all other work to its peers.
+//! That helps only if the peers are not in exclusive runs too. Among the nodes with the same
+//! handlers, one member, the *suspect runner*, therefore gets all suspects.
 //!
 //! Any other member that claims a suspect releases it, notifies the suspect runner, and excludes
 //! suspects from its claims for [`SUSPECTS_DEFERRED`]. It then accepts them for
@@ -22,7 +22,7 @@ const SUSPECTS_DEFERRED: Duration = Duration::from_secs(5);
 /// How long a node accepts crash suspects itself once [`SUSPECTS_DEFERRED`] has passed.
 const SUSPECTS_ACCEPTED: Duration = Duration::from_secs(5);
 
-/// A node's part in rerunning suspects.
+/// Tracks whether this node reruns crash suspects itself or leaves them to another member.
 #[derive(Debug, Default)]
 pub(super) struct SuspectRouting {
     /// Whether the executor is running a suspect alone, or is waiting to.

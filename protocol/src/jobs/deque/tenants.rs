@@ -272,8 +272,8 @@ impl TenantIndex {
         (position, self.count)
     }
 
-    /// Applies `change` to a tenant, and reinserts the tenant into the rotation of each of its
-    /// queues.
+    /// Applies `change` to a tenant, and reinserts the tenant into each rotation in which it has
+    /// jobs.
     fn change(&mut self, tenant: &Tenant, change: impl FnOnce(&mut Self, &mut TenantJobs)) {
         let Some(mut of_tenant) = self.by_tenant.remove(tenant) else { return };
         for of in of_tenant.queues.keys() {
@@ -308,8 +308,9 @@ impl TenantIndex {
         }
     }
 
-    /// Returns a job to evict for one of `tenant` at `priority`, if another tenant exceeds its fair
-    /// share. This is the newest, lowest-priority job of the tenant with the most jobs.
+    /// Returns a job to evict in favour of a new job of `tenant` at `priority`, if another tenant
+    /// exceeds its fair share of the deque. The evicted job is the newest, lowest-priority job of
+    /// the tenant with the most jobs.
     pub(super) fn excess_over(&self, tenant: &Tenant, priority: i16) -> Option<DequeLocation> {
         let own = self.by_tenant.get(tenant).map_or(0, |of_tenant| of_tenant.len);
         let most = self.by_tenant.values().max_by_key(|of_tenant| of_tenant.len)?;

@@ -1,10 +1,13 @@
 //! Tracks unserved handlers, which have waiting jobs but are not registered on any present member.
 //!
 //! The store is queried when the members' handlers change, and when this node accepts a job that no
-//! node can run, but at most once per [`UNSERVED_PAUSE`]. Jobs from the command line or SQL pass
-//! through no node, so the store is also polled. The member with the lowest name polls every
-//! [`UNSERVED_EVERY`], and so does a node that has reported a handler, to notice when its jobs are
-//! cancelled. All other nodes poll a tenth as often. Each result is compared with the previous one.
+//! node can run, but at most once per [`UNSERVED_PAUSE`]. Each result is compared with the previous
+//! one.
+//!
+//! Jobs from the command line or SQL pass through no node, so the store is also polled. The member
+//! with the lowest name polls every [`UNSERVED_EVERY`]. So does a node that has reported a handler
+//! as unserved, to notice when that handler's jobs are cancelled. All other nodes poll a tenth as
+//! often.
 
 use std::time::Duration;
 
@@ -18,10 +21,12 @@ use crate::time::Instant;
 const UNSERVED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The interval at which one node looks for unserved handlers whose jobs came from the command line
-/// or SQL. This is short beside the ten minutes after which the alert fires.
+/// or SQL. This is short compared with the ten minutes after which the alert for unserved jobs
+/// fires.
 const UNSERVED_EVERY: Duration = Duration::from_secs(30);
 
-/// How many poll intervals pass between the polls of a node that is not the poller.
+/// A node that does not poll on behalf of the mesh still polls once per this many `UNSERVED_EVERY`
+/// intervals.
 const FALLBACK_INTERVALS: u32 = 10;
 
 /// A change in whether a handler is served.

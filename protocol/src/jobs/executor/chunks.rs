@@ -1,7 +1,8 @@
 //! Tracks the *chunks* in an executor: groups of jobs that start in one commit and run in one slot.
 //!
-//! The dispatcher fills a chunk, and assigns it for one credit. The last of its remaining jobs *bears*
-//! that credit and the slot, and passes them on when it leaves.
+//! The dispatcher fills a chunk, and spends one credit on it. The last of the chunk's remaining
+//! jobs, its *bearer*, holds that credit and the slot. When the bearer leaves, it passes both to
+//! another job of the chunk.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use super::report::Serial;
 use crate::job::Claim;
 use crate::sorted::{SortedMap, SortedSet};
 
-/// The limits at which a batch handler's chunk is closed.
+/// The size and the waiting time at which a batch handler's chunk is ready to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRule {
     /// The maximum number of jobs.
@@ -29,7 +30,7 @@ pub struct ChunkPosition {
     pub len: usize,
 }
 
-/// The jobs that have not left each chunk. A chunk is named by the serial of its first job.
+/// The remaining jobs of each chunk. A chunk is identified by the serial number of its first job.
 #[derive(Debug, Default)]
 pub(super) struct Chunks(SortedMap<Serial, SortedSet<Serial>>);
 
@@ -52,7 +53,8 @@ impl Chunks {
         self.jobs(chunk).next_back()
     }
 
-    /// Removes a job. If it was the bearer, returns the next one.
+    /// Removes a job from a chunk. If the job held the chunk's slot and credit, returns the job
+    /// that inherits them.
     pub(super) fn remove(&mut self, chunk: Serial, job: Serial) -> Option<Serial> {
         let jobs = self.0.get_mut(&chunk)?;
         jobs.remove(&job);

@@ -15,16 +15,17 @@ use crate::store::{StoreError, StoreResult};
 pub enum Input {
     /// A job to run.
     Run(Assignment),
-    /// Unstarted jobs to run in one slot. They spend one credit, which is that of the last job.
+    /// Unstarted jobs to run in one slot. Together they spend one credit, which the last job holds.
     RunChunk(Vec<Assignment>),
-    /// Record the completions of a [`ExecutorReport::Handover`] separately, because there is no claim or
-    /// the claim has failed.
+    /// Makes the executor itself record the completions of a [`ExecutorReport::Handover`], because
+    /// the dispatcher has no claim to send them with, or that claim has failed.
     Record(Vec<Serial>),
-    /// The answer to [`ExecutorReport::Outlasted`]: this number of credits comes back unspent.
+    /// The answer to [`ExecutorReport::Outlasted`]: the dispatcher returns this many unspent
+    /// credits.
     Repaid(usize),
     /// The answer to [`Effect::Start`].
     StartAnswered {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// Whether the store has marked the job as running. Also `false` after a permanent store
         /// error.
@@ -33,48 +34,48 @@ pub enum Input {
     /// [`Effect::Start`] failed with a transient error. It is retried unless the node is shutting
     /// down.
     StartFailed {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// A handler is about to be reported as failed, and has logged these events.
     Logged {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// The events, as a JSON array.
         log: Arc<str>,
     },
     /// A handler has returned.
     Returned {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// How the attempt ended.
         end: AttemptEnd,
     },
     /// A flow waits, and wants to stay in memory without its slot. [`Effect::Slot`] is the answer.
     Rest {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// A resident flow needs a slot again. [`Effect::Slot`] follows when it has one.
     Resume {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// A running handler was dropped because its generation's lease has expired.
     LeaseExpired {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// The answer to [`Effect::Finish`].
     FinishAnswered {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// The store's response.
         outcome: FinishOutcome,
     },
     /// [`Effect::Recall`] succeeded before the handler's first poll. A failed recall has no reply.
     Recalled {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// A handler is blocking its shard's thread.
@@ -95,11 +96,11 @@ pub enum Input {
     CancelAll,
     /// The jobs of these claims have been cancelled. Duplicates are ignored.
     Cancelled(Vec<Claim>),
-    /// The store does not have these claims for this node, so their handlers should stop.
+    /// The store does not list these claims as this node's, so their handlers should stop.
     Disowned(Vec<Claim>),
     /// The answer to [`Effect::Unstart`].
     Unstarted {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// `false` after a transient error. The request is then retried unless the node is shutting
         /// down.
@@ -108,7 +109,8 @@ pub enum Input {
     /// Stops starting jobs, and releases those that are not running yet. [`Effect::Idle`] follows
     /// once no job remains.
     AwaitIdle,
-    /// Stops or resumes starting jobs. During a pause, the jobs that peers can run are released.
+    /// Pauses or resumes the starting of jobs. While paused, the executor releases the waiting jobs
+    /// that peers can run.
     Paused(bool),
     /// The answer to [`Effect::RequestFlush`]: the batched requests and credits can be sent.
     Flush,
@@ -127,7 +129,7 @@ impl Input {
 
     /// Translates the store's response to an [`Effect::Unstart`].
     pub fn of_unstart(serial: Serial, answer: &StoreResult<usize>) -> Self {
-        // After a permanent error, the claim is left to end with the lease.
+        // A permanent error is not retried. The claim then remains until the lease ends.
         Self::Unstarted { serial, is_done: !answer.as_ref().is_err_and(StoreError::is_retryable) }
     }
 
@@ -135,7 +137,8 @@ impl Input {
     pub fn of_ends(receipt: &FinishReceipt, answer: &StoreResult<Vec<bool>>) -> Vec<Self> {
         let FinishReceipt { serials, is_handed_over } = receipt;
         if *is_handed_over && answer.is_err() {
-            // The fault may lie with the claim.
+            // The claim in the same request may have caused the error, so send the completions
+            // again without it.
             return vec![Self::Record(serials.clone())];
         }
         let input = |(nth, &serial): (usize, &Serial)| {
@@ -162,9 +165,9 @@ pub enum FinishOutcome {
     TooLate,
     /// The request failed with a transient error.
     NotYet,
-    /// The store has rejected the whole batch. The fault may lie with another completion.
+    /// The store has rejected the whole batch, possibly because of another job's completion.
     BatchRejected,
-    /// The store has rejected this completion alone, for this reason.
+    /// The store has rejected this completion although it was sent by itself. Contains the reason.
     Rejected(String),
     /// The store is gone or has stopped, so the node is stopping.
     Never,
@@ -177,7 +180,7 @@ pub enum Effect {
     RequestFlush,
     /// Answer a flow's [`Input::Rest`] or [`Input::Resume`].
     Slot {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// Whether the request has taken effect.
         is_granted: bool,
@@ -194,7 +197,7 @@ pub enum Effect {
     /// Begin the job's handler, and poll it while the generation's lease holds;
     /// [`Input::Returned`] or [`Input::LeaseExpired`] is the answer.
     Begin {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// The job.
         job: Arc<ClaimedJob>,
@@ -212,18 +215,18 @@ pub enum Effect {
     /// Withdraw the job's handler if it has not been polled yet. On success, [`Input::Recalled`] is
     /// the answer.
     Recall {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// Tell the job's handler that the job is cancelled, and drop it if it does not return soon;
     /// [`Input::Returned`] is the answer either way.
     Cancel {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// Drop the job's handler. There is no answer.
     Abort {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
     },
     /// Record these completions in the store. [`Input::of_ends`] translates the response.
@@ -231,7 +234,7 @@ pub enum Effect {
     /// Undo the recorded start of a job whose handler never ran. [`Input::of_unstart`] translates
     /// the response.
     Unstart {
-        /// The job's serial.
+        /// The job's serial number in this executor.
         serial: Serial,
         /// The generation that started the job.
         generation: Generation,

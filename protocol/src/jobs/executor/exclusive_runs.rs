@@ -1,14 +1,14 @@
 //! Gives an exclusive run to each job that is suspected of having crashed a node.
 //!
-//! A crash does not reveal which started job caused it, so all of them become suspects. A suspect
-//! is next started when no other job is started, and no other job starts while it runs. The store
-//! decides from its rows whether a job ran alone, so the start commits must wait, not just the
-//! handlers.
+//! A crash does not reveal which started job caused it, so all of them become suspects. A suspect's
+//! next attempt starts only when no other job is running, and no other job starts while it runs.
+//! The store decides from the recorded starts whether a job ran alone, so other jobs must not even
+//! have their starts committed.
 //!
 //! Most crashes, such as a kill or a power failure, are not caused by a job, and leave one suspect
-//! per slot. Short suspects run alone one after another and are cleared. But no job can run alone
-//! while a long job is running, and if each suspect waited for it separately, the node would fill
-//! only one slot per [`EXCLUSIVE_RUN_MAX`].
+//! per slot. Short suspects run alone one after another, which clears them of suspicion. But no job
+//! can run alone while a long job is running. If each suspect waited separately for that job, the
+//! node would fill only one slot per [`EXCLUSIVE_RUN_MAX`].
 //!
 //! So once one job's wait times out, all waiting jobs start together, and exclusive runs are
 //! suspended until they and the jobs already running have finished. A crash during that time is
@@ -47,7 +47,7 @@ pub(super) struct FirstWaiting {
     /// When the job arrived.
     pub(super) since: Instant,
     pub(super) is_suspect: bool,
-    /// For a suspect, whether any other job is past the waiting phase.
+    /// Whether any other job has started or is starting. Set only if this job is a suspect.
     pub(super) is_any_started: bool,
 }
 
@@ -94,7 +94,7 @@ impl ExclusiveRuns {
         is_over
     }
 
-    /// Returns `true` if other jobs cannot start.
+    /// Returns `true` if a pending or current exclusive run keeps other jobs from starting.
     pub(super) fn is_active(&self) -> bool {
         matches!(self, Self::Pending { .. } | Self::Running { .. })
     }

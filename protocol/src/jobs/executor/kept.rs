@@ -1,19 +1,20 @@
-//! Keeps slots for the next jobs of reached mesh-wide limits.
+//! Briefly keeps a freed slot for the next job that waits for the same mesh-wide limit.
 //!
-//! When a job frees a scarce permit, its successor arrives a round trip later. If another job took
-//! the slot meanwhile, the successor would hold the permit without running. So the slot of an
-//! urgent job is kept briefly. At most half of the slots have urgent jobs, so others cannot starve.
+//! When a job frees a permit that another job waits for, that successor arrives one round trip to
+//! the store later. If a third job took the slot meanwhile, the successor would hold the permit
+//! without running. So the slot of an urgent job is kept briefly. At most half of the slots have
+//! urgent jobs, so other jobs cannot starve.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The longest that a slot is kept for the next job of a reached mesh-wide limit. This covers a
-/// completion and a claim on a slow store.
+/// The longest time that a slot is kept for the next job that waits for a mesh-wide limit. This is
+/// enough to record a completion and claim that job on a slow store.
 const SLOT_KEPT_MAX: Duration = Duration::from_millis(50);
 
-/// Limits how long a slot is kept to the run time of its last job divided by this number. This
-/// bounds the slot time that is lost if no job follows.
+/// A slot is kept for no longer than its last job's run time divided by this number. This bounds
+/// the slot time that is lost if no job follows.
 const SLOT_KEPT_DIVISOR: u32 = 8;
 
 /// The times until which slots are kept, earliest first.
@@ -31,7 +32,7 @@ impl KeptSlots {
         self.0.insert(self.0.partition_point(|other| *other <= until), until);
     }
 
-    /// Gives a kept slot, if there is any, to a successor.
+    /// Frees one kept slot, if there is any, because the job that it was kept for has arrived.
     pub(super) fn take(&mut self) {
         self.0.drain(..self.0.len().min(1));
     }

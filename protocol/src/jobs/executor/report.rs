@@ -11,7 +11,8 @@ use crate::jobs::nudge::Nudge;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::store::{Finish, FinishedAttempt};
 
-/// Identifies a job within one executor. Serials are assigned in arrival order and never reused.
+/// A serial number that identifies a job within one executor. The numbers are assigned in arrival
+/// order and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Serial(pub u64);
 
@@ -43,8 +44,8 @@ pub struct DepartedJob {
     pub is_urgent: bool,
     /// How long the job held a slot, or `None` if it was released without running.
     pub ran: Option<Duration>,
-    /// The job in whose name the freed slot was charged: this one, or the last one of its chunk.
-    /// `None` while other jobs of its chunk remain.
+    /// The job id under which the tenant was charged for the freed slot: this job's, or that of the
+    /// last job of its chunk. `None` if no slot was freed, because other jobs of the chunk remain.
     pub charged_to: Option<JobId>,
 }
 
@@ -103,7 +104,7 @@ pub enum ExecutorReport {
         more: usize,
         /// The jobs that have left since the last such report.
         left: Vec<DepartedJob>,
-        /// The executor's current pace.
+        /// The deque and claim sizes that currently keep the executor's slots busy.
         pace: ExecutorPace,
     },
     /// Jobs are taking longer than estimated. The dispatcher returns its unspent credits as
@@ -117,12 +118,14 @@ pub enum ExecutorReport {
         /// The highest priority of their jobs.
         priority: i16,
     },
-    /// A resident flow has a slot again. It will be reported as having left a second time.
+    /// A resident flow has a slot again. It was reported as departed when it gave up its slot, and
+    /// will be reported again when it leaves this one.
     Resumed(Arc<ClaimedJob>),
-    /// The current set of job kinds that cannot start, because a job of each kind is blocking a
-    /// thread.
+    /// The pairs of tenant and handler whose jobs currently cannot start, because one such job is
+    /// blocking a thread.
     BlockedKinds(BlockedKinds),
-    /// Whether a suspect is running alone, or is waiting to. It is sent only if the node has peers.
+    /// Whether a crash suspect is running alone, or is waiting to. This report is sent only if the
+    /// node has peers.
     ExclusiveRun(bool),
     /// A job in the store has become claimable, or will after a delay.
     Requeued(Nudge),

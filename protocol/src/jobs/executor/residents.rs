@@ -1,8 +1,9 @@
 //! Lets a waiting flow stay in memory without a slot.
 //!
 //! Such a flow is *resident*. The store shows it as running, but the dispatcher counts it as having
-//! left. To go on, it queues for a slot with the jobs that are ready. A flow that may not stay is
-//! suspended, so residence only saves time.
+//! left the executor. To continue, it queues for a slot together with the jobs that are ready. A
+//! flow that is not allowed to stay in memory is suspended instead, so staying is only an
+//! optimization.
 
 use std::collections::VecDeque;
 
@@ -30,8 +31,9 @@ impl Residents {
         self.all.contains(&serial)
     }
 
-    /// Returns `true` if the flow may become resident. It may not if it holds a permit, which it
-    /// would keep, or is on its last attempt, which a crash would use up.
+    /// Returns `true` if the flow is allowed to wait in memory. A flow with a permit is not,
+    /// because it would keep the permit. Nor is a flow on its last attempt, because a crash would
+    /// use up that attempt.
     pub(super) fn has_room_for(&self, job: &ClaimedJob, slots: usize) -> bool {
         self.all.len() < slots.saturating_mul(RESIDENTS_PER_SLOT)
             && job.permit == Permit::None
@@ -46,7 +48,8 @@ impl Residents {
         self.resuming.extend(self.contains(serial).then_some((now, serial)));
     }
 
-    /// Removes the flow that gets a free slot, unless a ready job has waited for longer.
+    /// Removes and returns the next flow that waits for a slot, unless a ready job has waited
+    /// longer.
     pub(super) fn pop(&mut self, ready_since: impl FnOnce() -> Option<Instant>) -> Option<Serial> {
         let &(since, serial) = self.resuming.front()?;
         (ready_since().is_none_or(|ready| since <= ready) && self.remove(serial)).then_some(serial)

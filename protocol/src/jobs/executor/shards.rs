@@ -76,8 +76,8 @@ impl Shards {
         self.0.iter().any(|shard| shard.blocked_by.is_some())
     }
 
-    /// Returns the pairs of tenant and handler that block a shard and may not use another. The set
-    /// is empty if all shards are blocked.
+    /// Returns the pairs of tenant and handler that block a shard and are not allowed on another.
+    /// The set is empty if all shards are blocked.
     pub(super) fn blocked_kinds(&self) -> BlockedKinds {
         let blocking = self.0.iter().filter_map(|shard| shard.blocked_by.as_ref());
         let blocked_kinds = blocking.filter(|job| self.is_any_free() && self.choose(job).is_none());

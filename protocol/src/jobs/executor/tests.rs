@@ -22,7 +22,7 @@ pub(super) fn sharded(slots: usize, shards: usize) -> Executor {
     Executor::new(ExecutorConfig { slots, shards, policies })
 }
 
-/// An executor whose first credits are taken.
+/// Creates an executor, and discards its initial grant of credits.
 pub(super) fn opened(slots: usize) -> Executor {
     let mut executor = executor(slots);
     effects(&mut executor);
@@ -159,7 +159,8 @@ fn starts(jobs: std::ops::Range<u64>) -> Effect {
     Effect::Start { serials, generation: NOW, claims }
 }
 
-/// Returns the report that the fixture jobs' kind is blocked, or no longer blocked.
+/// Returns the report that the tenant and handler of the fixture jobs are blocked, or no longer
+/// blocked.
 fn held_up(are_held_up: bool) -> Effect {
     let kind = are_held_up.then(|| (spec(0).tenant, spec(0).handler));
     Effect::Reports(vec![ExecutorReport::BlockedKinds(kind.into_iter().collect())])
@@ -386,7 +387,8 @@ fn start_is_retried_after_a_transient_store_error() {
     executor.handle(at_ms(106), may_run(0));
     assert_eq!(effects(&mut executor), [begin(0)]);
 
-    // The first answer may have been lost after the commit.
+    // The retry is refused. The start is undone anyway, because the first request may have been
+    // committed and only its answer lost.
     let mut executor = asked_again();
     let refused = Input::StartAnswered { serial: Serial(0), may_run: false };
     executor.handle(at_ms(106), refused);
@@ -465,7 +467,7 @@ fn cancel_all_aborts_handlers_and_keeps_pending_completions() {
     started(&mut executor, 3);
     executor.handle(at_ms(0), run(job(3)));
     executor.handle(at_ms(8), returned(0));
-    // 0 is recorded, 1 and 2 run, 3 is starting, 4 is ready.
+    // Job 0 is being recorded, jobs 1 and 2 are running, job 3 is starting, and job 4 is ready.
     executor.handle(at_ms(8), run(job(4)));
     executor.handle(at_ms(8), may_run(4));
     effects(&mut executor);
@@ -552,7 +554,8 @@ fn jobs_stalled_by_a_blocking_handler_free_their_slots() {
     let recall = |n| Effect::Recall { serial: Serial(n) };
     let blocked = effects(&mut executor);
     assert_eq!(blocked, [recall(2), recall(1), held_up(true), credit(2)]);
-    // Jobs of the blocker's kind would block the next shard too, so they return to the store.
+    // Jobs with the blocking job's tenant and handler would block the next shard too, so they
+    // return to the store.
     executor.handle(at_ms(51), Input::Recalled { serial: Serial(1) });
     let unstart = unstart(1);
     assert_eq!(effects(&mut executor), [unstart, credit(0)]);
@@ -608,8 +611,8 @@ fn waiting_job_of_a_blocking_kind_returns_its_credit() {
         (0, run(job(0))),
         (0, may_run(0)),
         (50, Input::Blocked { shard: own, serial: Serial(0) }),
-        // Another job of the blocker's kind was in flight. It takes the last credit, but cannot
-        // start.
+        // Another job with the blocking job's tenant and handler was already on its way. It takes
+        // the last credit, but cannot run.
         (51, run(job(1))),
         (51, may_run(1)),
     ];
@@ -716,8 +719,8 @@ fn overdue(job: ClaimedJob) -> Input {
     run(ClaimedJob { due_for: Duration::from_secs(1), ..job })
 }
 
-/// An executor with 4 slots and jobs of 100 ms, at 100 ms. Jobs 1 to 4 are running, and 4 more
-/// credits are granted for the backlog.
+/// Creates an executor with 4 slots that has measured jobs to take 100 ms. The time is 100 ms, jobs
+/// 1 to 4 are running, and extra credits have been granted for the backlog.
 fn backlogged(first: ClaimedJob) -> Executor {
     let mut executor = opened(4);
     started(&mut executor, 1);
@@ -733,7 +736,7 @@ fn backlogged(first: ClaimedJob) -> Executor {
     executor
 }
 
-/// Like `backlogged`, with jobs 5 to 12 started ahead.
+/// Like `backlogged`, but jobs 5 to 12 have also been started, and are waiting for slots.
 fn batching(first: ClaimedJob) -> Executor {
     let mut executor = backlogged(first);
     (5..13).for_each(|n| executor.handle(at_ms(100), overdue(job(n))));
@@ -873,7 +876,7 @@ fn a_rejected_error_is_replaced_once_and_keeps_its_disposition() {
     assert_eq!(audited(&executor, &[0]).stranded.len(), 1, "the audit ends the attempt");
 }
 
-/// Audits a listing in which these jobs are running.
+/// Audits the executor against a store that lists these jobs as running.
 fn audited(executor: &Executor, running: &[u64]) -> Audit {
     let mut holdings = Holdings::default();
     running.iter().for_each(|&n| holdings.add(claim(n), true, false));
@@ -887,7 +890,7 @@ fn an_audit_keeps_only_the_differences_and_a_disowned_job_is_not_recorded_as_can
     let mut executor = opened(4);
     started(&mut executor, 3);
     handle_each(&mut executor, [(1, returned(0)), (1, run(job(3)))]);
-    // 0 is being recorded, 1 and 2 are running, and 3 is starting.
+    // Job 0 is being recorded, jobs 1 and 2 are running, and job 3 is starting.
     let audit = audited(&executor, &[0, 1, 3, 9]);
     assert_eq!(audit.stranded.iter().map(|it| it.claim).collect::<Vec<_>>(), [claim(9)]);
     assert_eq!(audit.disowned, [claim(2)]);

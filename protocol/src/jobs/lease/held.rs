@@ -43,7 +43,8 @@ pub enum HeldLeaseEffect {
 
 /// The holder's view of one lease.
 ///
-/// Handlers do not wait for [`HeldLeaseEffect::Lost`]: the deadline is read before every poll.
+/// Handlers stop without waiting for [`HeldLeaseEffect::Lost`], because the deadline is checked
+/// before each poll of a handler.
 #[derive(Debug)]
 pub struct HeldLease {
     config: LeaseConfig,
@@ -93,7 +94,8 @@ impl HeldLease {
         } else if now >= self.deadline {
             self.lose(LossReason::Expired);
         } else if outcome == RenewOutcome::Renewed {
-            // A time in the future would be a mix-up of clocks, and must not lengthen the lease.
+            // A `sent_at` in the future could only come from the wrong clock, and must not lengthen
+            // the lease.
             let sent_at = sent_at.min(now);
             self.deadline = self.deadline.max(sent_at + self.config.valid());
         } else if sent_at == self.last_sent {

@@ -61,7 +61,7 @@ pub enum Input {
     Exited(Owner),
     /// The answer to [`Effect::ReleaseUnstarted`]: this number of claims was released.
     Released(usize),
-    /// The answer to [`Effect::ListClaims`]. It is not sent if the listing failed.
+    /// The answer to [`Effect::ListClaims`]. It is not sent if listing the claims failed.
     Audited(Audit),
     /// The answer to [`Effect::Interrupt`].
     Interrupted(StoreResult<Vec<bool>>),
@@ -74,9 +74,9 @@ pub enum Input {
     },
     /// Gossip reports the state of a member.
     Member(NodeId, MemberState),
-    /// This node or a peer has observed something about a link.
+    /// This node or a peer has observed something about whether two nodes can reach each other.
     Link(LinkObservation),
-    /// The node has held a job since it last reported this.
+    /// The node has held a job since the previous `Activity` input.
     Activity,
     /// An insert, a claim or a transfer has failed, or the store has reconnected. The lease may be
     /// lost, and the node may own jobs without knowing it.
@@ -136,8 +136,8 @@ pub enum Effect {
     Register {
         /// The minimum generation to register.
         at_least: Generation,
-        /// The newest generation that the store may have. A newer one means that another process
-        /// has taken this node's name.
+        /// The newest generation that this node expects the store to have. A newer one means that
+        /// another process has taken this node's name.
         over: Generation,
     },
     /// A new generation is registered.
@@ -177,7 +177,7 @@ pub enum Effect {
     Nudge(NodeId, Nudge),
     /// The unlinked nodes have changed.
     Links(Arc<Links>),
-    /// Send a peer this report about its link.
+    /// Send a peer this report about its network link with this node.
     ReportLink(NodeId, LinkReport),
     /// This node has reaped another node's lease, and requeued its jobs.
     Reaped {
@@ -199,7 +199,7 @@ pub enum Effect {
     Interrupt(Vec<(Claim, Disposition)>),
     /// The store has recorded this many attempts as interrupted. At least 1.
     Interrupted(usize),
-    /// Cancel the handlers of these claims, which the store does not have for this node.
+    /// Cancel the handlers of these claims, which the store does not list as this node's.
     Disown(Vec<Claim>),
     /// Recover claims that the node is not tracking; [`Input::Readopted`] is the answer.
     Readopt {
@@ -378,7 +378,8 @@ impl LeaseHolder {
         }
     }
 
-    /// Notifies every member of requeued jobs, because their handlers are not known here.
+    /// Notifies every member of requeued jobs, because this state machine does not know which
+    /// members can run them.
     fn nudge_all(&mut self, nudge: Nudge) {
         let unlinked = self.link_watch.links().unlinked().map(|(node, _)| node);
         let others: SortedSet<&NodeId> = self.observer.present().chain(unlinked).collect();
@@ -456,8 +457,8 @@ impl Machine for LeaseHolder {
                 }
             }
             Input::Registered(answer) => self.registered(now, answer),
-            // Without a lease, a registration is already pending, and its outcome decides whether
-            // another is needed.
+            // Ignore the request while the node has no lease. A registration is then already
+            // pending, and its outcome decides whether another is needed.
             Input::RegisterAgain { at_least } => {
                 if matches!(self.phase, LeasePhase::Held(_)) && at_least > present {
                     self.register_again(at_least);
@@ -470,7 +471,8 @@ impl Machine for LeaseHolder {
                     .handle_leases(now, live.map(|row| (row.owner, row.renewals, row.term)));
             }
             Input::Reaped { owner, answer } => self.reaped(now, owner, answer),
-            // Without a lease the node holds nothing, and its next registration requeues the jobs.
+            // Ignore the audit while the node has no lease. It then holds no jobs, and its next
+            // registration requeues those that the store lists.
             Input::Audited(audit) => {
                 if audit.generation == present && matches!(self.phase, LeasePhase::Held(_)) {
                     self.orphans.handle_audit(now, audit);
@@ -496,8 +498,8 @@ impl Machine for LeaseHolder {
                 }
                 self.link_watch.observe(now, observation);
             }
-            // Ignore failures and replies for an older generation. The next listing is already
-            // scheduled.
+            // Ignore failures, and replies for an older generation. A failed request needs no
+            // retry, because the next scan or audit is already scheduled.
             Input::Renewed { .. } | Input::Leases(Err(_)) | Input::Readopted { .. } => {}
         }
         self.collect(now);

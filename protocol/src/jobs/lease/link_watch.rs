@@ -2,13 +2,14 @@
 //!
 //! | a node with a lease | is unlinked |
 //! |---|---|
-//! | was never a member | after [`JOIN_GRACE`]; if gossip reaches others, only once it renews or reports |
-//! | was declared dead, or leaves pings unanswered | once it renews again, because it may have crashed |
+//! | was never a member | after [`JOIN_GRACE`]; if this node has linked peers, only once that node also renews its lease or sends a link report |
+//! | was declared dead, or leaves pings unanswered | once it renews its lease again, which shows that it has not crashed |
 //! | reports twice that it cannot connect | for [`NO_STREAMS_KEPT`], on both sides |
 //!
-//! The target of a failed connection makes the decision, because receiving the report proves that
-//! both nodes are running. A node that has missed two renewals no longer counts as live. Only the
-//! speed of jobs depends on these decisions, so a wrong one is harmless.
+//! When a connection fails, the connecting node sends a report, and the target decides whether to
+//! unlink. Receiving the report proves to it that both nodes are running. A node that has missed
+//! two renewals no longer counts as live. Only the speed of jobs depends on these decisions, so a
+//! wrong one is harmless.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,10 +25,12 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::LeaseRow;
 use crate::time::Instant;
 
-/// How long a newly listed node has to join the mesh before it counts as unlinked.
+/// How long a node whose lease has just appeared in the store has to join the mesh before it counts
+/// as unlinked.
 const JOIN_GRACE: Duration = Duration::from_secs(1);
 
-/// Two failed connections within this time unlink a pair of members. A single one may be a restart.
+/// Two failed connections within this time unlink a pair of members. A single failure may be due to
+/// a restart.
 const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
 
 /// The minimum time between two connection failures for both to count, because a node that has
@@ -41,7 +44,8 @@ const NO_STREAMS_KEPT: Duration = Duration::from_secs(120);
 /// An action that a [`LinkWatch`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LinkEffect {
-    /// Publish this snapshot. It precedes the reports whose route depends on it.
+    /// Publish this snapshot of the links. This effect comes before any reports, because the
+    /// snapshot decides how they are sent.
     Changed(Arc<Links>),
     Send(NodeId, LinkReport),
 }
@@ -56,7 +60,7 @@ struct PeerLease {
     listed_at: Instant,
     renewed_at: Instant,
     is_overdue: bool,
-    /// The renewals in the first listing since the node stopped answering.
+    /// The renewal count that the store first listed after the node stopped answering.
     renewals_when_lost: Option<u64>,
 }
 
@@ -76,10 +80,11 @@ pub(super) struct LinkWatch {
     me: NodeId,
     config: LeaseConfig,
     leases: SortedMap<Owner, PeerLease>,
-    /// Whether each member is present. An absent one is kept while it has a lease.
+    /// Whether gossip shows each member as present. The entry of an absent member is kept while
+    /// that member has a lease.
     members: SortedMap<NodeId, bool>,
     silent: SortedSet<Owner>,
-    /// The nodes that have reported through the store. Each is kept while it has a lease.
+    /// The nodes that have sent a link report through the store. Each is kept while it has a lease.
     reporters: SortedSet<NodeId>,
     /// The connection failures of present members.
     streams: SortedMap<NodeId, Streams>,
@@ -125,7 +130,7 @@ impl LinkWatch {
             }
             lease.is_overdue =
                 now > lease.renewed_at + self.config.of_holder(row.term).period() * 2;
-            // The review clears this if the node answers.
+            // `review` clears this again if the node is answering gossip.
             lease.renewals_when_lost.get_or_insert(lease.renewals);
             self.leases.insert(row.owner.clone(), lease);
         }
@@ -245,7 +250,7 @@ mod tests {
     use super::*;
     use crate::jobs::deque::fixtures::{at_ms, node, owner};
 
-    /// Returns a watch that has listed the lease of `b`.
+    /// Returns a `LinkWatch` that has seen the lease of `b` in the store.
     fn watch(is_member: bool) -> LinkWatch {
         let mut it = LinkWatch::new(LeaseConfig::default(), node("a"));
         assert_eq!(list(&mut it, 0, 0), None);

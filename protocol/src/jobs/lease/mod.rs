@@ -66,7 +66,7 @@ pub enum LeaseConfigError {
     },
 }
 
-/// Shortest term.
+/// The minimum lease term.
 const TERM_MIN: Duration = Duration::from_millis(100);
 /// The maximum term. It also bounds how long a dead node's jobs wait.
 const TERM_MAX: Duration = Duration::from_secs(86_400);

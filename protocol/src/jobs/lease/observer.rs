@@ -7,10 +7,11 @@
 //! from its own view, so each side of a partition has its own watchers. A suspected watcher is
 //! replaced at once. A watcher that is running jobs scans every [`BUSY_SCAN_EVERY`].
 //!
-//! Two things need not wait for the term. A start is a compare-and-set, so the watchers release the
-//! unstarted claims of a member as soon as gossip declares it dead, even if it is in fact alive. And a
-//! lease is reaped at once if its process is known to have exited. That requires gossip to doubt the
-//! member too, because cloned virtual machines can share the identifiers that name a process.
+//! Two actions do not wait for the lease term to pass. First, the watchers release the unstarted
+//! claims of a member as soon as gossip declares it dead. That is safe even if the member is alive,
+//! because starting a job is a compare-and-set. Second, a lease is reaped at once if its process is
+//! known to have exited. Gossip must also show that member as suspected or dead, because cloned
+//! virtual machines can share the identifiers that name a process.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,8 +31,8 @@ const LEASE_WATCHERS: usize = 2;
 /// from the scan that first shows the last renewal, so a takeover is late by at most this interval.
 const BUSY_SCAN_EVERY: Duration = Duration::from_millis(750);
 
-/// The number of lease terms between the scans of the other members. These scans matter only if the
-/// watchers are alive but cannot reach the store.
+/// The number of lease terms between the scans of a member that is not a watcher. These scans
+/// matter only if the watchers are alive but cannot reach the store.
 const FALLBACK_SCAN_TERMS: u32 = 3;
 
 /// The outcome of a reap request.
@@ -104,7 +105,7 @@ pub struct Observer {
 struct ObservedLease {
     renewals: u64,
     since: Instant,
-    /// For how long after `since` the lease has to stay unchanged.
+    /// How long after `since` the lease expires if its renewal count stays unchanged.
     unchanged: Duration,
     /// The earliest time for the next reap request.
     reap_floor: Instant,
@@ -145,7 +146,8 @@ impl Observer {
             if owner == self.me {
                 continue;
             }
-            // A shorter term is ignored, because following it would take more scans.
+            // If the holder's term is shorter than this node's, use this node's, because the
+            // shorter one would need more frequent scans.
             let unchanged = self.config.of_holder(term).unchanged().max(self.config.unchanged());
             let seen = match self.seen.get(&owner) {
                 // Renewal counts only grow, so a lower count comes from a stale listing.
@@ -239,7 +241,7 @@ impl Observer {
         }
     }
 
-    /// Scans as soon as the spacing of scans allows.
+    /// Scans the leases as soon as the minimum interval between scans allows.
     pub(super) fn scan_soon(&mut self, now: Instant) {
         (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
         self.handle_timeout(now);

@@ -1,7 +1,7 @@
 //! Schedules the audits of this node's claims, and repairs the differences that they find.
 //!
-//! A lost reply, a failed release or a database that went back in time can leave the store and the
-//! node in disagreement:
+//! A lost reply, a failed release or a database that has lost recent commits can leave the store
+//! and the node in disagreement:
 //!
 //! | the store | the node | repair |
 //! |---|---|---|
@@ -9,7 +9,8 @@
 //! | running | does not hold the job | The attempt ends as interrupted. |
 //! | not this node's | runs the job | The handler is told to cancel. |
 //!
-//! An interrupted attempt counts, because the node cannot know that the handler never began.
+//! An interrupted attempt counts towards the job's attempt limit, because the node cannot be sure
+//! that the handler never began.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const IDLE_AUDIT_TERMS: u32 = 4;
 /// The error recorded for a job that the store showed as running on a node that did not run it.
 pub const STRANDED: &str = "interrupted: the store showed it as running, but its node did not";
 
-/// A request of [`Orphans`].
+/// An action that [`Orphans`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrphansEffect {
     /// List this node's claims in the store, and answer with [`Orphans::handle_audit`]. A listing
@@ -66,7 +67,7 @@ pub struct Orphans {
     differences: SortedMap<ClaimMismatch, Instant>,
     next_list: Instant,
     listed_at: Instant,
-    /// Whether the last listing has arrived, and showed no job on either side.
+    /// Whether the last audit has completed, and found no job in the store's list or on the node.
     was_empty: bool,
     /// Whether the node's claims may have changed since the last listing was requested.
     is_active: bool,
@@ -92,7 +93,7 @@ impl Orphans {
         self.is_active = true;
     }
 
-    /// Takes a completed audit. At most [`ORPHANS_MAX`] of its differences are remembered.
+    /// Processes a completed audit. At most [`ORPHANS_MAX`] of its differences are remembered.
     pub fn handle_audit(&mut self, now: Instant, audit: Audit) {
         let Audit { sent_at, listed, forgotten, stranded, disowned, starting_since, .. } = audit;
         let found = forgotten.into_iter().map(ClaimMismatch::Forgotten);
@@ -112,8 +113,8 @@ impl Orphans {
             match difference {
                 _ if sent_at < since + grace => {}
                 ClaimMismatch::Forgotten(claim) => readopt.push(claim),
-                // An insert or claim in flight may have started the job. Its reply would run the
-                // handler without a further check.
+                // Do not interrupt the job yet. An insert or claim in flight may have started it,
+                // and that request's reply would run the handler without a further check.
                 ClaimMismatch::Stranded(_) if starting_since.is_some_and(|at| at <= since) => {}
                 ClaimMismatch::Stranded(running) => interrupt.push(interrupted(running)),
                 ClaimMismatch::Disowned(claim) => disown.push(claim),

@@ -18,7 +18,7 @@ pub enum Predecessor {
     Gone,
     /// The lease has expired. Reap it with the observed renewal count.
     Expired,
-    /// Read the lease again after this pause.
+    /// Read the lease again after this delay.
     Undecided(Duration),
 }
 
@@ -37,7 +37,8 @@ impl Succession {
         Self { config, first: lease, expires: now + config.unchanged() }
     }
 
-    /// Judges a later reading, which is `None` if the lease has ended.
+    /// Determines the holder's status from a later reading of its lease, which is `None` if the
+    /// lease has ended.
     pub fn judge(&self, now: Instant, lease: Option<(Generation, u64)>) -> Predecessor {
         match lease {
             None => Predecessor::Gone,

@@ -163,7 +163,8 @@ mod observer {
     fn waits_for_the_longer_of_the_two_terms() {
         for (term_s, due_ms) in [(1, 15_015), (15, 15_015), (60, 60_060)] {
             let term = Some(Duration::from_secs(term_s));
-            // The term of an older node is listed only once that node has reported.
+            // The store lists the term of a node of an older release only once that node has
+            // published a report.
             for first in [term, None] {
                 let mut observer = observer();
                 observer.handle_leases(at(0), [(owner("a", 1), 7, first)]);
@@ -208,7 +209,8 @@ mod observer {
         }
         assert_eq!(scans.last(), Some(&15_025), "{scans:?}");
         assert!(scans.windows(2).all(|pair| (1_000..=5_000).contains(&(pair[1] - pair[0]))));
-        // The answer to that scan is lost; the next comes after a pause, though the lease is due.
+        // The answer to the last scan is lost. The next scan waits for the minimum interval,
+        // although the lease may have expired.
         assert_eq!(observer.poll_timeout(), Some(at(16_025)));
     }
 
@@ -376,7 +378,8 @@ mod orphans {
         std::iter::from_fn(|| orphans.poll_effect()).collect()
     }
 
-    /// An audit in which the node holds none of the listed jobs. Even numbers are on their last attempt.
+    /// Returns an audit in which the node holds none of the listed jobs. Running jobs with even
+    /// numbers are on their last attempt.
     fn audit(sent_ms: u64, unstarted: &[u16], running: &[u16]) -> Audit {
         let mut holdings = Holdings::default();
         unstarted.iter().for_each(|&n| holdings.add(claim(n), false, false));
@@ -633,7 +636,8 @@ proptest! {
     #[test]
     fn no_lease_is_reaped_while_its_holder_thinks_it_valid(
         seed: u64,
-        // Half the bound each way, so that the two rates differ by no more than the bound.
+        // Each clock drifts by under half of `DRIFT_PPM` either way, so the two rates differ by no
+        // more than `DRIFT_PPM`.
         drifts in prop::collection::vec((-24_000_i64..=24_000, -24_000_i64..=24_000), 20),
     ) {
         for run in 0..20 {

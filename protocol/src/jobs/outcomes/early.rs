@@ -1,8 +1,9 @@
-//! Schedules the first lookups of new jobs, and of all jobs in a client.
+//! Schedules the first outcome lookups for newly created jobs, and for every job that a client
+//! awaits.
 //!
 //! Most awaited jobs are short, so a job is looked up after 25 ms, and then at doubling intervals
-//! until the regular poll is as frequent. All times are multiples of 25 ms, so that jobs share their
-//! lookups however they arrive.
+//! until they reach that of the regular poll. All lookup times are multiples of 25 ms (*ticks*), so
+//! that jobs share their lookups whenever they arrive.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::jobs::bounds::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, micros};
 
-/// The ticks between lookups that are unlikely to find an outcome. A lookup at every tick would add
-/// a few percent to a busy node's database load.
+/// The number of ticks between lookups that are unlikely to find an outcome. A lookup at every tick
+/// would add a few percent to a busy node's database load.
 const UNLIKELY_TICKS: u32 = 8;
 
 #[derive(Debug, Default)]

@@ -1,9 +1,11 @@
-//! Times the first lookups of the jobs that a client has just enqueued, unless it relies on hints.
+//! Schedules the first outcome lookups of the jobs that a client has just enqueued, unless the
+//! client relies on being notified.
 //!
-//! Each handler has a delay for its first lookup. The delay shrinks a little if that lookup finds the
-//! outcome and grows by more if it does not, so it settles where about four of five succeed. A few more
-//! lookups follow closely, but only while they have recently helped. A slow job therefore costs one lookup
-//! here, after which it gets the [ordinary ones](super::early).
+//! Each handler has its own delay before the first lookup of a job. The delay shrinks a little if
+//! that lookup finds the outcome, and grows by more if it does not. It thus settles where about
+//! four of five first lookups succeed. A few more lookups follow closely, but only if such
+//! follow-ups have recently found outcomes. A slow job therefore costs one lookup here, after which
+//! it gets the [ordinary ones](super::early).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,14 +18,17 @@ use crate::time::Instant;
 /// The initial delay, which is roughly the latency of a no-op job.
 const FIRST_DELAY: Duration = Duration::from_millis(4);
 
-/// The minimum delay. Timers are no more precise, and a lookup takes about as long.
+/// The minimum delay before a lookup. Timers are not more precise than this, and a lookup takes
+/// about as long.
 const DELAY_MIN: Duration = Duration::from_micros(500);
 
-/// The maximum number of follow-up lookups. Their gaps triple from a quarter of the delay, so they
-/// cover a job that takes four times the delay.
+/// The maximum number of lookups that follow the first. The first gap between them is a quarter of
+/// the handler's delay, and each further gap is three times as long. Together they find the outcome
+/// of a job that takes up to four times the delay.
 const REPEATS_MAX: u32 = 3;
 
-/// After this many successes in a row, the delay is probably far too long.
+/// If this many first lookups in a row find their outcome, the delay is probably far too long, and
+/// it shrinks faster.
 const STREAK: u32 = 8;
 
 /// The lookup timing learned from a handler's recent jobs.
@@ -39,7 +44,8 @@ struct Estimate {
 #[derive(Debug)]
 struct PacedJob {
     handler: &'static str,
-    /// The estimate when the wait began. Updates start from it, so concurrent jobs do not compound.
+    /// The handler's estimate when the wait began. This job's update starts from it, so that the
+    /// updates of concurrent jobs do not multiply.
     began_with: Estimate,
     misses: u32,
     is_asked: bool,
@@ -70,8 +76,8 @@ impl LookupPacer {
         Some(job)
     }
 
-    /// Marks `job` so that its next lookup updates the estimate. After a hint, this shortens a
-    /// delay that was too long.
+    /// Marks `job` so that its next lookup updates the estimate. If a hint has triggered that
+    /// lookup early, this shortens a delay that was too long.
     pub(super) fn mark_asked(&mut self, job: JobId) {
         if let Some(paced) = self.jobs.get_mut(&job) {
             paced.is_asked = true;
@@ -87,7 +93,8 @@ impl LookupPacer {
             .collect()
     }
 
-    /// Learns from a lookup. Returns `true` if the job needs the ordinary lookups from now on.
+    /// Updates the handler's estimate from the result of a lookup. Returns `true` if the job is
+    /// unfinished and needs the ordinary lookups from now on.
     pub(super) fn looked_up(&mut self, now: Instant, job: JobId, has_ended: bool) -> bool {
         let Some(paced) = self.jobs.get_mut(&job) else { return false };
         let Estimate { delay, repeats, streak } = paced.began_with;

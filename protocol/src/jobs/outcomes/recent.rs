@@ -11,10 +11,12 @@ use crate::time::Instant;
 /// late.
 pub(super) const RECENT_OUTCOMES_MAX: usize = 4_096;
 
-/// The maximum size of the cached outcomes. Their number alone would allow 4 GiB.
+/// The maximum total size of the cached outcomes. The bound on their number alone would allow 4
+/// GiB.
 pub(super) const RECENT_OUTCOMES_BYTES_MAX: usize = 32 << 20;
 
-/// How long an outcome is cached. It is the shortest retention, after which the id may name another job.
+/// How long an outcome is cached. This equals the shortest retention period, after which the job
+/// may have been deleted and its id reused.
 pub(super) const RECENT_OUTCOMES_KEPT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]

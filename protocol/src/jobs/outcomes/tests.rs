@@ -7,7 +7,7 @@ use crate::jobs::bounds::LOOKUP_JOBS_MAX;
 use crate::jobs::deque::fixtures::{at_ms, id, node};
 use crate::store::StoreError;
 
-/// The outcomes at node `me`, from 0 on.
+/// Creates the `Outcomes` state machine of node `me` at 0 ms.
 fn outcomes() -> Outcomes {
     Outcomes::new(node("me"), at_ms(0))
 }

@@ -1,7 +1,8 @@
-//! Watches, by which a process learns of outcomes on nodes that cannot send it a datagram.
+//! A *watch* is a request to be notified through the store when a job finishes. Watches let a
+//! process learn of outcomes on nodes that cannot send it a datagram.
 //!
-//! The waiting process names its jobs to all nodes, because any of them may finish a job. Nothing is
-//! stored, and a job that nobody awaits causes no notification.
+//! The waiting process sends the ids of its jobs to all nodes, because any of them may finish a
+//! job. Watches are not stored, and a job that nobody awaits causes no notification.
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -15,15 +16,16 @@ use crate::time::Instant;
 /// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
 const WATCH_AGAIN: Duration = Duration::from_secs(20);
 
-/// The number of watched jobs at which a watch term ends early. This bounds the watches to a few
-/// megabytes.
+/// The number of watched jobs at which the current `WATCH_TERM` ends early, which drops the watches
+/// of the previous term. This bounds the watches' memory to a few megabytes.
 const WATCHES_MAX: usize = 1 << 14;
 
-/// The maximum number of processes that watch one job in a term. Further ones find it by polling.
+/// The maximum number of processes that can watch one job per `WATCH_TERM`. Further processes find
+/// the job's outcome by polling.
 const WATCHERS_MAX: usize = 16;
 
-/// How long a watch is delayed if the outcome is likely to arrive anyway. A short job has finished
-/// by then.
+/// How long sending a watch is delayed if the outcome is likely to arrive without one. A short job
+/// has finished by then.
 const WATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The watches that this process has to send.
@@ -61,7 +63,7 @@ impl OwnWatches {
     }
 }
 
-/// The watches that this node has received, in the current term and the previous one.
+/// The watches that this node has received during the current `WATCH_TERM` and the previous one.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     current: HashMap<JobId, Vec<NodeId>>,

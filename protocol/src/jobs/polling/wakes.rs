@@ -1,9 +1,10 @@
-//! Limits how often a node wakes its group, by nudging every peer in it.
+//! Limits how often a node sends a *wake*: a nudge to every peer in its group, the nodes with the
+//! same handlers.
 //!
-//! A wake reaches the whole group, so a received wake counts like a sent one: it starts a pause and
-//! replaces any wake that this node was about to send. A wake that is requested during the pause is
-//! sent at its end. Receivers pause for longer than the sender, each by a different amount, so that
-//! usually only one of them sends the next wake.
+//! A wake reaches the whole group, so a received wake counts like a sent one: it starts a pause
+//! without wakes, and replaces any wake that this node was about to send. A wake that is requested
+//! during the pause is sent at its end. Receivers pause for longer than the sender, each by a
+//! different amount, so that usually only one of them sends the next wake.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::time::Instant;
 /// The minimum interval between two wakes of a group. Each wake costs every idle member a claim.
 const WAKE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The minimum interval between two wakes per member of the group. It limits a large group to about
-/// 1,000 nudges per second.
+/// The interval between two wakes is at least this time multiplied by the size of the group. That
+/// limits a large group to about 1,000 nudges per second.
 const WAKE_PAUSE_PER_NODE: Duration = Duration::from_millis(1);
 
 /// The state of the rate limit.
@@ -46,7 +47,8 @@ impl WakeLimiter {
         self.remind(now, interval);
     }
 
-    /// Records a short claim, and cancels any requested wake, which would find no jobs.
+    /// Records that a claim has emptied the store. Cancels any requested wake, because the peers
+    /// would find no jobs.
     pub(super) fn found_empty(&mut self) {
         (self.is_requested, self.is_backlog_known) = (false, false);
     }

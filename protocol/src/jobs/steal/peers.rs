@@ -35,7 +35,7 @@ struct StealPeer {
     /// When `stealable` was measured, ignoring network delay.
     as_of: Instant,
     round_trip: Option<Duration>,
-    /// Whether the peer's last offer was empty, which registers this node as a lifeline.
+    /// Whether the peer's last offer was empty, in which case it will notify this node of new work.
     registered: bool,
     /// Whether this node has asked again after a refusal, although the peer's load has not changed.
     is_retried: bool,
@@ -81,10 +81,12 @@ impl KnownPeers {
         self.own = own;
     }
 
-    /// Forgets earlier refusals, because this node may have been as busy as its victims then. A
-    /// victim whose slots are taken by long jobs sends no new load report to prompt a retry. A
-    /// second refusal is kept until this node has been busy again, because the victim may have only
-    /// jobs that this node cannot take.
+    /// Forgets earlier refusals when a slot is free, because victims may have refused only while
+    /// this node was as busy as they were. Nothing else would prompt a retry: a victim whose slots
+    /// are taken by long jobs sends no new load report.
+    ///
+    /// If a victim refuses a second time, it may have only jobs that this node cannot take. That
+    /// refusal is kept until this node has been busy again.
     pub(super) fn slot_freed(&mut self, now: Instant) {
         let was_busy = self.own.running >= self.own.slots;
         self.freed_at = if was_busy { now } else { self.freed_at };
@@ -196,7 +198,7 @@ impl KnownPeers {
         if !self.known.contains_key(id) {
             return;
         }
-        // The peer's latency may have increased.
+        // Forget the measured round-trip time, because the peer's latency may have increased.
         self.answers.forget(id);
         let failures = self.avoided.get(id).map_or(0, |avoided| avoided.failures);
         let backoff = backoff(STEAL_BACKOFF, failures, STEAL_BACKOFF_MAX);
@@ -224,7 +226,7 @@ impl KnownPeers {
         self.known.get(id).map(|peer| now.saturating_since(peer.as_of))
     }
 
-    /// Forgets this node's lifeline registrations.
+    /// Forgets which peers will notify this node of new work, so that it registers with them again.
     pub(super) fn unregister(&mut self) {
         for peer in self.known.values_mut() {
             peer.registered = false;
@@ -240,7 +242,7 @@ impl KnownPeers {
             .collect()
     }
 
-    /// Iterates over the lifelines that this node has yet to register with.
+    /// Iterates over the peers that this node has yet to ask to notify it of new work.
     pub(super) fn lifelines(&self, now: Instant) -> impl Iterator<Item = &NodeId> {
         self.lifelines.iter().filter(move |id| self.is_missing(id) && !self.is_avoided(now, id))
     }
@@ -283,7 +285,8 @@ impl KnownPeers {
     fn prospect(&self, peer: &StealPeer) -> Prospect {
         let load = peer.load.unwrap_or_default();
         let surplus = peer.load.map_or(u32::MAX, |load| {
-            // A hint may be newer than the load. Its sender has no slot for the jobs.
+            // A hint may report more jobs than the last load report did. The peer would not offer
+            // them if it had free slots, so assume that all its slots are busy.
             let queued = load.queued.max(peer.stealable);
             let running = load.running.max(if queued > load.queued { load.slots } else { 0 });
             Load { queued, running, ..load }.surplus_over(&self.own)

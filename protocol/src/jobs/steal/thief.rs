@@ -9,12 +9,13 @@
 //! deque's low-water mark to the number of jobs that the node completes during one steal.
 //!
 //! The thief sends no requests while a transfer is in flight, because the result determines whether
-//! the deque is still low, and because victims rate-limit their peers. However the transfer ends,
-//! its unused space is released. If a victim is still worth asking, the deque decides whether to
-//! hand out more.
+//! the deque is still low, and because victims rate-limit their peers. Whatever the transfer's
+//! outcome, its unused space is released. If a victim is still worth asking, the deque decides
+//! whether to grant more space.
 //!
-//! If no victim is worth asking, the thief registers with its lifelines, using one request each,
-//! and then stays silent. An idle mesh therefore sends no steal traffic.
+//! If no victim is worth asking, the thief registers as a lifeline with a few fixed peers, which
+//! will notify it of new work. That takes one request each, after which the thief stays silent. An
+//! idle mesh therefore sends no steal traffic.
 //!
 //! An offered job belongs to this node only once the store has confirmed the transfer. Failures are
 //! handled as follows:
@@ -97,9 +98,9 @@ pub enum Input {
     Membership(MembershipEvent),
     /// A peer's load report, from gossip.
     Load(LoadReport),
-    /// A lifeline says that it has work.
+    /// A peer reports that it has jobs to steal.
     Hint {
-        /// The lifeline.
+        /// The peer that sent the hint.
         from: NodeId,
         /// The number of jobs that the peer could offer.
         stealable: u32,
@@ -165,7 +166,8 @@ struct RequestInFlight {
 pub struct Thief {
     config: StealConfig,
     rng: fastrand::Rng,
-    /// When victims were last considered. Backoffs that end later still need a timer.
+    /// When the thief last looked for a victim. Any backoff that ends after this time still needs a
+    /// timer.
     now: Instant,
     peers: KnownPeers,
     asks: SortedMap<NodeId, RequestInFlight>,
@@ -217,8 +219,8 @@ impl Thief {
         self.counters
     }
 
-    /// Returns the age of the load report behind the pending request to `victim`. Returns `None` if
-    /// there is no request, or it is a lifeline registration.
+    /// Returns the age of the load report on which the pending request to `victim` was based.
+    /// Returns `None` if there is no request, or if it only asks to be notified of new work.
     pub fn load_age(&self, victim: &NodeId) -> Option<Duration> {
         let ask = self.asks.get(victim).filter(|ask| !ask.lifeline)?;
         self.peers.load_age(ask.sent, victim)
@@ -365,7 +367,8 @@ impl Thief {
             return;
         }
         if self.paused {
-            // The request predates the pause, but the offered jobs may not, so decline them.
+            // Decline the offer. The request was sent before stealing was paused, but the offered
+            // jobs may have been enqueued since.
             let (victim, offer) = (victim.clone(), offer.offer);
             self.effects.push_back(Effect::Settle { victim, offer, taken: Vec::new() });
             return;
@@ -388,9 +391,9 @@ impl Thief {
         self.release();
     }
 
-    /// Returns the next peer to request jobs from, the number of candidates, and whether the peer
-    /// is a lifeline. A lifeline is chosen only if no victim is available and no steal request is
-    /// pending.
+    /// Returns the next peer to request jobs from, the number of candidates, and whether the
+    /// request only registers this node as a lifeline. The node registers only if no victim is
+    /// available and no steal request is pending.
     fn choose(&mut self) -> Option<(NodeId, usize, bool)> {
         let mut candidates = self.peers.candidates(self.now);
         candidates.retain(|(id, _)| !self.asks.contains_key(id));
@@ -406,8 +409,8 @@ impl Thief {
         open.first().map(|id| ((*id).clone(), open.len(), true))
     }
 
-    /// Sends requests for the available space, releases the rest, and acquires more if a victim
-    /// remains.
+    /// Sends steal requests for the available deque space, and releases the space that is left.
+    /// Requests more space if it runs out while a victim is still worth asking.
     fn send_requests(&mut self) {
         while self.may_ask() && self.asks.len() < self.config.asks_max {
             if self.space == 0 && self.acquiring {

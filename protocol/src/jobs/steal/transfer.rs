@@ -16,9 +16,9 @@ use crate::wire::stream::OfferedJob;
 /// result.
 const TRANSFER_TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
-/// The maximum number of attempts to read back a transfer whose response was lost. After that the
-/// thief gives up, and the jobs are recovered by the victim's retake or by this node's periodic
-/// listing of its claims.
+/// The maximum number of times that a thief reads its claims from the store to learn the result of
+/// a transfer whose response was lost. After that it gives up. The jobs are then recovered when the
+/// victim takes them back, or by this node's periodic audit of its claims.
 pub(super) const READ_BACK_TRIES_MAX: u32 = 5;
 
 /// The error of a transfer or a read-back.
@@ -128,9 +128,10 @@ impl Transfers {
 
     /// Concludes a transfer from the unstarted claims that this node holds, read after it was sent.
     ///
-    /// A token can grow by more than one, for example after a failover. The victim has then lost the
-    /// job too, but the job may have run since the offer, so the offered copy is not used. The audit
-    /// of this node's claims reads the job from the store.
+    /// A fencing token can have grown by more than one, for example after a database failover. The
+    /// job then still counts as taken from the victim. But it may have run since the offer, so the
+    /// offered copy is not used. The audit of this node's claims later reads the job from the
+    /// store.
     pub(super) fn read(&mut self, key: &OfferKey, held: &SortedSet<Claim>) -> Option<Concluded> {
         let transfer = self.in_flight.get_mut(key).filter(|transfer| transfer.tries > 0)?;
         let mut moved = Vec::new();

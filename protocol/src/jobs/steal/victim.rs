@@ -96,8 +96,8 @@ mod tests {
         for _ in 0..9_000 {
             chosen[better_of_two(&mut rng, &prospects).unwrap()] += 1;
         }
-        // Of the nine possible pairs, the smallest backlog wins one, the middle three and the
-        // largest five.
+        // Of the nine possible pairs of picks, the smallest backlog wins one, the middle backlog
+        // wins three, and the largest wins five.
         for (n, of_nine) in chosen.into_iter().zip([1, 5, 3]) {
             assert!((of_nine * 1_000 - 150..of_nine * 1_000 + 150).contains(&n), "{chosen:?}");
         }

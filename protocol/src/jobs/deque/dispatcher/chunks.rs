@@ -24,7 +24,7 @@ impl Dispatcher {
     #[must_use]
     pub fn with_chunks(mut self, mut rules: SortedMap<HandlerName, ChunkRule>) -> Self {
         for (handler, rule) in rules.iter_mut() {
-            // A larger chunk could never fill.
+            // A chunk larger than the handler's concurrency limit could never fill.
             let limit = self.deque.gates().concurrency_of(handler).unwrap_or(u32::MAX);
             rule.max_jobs = rule.max_jobs.min(limit as usize);
         }
@@ -46,16 +46,17 @@ impl Dispatcher {
         }
     }
 
-    /// Iterates over the chunks that need only a credit.
+    /// Iterates over the due chunks that could start as soon as there is a credit.
     pub(super) fn startable_chunks(&self) -> impl Iterator<Item = (u64, &PendingChunk)> {
         self.chunk_buffer.due().filter(|(_, chunk)| self.deque.has_slot_for(chunk.first()))
     }
 
-    /// Spends a credit on a chunk, if one is next. Returns whether it did.
+    /// Sends a chunk to the executor for one credit, if a chunk is next in line. Returns whether it
+    /// did.
     pub(super) fn run_chunk(&mut self, now: Instant) -> bool {
         let Some((number, first)) = self.next_chunk(now) else { return false };
-        // Queued jobs that fit into this chunk need no slot of their own, so they skip the
-        // rotation.
+        // Queued jobs that fit into this chunk need no slot of their own, so they join it without
+        // waiting for their turn.
         let similar = self.chunk_buffer.is_open(number).then(|| self.deque.similar(&first));
         for job in similar.unwrap_or_default() {
             let fits = |it: &DequeEntry| {
@@ -73,8 +74,9 @@ impl Dispatcher {
         true
     }
 
-    /// Returns the number and the first job of the chunk that goes before the next queued job. As in the
-    /// deque, higher priorities overtake it fewer than `front_every` times.
+    /// Returns the number and the first job of the chunk that should run before the next queued
+    /// job, if any. As in the deque, jobs of a higher priority overtake a chunk fewer than
+    /// `front_every` times.
     fn next_chunk(&mut self, now: Instant) -> Option<(u64, Arc<JobSpec>)> {
         if self.chunk_buffer.is_empty() {
             return None;

@@ -2,13 +2,15 @@
 //!
 //! One claim is in flight at a time. It has one of three causes:
 //!
-//! - **The deque is low.** After a short claim the store is nearly empty, so the next one takes only
-//!   this node's share. After a full claim, the next one is sized by the node's throughput.
-//! - **A job of a higher priority waits in the store.** One queued job gives way to it if necessary.
+//! - **The deque is low.** If the last claim returned fewer jobs than requested, the store is
+//!   nearly empty, so the next one takes only this node's share. Otherwise the next one is sized by
+//!   the node's throughput.
+//! - **A job of a higher priority waits in the store.** If the deque is full, one queued job is
+//!   released to make room for it.
 //! - **A scarce permit of a mesh-wide limit was freed.** The claim is sent with the completion,
 //!   however full the deque is, so that one commit ends a job and starts the next.
 //!
-//! If the deque is low and the store is empty, the free space goes to the thief.
+//! If the deque is low and the store is empty, the node tries to fill the free space by stealing.
 
 use std::sync::Arc;
 
@@ -35,13 +37,16 @@ pub(super) fn share(capacity: usize, peers: usize) -> usize {
 }
 
 impl Dispatcher {
-    /// Claims the successors of the jobs that have freed scarce permits. This runs before queued
-    /// jobs are dispatched, so that the successors get the new credits.
+    /// Claims the *successors* of finished jobs: the jobs that wait for the scarce permits that
+    /// those have freed. This runs before queued jobs are dispatched, so that the successors get
+    /// the new credits.
     pub(super) fn claim_successors(&mut self, now: Instant) {
         let Some((freed, priority)) = self.permit_tracker.take_freed() else { return };
-        // The jobs that have left may be the reason why their tenant was excluded.
+        // Update the per-node limits first: a tenant may have been excluded only because of the
+        // jobs that have just finished.
         self.deque.handle_timeout(now);
-        // If the limits admit more than this node runs, a peer may have a slot for the next job.
+        // This node cannot use the freed permit now, for example because jobs with permits already
+        // wait here for a slot. A peer may have a free slot for the next job.
         if self.deque.scarce() > 0 || self.poller.is_backing_off(now) {
             return self.offer_permit(now, Nudge { priority, due_in: RIVAL_CHECK });
         }
@@ -53,7 +58,8 @@ impl Dispatcher {
             self.return_handover();
             return self.poller.defer(now + 2 * RIVAL_CHECK, priority);
         }
-        // One job of each other tenant may come first in the claim.
+        // The store serves tenants in turn, so leave room in the claim for one job of each other
+        // tenant before the successors.
         let rotation_len = self.deque.depths().count() + 1;
         let has_room = self.taken() + freed + rotation_len <= self.capacity.max() * 7 / 8;
         let (wanted, taken) = (if has_room { freed + rotation_len } else { freed }, self.taken());
@@ -79,8 +85,8 @@ impl Dispatcher {
         }
     }
 
-    /// Notifies the other groups of a freed permit that this node does not use. The jobs that wait
-    /// for it may be in lanes that only those groups serve.
+    /// Nudges the groups of nodes with other handlers, because this node does not use a permit that
+    /// it has freed. The jobs that wait for the permit may be in lanes that only those nodes serve.
     fn offer_permit(&mut self, now: Instant, nudge: Nudge) {
         self.nudge_groups(now, nudge, |_, is_own_group| !is_own_group);
     }
@@ -88,7 +94,8 @@ impl Dispatcher {
     /// Sends a claim if one is due and there is room, or else lets the thief look for work.
     pub(super) fn seek_work(&mut self, now: Instant) {
         let is_low = self.is_low();
-        // A victim refuses a thief that is as busy as itself, so a free slot is a reason to ask again.
+        // A victim refuses a thief that is as busy as the victim, so try to steal again when a slot
+        // becomes free.
         let is_busy =
             self.budget.in_executor() >= self.pace.slots.max(1) && self.roles.mesh_peers() > 0;
         self.may_steal |= !is_low || (std::mem::replace(&mut self.was_busy, is_busy) && !is_busy);
@@ -126,15 +133,18 @@ impl Dispatcher {
         !self.closed && queued <= mark && self.jobs_ahead().is_none_or(is_short_of)
     }
 
-    /// Returns how many jobs the deque may hold beyond the credits, or `None` if there is no bound.
+    /// Returns how many more jobs than it has credits the deque is allowed to hold, or `None` if
+    /// there is no such bound.
     fn jobs_ahead(&self) -> Option<usize> {
         let of_limits = self.permit_tracker.jobs_ahead(&self.pace);
         of_limits.into_iter().chain(self.unlinked_ahead(self.chunk_size)).min()
     }
 
-    /// Returns the number of jobs that the node needs to keep its slots busy. A claim takes no more
-    /// than these from the owners of their keys. There is no bound if the claim makes way for
-    /// another tenant, or for a job whose priority `above` outranks a queued job.
+    /// Returns the number of jobs that the node needs to keep its slots busy. A claim takes at most
+    /// this many jobs that are reserved for other nodes.
+    ///
+    /// The number is unbounded if the claim fetches jobs for another tenant whose turn it is, or a
+    /// job whose priority `above` is higher than that of a queued job.
     fn need(&self, above: Option<i16>) -> usize {
         if self.outranks(above) || self.deque.is_paused() {
             return DEQUE_CAPACITY_MAX;
@@ -149,7 +159,8 @@ impl Dispatcher {
     /// Acquires deque space for a claim that may start `starts` jobs.
     fn acquire_to_claim(&mut self, now: Instant, trigger: ClaimTrigger, starts: usize) -> usize {
         if self.is_low() || trigger.is_probe {
-            // No peer polls during this node's fast-polling window.
+            // No peer polls the store during this node's window for fast polling, so no share has
+            // to be left for peers.
             let peers = if self.poller.is_in_window() { 0 } else { self.roles.mesh_peers() };
             // Also take the jobs that can start here almost at once, since no other node would be
             // much faster.
@@ -179,7 +190,8 @@ impl Dispatcher {
         let room = self.jobs_ahead().map(|ahead| ahead + self.budget.credits());
         let max = room.map_or(max, |room| max.min(room.saturating_sub(self.deque.startable())));
         if self.deque.is_paused() && self.taken() > self.capacity.max() * 3 / 4 {
-            // Small claims would keep the slots waiting for the store.
+            // Make room for a larger claim, because small claims would keep the slots waiting for
+            // the store.
             self.evict_held_up(now, 1);
         }
         let lacking = self.capacity.lacking(self.taken());
@@ -194,8 +206,8 @@ impl Dispatcher {
         space.min(max)
     }
 
-    /// Sends a claim for `max` jobs, whose space is already acquired. If the claim is for
-    /// successors, `freed` is the priority of the finished jobs.
+    /// Sends a claim for `max` jobs, whose space is already acquired. If the claim is meant to
+    /// reuse the permits of finished jobs, `freed` is the priority of those jobs.
     fn send_claim(
         &mut self,
         now: Instant,
@@ -267,7 +279,8 @@ impl Dispatcher {
             return self.effects.extend(release.map(Effect::Release));
         }
         let Some(Claimed { jobs, left, rivals }) = answer else {
-            // A full deque still has to make way for the priority that was reported.
+            // The claim failed. Remember the priority that triggered it, so that the retry makes
+            // room for that job even in a full deque.
             if claim.trigger.priority.is_some() {
                 self.poller.changed(claim.trigger.priority);
             }
@@ -282,8 +295,8 @@ impl Dispatcher {
         };
         let is_empty = self.poller.claimed(now, claim.trigger, (&jobs, fill), &self.roles);
         if fill != Fill::Short && !self.unlinked.is_empty() {
-            // The reported job may still be in the store, and the peers have not been notified of
-            // it.
+            // The job that triggered this claim may still be in the store, and the unlinked peers
+            // have not been notified of it.
             self.poller.keep_report(claim.trigger);
         }
         let excluded = (claim.has_exclusions, leaves_jobs);
@@ -312,8 +325,9 @@ impl Dispatcher {
         }
     }
 
-    /// Nudges the nodes that serve the rivals to which a claim left permits, and schedules a check
-    /// that the permits get used.
+    /// Handles the *rivals* of a claim: earlier jobs in other lanes, for which the claim left
+    /// permits unused. Nudges the nodes that serve those lanes, and schedules a check that the
+    /// permits get used.
     fn yield_to(&mut self, now: Instant, rivals: SortedMap<HandlerQueue, Rival>) {
         let router = self.router.clone();
         for (lane, Rival { priority, seq }) in rivals {

@@ -35,7 +35,8 @@ pub struct InsertPlan {
     pub claim: bool,
     /// The credit reservation, if the job is also inserted as started.
     pub(super) starts: Option<CreditReservation>,
-    /// The inserting generation. The caller sets it when it sends the insert.
+    /// The generation of this node that inserts the job. The caller sets it when it sends the
+    /// insert.
     pub generation: Generation,
     pub(super) accepted_at: Instant,
     /// The time until the job is due.
@@ -63,9 +64,10 @@ pub enum JobSource {
 /// An offer of jobs to a thief.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferPlan {
-    /// Identifies the offer in its settlement. 0 for an empty offer.
+    /// The number by which the thief refers to the offer when it reports which jobs it took. 0 for
+    /// an empty offer.
     pub offer: u64,
-    /// The offered jobs. If there are none, the thief becomes a lifeline.
+    /// The offered jobs. If there are none, the thief is notified when new work arrives.
     pub jobs: Vec<ClaimedJob>,
     /// How long the offer stays open.
     pub expires_after: Duration,
@@ -100,8 +102,8 @@ pub enum Input {
     Routed(Routed),
     /// A batch of the executor's reports.
     Reports(Vec<ExecutorReport>),
-    /// The answer to [`Effect::ReadHandlers`], with `None` if the request failed or the digest is
-    /// unknown.
+    /// The answer to [`Effect::ReadHandlers`], with `None` if the request failed or the store knows
+    /// no handler set with that hash.
     Handlers(HandlersDigest, Option<HandlerSet>),
     /// The answer to [`Effect::ReadUnserved`], or `None` if the request failed.
     Unserved(Option<Vec<UnservedHandler>>),
@@ -132,8 +134,9 @@ pub enum Input {
     Survey(NodeId, Survey),
     /// A thief reports which jobs of an offer it took. The other jobs return to the deque.
     ///
-    /// Ignored if the offer is already settled, was made to another thief, or is being retaken. In
-    /// the last case, the reply to the retake has the same information, with the current tokens.
+    /// Ignored if the offer is already settled, was made to another thief, or is being taken back.
+    /// In the last case, the store's reply to the retake shows which jobs the thief took, and has
+    /// the current fencing tokens.
     Settle {
         /// The thief, in the generation that the offer was made to.
         thief: Owner,
@@ -183,21 +186,22 @@ pub enum Effect {
     Send(NodeId, DatagramBody),
     /// A quarantine of this node has begun or ended.
     Quarantine(QuarantineChange),
-    /// Retake these claims in the store; [`Input::Retaken`] is the answer.
+    /// Take back the jobs of an expired steal offer in the store; [`Input::Retaken`] is the answer.
     Retake {
         /// The offer that expired.
         offer: u64,
         /// The claims as offered.
         request: Retake,
     },
-    /// Read the handlers that a digest names from the store; [`Input::Handlers`] is the answer.
+    /// Read the handler set with this hash from the store; [`Input::Handlers`] is the answer.
     ReadHandlers(HandlersDigest),
     /// Ask the store for handlers with waiting jobs that are in none of these sets;
     /// [`Input::Unserved`] is the answer.
     ReadUnserved {
         /// The handler sets of the present members, including this node.
         by: Vec<HandlersDigest>,
-        /// The handlers that have been reported, whose jobs need not be counted again.
+        /// The handlers that were already reported as unserved, whose jobs need not be counted
+        /// again.
         known: Vec<HandlerName>,
     },
     /// Report to operators that a handler has become unserved, or is served again.

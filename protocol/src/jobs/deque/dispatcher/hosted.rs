@@ -11,7 +11,8 @@ use crate::jobs::nudge::{Notice, Nudge};
 use crate::sorted::{SortedMap, SortedSet};
 
 impl Dispatcher {
-    /// Tells the dispatcher that its node has a host, which runs the messages of `handlers`.
+    /// Tells the dispatcher that its node has a host of durable actors, which runs the messages of
+    /// `handlers`.
     #[must_use]
     pub fn with_host(mut self, handlers: SortedSet<HandlerName>) -> Self {
         self.placement.set_hosted(handlers.clone());

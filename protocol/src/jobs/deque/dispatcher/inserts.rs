@@ -55,8 +55,9 @@ impl Dispatcher {
         Ok(specs.into_iter().map(|spec| self.plan(now, spec, now_unix_ms)).collect())
     }
 
-    /// Plans the first children of a step like any new jobs, and makes the step claim those that can run
-    /// here soon. The plans come back as after [`enqueue`](Self::enqueue).
+    /// Plans the inserts of the children that a flow's step starts, like those of any new jobs, up
+    /// to the deque's capacity. Makes the step claim the children that can run here soon. The
+    /// caller must report the plans' results as it does after [`enqueue`](Self::enqueue).
     ///
     /// Children are never refused. Those without a plan are inserted as unclaimed, and the store
     /// notifies their nodes.
@@ -78,7 +79,7 @@ impl Dispatcher {
         plans
     }
 
-    /// Checks a job that the caller stores in another way.
+    /// Checks whether a job would be accepted, for a caller that stores the job itself.
     ///
     /// # Errors
     ///
@@ -177,7 +178,8 @@ impl Dispatcher {
                 Permit::None
             };
             match outcome.claim() {
-                // A claim under a lease that has been lost since must not run.
+                // The lease was lost after the job was inserted as claimed, so the job must not
+                // run.
                 Some(_) if plan.epoch != self.epoch => {}
                 Some((token, false)) => entries.push(entry(now, plan.spec, token, permit, None)),
                 Some((token, true)) => {
@@ -189,7 +191,8 @@ impl Dispatcher {
                 None if outcome == Inserted::Unclaimed
                     && (!is_placed_here || self.runs_here(&plan.spec)) =>
                 {
-                    // A dependant needs a nudge in any case, because its prerequisites may have finished.
+                    // A job with prerequisites always needs a nudge, because they may already have
+                    // finished.
                     let is_due =
                         plan.due_in.is_zero() && plan.spec.terms.prerequisites().is_empty();
                     if is_due && is_placed_here && !self.is_hosted(&plan.spec.handler) {

@@ -36,15 +36,16 @@ enum Op {
     Plan(Vec<i16>),
     /// Completes the oldest insert in flight, with one outcome per job.
     Inserted(Vec<u8>),
-    /// Completes a steal, with the units of acquired space that are filled and that are released
-    /// unused.
+    /// Completes a steal. The fields are the number of jobs stolen, and the units of acquired space
+    /// that are released unused.
     Found(usize, usize),
     Readopt(usize),
     Acquire,
-    /// The answer to the claim: its number of jobs and their kind, or a failure.
+    /// Answers the claim in flight with a number of jobs and a byte that selects their properties,
+    /// or with a failure.
     Claimed(Option<(usize, u8)>),
-    /// Grants credits. Also has a bit mask of the jobs that leave the executor, and whether
-    /// completions are handed over.
+    /// Grants credits. The fields are their number, a bit mask of the jobs that leave the executor,
+    /// and whether the executor hands over completions for the next claim to record.
     Credit(usize, u8, bool),
     /// Sends an executor report, chosen by its kind and its tenant.
     Report(u8, u8),
@@ -103,14 +104,15 @@ struct Model {
     inserts: Vec<Vec<InsertPlan>>,
     offers: Vec<(Owner, u64)>,
     retakes: Vec<(u64, Vec<Claim>)>,
-    /// The space that the thief holds.
+    /// The deque space that this node has acquired for its own steals.
     acquired: usize,
     claim: Option<ClaimDue>,
     executor: Vec<Assignment>,
     /// The credits that were granted and not spent.
     credits: usize,
     pace: ExecutorPace,
-    /// The completions that were handed over and have not been sent or returned.
+    /// The number of completions that the executor has handed over, and that the dispatcher has
+    /// neither sent with a claim nor returned.
     handovers: usize,
     /// Whether a nudge has reported a due job since the last claim was sent.
     is_nudged: bool,
@@ -119,7 +121,8 @@ struct Model {
     sent: BTreeSet<usize>,
 }
 
-/// Numbers the kinds of input. A new one fails to compile here, until an [`Op`] sends it.
+/// Gives each kind of input a number. A new kind makes this fail to compile, as a reminder to add
+/// an [`Op`] that sends it.
 fn kind(input: &Input) -> usize {
     match input {
         Input::Ring(_) => 0,
@@ -206,7 +209,7 @@ impl Model {
     fn jobs(&mut self, n: usize) -> Vec<ClaimedJob> {
         (0..n)
             .map(|i| {
-                // Every second job is owned.
+                // Every second job was accepted by this node, and so counts as owned by it.
                 let origin = node(["a", "b"][i % 2]);
                 let job = claimed(JobSpec { origin, ..self.spec(0) }, 1);
                 self.location.insert(job.spec.id, (JobLocation::Deque, job.token));
@@ -593,7 +596,8 @@ impl Model {
             self.it.exclusions().into_iter().filter(applies).map(|it| it.1).collect();
         match self.it.obstacle(job, false) {
             None => assert_eq!(listed, []),
-            // A claim for suspects cannot skip other jobs.
+            // While the node claims crash suspects, other jobs have this obstacle but are not
+            // listed, because a claim cannot ask for suspects only.
             Some(Obstacle::Isolation) if self.it.exclusions.suspect_routing.expects_suspects => {}
             Some(obstacle) => assert!(listed.contains(&obstacle), "{obstacle:?} not in {listed:?}"),
         }

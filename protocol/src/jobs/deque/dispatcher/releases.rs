@@ -1,4 +1,5 @@
-//! Answers whether a job may start here, and returns the jobs that may not to the store.
+//! Decides whether a job is allowed to start on this node, and releases the jobs that are not to
+//! the store.
 
 use std::time::Duration;
 
@@ -16,8 +17,9 @@ use crate::store::Release;
 use crate::time::Instant;
 use crate::wire::datagram::DatagramBody;
 
-/// How long a per-node limit may delay a job in the deque while the node has enough slots for all
-/// its jobs. Such a node releases at most one job per slot in this time.
+/// The longest time that a per-node limit keeps a job waiting in the deque while the node has
+/// enough slots for all its jobs. The job is then released to the store. Such a node releases at
+/// most one job per slot in this time.
 const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Why claims are released, which decides who is notified.
@@ -37,8 +39,9 @@ impl Dispatcher {
         if self.closed {
             return Some(Obstacle::Draining);
         }
-        // A victim may have offered the job based on this node's queues before a restart. An audit
-        // may also recover an actor's message.
+        // The node can receive jobs that it does not serve. A victim may have offered one based on
+        // the queues that this node served before a restart, and an audit may recover an actor's
+        // message.
         if !self.placement.runners().here().serves(job.terms.queue.as_ref())
             || self.is_hosted(&job.handler)
         {
@@ -59,7 +62,8 @@ impl Dispatcher {
     /// appeared since they were claimed or offered.
     pub(super) fn admit(&mut self, now: Instant, mut entries: Vec<DequeEntry>) -> Vec<DequeEntry> {
         if self.exclusions.quarantine.is_diverting() {
-            // The job with the most attempts left is the best probe.
+            // A quarantined node runs one job as a probe, so put the job with the most attempts
+            // left first.
             entries.order_by_key(|entry| entry.job.attempt);
         }
         let mut refused = Vec::<(DequeEntry, ReleaseReason)>::new();
@@ -131,8 +135,8 @@ impl Dispatcher {
         entry.map(|entry| self.release(now, vec![(entry, ReleaseReason::NoRoom)])).is_some()
     }
 
-    /// Releases half of the jobs that a per-node limit blocks, and at least `least`. Releases none
-    /// if fewer are blocked.
+    /// Releases half of the jobs that a per-node limit blocks, but no fewer than `least`. Releases
+    /// none if fewer than `least` are blocked.
     pub(super) fn evict_held_up(&mut self, now: Instant, least: usize) {
         let entries = self.deque.pop_held_up(least);
         self.release(now, all(entries, ReleaseReason::NoRoom));
@@ -151,8 +155,9 @@ impl Dispatcher {
         self.permit_tracker.watch(self.deque.entries());
     }
 
-    /// Releases the jobs that a per-node limit has kept out of free slots for too long. The node does
-    /// not look busy, so no peer steals them. From the store, only a node that can start them claims them.
+    /// Releases the jobs that a per-node limit has blocked for too long although slots are free.
+    /// The node does not look busy, so no peer would steal them. Once they are back in the store, a
+    /// node that can start them claims them.
     pub(super) fn release_hidden(&mut self, now: Instant) {
         let is_hiding = self.deque.stealable() > 0
             && self.deque.len() + self.budget.in_executor() <= self.pace.slots
@@ -204,7 +209,8 @@ impl Dispatcher {
         let claims = entries.iter().map(|(entry, _)| entry.job.claim()).collect();
         self.effects.push_back(Effect::Release(Release { owner: self.owner.clone(), claims }));
         for (DequeEntry { job: ClaimedJob { spec, .. }, .. }, reason) in entries {
-            // This node's next claim follows the release. If it cannot take the job, it wakes the group.
+            // If this node nudges itself, its claim reaches the store after the release. If that
+            // claim cannot take the job, the node wakes the peers with the same handlers.
             let claims_again = match reason {
                 ReleaseReason::Obstacle(obstacle) if obstacle.is_for_peers() => !self.closed,
                 ReleaseReason::Obstacle(_) | ReleaseReason::NoRoom => self.leave_in_store(&spec),
@@ -221,15 +227,15 @@ impl Dispatcher {
         }
     }
 
-    /// Remembers that a due job for this node is in the store. Returns `false` if a claim would skip
-    /// it for now. The end of its obstacle then causes a claim.
+    /// Remembers that a due job for this node is in the store. Returns `false` if an obstacle would
+    /// make a claim skip the job for now. In that case, a claim is sent when the obstacle clears.
     pub(super) fn leave_in_store(&mut self, job: &JobSpec) -> bool {
         self.spilled.add(&job.tenant, job.priority);
         self.obstacle(job, false) != Some(Obstacle::BlockedThread) && !self.deque.await_opening(job)
     }
 
-    /// Records that this node released a permit for lack of a slot, and notifies a member of each
-    /// group.
+    /// Records that this node released a permit for lack of a slot, and nudges one peer in each
+    /// group of nodes with the same handlers.
     pub(super) fn give_up_permit(&mut self, now: Instant, priority: i16) {
         self.permit_tracker.stall(priority);
         self.announce_release(now, priority);

@@ -34,7 +34,8 @@ impl Dispatcher {
         self.add(now, entries);
     }
 
-    /// Queues unstarted jobs, except for those that are urgent or cannot stay.
+    /// Adds unstarted jobs to the deque. Urgent jobs may go straight to the executor instead, and
+    /// jobs that cannot run here are released.
     pub(super) fn add(&mut self, now: Instant, entries: Vec<DequeEntry>) {
         for entry in self.admit(now, entries) {
             let ClaimedJob { spec, is_suspect, .. } = &entry.job;
@@ -43,7 +44,8 @@ impl Dispatcher {
             } else if self.chunk_buffer.contains(&spec.id) {
                 continue;
             }
-            // Outside a batch, the next credit comes with the next free slot.
+            // An urgent job bypasses the deque only while credits are granted in batches. Otherwise
+            // a credit arrives as soon as a slot is free.
             if self.pace.is_batching
                 && self.is_urgent(&entry.job)
                 && self.obstacle(spec, *is_suspect).is_none()
@@ -121,15 +123,17 @@ impl Dispatcher {
 
     // The start budget.
 
-    /// Returns `true` if a store request may start `job`, or any jobs that it finds, before this node
-    /// has seen its answer. That saves a commit, but skips the checks of the deque and the executor.
+    /// Returns `true` if a store request is allowed to mark `job` as started before this node has
+    /// seen the answer. With `None`, the question is about any jobs that a claim finds. This saves
+    /// a commit, but skips the checks of the deque and the executor.
     pub(super) fn may_start_early(&self, job: Option<&JobSpec>) -> bool {
         let shares = self.deque.shares();
         let is_unrestricted = match job {
             None => !self.deque.has_any_limits() && !shares.may_any_crowd(),
             Some(job) if self.chunk_buffer.rule(job).is_some() => false,
             Some(job) => {
-                // Jobs are charged only once their insert is answered.
+                // A tenant is charged for a job only once the insert is answered, so the shares are
+                // up to date only if no request in flight starts jobs.
                 let is_charged = self.budget.starting_since().is_none();
                 let has_room = is_charged && !shares.must_leave_room(&job.tenant);
                 !self.deque.has_limits(job) && (has_room || !shares.may_crowd(&job.tenant))
@@ -138,22 +142,24 @@ impl Dispatcher {
         is_unrestricted && !self.budget.has_suspect() && !self.exclusions.quarantine.is_diverting()
     }
 
-    /// Returns the credits that a store request may use: none while a queued job or a chunk could run,
-    /// and none of those that the executor has granted only to fill a batch.
+    /// Returns the number of credits with which a store request can start jobs. That is 0 while a
+    /// queued job or a chunk could use them. Credits that the executor has granted only to fill a
+    /// batch are not counted.
     pub(super) fn free_credits(&self) -> usize {
         let credits = self.budget.credits().saturating_sub(self.pace.spare_credits);
         let is_wanted = self.deque.startable() > 0 || self.startable_chunks().next().is_some();
         if is_wanted { 0 } else { credits }
     }
 
-    /// Returns how many more jobs of this priority may be urgent. They get at most half of the slots,
-    /// so they cannot starve the others.
+    /// Returns how many more jobs of this priority can be treated as urgent. Urgent jobs get at
+    /// most half of the slots, so they cannot starve the others.
     pub(super) fn urgent_room(&self, priority: i16) -> usize {
         let is_outranked = self.deque.startable() > 0 && self.deque.highest() > Some(priority);
         if is_outranked { 0 } else { (self.pace.slots / 2).saturating_sub(self.budget.urgent()) }
     }
 
-    /// Returns `true` if the job is urgent: other jobs wait for its permit, or its tenant is quiet.
+    /// Returns `true` if the job is urgent: either other jobs wait for its permit, or it is a new
+    /// job of an otherwise idle tenant.
     fn is_urgent(&self, job: &ClaimedJob) -> bool {
         match job.permit {
             Permit::Scarce => self.urgent_room(job.spec.priority) > 0,
@@ -161,7 +167,8 @@ impl Dispatcher {
         }
     }
 
-    /// Returns `true` if a new job would wait behind a batch of other tenants' jobs.
+    /// Returns `true` if the tenant of a new job is otherwise idle, and the job should skip the
+    /// batch of other tenants' jobs that it would wait behind.
     pub(super) fn is_quiet(&self, job: &JobSpec) -> bool {
         self.pace.is_batching
             && self.deque.shares().is_idle(&job.tenant)
@@ -184,7 +191,8 @@ impl Dispatcher {
             }
             ExecutorReport::Resumed(job) => {
                 self.deque.bypass(now, &job);
-                // The executor has counted a credit of its own.
+                // The executor has already counted a credit for the resumed flow, so if `enter`
+                // spends another, give that one back.
                 if self.budget.enter(&job, false) {
                     self.to_executor.push(executor::Input::Repaid(1));
                 }
@@ -242,7 +250,8 @@ impl Dispatcher {
         if left.ran.is_some() {
             return self.permit_tracker.finished(left);
         }
-        // A changed limit may have revoked the claim, and with it those of other jobs.
+        // The job left without running. A changed limit may have revoked its claim and those of
+        // other jobs, so check the store.
         self.poller.changed(None);
         if left.job.permit != Permit::None || !self.unlinked.is_empty() {
             self.give_up_permit(now, left.job.spec.priority);

@@ -24,9 +24,9 @@ impl Dispatcher {
     /// `max_steal_batch`. The offer is also capped at the number that evens out the loads `mine`
     /// and `theirs`. Otherwise two lightly loaded nodes would steal the same jobs back and forth.
     ///
-    /// The half is rounded up, because even a single queued job is waiting for a credit, and the
-    /// thief has judged the steal worthwhile. An empty offer makes the thief a lifeline. To refuse
-    /// a thief, pass a `max` of 0.
+    /// The half is rounded up, so that even a single queued job can be stolen: it is waiting for a
+    /// credit here, and the thief has judged the steal worthwhile. A thief that gets an empty offer
+    /// is notified when new work arrives. To refuse a thief, pass a `max` of 0.
     pub fn surrender(
         &mut self,
         now: Instant,
@@ -41,7 +41,7 @@ impl Dispatcher {
         plan
     }
 
-    /// Offers up to `max` jobs, of which up to `keyed_max` have a key.
+    /// Offers up to `max` jobs, of which up to `keyed_max` have a routing key.
     pub(super) fn offer_up_to(
         &mut self,
         now: Instant,
@@ -58,7 +58,8 @@ impl Dispatcher {
         let runs = |of: &HandlerQueue| runners.runs_in(&thief.node, of);
         let half = self.deque.stealable_where(runs).div_ceil(2);
         let max = half.min(max).min(self.config.max_steal_batch);
-        // A thief would release a suspect, and the two nodes would keep passing it around.
+        // Offer nothing during an exclusive run. A thief would release a crash suspect, and the two
+        // nodes would keep passing it around.
         let entries = if self.exclusions.suspect_routing.is_active {
             Vec::new()
         } else if self.keeps_keyed() {
@@ -86,7 +87,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends lifelines a hint with the number of jobs that each could steal.
+    /// Notifies the thieves that wait for work of the number of jobs that each could steal.
     pub(super) fn hint(&mut self, now: Instant) {
         if self.exclusions.suspect_routing.is_active {
             return;
@@ -105,14 +106,16 @@ impl Dispatcher {
         }
     }
 
-    /// Returns `true` if the deque has jobs with a key, which thieves may take only after a delay.
+    /// Returns `true` if the deque has jobs with a routing key, which thieves are allowed to take
+    /// only after a delay.
     pub(super) fn keeps_keyed(&self) -> bool {
         self.deque.keyed() > 0
             && !self.config.affinity_wait.is_zero()
             && !self.router.peers().is_empty()
     }
 
-    /// Notifies ring successors and lifelines of the jobs with a key that they may now steal.
+    /// Announces the jobs with a routing key that have become stealable, both to the next nodes on
+    /// the hash ring and to the thieves that wait for work.
     pub(super) fn hint_keyed(&mut self, now: Instant) {
         self.overdue_keyed = 0;
         if !self.keeps_keyed() || self.exclusions.suspect_routing.is_active {
@@ -124,7 +127,8 @@ impl Dispatcher {
         let runners = self.placement.runners();
         let available = |thief: &NodeId| {
             let jobs = deque.stealable_entries().filter(|entry| {
-                // `hint` misses jobs without a key if the thief cannot run those with one.
+                // Count jobs without a routing key too. `hint` subtracts all keyed jobs, so it
+                // undercounts for a thief that cannot run those.
                 runners.runs(thief, &entry.job.spec)
                     && (entry.job.spec.key.is_none() || keyed.rank(entry, thief).is_some())
             });

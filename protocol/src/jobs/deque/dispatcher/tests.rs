@@ -31,7 +31,7 @@ fn newest_first(capacity: usize) -> DequeConfig {
     DequeConfig { capacity, front_age_max: Duration::from_secs(1), ..DequeConfig::default() }
 }
 
-/// The dispatcher of "a", which has found the store empty and polls it once per hour.
+/// Creates the dispatcher of node "a", which has found the store empty and polls it once per hour.
 fn build(
     config: DequeConfig,
     here: HandlerSet,
@@ -49,7 +49,7 @@ fn new(config: DequeConfig) -> Dispatcher {
     build(config, handlers(&["digest"]), digest_here(), Sharing::default())
 }
 
-/// The dispatcher of "a", with a ring and five peers that run the same handler.
+/// Creates the dispatcher of node "a", with a hash ring and five peers that run the same handler.
 fn dispatcher(capacity: usize) -> Dispatcher {
     let mut it = new(newest_first(capacity));
     it.handle(at_ms(0), Input::Ring(ring()));
@@ -102,7 +102,8 @@ fn effects(it: &mut Dispatcher) -> Vec<Effect> {
     effects
 }
 
-/// Describes each effect in a few words. The nudges of one wake are one entry.
+/// Describes each effect in a few words. Consecutive `Nudge::WAKE` datagrams become a single "wake"
+/// entry.
 fn trace(it: &mut Dispatcher) -> Vec<String> {
     let mut trace: Vec<String> = effects(it).iter().map(describe).collect();
     trace.dedup_by(|next, last| next == "wake" && last == "wake");
@@ -161,7 +162,7 @@ fn set_pace(it: &mut Dispatcher, pace: ExecutorPace) {
     report(it, at_ms(0), ExecutorReport::Credit { more: 0, left: vec![], pace });
 }
 
-/// Pushes jobs as readopted, so that the acquired space is unaffected.
+/// Pushes jobs as if an audit had recovered them, so that the acquired space is unaffected.
 fn push(it: &mut Dispatcher, now: Instant, jobs: impl IntoIterator<Item = u64>) {
     let jobs = jobs.into_iter().map(job).collect();
     it.handle(now, Input::PushSorted { jobs, source: JobSource::Readopted });
@@ -213,7 +214,7 @@ fn claim(n: u64, token: u64) -> Claim {
     Claim { job: id(n), token: FencingToken(token) }
 }
 
-/// Returns a job whose key belongs to `owner`.
+/// Returns a job whose routing key belongs to `owner`.
 fn keyed(n: u64, owner: &str) -> JobSpec {
     let ring = ring();
     let mut keys = (0..1_000).map(|n| n.to_string());
@@ -867,8 +868,8 @@ fn spilled_job_prolongs_load_shedding_only_for_its_expected_wait() {
     credit(&mut it, at_ms(100), 1);
     credit(&mut it, at_ms(200), 1);
     assert_eq!(runs(&effects(&mut it)).len(), 2);
-    // With other tenants' backlogs in the store, no claim comes back short, so the node never
-    // learns that job 3 has started.
+    // While other tenants have backlogs in the store, every claim is full, so the node never learns
+    // that job 3 has left the store and started.
     let is_refused = |ms| it.enqueue(at_ms(ms), 0, [of(4, "one")].into_iter()).is_err();
     assert_eq!([499, 500].map(is_refused), [true, false], "the last one had waited for 200 ms");
 }
@@ -895,7 +896,7 @@ fn jobs_of_a_blocking_kind_stay_in_the_store_until_unblocked() {
     assert_eq!(it.obstacle(&of(1, "loud").spec, false), Some(Obstacle::BlockedThread));
     it.handle(at_ms(2), Input::Nudged(Nudge::now(0)));
     assert_eq!(claim_conditions(&mut it).kinds, kinds);
-    // A claim may be older than the obstacle.
+    // A claim that was sent before the obstacle appeared can still return a blocked job.
     answer(&mut it, at_ms(2), [of(3, "loud"), of(4, "quiet")]);
     assert_eq!((trace(&mut it)[0].as_str(), it.queued()), ("release [3]", 2));
     report(&mut it, at_ms(3), ExecutorReport::BlockedKinds(BlockedKinds::new()));
@@ -965,7 +966,7 @@ fn half_of_the_credits_are_reserved_for_a_claim_that_may_start_its_jobs() {
         assert_eq!(it.budget.credits(), 1, "the claim has not used it");
     }
 
-    // A suspect runs alone.
+    // A crash suspect runs alone, so no request starts jobs while it runs.
     let mut it = new(newest_first(16));
     credit(&mut it, at_ms(0), 4);
     let suspect = ClaimedJob { is_suspect: true, ..job(1) };
@@ -981,7 +982,8 @@ fn half_of_the_credits_are_reserved_for_a_claim_that_may_start_its_jobs() {
     report(&mut it, at_ms(0), has_left);
     assert_eq!(nudged(&mut it), ["claim 4 start 2"]);
 
-    // A claim may find jobs that a limit holds up.
+    // With a per-node limit, a claim starts no jobs, because it may find some that the limit
+    // blocks.
     let one = TenantOptions::new().concurrency(1);
     assert_eq!(nudged(&mut limited(16, 4, one, Limits::default())), ["claim 4"]);
 }
@@ -1016,7 +1018,7 @@ fn quiet_tenants_job_is_inserted_as_started_during_a_backlog() {
     let due_for = Duration::from_secs(1);
     let jobs = (10..30).map(|n| ClaimedJob { due_for, ..claimed(of(n, "loud"), 1) }).collect();
     it.handle(at_ms(0), Input::PushSorted { jobs, source: JobSource::Readopted });
-    // Half of the slots may have urgent jobs.
+    // At most half of the slots get urgent jobs, so the job of "z" is not started.
     for (n, tenant, is_started) in
         [(1, "loud", false), (2, "x", true), (3, "y", true), (4, "z", false)]
     {

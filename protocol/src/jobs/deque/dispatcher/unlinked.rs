@@ -1,8 +1,9 @@
 //! Bounds the deque of a node whose unlinked peers could run its jobs.
 //!
-//! Such peers cannot steal, so the store is the shared queue. The node takes jobs for its credits and
-//! for [`UNLINKED_AHEAD`] of work, which is none if jobs are long and a full deque if they are short.
-//! The other jobs stay unclaimed, and the node wakes its peers as it does with a full deque.
+//! Such peers cannot steal, so the store is the shared queue. The node takes one job per credit,
+//! plus [`UNLINKED_AHEAD`] of work. That extra work is no job at all if jobs are long, and a full
+//! deque if they are short. The other jobs stay unclaimed, and the node wakes its peers as it does
+//! with a full deque.
 
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ use crate::job::JobSpec;
 use crate::jobs::nudge::Nudge;
 use crate::time::Instant;
 
-/// The amount of work that a node queues if it has unlinked peers, which cannot steal from it. Half
-/// of this time covers a claim on a distant database. Waking a peer through the store would not
-/// start the jobs much sooner.
+/// The amount of work that a node queues if it has unlinked peers, which cannot steal from it. A
+/// claim on a distant database completes within half of this time. Waking a peer through the store
+/// would not start the jobs much sooner.
 const UNLINKED_AHEAD: Duration = Duration::from_millis(125);
 
 /// How long a node waits after nudging an unlinked peer before it polls for the job itself. Not
@@ -29,14 +30,15 @@ impl Dispatcher {
         let unlinked: Vec<_> =
             unlinked.filter(|it| peers.shares_a_handler_with(it)).cloned().collect();
         if unlinked != self.unlinked {
-            // A peer that has left has not acted on its last nudges.
+            // Check the store, because a peer that has left may not have claimed the jobs that it
+            // was last nudged about.
             self.poller.changed(None);
             self.unlinked = unlinked;
         }
     }
 
-    /// Returns how many jobs the deque may hold beyond the credits, if a credit starts `chunk_size`
-    /// jobs. Returns `None` if every peer can steal.
+    /// Returns how many more jobs than it has credits the deque is allowed to hold, given that one
+    /// credit starts `chunk_size` jobs. Returns `None` if every peer can steal.
     pub(super) fn unlinked_ahead(&self, chunk_size: usize) -> Option<usize> {
         (!self.unlinked.is_empty()).then(|| {
             let soon = if self.permit_tracker.is_stalled() {
@@ -55,7 +57,8 @@ impl Dispatcher {
         self.chunk_buffer.rule(job).map_or(1, |rule| rule.max_jobs)
     }
 
-    /// Returns `true` if a new job would wait here, out of the reach of a peer.
+    /// Returns `true` if a new job would have to wait in this deque, where unlinked peers cannot
+    /// get it.
     pub(super) fn would_hoard(&self, job: &JobSpec) -> bool {
         if self.unlinked.is_empty() || job.pinned || self.is_quiet(job) {
             return false;
@@ -65,7 +68,8 @@ impl Dispatcher {
         self.unlinked_ahead(self.chunk_size_of(job)).is_some_and(|ahead| held >= credits + ahead)
     }
 
-    /// Returns `true` if one more job that outranks the deque's lowest priority would be hoarded.
+    /// Returns `true` if the deque already holds so many jobs above its lowest priority that
+    /// further ones should be left to unlinked peers.
     pub(super) fn has_enough_urgent(&self) -> bool {
         self.unlinked_ahead(self.chunk_size).is_some_and(|ahead| {
             let lowest = self.deque.lowest();
@@ -83,7 +87,8 @@ impl Dispatcher {
         }
     }
 
-    /// Nudges the group, and the unlinked peers of other groups, which would otherwise steal.
+    /// Nudges the peers with the same handlers. Also nudges the unlinked peers that share only some
+    /// handlers, because they cannot get the jobs by stealing.
     pub(super) fn wake_peers(&mut self, nudge: Nudge) {
         let group = self.roles.group();
         let others = self.unlinked.iter().filter(|node| group.binary_search(node).is_err());

@@ -13,7 +13,7 @@ fn suspect(n: u64) -> Input {
     run(ClaimedJob { is_suspect: true, ..job(n) })
 }
 
-/// Returns the serials of the jobs whose starts the executor requests.
+/// Returns the serial numbers of the jobs whose starts the executor requests.
 fn starts(executor: &mut Executor) -> Vec<u64> {
     let start = |effect| match effect {
         Effect::Start { serials, .. } => serials,

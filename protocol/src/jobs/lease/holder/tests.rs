@@ -7,7 +7,8 @@ use crate::id::FencingToken;
 use crate::jobs::deque::fixtures::{at_ms, id, job, node, owner as first_owner};
 use crate::store::Holdings;
 
-/// Valid for 14,235 ms, renewed every 5,000 ms.
+/// Returns the default configuration, in which a lease is valid for 14,235 ms and is renewed every
+/// 5,000 ms.
 fn config() -> LeaseConfig {
     LeaseConfig::default()
 }
@@ -20,7 +21,8 @@ fn registered(generation: u64) -> Registered {
     Registered { generation: Generation(generation), requeued: vec![], begun: 0, dead: vec![] }
 }
 
-/// A holder of generation 3, registered at 0, whose first listing of leases is on its way.
+/// Creates a holder of generation 3 that registered at 0 ms, and whose first request to list the
+/// leases is in flight.
 fn holder() -> LeaseHolder {
     let mut holder = LeaseHolder::new(config(), node("me"), registered(3), at_ms(0), 1, at_ms(0));
     holder.handle_timeout(at_ms(0));

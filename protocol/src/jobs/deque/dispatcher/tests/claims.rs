@@ -1,4 +1,4 @@
-//! Tests the size and the timing of the claims of a node that is alone in its group.
+//! Tests the size and the timing of the claims of a node that has no peer with the same handlers.
 
 use super::*;
 use crate::jobs::deque::dispatcher::claims::share;

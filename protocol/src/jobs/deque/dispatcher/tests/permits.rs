@@ -17,7 +17,8 @@ fn handover() -> ExecutorReport {
     ExecutorReport::Handover { completions, priority: 0 }
 }
 
-/// A node with 4 slots, whose peer "b" runs only another handler, and whose claim is in flight.
+/// Creates the dispatcher of a node with 4 slots and a claim in flight. Its peer "b" runs only a
+/// different handler.
 fn claiming(credits: usize) -> Dispatcher {
     let (mut it, of_b) = (new(newest_first(64)), handlers(&["archive"]));
     members(&mut it, 0, [("b", of_b.digest())]);

@@ -1,4 +1,5 @@
-//! Tests how the members of a group share the polling, with a store that answers at once.
+//! Tests how a group of nodes with the same handlers shares the polling of the store. The fake
+//! store answers at once.
 
 use super::*;
 
@@ -6,7 +7,7 @@ use super::*;
 struct Node {
     it: Dispatcher,
     now_ms: u64,
-    /// The due jobs in the store.
+    /// The number of due jobs in the store.
     stored: u64,
     seen: Seen,
 }
