@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_is_deterministic_and_at_most_a_quarter() {
+    fn deterministic_jitter_shortens_a_delay_by_at_most_a_quarter() {
         let (second, id) = (Duration::from_secs(1), |n| JobId::from_parts(n, [0; 10]));
         let pauses = || (0..100).map(|n| with_jitter(second, &id(n), 1)).collect::<Vec<_>>();
         let (least, most) = (*pauses().iter().min().unwrap(), *pauses().iter().max().unwrap());

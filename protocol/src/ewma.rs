@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_weighs_an_eighth() {
+    fn new_sample_has_a_weight_of_one_eighth() {
         let ms = Duration::from_millis;
         assert_eq!(ewma(ms(80), ms(0)), ms(70));
         assert_eq!(ewma(ms(0), ms(80)), ms(10));

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_bounded() {
+    fn handler_set_rejects_more_than_the_maximum_number_of_handlers() {
         let names = (0..=HANDLERS_MAX).map(|n| HandlerName::new(n.to_string()).unwrap());
         assert_eq!(HandlerSet::new(names.clone().skip(1)).unwrap().len(), HANDLERS_MAX);
         assert_eq!(HandlerSet::new(names), Err(TooManyHandlers(HANDLERS_MAX + 1)));

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn job_ids_sort_by_time_and_read_back() {
+    fn job_ids_sort_by_time_and_round_trip_through_text() {
         let a = JobId::from_parts(1_000, [9; 10]);
         let b = JobId::from_parts(1_001, [0; 10]);
         assert!(a < b);

@@ -845,7 +845,7 @@ mod tests {
     }
 
     #[test]
-    fn retries_back_off_by_doubling_up_to_the_cap_and_then_end() {
+    fn retry_delay_doubles_up_to_its_cap_until_the_attempts_are_used_up() {
         let policy =
             RetryPolicy { backoff: Duration::from_secs(1), backoff_max: Duration::from_secs(5) };
         let id = JobId::from_parts(7, [0; 10]);
@@ -912,7 +912,7 @@ mod tests {
     }
 
     #[test]
-    fn state_numbers_read_back() {
+    fn job_states_round_trip_through_their_stored_numbers() {
         for state in JobState::ALL {
             assert_eq!(JobState::from_number(state.number()), Some(state));
         }

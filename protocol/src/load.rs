@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn surplus_equalizes_jobs_per_slot() {
+    fn giving_the_surplus_to_a_thief_equalizes_the_jobs_per_slot() {
         let idle = busy(0, 0, 4);
         assert_eq!(busy(60, 4, 4).surplus_over(&idle), 32, "the thief's free slots count");
         assert_eq!(

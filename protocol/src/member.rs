@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn accusers_merge_and_second_hand_death_only_raises_suspicion() {
+    fn merging_records_combines_accusers_and_treats_a_reported_death_as_a_suspicion() {
         use MemberState::{Alive, Dead, Suspect};
         let suspect = |accusers: &[&str]| member(3, Suspect, accusers);
         for (known, said, after) in [
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn datagram_omits_suspect_tags_and_receiver_keeps_known_tags() {
+    fn receiver_keeps_the_tags_of_a_suspect_member_although_datagrams_omit_them() {
         let tags = Tags::new([("zone", "eu")]).unwrap();
         let alive = Member { tags: tags.clone(), ..member(0, MemberState::Alive, &[]) };
         let suspect = Member { state: MemberState::Suspect, ..alive.clone() };

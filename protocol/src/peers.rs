@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn successor_cycles_through_every_member_with_the_handler() {
+    fn job_that_keeps_being_passed_on_visits_every_member_that_has_its_handler() {
         let mut first_choices = SortedSet::new();
         for job in (0..50).map(spec) {
             let mut path = vec![node("a")];

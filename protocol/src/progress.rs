@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_reads_back_from_its_text() {
+    fn progress_round_trips_through_its_text_form() {
         for (progress, text) in [
             (Progress::new(3, 10, "resizing a/b 1/2"), "3/10 resizing a/b 1/2"),
             (Progress::new(3, 10, ""), "3/10"),

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_display_sorted_and_last_duplicate_wins() {
+    fn tags_are_displayed_in_key_order_with_the_last_value_of_a_repeated_key() {
         let tags = Tags::new([("zone", "eu"), ("role", "db"), ("zone", "us")]).unwrap();
         assert_eq!((tags.to_string().as_str(), tags.get("zone")), ("role=db, zone=us", Some("us")));
         assert_eq!((Tags::default().is_empty(), tags.is_empty()), (true, false));

@@ -159,7 +159,7 @@ mod tests {
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn valid_headers_are_passed_on_as_they_came() {
+    fn valid_trace_headers_are_passed_on_unchanged() {
         let state = "congo=t61rcWkgMzE,rojo@vendor=00f0 67aa";
         let context = TraceContext::new(PARENT, &format!(" {state} ,,\t")).unwrap();
         assert_eq!((context.traceparent(), context.tracestate()), (PARENT, state));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_parent_makes_no_context() {
+    fn invalid_traceparent_header_yields_no_trace_context() {
         let zeros = "0".repeat(32);
         for invalid in [
             "",

@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn command_definitions_pass_the_consistency_checks_of_clap() {
         Cli::command().debug_assert();
     }
 
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_flag() {
+    fn invalid_demo_flag_is_named_in_the_error() {
         for (args, flag) in [
             (&["--nodes", "0"][..], "'--nodes <N>'"),
             (&["--nodes", "65"], "'--nodes <N>'"),

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_only_socket_is_found() {
+    async fn socket_is_found_without_a_node_name_if_only_one_node_runs() {
         let dir = tempfile::tempdir().unwrap();
         assert!(
             only_socket(&dir.path().join("gone")).unwrap_err().starts_with("no running node found")

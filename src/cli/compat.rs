@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn node_defaults_are_kept() {
+    fn node_command_keeps_its_original_defaults() {
         let defaults = [
             r#"id = "a""#,
             r#"mesh_name = "meshwork""#,
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn older_spellings_are_not_advertised() {
+    fn older_flag_spellings_are_not_listed_among_the_node_flags() {
         let cli = Cli::command();
         let mut flags = cli.find_subcommand("node").unwrap().get_arguments();
         assert!(flags.all(|flag| flag.get_long() != Some("no-steal")));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn demo_defaults_are_kept() {
+    fn demo_command_keeps_its_original_defaults() {
         for args in ["", "demo"].map(demo) {
             assert_eq!((args.nodes, args.jobs, args.work_ms), (5, None, 20));
             assert_eq!((args.path, args.out, args.kill), (None, None, None));

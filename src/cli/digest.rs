@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_vanished_file_fails_with_its_name_and_the_reason() {
+    async fn job_for_a_missing_file_fails_with_the_path_and_the_os_error() {
         let job = Digest { path: FilePath("/nowhere/at/all".into()), wait_ms: 0 };
         let error = handle(job).await.unwrap_err().to_string();
         assert_eq!(error, "/nowhere/at/all: No such file or directory (os error 2)");

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runbook_lists_exactly_the_entries_of_its_topics() {
+    fn runbook_index_lists_exactly_the_entries_of_its_topic_pages() {
         let mut listed: Vec<_> = RUNBOOK.lines().filter_map(|it| it.strip_prefix("### ")).collect();
         let mut written: Vec<_> = entries().filter_map(|it| it.lines().next()).collect();
         listed.sort_unstable();

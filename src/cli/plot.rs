@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_round_and_few() {
+    fn axis_has_a_few_ticks_at_round_numbers() {
         let axes = [0.0, 0.5, 8.0, 45.0, 420.0].map(|last| Axis::up_to(last, ""));
         let expected = [(1.0, 1), (1.0, 1), (2.0, 4), (10.0, 5), (100.0, 5)];
         assert_eq!(axes.map(|axis| (axis.step, axis.steps)), expected);

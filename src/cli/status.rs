@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn table_lists_workers_clients_and_totals() {
+    fn status_table_lists_members_tenants_and_counters() {
         let addr = |port| format!("127.0.0.1:{port}").parse().unwrap();
         let member = |id, state| Member {
             id: NodeId::new(id).unwrap(),

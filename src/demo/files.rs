@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_files_in_order_and_skips_symlinks_git_and_caches() {
+    fn listing_is_sorted_and_skips_symlinks_git_and_cache_directories() {
         let dir = tree();
         let found = regular_files(dir.path(), 100, &BTreeSet::new()).unwrap();
         assert_eq!(names(dir.path(), &found), ["a", "b/10", "b/2", "b/deep/x", "c"]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn file_root_is_listed_and_missing_root_is_an_error() {
+    fn search_root_can_be_a_single_file_but_must_exist() {
         let dir = tree();
         let file = dir.path().join("b/2");
         let found = regular_files(&file, 100, &BTreeSet::new()).unwrap();

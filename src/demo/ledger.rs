@@ -400,14 +400,14 @@ mod tests {
     }
 
     #[test]
-    fn retried_attempt_is_not_an_outcome() {
+    fn attempt_that_will_be_retried_is_not_counted_as_an_outcome() {
         let mut ledger = ledger(1);
         ledger.record_event(0, &ended(2, 0, None));
         assert_eq!((ledger.jobs[0].outcomes, ledger.done), (0, 0));
     }
 
     #[test]
-    fn repeated_lookup_records_one_outcome() {
+    fn outcome_read_twice_from_the_database_is_counted_once() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 1, &answer(), 0);
         ledger.look_up(id(0), 1, &answer(), 0);
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn report_after_lookup_is_not_a_duplicate() {
+    fn outcome_read_from_the_database_and_then_reported_by_a_node_is_counted_once() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 1, &answer(), 0);
         // Even the job's start is reported after the lookup.
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn report_of_another_attempt_after_lookup_is_a_duplicate() {
+    fn database_outcome_and_node_report_count_twice_if_their_attempts_differ() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 2, &answer(), 0);
         ledger.record_event(1, &ended(2, 0, Some(answer())));
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_nearest_ranks() {
+    fn wait_percentiles_use_the_nearest_rank_method() {
         let node = |waits: &[u64]| NodeEntry { waits_us: waits.to_vec(), ..NodeEntry::default() };
         assert_eq!(node(&[]).wait_ms(50), None);
         assert_eq!(node(&[7_000]).wait_ms(99), Some(7.0));

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_is_short_only_in_small_runs_with_kills() {
+    fn lease_term_is_short_only_in_a_small_demo_that_may_kill_a_node() {
         assert_eq!([1, 5, 10, 11, 64].map(|nodes| lease(nodes, true).as_secs()), [3, 3, 3, 6, 21]);
         assert_eq!([5, 64].map(|nodes| lease(nodes, false).as_secs()), [15, 21]);
     }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_split_where_the_enqueue_time_changes() {
+    fn jobs_with_different_enqueue_times_go_into_different_batches() {
         let batches = batches(6, 1, |seq| seq / 4);
         let batch = |after, seqs: &[usize]| PlannedBatch { after, seqs: seqs.to_vec() };
         assert_eq!(batches, [[batch(0, &[0, 1, 2, 3]), batch(1, &[4, 5])]]);

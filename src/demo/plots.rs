@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interval_is_spread_over_buckets_by_overlap() {
+    fn each_time_bucket_gets_the_fraction_of_it_that_an_interval_covers() {
         let mut buckets = [0.0; 4];
         for run in [(50, 225), (100, 200), (310, 310)] {
             spread(&mut buckets, 100, run);

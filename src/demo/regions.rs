@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_symmetric() {
+    fn latency_between_two_regions_is_the_same_in_both_directions() {
         for (i, row) in ONE_WAY_MS.iter().enumerate() {
             for (j, ms) in row.iter().enumerate() {
                 assert_eq!(*ms, ONE_WAY_MS[j][i]);

@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn table_lists_workers_clients_and_totals() {
+    fn text_report_lists_each_node_and_the_totals() {
         let (conditions, ledger) = run();
         let findings = Verification { succeeded: 1, failed: 1, ..Verification::default() };
         let conditions = Conditions { killed: Some(1), ..conditions };
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_slowdown_compares_times_to_outcome() {
+    fn tenant_slowdown_is_the_ratio_of_its_latency_under_load_to_its_latency_alone() {
         let part = |jobs, outcome_ms| PartReport {
             jobs,
             start_ms_median: Some(1.0),
@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_grouped() {
+    fn numbers_are_formatted_with_thousands_separators() {
         for (n, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
             assert_eq!(grouped(n), text);
         }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_small_tenant_is_alone_and_then_spread_over_the_flood() {
+    fn small_tenant_runs_alone_first_and_then_alongside_the_large_tenant() {
         let tenants = TenantPlan::new(1_020);
         let after = |seq| (tenants.part(seq), tenants.after(seq));
         assert_eq!([0, 9].map(after), [(JobGroup::Alone, 0), (JobGroup::Alone, 9)]);

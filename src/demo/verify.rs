@@ -240,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn a_run_where_everything_agrees_is_verified() {
+    fn verification_passes_if_node_reports_database_and_files_agree() {
         let findings = Case::new().verify();
         assert_eq!(findings, Verification { succeeded: 4, ..Verification::default() });
         assert!(findings.verified());
     }
 
     #[test]
-    fn a_wrong_digest_is_a_problem() {
+    fn wrong_file_digest_fails_verification() {
         let mut case = Case::new();
         let file = case.dir.path().join("y");
         std::fs::write(&file, "other").unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn file_changed_during_the_run_is_not_a_problem() {
+    fn file_that_changed_during_the_run_does_not_fail_verification() {
         let mut case = Case::new();
         case.direct.answers[1] = Err("not yet there".into());
         let findings = case.verify();
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_without_an_outcome_is_lost() {
+    fn job_without_an_outcome_is_counted_as_lost() {
         let mut case = Case::new();
         case.ledger.jobs[2].outcome = None;
         case.row(2, JobState::Running, None);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn two_outcomes_are_a_duplicate_and_a_rerun() {
+    fn job_with_two_outcomes_is_counted_as_a_duplicate_and_a_rerun() {
         let mut case = Case::new();
         let recorded = case.rows[&id(3)].recorded.clone().unwrap();
         case.end(3, recorded);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn mismatch_with_the_database_is_a_problem() {
+    fn reported_outcome_that_differs_from_the_database_fails_verification() {
         for (state, recorded) in [
             (JobState::Queued, None),
             (JobState::Succeeded, Some(Recorded::Succeeded(Arc::from("{}")))),
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_with_its_reason_is_verified_and_counted() {
+    fn failed_jobs_are_counted_by_reason_without_failing_verification() {
         let mut case = Case::new();
         let dead = || Recorded::Dead { error: "x: gone".into(), attempts: 1 };
         let mut ledger = RunLedger::new(&[NodeId::new("a").unwrap()], (0..4).map(id).collect());

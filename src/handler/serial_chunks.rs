@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_jobs_of_a_crashed_chunk_run_alone() {
+    fn after_a_crash_only_the_jobs_of_the_interrupted_chunk_run_one_at_a_time() {
         let [crashed, other] =
             ["a", "b"].map(|key| StateKey { tenant: Tenant::default_tenant(), key: key.into() });
         for max_jobs in [1, 2, 10] {

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn start_futures_that_need_no_actix_system_are_send() {
+    fn start_futures_implement_send_unless_they_need_an_actix_system() {
         fn assert_send(_: impl Send) {}
         assert_send(Mesh::builder("a").start_on_own_thread());
         assert_send(crate::testing::TestMesh::start(Mesh::builder("a")));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn death_of_any_actor_stops_the_node_and_names_the_actor() {
+    async fn node_stops_with_the_name_of_whichever_internal_actor_died() {
         let mut ended = Vec::new();
         while let Some((actor, reason)) = stop_actor(ended.len()).await {
             match reason {
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn last_store_setting_wins() {
+    fn later_builder_calls_override_the_options_passed_with_the_store() {
         let options = SqliteOptions { durability: Durability::Normal, ..SqliteOptions::default() };
         let mut node = Mesh::builder("a").store(Store::sqlite_with("jobs.db", options));
         assert_eq!(node.config.of_store.durability, Durability::Normal);

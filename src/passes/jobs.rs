@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_error_does_not_become_a_snooze() {
+    fn attempt_that_could_not_start_is_not_reported_as_snoozed_by_a_worker() {
         let end = AttemptEnd::NotStarted { error: "no thread".into(), delay: Duration::ZERO };
         assert_eq!(AttemptEnd::from(WorkerReply::from(end.clone())), end);
     }

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stream_is_delayed_and_ordered_in_both_directions() {
+    async fn emulated_stream_delivers_data_in_order_after_the_latency_in_both_directions() {
         let test = async {
             let (far, link) = tokio::io::duplex(1 << 10);
             let mut near = delayed(link);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unread_stream_data_is_bounded() {
+    async fn emulated_stream_buffers_a_bounded_amount_of_unread_data() {
         let test = async {
             let (_far, link) = tokio::io::duplex(1 << 10);
             let mut near = delayed(link);
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dial_costs_a_round_trip() {
+    async fn opening_an_emulated_connection_takes_one_round_trip() {
         let test = async {
             let listener = tokio::net::TcpListener::bind(addr(0)).await.unwrap();
             let to = listener.local_addr().unwrap();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn datagrams_are_delayed_by_their_links_latency() {
+    async fn each_datagram_is_delayed_by_the_latency_of_its_link() {
         let test = async {
             let table = LinkTable::default();
             table.set(addr(1), Link::far(ONE_WAY));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_link_loses_datagrams() {
+    async fn emulated_link_drops_datagrams_when_too_many_are_in_flight() {
         let test = async {
             let table = LinkTable::default();
             table.set(addr(1), Link::far(ONE_WAY));

@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn local_policy_admits_only_loopback_viewers_without_a_token() {
+    fn local_policy_allows_viewing_without_a_token_only_from_loopback() {
         let access = Access::local();
         let peers = ["127.0.0.9", "::1", "::ffff:127.0.0.1", "192.0.2.1", "2001:db8::1"];
         let may = peers.map(|peer| view(&access, &from(peer, "")).is_ok());

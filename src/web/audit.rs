@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn an_abandoned_change_is_logged_with_its_user() {
+    async fn change_request_is_logged_with_its_user_even_if_the_connection_closes() {
         let file = Arc::new(tempfile::tempfile().unwrap());
         let log = tracing_subscriber::fmt().with_writer(file.clone()).with_ansi(false);
         // Create a second subscriber. With only one, another test's thread could disable a

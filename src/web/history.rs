@@ -166,7 +166,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn rates_are_summed_over_nodes_and_survive_a_restart() {
+    fn rates_are_summed_correctly_over_nodes_even_if_one_restarts() {
         let mut history = RecentSeries::default();
         history.record(1, &readings([reading("a", [0, 1], 90, 1), reading("b", [0, 2], 10, 500)]));
         history.record(2, &readings([reading("a", [0, 3], 100, 1)]));

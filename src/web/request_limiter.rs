@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_leave_capacity_for_changes() {
+    fn read_requests_cannot_use_up_the_capacity_for_change_requests() {
         let limiter = RequestLimiter::new();
         let fill = |is_read| std::iter::from_fn(|| limiter.take(is_read).ok()).collect::<Vec<_>>();
         let taken = [true, false].map(fill);

@@ -18,7 +18,7 @@ const REQUESTS: [&str; 9] = [
 ];
 
 #[test]
-fn no_front_end_builds_an_operators_store_request() {
+fn front_ends_perform_operator_actions_only_through_admin() {
     let mut files = texts(&["rs"]);
     files.retain(|(path, _)| FRONT_ENDS.iter().any(|folder| path.starts_with(folder)));
     assert!(files.len() > 50, "only {} files were found", files.len());

@@ -74,7 +74,7 @@ fn every_cited_file_and_item_exists() {
 }
 
 #[test]
-fn flows_and_invariants_cite_code() {
+fn documented_code_paths_and_invariants_cite_the_code() {
     for (page, heading) in [
         (CODE_PATHS, "## A job, from `Enqueue` to its commit"),
         (CODE_PATHS, "## A steal, from an idle node to a busy one"),
@@ -99,7 +99,7 @@ fn flows_and_invariants_cite_code() {
 }
 
 #[test]
-fn every_failure_names_one_test() {
+fn every_row_of_the_failure_table_names_exactly_one_test() {
     let text = read(FAILURES);
     let is_row = |line: &&str| line.starts_with("| ") && !line.starts_with("| failure |");
     for row in text.lines().filter(is_row) {

@@ -64,7 +64,7 @@ fn each_page_that_the_code_names_exists() {
 }
 
 #[test]
-fn each_page_with_rust_is_compiled() {
+fn rust_examples_on_every_page_are_compiled() {
     let doctests = include_str!("../../src/lib.rs");
     let tutorial = include_str!("../newcomer.sh");
     // A test of `examples/tickets` compares this page with the example's source.
@@ -91,7 +91,7 @@ fn ignored_examples(text: &str) -> Vec<Vec<&str>> {
 }
 
 #[test]
-fn each_ignored_example_is_compiled_with_the_drivers() {
+fn each_example_that_rustdoc_ignores_is_compiled_in_the_driver_tests() {
     let sample = "```rust\na\n```\n```rust,ignore\n  b\n```\n/// ```ignore\n/// c\n/// ```";
     assert_eq!(ignored_examples(sample), [["b"], ["c"]]);
     let files = texts(&["md", "rs"]);
@@ -112,7 +112,7 @@ fn each_ignored_example_is_compiled_with_the_drivers() {
 }
 
 #[test]
-fn each_page_stays_within_its_size() {
+fn no_handwritten_page_exceeds_the_size_limit() {
     let pages = manual();
     for (path, text) in &pages {
         let is_exempt = text.contains(GENERATED);

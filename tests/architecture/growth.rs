@@ -14,7 +14,7 @@ fn tables(source: &str) -> Vec<String> {
 }
 
 #[test]
-fn each_table_has_a_stated_bound() {
+fn manual_states_what_limits_the_growth_of_each_store_table() {
     let mut files = texts(&["rs", "sql"]);
     files.retain(|(path, _)| path.starts_with("actors/src/store/"));
     let code = files.iter().filter_map(|(_, text)| text.split("mod tests {").next());

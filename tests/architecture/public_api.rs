@@ -240,7 +240,7 @@ fn public_api_matches_golden_file() {
 }
 
 #[test]
-fn the_root_documents_few_names_and_hides_only_released_ones() {
+fn crate_root_has_few_documented_names_and_hidden_aliases_only_for_released_names() {
     let syntax = syn::parse_file(include_str!("../../src/lib.rs")).unwrap();
     let root = &SourceFile { path: "src/lib.rs".into(), module: Vec::new(), syntax };
     let documented = exports_where(root, |attributes| !is_hidden(attributes)).len();

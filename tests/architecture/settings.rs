@@ -164,7 +164,7 @@ fn each_builder_method_documents_range_and_default() {
 
 #[cfg(feature = "settings")]
 #[test]
-fn setting_bounds_are_valid_with_all_other_defaults() {
+fn each_setting_accepts_its_minimum_and_maximum_if_the_others_keep_their_defaults() {
     for setting in Setting::all() {
         for value in bounds(setting) {
             let checked =

@@ -146,7 +146,7 @@ fn used_types(
 }
 
 #[test]
-fn types_in_documented_signatures_can_be_named() {
+fn every_type_in_a_documented_signature_is_exported() {
     let libraries = Libraries::read();
     let root = libraries.module("crate", &[]).unwrap();
     let pages = documented(&libraries, root, &root.file.syntax.items);

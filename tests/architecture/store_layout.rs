@@ -32,7 +32,7 @@ fn implementations(root: &str, header: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn requests_and_their_implementations_have_the_same_path() {
+fn each_store_request_is_defined_and_implemented_at_the_same_relative_path() {
     let requests = implementations(REQUESTS, "impl Request for ");
     for (root, header) in [
         (MODEL, "impl Apply<"),

@@ -80,14 +80,14 @@ fn hung_command_and_its_children_are_killed_on_timeout() {
 }
 
 #[test]
-fn a_timeout_keeps_stderr() {
+fn timeout_error_includes_the_stderr_of_the_command() {
     let script = Script::new("#!/bin/sh\necho waiting for the lock >&2\nsleep 100", "");
     let job = script.run("--max-attempts 1 --timeout 3s");
     assert_eq!(job["error"], "handler timed out after 3s: waiting for the lock");
 }
 
 #[test]
-fn output_that_a_child_forwards_after_the_exit_is_kept() {
+fn output_is_kept_if_a_child_process_forwards_it_after_the_command_exits() {
     let text = "#!/bin/bash\nexec > >(sleep 0.3; tee out) 2> >(sleep 0.3; cat >&2)\n\
                 read -r status\necho 42\necho why >&2\nexit $status";
     let script = Script::new(text, "");
@@ -231,7 +231,7 @@ fn a_command_gets_its_grace_period_however_it_redirects_its_output() {
 }
 
 #[test]
-fn worker_without_id_runs_due_and_interrupted_jobs() {
+fn node_started_without_an_id_runs_due_and_interrupted_jobs_until_idle() {
     let script = Script::new(HANGS, "--slots 1 --lease-term 3s");
     let ids = [(); 3].map(|()| script.enqueue(""));
     script.shell.until("test -s pid");

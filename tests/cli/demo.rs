@@ -56,7 +56,7 @@ fn is_empty(folder: &Path) -> bool {
 }
 
 #[test]
-fn every_job_has_its_outcome_and_every_digest_is_right() {
+fn demo_finishes_every_job_with_the_correct_hash_of_its_file() {
     let (dir, temp) = (files(40), temp());
     let out = temp.path().join("out.ndjson");
     let output = meshwork(temp.path())
@@ -187,7 +187,7 @@ fn demo_reports_small_tenant_latency_with_and_without_flood() {
 }
 
 #[test]
-fn a_killed_nodes_jobs_finish_elsewhere() {
+fn jobs_of_a_killed_demo_node_finish_on_other_nodes() {
     let (dir, temp) = (files(10), temp());
     let output = meshwork(temp.path())
         .args(["demo", "--headless", "--json", "--nodes", "3", "--jobs", "300", "--work-ms", "20"])
@@ -204,7 +204,7 @@ fn a_killed_nodes_jobs_finish_elsewhere() {
 }
 
 #[test]
-fn without_stealing_nothing_is_stolen() {
+fn demo_steals_no_job_with_the_no_steal_flag() {
     let (dir, temp) = (files(10), temp());
     let output = meshwork(temp.path())
         .args(["demo", "--headless", "--json", "--nodes", "3", "--no-steal", "--no-latency"])
@@ -219,7 +219,7 @@ fn without_stealing_nothing_is_stolen() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn an_unreadable_file_fails_its_job_with_the_reason_and_the_rest_is_verified() {
+fn demo_reports_an_unreadable_file_as_a_failed_job_and_still_verifies_the_run() {
     let temp = temp();
     // `/proc/self/mem` is a regular file that can be opened, but reading at offset 0 fails.
     let output = meshwork(temp.path())
@@ -235,7 +235,7 @@ fn an_unreadable_file_fails_its_job_with_the_reason_and_the_rest_is_verified() {
 }
 
 #[test]
-fn a_database_is_kept_and_used_again() {
+fn demo_keeps_and_reuses_the_database_given_with_the_db_flag() {
     let (dir, temp) = (files(6), temp());
     let db = temp.path().join("jobs.db");
     for _ in 0..2 {
@@ -365,7 +365,7 @@ fn an_interrupt_leaves_no_process_and_no_folder() {
 }
 
 #[test]
-fn killed_parent_leaves_no_orphans() {
+fn demo_nodes_exit_when_their_parent_process_is_killed() {
     let (dir, temp) = (files(4), temp());
     let mut run = MidRun::start(temp.path(), dir.path());
     let connections = run.connections();

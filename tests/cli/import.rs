@@ -172,7 +172,7 @@ fn quoted_csv_values_are_unchanged() {
 }
 
 #[test]
-fn a_lone_quote_after_a_space_or_in_a_comment_joins_no_rows() {
+fn unmatched_quote_after_a_space_or_in_a_comment_does_not_merge_csv_rows() {
     let importer = Importer::new();
     let dittos = [r#"{"a":"x","b":"\"","c":"2"}"#, r#"{"a":"y","b":"\"","c":"3"}"#];
     for end in ["\n", "\r\n", "\r"] {
@@ -185,7 +185,7 @@ fn a_lone_quote_after_a_space_or_in_a_comment_joins_no_rows() {
 }
 
 #[test]
-fn rows_of_totals_and_units_get_a_warning_with_their_line() {
+fn csv_rows_that_look_like_totals_or_units_get_a_warning_with_their_line_number() {
     let importer = Importer::new();
     for (text, expected) in [
         ("item,price\npen,2\nink,3\nTotal,5\n", &[(4, "totals")][..]),
@@ -321,7 +321,7 @@ fn unsupported_input_is_reported_once_and_stores_nothing() {
 }
 
 #[test]
-fn only_invalid_job_is_skipped_at_any_position() {
+fn import_skips_only_the_invalid_job_wherever_it_is_in_the_file() {
     let importer = Importer::new();
     let invalid: [&[u8]; 12] = [
         b"a,\"cut",
@@ -370,7 +370,7 @@ fn reversed_dependency_chain_is_stored_completely_or_not_at_all() {
 }
 
 #[test]
-fn a_stored_job_is_a_duplicate_even_if_its_prerequisite_is_missing() {
+fn reimported_job_counts_as_a_duplicate_even_if_its_prerequisite_is_missing() {
     let importer = Importer::new();
     let temp = importer.0.path();
     run_ok(temp, &["enqueue", "a", "--id", &id(2)]);
@@ -379,7 +379,7 @@ fn a_stored_job_is_a_duplicate_even_if_its_prerequisite_is_missing() {
 }
 
 #[test]
-fn interrupted_import_reports_deferred_jobs_and_resume_line() {
+fn interrupted_import_lists_jobs_that_await_prerequisites_and_the_line_to_resume_at() {
     let temp = database();
     let mut import = meshwork(temp.path(), &["enqueue", "a", "--from", "-"]);
     import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -398,7 +398,7 @@ fn interrupted_import_reports_deferred_jobs_and_resume_line() {
 }
 
 #[test]
-fn import_stopped_while_storing_deferred_job_reports_it() {
+fn import_reports_a_job_held_for_its_prerequisite_if_stopped_while_storing_it() {
     let temp = database();
     let db = rusqlite::Connection::open(temp.path().join("meshwork.db")).unwrap();
     let full = "CREATE TRIGGER full BEFORE INSERT ON jobs WHEN new.arguments = '\"held\"'

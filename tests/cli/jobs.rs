@@ -28,7 +28,7 @@ fn jobs_are_stored_listed_cancelled_retried_and_removed_without_a_node() {
 }
 
 #[test]
-fn neither_enqueue_nor_retry_duplicates_unique_key() {
+fn neither_enqueue_nor_retry_creates_a_second_unfinished_job_with_a_unique_key() {
     let temp = database();
     let temp = temp.path();
     let enqueue = ["enqueue", "report", "--unique", "u", "--serial", "s", "--id"];
@@ -52,7 +52,7 @@ fn neither_enqueue_nor_retry_duplicates_unique_key() {
 }
 
 #[test]
-fn commands_use_same_store_variable_as_nodes() {
+fn commands_read_the_store_from_the_same_environment_variable_as_nodes() {
     let temp = database();
     let elsewhere = temp.path().join("elsewhere");
     fs::create_dir(&elsewhere).expect("a folder");
@@ -165,7 +165,7 @@ fn a_long_listing_is_printed_while_it_is_read() {
 }
 
 #[test]
-fn an_unexpanded_variable_does_not_become_a_database() {
+fn database_path_that_contains_an_unexpanded_variable_is_rejected() {
     let temp = tempfile::tempdir().expect("a folder");
     let temp = temp.path();
     let unexpanded =
@@ -187,7 +187,7 @@ fn an_unexpanded_variable_does_not_become_a_database() {
 }
 
 #[test]
-fn migrate_adds_a_store_to_an_applications_file_only_on_request() {
+fn migrate_adds_a_store_to_the_file_of_an_application_only_on_request() {
     for (flag, variable) in [(&["--shared-file"][..], "false"), (&[][..], "true")] {
         let temp = tempfile::tempdir().expect("a folder");
         let temp = temp.path();
@@ -208,13 +208,13 @@ fn migrate_adds_a_store_to_an_applications_file_only_on_request() {
 }
 
 #[test]
-fn jobs_are_found_by_their_text_and_run_now() {
+fn jobs_can_be_searched_by_text_and_made_to_run_immediately() {
     let temp = tempfile::tempdir().unwrap();
     search_and_run_now(temp.path().join("jobs.db").to_str().unwrap());
 }
 
 #[test]
-fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
+fn job_with_a_pruned_prerequisite_can_be_retried_only_if_the_prerequisite_succeeded() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("jobs.db");
     retry_without_prerequisites(path.to_str().unwrap(), "", |sql| {
@@ -223,7 +223,7 @@ fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
 }
 
 #[test]
-fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
+fn import_stores_each_valid_job_once_and_reports_the_invalid_lines() {
     let temp = database();
     let temp = temp.path();
     let job = |n: u32| format!("{{\"id\":\"019b2a5e-3c1f-7000-8000-{n:012}\",\"arguments\":{n}}}");
@@ -468,7 +468,7 @@ fn enqueued_job_does_not_wait_for_a_poll() {
 }
 
 #[test]
-fn a_debounced_job_shows_its_key_and_its_replacement() {
+fn debounced_job_is_shown_with_its_debounce_key_and_the_job_that_replaced_it() {
     let temp = database();
     let temp = temp.path();
     let enqueue = ["enqueue", "reindex", "--debounce", "doc/1", "--debounce-for", "1h"];
@@ -489,7 +489,7 @@ fn a_debounced_job_shows_its_key_and_its_replacement() {
 }
 
 #[test]
-fn retrying_all_dead_jobs_skips_debounced_ones_with_old_arguments() {
+fn retrying_all_dead_jobs_skips_debounced_jobs_that_newer_ones_have_replaced() {
     let temp = database();
     let temp = temp.path();
     let enqueue = ["enqueue", "reindex", "--debounce", "doc/1", "--debounce-for", "1h"];

@@ -206,7 +206,7 @@ fn node_runs_jobs_reports_status_and_shuts_down_gracefully() {
 }
 
 #[test]
-fn nodes_join_by_a_seed_and_an_interrupt_announces_the_leave() {
+fn seed_node_sees_a_peer_join_and_then_leave_on_sigint() {
     let temp = temp();
     let a = Node::start(temp.path(), &["--id", "a"]);
     let b = Node::start(temp.path(), &["--id", "b", "--seed", &a.gossip]);
@@ -252,7 +252,7 @@ fn a_node_under_nohup_outlives_its_terminal() {
 }
 
 #[test]
-fn only_an_explicit_socket_needs_a_writable_folder() {
+fn unwritable_socket_folder_fails_startup_only_if_the_socket_flag_is_given() {
     let temp = temp();
     let temp = temp.path();
     fs::write(temp.join("file"), "").expect("a file");
@@ -385,7 +385,7 @@ fn write_with_mode(path: &Path, text: &str, mode: u32) {
 }
 
 #[test]
-fn nodes_rotate_key_by_signal_or_command_without_printing_it() {
+fn nodes_rotate_the_encryption_key_by_signal_or_command_without_printing_it() {
     let folder = temp();
     let (temp, file) = (folder.path(), folder.path().join("mesh.key"));
     let made = text(&run(temp, &["keygen", "--out", "mesh.key"]).stdout);
@@ -444,7 +444,7 @@ fn nodes_rotate_key_by_signal_or_command_without_printing_it() {
 }
 
 #[test]
-fn misconfigured_key_is_rejected_with_remedy_and_not_printed() {
+fn error_for_a_misconfigured_encryption_key_names_a_remedy_but_not_the_key() {
     let folder = temp();
     let (temp, key) = (folder.path(), "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2U=");
     let url = format!("postgres://me:{key}@db/jobs");

@@ -11,7 +11,7 @@ fn schedules_are_declared_reloaded_and_managed() {
 }
 
 #[test]
-fn restart_across_a_tick_logs_the_skipped_tick() {
+fn restarted_node_logs_the_ticks_that_it_missed_while_it_was_down() {
     let shell = ShellDir::new();
     let settings = "[schedule.yearly]\ncron = \"0 0 1 1 *\"\nhandler = \"digest\"";
     fs::write(shell.0.path().join("node.toml"), settings).unwrap();
@@ -27,7 +27,7 @@ fn restart_across_a_tick_logs_the_skipped_tick() {
 }
 
 #[test]
-fn command_receives_tick_even_if_system_lacks_time_zone() {
+fn command_receives_its_tick_time_even_if_the_system_lacks_the_time_zone() {
     let shell = ShellDir::new();
     shell.run(0, "mkdir zones && printf TZif >zones/UTC && meshwork migrate");
     let add = "meshwork schedules add leap '0 0 29 2 *' note --zone Asia/Tokyo --catch-up all";

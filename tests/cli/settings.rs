@@ -260,7 +260,7 @@ fn error_names_invalid_variable_or_flag() {
 }
 
 #[test]
-fn a_node_without_an_id_takes_a_free_port_and_prints_no_id() {
+fn printed_config_of_a_node_without_an_id_omits_the_id_and_binds_any_free_port() {
     let temp = tempfile::tempdir().expect("a temporary folder");
     for (args, id, port) in [
         (&[][..], "# id: the host name", 0),

@@ -23,7 +23,7 @@ async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
 }
 
 #[actix::test]
-async fn a_jobs_record_lists_its_steps() {
+async fn command_line_and_dashboard_list_the_steps_of_a_job() {
     let temp = tempfile::tempdir().expect("a folder");
     let store = Store::sqlite(temp.path().join("meshwork.db"));
     let mesh = Mesh::builder("a").store(store).job(order).start().await.expect("a node");
@@ -55,7 +55,7 @@ async fn a_jobs_record_lists_its_steps() {
 }
 
 #[actix::test]
-async fn follow_prints_output_and_exit_status_reflects_outcome() {
+async fn following_a_job_prints_its_output_and_exits_according_to_its_outcome() {
     let temp = tempfile::tempdir().expect("a folder");
     let node = Mesh::builder("a").store(Store::sqlite(temp.path().join("meshwork.db")));
     let node = node.job(async |Order, cx: JobContext| {
@@ -84,7 +84,7 @@ async fn follow_prints_output_and_exit_status_reflects_outcome() {
 }
 
 #[actix::test]
-async fn follow_redacts_the_items_and_the_result() {
+async fn following_a_job_redacts_its_output_items_and_its_result() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Pay;
 

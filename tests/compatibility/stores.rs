@@ -72,7 +72,7 @@ fn add_actor(file: &rusqlite::Connection) {
 }
 
 #[actix::test]
-async fn actors_of_sqlite_8_keep_their_states_timers_and_message_ids() {
+async fn migration_from_sqlite_schema_8_keeps_actor_states_timers_and_message_ids() {
     let folder = tempfile::tempdir().unwrap();
     let copy = folder.path().join("jobs.db");
     fs::write(&copy, fs::read(store_file("sqlite-8.db")).unwrap()).unwrap();

@@ -75,12 +75,12 @@ impl Pools {
 }
 
 #[actix::test]
-async fn a_job_keeps_the_connections_that_a_request_has_opened() {
+async fn connections_opened_by_a_request_stay_usable_in_a_job_during_shutdown() {
     stop_during_a_job(false).await;
 }
 
 #[actix::test]
-async fn awaited_job_keeps_connections_opened_in_app_runtime() {
+async fn connections_opened_in_the_app_runtime_stay_usable_after_the_server_stops() {
     stop_during_a_job(true).await;
 }
 
@@ -127,7 +127,7 @@ async fn stop_during_a_job(is_awaited: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_application_keeps_the_connections_that_a_job_has_opened() {
+async fn connections_opened_by_a_job_stay_usable_after_the_node_shuts_down() {
     async fn open(_: Double, pools: Data<Arc<Pools>>) -> Result<u64, JobError> {
         pools.open().await;
         Ok(0)

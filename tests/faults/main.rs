@@ -15,7 +15,9 @@ mod stepper {
     use meshwork_test_support::skip;
 
     pub(crate) const TESTS: &[Named<fn()>] =
-        &[("a_kill_at_any_instruction", || skip("the stepper reads the registers of x86_64"))];
+        &[("passes_survive_a_kill_at_any_instruction", || {
+            skip("the stepper reads the registers of x86_64")
+        })];
     pub(crate) const LONG_TESTS: &[Named<fn()>] = &[];
     pub(crate) const ROLES: &[Named<Role>] = &[];
 }

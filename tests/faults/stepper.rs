@@ -67,30 +67,34 @@ const STEPS_MAX: usize = 200_000;
 const FIRST_VICTIM_TAG: u64 = 1_000;
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
-    ("a_kill_at_any_instruction_of_submit_harms_nobody", || run(&SUBMIT)),
-    ("a_kill_at_any_instruction_of_submit_to_a_sleeper_harms_nobody", || run(&SUBMIT_LONG)),
-    ("a_kill_at_any_instruction_of_submit_together_harms_nobody", || run(&SUBMIT_TOGETHER)),
-    ("a_kill_at_any_instruction_of_cancel_harms_nobody", || run(&CANCEL)),
-    ("a_kill_at_any_instruction_of_claim_run_complete_harms_nobody", || run(&COMPLETE)),
-    ("a_kill_at_any_instruction_of_falling_asleep_harms_nobody", || run(&SLEEP)),
-    ("a_kill_at_any_instruction_of_collect_harms_nobody", || run(&COLLECT)),
-    ("a_kill_at_any_instruction_of_recover_harms_nobody", || run(&RECOVER)),
-    ("a_kill_at_any_instruction_of_joining_as_worker_harms_nobody", || run(&JOIN_WORKER)),
-    ("a_kill_at_any_instruction_of_leaving_as_worker_harms_nobody", || run(&LEAVE_WORKER)),
-    ("a_kill_at_any_instruction_of_leaving_as_client_harms_nobody", || run(&LEAVE_CLIENT)),
-    ("a_kill_at_any_instruction_of_collecting_a_lone_pass_harms_nobody", || {
+    ("passes_survive_a_kill_at_any_instruction_of_submitting_a_pass", || run(&SUBMIT)),
+    ("passes_survive_a_kill_at_any_instruction_of_submitting_to_a_sleeping_worker", || {
+        run(&SUBMIT_LONG)
+    }),
+    ("passes_survive_a_kill_at_any_instruction_of_submitting_several_passes", || {
+        run(&SUBMIT_TOGETHER)
+    }),
+    ("passes_survive_a_kill_at_any_instruction_of_cancelling_a_pass", || run(&CANCEL)),
+    ("passes_survive_a_kill_at_any_instruction_of_running_a_pass", || run(&COMPLETE)),
+    ("passes_survive_a_kill_at_any_instruction_of_a_worker_going_to_sleep", || run(&SLEEP)),
+    ("passes_survive_a_kill_at_any_instruction_of_collecting_several_results", || run(&COLLECT)),
+    ("passes_survive_a_kill_at_any_instruction_of_recovering_a_crashed_worker", || run(&RECOVER)),
+    ("passes_survive_a_kill_at_any_instruction_of_joining_as_a_worker", || run(&JOIN_WORKER)),
+    ("passes_survive_a_kill_at_any_instruction_of_leaving_as_a_worker", || run(&LEAVE_WORKER)),
+    ("passes_survive_a_kill_at_any_instruction_of_leaving_as_a_client", || run(&LEAVE_CLIENT)),
+    ("passes_survive_a_kill_at_any_instruction_of_collecting_a_single_result", || {
         run(&COLLECT_ALONE);
     }),
-    ("a_kill_at_any_instruction_of_reporting_progress_harms_nobody", || run(&REPORT)),
+    ("passes_survive_a_kill_at_any_instruction_of_reporting_progress", || run(&REPORT)),
 ];
 
 /// Tests that only `./tests/run --full` runs. Without its compiler optimisations, they have too
 /// many instructions to single-step.
 pub(crate) const LONG_TESTS: &[Named<fn()>] = &[
-    ("a_kill_at_any_instruction_of_a_full_scan_harms_nobody", || run(&FULL_SCAN)),
-    ("a_kill_at_any_instruction_of_joining_as_client_harms_nobody", || run(&JOIN_CLIENT)),
-    ("a_kill_at_any_instruction_of_taking_a_strangers_row_harms_nobody", || run(&EVICT)),
-    ("a_pass_moves_and_locks_no_more_lines_than_it_has_to", lines_of_a_pass),
+    ("passes_survive_a_kill_at_any_instruction_of_a_full_recovery_scan", || run(&FULL_SCAN)),
+    ("passes_survive_a_kill_at_any_instruction_of_joining_as_a_client", || run(&JOIN_CLIENT)),
+    ("passes_survive_a_kill_at_any_instruction_of_evicting_a_dead_client", || run(&EVICT)),
+    ("a_pass_causes_no_extra_cache_line_transfers_or_locked_instructions", lines_of_a_pass),
 ];
 
 pub(crate) const ROLES: &[Named<Role>] = &[

@@ -112,7 +112,7 @@ async fn waiting_for_blocking_thread_does_not_count_towards_timeout() {
 }
 
 #[actix::test]
-async fn missing_data_of_blocking_handler_fails_startup() {
+async fn node_fails_to_start_if_a_blocking_handler_needs_unregistered_data() {
     let error = Mesh::builder("worker-1").job_blocking(meets).start().await.unwrap_err();
     assert!(error.to_string().contains("Barrier"), "{error}");
 }

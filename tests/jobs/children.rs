@@ -51,7 +51,7 @@ async fn leaves(test: &TestMesh) -> Vec<String> {
 }
 
 #[actix::test]
-async fn a_retry_duplicates_no_child() {
+async fn retried_parent_does_not_enqueue_its_children_again() {
     let test = TestMesh::start(node().job(parent)).await.unwrap();
     test.mesh().enqueue(Enqueue::new(&Parent).tenant("acme")).await.unwrap();
     assert_eq!(test.drain().await.retried, ["once more"]);
@@ -77,7 +77,7 @@ async fn test_context_enqueues_children_with_stable_ids() {
 }
 
 #[actix::test]
-async fn a_batch_is_accepted_during_a_drain() {
+async fn handler_can_enqueue_a_batch_while_its_node_drains() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::sqlite(folder.path().join("jobs.db"));
     let late = async |_: Parent, begun: Data<Arc<Notify>>, cx: JobContext| {

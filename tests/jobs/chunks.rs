@@ -84,7 +84,7 @@ async fn failing_job_does_not_fail_rest_of_chunk() {
 }
 
 #[actix::test]
-async fn a_filling_chunk_holds_no_slot_has_one_tenant_and_loses_only_cancelled_jobs() {
+async fn incomplete_chunk_waits_without_a_slot_and_omits_other_tenants_and_cancelled_jobs() {
     // The cancelled job still counts towards the chunk's size, because the node only detects the
     // cancellation when it starts the job.
     let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
@@ -106,7 +106,7 @@ async fn a_filling_chunk_holds_no_slot_has_one_tenant_and_loses_only_cancelled_j
 }
 
 #[actix::test]
-async fn time_bytes_and_limits_close_a_chunk() {
+async fn chunk_stops_growing_at_its_maximum_wait_byte_size_or_concurrency_limit() {
     let (mesh, log) = start(JobOptions::new().chunk(99, Duration::from_millis(100))).await;
     mesh.set_limit(LimitTarget::key("k"), Limit::new().concurrency(2)).await.unwrap();
     let large = format!("a{}", " ".repeat(1_000_000));
@@ -138,7 +138,7 @@ async fn chunk_uses_one_slot_of_its_queue() {
 }
 
 #[actix::test]
-async fn a_job_in_a_filling_chunk_can_be_paused_and_retried() {
+async fn pause_and_retry_apply_to_jobs_that_wait_for_a_batch_to_fill() {
     let (mesh, log) = start(JobOptions::new().chunk(3, HOUR / 60)).await;
     let paused = mesh.enqueue(word("paused").queue("mail")).await.unwrap();
     let retried = mesh.enqueue(word("retried")).await.unwrap();
@@ -153,7 +153,7 @@ async fn a_job_in_a_filling_chunk_can_be_paused_and_retried() {
 }
 
 #[actix::test]
-async fn a_shutdown_returns_a_filling_chunk_unstarted() {
+async fn shutdown_releases_jobs_that_wait_for_a_batch_to_fill() {
     let (store, options) = (shared_store(), JobOptions::new().chunk(2, HOUR / 60));
     let (first, _) = start_node(Mesh::builder("a").store(store.clone()), options.clone()).await;
     let job = first.enqueue(word("a")).await.unwrap();
@@ -175,7 +175,7 @@ async fn the_concurrency_of_a_tenant_limits_the_size_of_a_chunk() {
 }
 
 #[actix::test]
-async fn a_job_expires_only_while_its_chunk_has_no_slot() {
+async fn batched_job_can_expire_while_waiting_for_a_slot_but_not_while_its_batch_fills() {
     let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
     let running = mesh.enqueue(word("cancel").expires_in(HOUR / 120)).await.unwrap();
     eventually("the call begins", async || log.count("cancel") == 1).await;

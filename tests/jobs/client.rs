@@ -11,7 +11,7 @@ fn a_client_works_on_plain_tokio_with_sqlite() {
 }
 
 #[tokio::test]
-async fn a_store_that_no_node_can_share_is_refused() {
+async fn client_refuses_a_memory_store_or_a_file_in_a_missing_folder() {
     let error = Client::connect(Store::memory()).await.unwrap_err();
     assert!(error.to_string().contains("visible only to its own node"), "{error}");
     let folder = tempfile::tempdir().unwrap();
@@ -29,7 +29,7 @@ impl Job for Mail {
 }
 
 #[tokio::test]
-async fn a_clients_job_waits_while_its_handlers_queue_is_paused() {
+async fn job_from_a_client_waits_while_the_queue_of_its_handler_is_paused() {
     let mail = async |_: Mail, cx: JobContext| Ok::<_, JobError>(cx.max_attempts());
     let node = Mesh::builder("test").job_with(mail, JobOptions::new().max_attempts(2));
     let test = TestMesh::start(node).await.unwrap();

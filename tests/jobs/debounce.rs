@@ -41,7 +41,7 @@ fn edit(version: u32, quiet: Duration) -> Enqueue<Reindex> {
 }
 
 #[actix::test]
-async fn edits_during_run_cause_one_rerun_and_tickets_resolve_on_any_node() {
+async fn jobs_debounced_during_a_run_share_one_rerun_whose_outcome_arrives_on_any_node() {
     let (folder, (gate, mut begun)) = (tempfile::tempdir().unwrap(), gate(0));
     let node = |name| {
         let store = Store::sqlite(folder.path().join("jobs.db"));
@@ -66,7 +66,7 @@ async fn edits_during_run_cause_one_rerun_and_tickets_resolve_on_any_node() {
 }
 
 #[actix::test]
-async fn a_test_mesh_debounces_up_to_the_longest_delay() {
+async fn test_mesh_runs_a_debounced_job_once_its_maximum_delay_has_passed() {
     let ((gate, _begun), second) = (gate(9), Duration::from_secs(1));
     let test = TestMesh::start(Mesh::builder("test").data(gate).job(reindex)).await.unwrap();
     let mut tickets = Vec::new();

@@ -133,7 +133,7 @@ async fn failed_message_has_no_effects_and_does_not_block_actor() {
 }
 
 #[actix::test]
-async fn a_timer_fires_once_blocks_nothing_and_is_void_once_replaced() {
+async fn timer_fires_once_unless_an_earlier_message_cancels_or_replaces_it() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["timer", "timer", "a"], HOUR).await.unwrap(), "a");
     assert_eq!(after(&test, &[], 99 * HOUR).await.unwrap(), "a!");
@@ -201,7 +201,7 @@ async fn the_message_of_a_fired_timer_does_not_recreate_a_deleted_actor() {
 }
 
 #[actix::test]
-async fn sent_jobs_keep_their_id_and_tenant() {
+async fn jobs_sent_by_an_actor_keep_their_explicit_id_and_tenant() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["once once", "once"], HOUR).await, None, "sending changes no state");
     test.mesh().enqueue(edit("k", "send shared").tenant("acme")).await.unwrap();
@@ -210,7 +210,7 @@ async fn sent_jobs_keep_their_id_and_tenant() {
 }
 
 #[actix::test]
-async fn an_actor_signals_a_flow_of_its_tenant_and_reads_the_clock_of_the_test() {
+async fn actor_signals_only_flows_of_its_own_tenant_and_sees_the_simulated_clock() {
     let flow = async |Flow, cx: JobContext| {
         Ok(format!("{:?}", cx.receive::<Paid>("paid", 9 * HOUR).await?))
     };
@@ -274,7 +274,7 @@ async fn concurrent_callers_of_three_nodes_each_see_their_own_change() {
 }
 
 #[actix::test]
-async fn stale_cached_state_affects_no_reply_or_error() {
+async fn actor_never_replies_or_fails_on_the_basis_of_a_stale_cached_state() {
     let store = shared_store();
     let start =
         async |name| node::<0>(name).store(store.clone()).queues([name]).start().await.unwrap();
@@ -288,7 +288,7 @@ async fn stale_cached_state_affects_no_reply_or_error() {
 }
 
 #[actix::test]
-async fn old_state_is_upgraded_and_unreadable_state_blocks_messages() {
+async fn messages_wait_for_a_node_that_can_read_or_upgrade_the_actor_state() {
     let store = shared_store();
     let start = async |node: MeshBuilder| node.store(store.clone()).start().await.unwrap();
     for (node, reply) in [(node::<0>("a"), "a"), (node::<1>("a"), "Aa")] {

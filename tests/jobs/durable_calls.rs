@@ -175,7 +175,7 @@ async fn state_of(mesh: &Mesh, job: JobId) -> Option<(JobState, u32)> {
 }
 
 #[actix::test]
-async fn call_is_stored_as_finished_job_and_duplicate_gets_same_reply() {
+async fn repeated_call_gets_the_stored_reply_of_the_first_call() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
     let b = shop.start::<Till>("b", Some(&a)).await;
@@ -190,7 +190,7 @@ async fn call_is_stored_as_finished_job_and_duplicate_gets_same_reply() {
 }
 
 #[actix::test]
-async fn calls_keep_their_order_among_themselves_and_behind_stored_messages() {
+async fn calls_run_in_order_and_after_messages_that_were_enqueued_earlier() {
     let shop = Shop::new();
     let a = shop.start::<Till>("a", None).await;
     let client = meshwork::Client::connect(shop.store.clone()).await.unwrap();
@@ -246,7 +246,7 @@ async fn a_call_that_fails_runs_once_per_attempt() {
 }
 
 #[actix::test]
-async fn a_slow_call_runs_once_and_can_be_seen_cancelled_and_drained() {
+async fn slow_call_becomes_a_running_job_that_can_be_cancelled_or_drained() {
     let shop = Shop::new();
     let (a, ids) = (shop.start::<Till>("a", None).await, [JobId::new(), JobId::new()]);
     let operator = async {
@@ -313,7 +313,7 @@ async fn limits_of_the_node_and_of_the_mesh_hold_for_calls() {
 }
 
 #[actix::test]
-async fn a_new_field_survives_old_nodes_and_a_rollback() {
+async fn new_state_field_is_not_lost_on_older_nodes_or_after_a_rollback() {
     let shop = Shop::new();
     let new = shop.start::<NewTill>("new", None).await;
     let pay_all = async |node: &Mesh| {
@@ -337,7 +337,7 @@ async fn a_new_field_survives_old_nodes_and_a_rollback() {
 }
 
 #[actix::test]
-async fn two_types_cannot_have_one_name() {
+async fn two_actor_types_cannot_have_the_same_name() {
     let started =
         Shop::new().builder("a").actor::<Till, Pay>().actor::<NewTill, Export>().start().await;
     let Err(error @ StartError::Registration { .. }) = started else { panic!("it has started") };
@@ -521,7 +521,7 @@ async fn sent_jobs_children_and_compensations_use_max_attempts_of_remote_handler
 }
 
 #[actix::test]
-async fn a_draining_node_refuses_a_handlers_call_of_a_plain_job() {
+async fn handler_on_a_draining_node_cannot_call_a_job_that_is_not_an_actor_message() {
     async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
         shop.log.add("export");
         drop(shop.gate.acquire().await);
@@ -542,7 +542,7 @@ async fn a_draining_node_refuses_a_handlers_call_of_a_plain_job() {
 }
 
 #[actix::test]
-async fn deadlock_withdraws_only_messages_without_explicit_id_or_unique_key() {
+async fn deadlocked_call_is_withdrawn_unless_it_has_an_explicit_id_or_a_unique_key() {
     async fn caller(
         _: Export,
         message: Data<Enqueue<Pay>>,
@@ -592,7 +592,7 @@ async fn wait_max_rejects_enqueued_messages_while_tenant_has_backlog() {
 }
 
 #[actix::test]
-async fn wait_max_refuses_calls_only_to_the_actor_whose_messages_wait() {
+async fn wait_max_rejects_calls_only_to_the_actor_that_has_a_backlog() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
     let node = shop.builder("a").tenant("default", impatient);

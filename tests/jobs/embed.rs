@@ -66,7 +66,7 @@ impl Service {
 }
 
 #[test]
-fn the_service_enqueues_answers_outcomes_and_streams_events() {
+fn example_service_responds_with_job_outcomes_and_streams_membership_events() {
     let folder = tempfile::tempdir().unwrap();
     let database = folder.path().join("jobs.db").display().to_string();
     let first = Service::start("worker-1", &database, &[]);

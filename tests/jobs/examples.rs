@@ -10,21 +10,21 @@ fn assert_ends_with(name: &str, arguments: &[&str], verdict: &str) {
 }
 
 #[test]
-fn each_order_is_shipped_or_refunded_once() {
+fn order_example_ships_or_refunds_each_order_once() {
     assert_ends_with("order", &[], "each exactly once\n");
 }
 
 #[test]
-fn the_auction_survives_its_owner() {
+fn auction_example_survives_the_death_of_the_node_that_owns_its_actor() {
     assert_ends_with("auction", &["--check"], "the same winner and the complete output.\n");
 }
 
 #[test]
-fn the_bank_keeps_its_total() {
+fn bank_example_keeps_its_total_balance_while_nodes_are_killed() {
     assert_ends_with("bank", &[], "the total is still 10000\n");
 }
 
 #[test]
-fn each_period_is_billed_once() {
+fn subscription_example_bills_each_period_once() {
     assert_ends_with("subscription", &["300"], "each exactly once\n");
 }

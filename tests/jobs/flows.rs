@@ -137,7 +137,7 @@ async fn undecodable_signal_is_received_after_code_is_fixed() {
 }
 
 #[actix::test]
-async fn custom_error_for_malformed_signal_runs_compensations() {
+async fn flow_is_compensated_if_it_turns_a_malformed_signal_into_a_permanent_error() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.compensate("refund", note("refund")).await?;
         let paid = cx.receive::<PaidInWords>("paid", HOUR).await;
@@ -152,7 +152,7 @@ async fn custom_error_for_malformed_signal_runs_compensations() {
 }
 
 #[actix::test]
-async fn an_outage_in_many_branches_uses_one_attempt() {
+async fn failures_in_many_branches_of_a_flow_use_only_one_attempt() {
     let log = Log::default();
     let node = node("a", &log, async |cx: JobContext| {
         let cx = &cx;
@@ -219,7 +219,7 @@ async fn interrupted_step_with_undo_is_recorded_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn branch_waiting_outside_steps_is_reported_after_grace_period() {
+async fn branch_that_waits_outside_a_step_is_dropped_and_reported_after_a_grace_period() {
     async fn joined(Note(how): Note, cx: JobContext) -> Result<String, JobError> {
         let other = async {
             match &*how {
@@ -246,7 +246,7 @@ async fn branch_waiting_outside_steps_is_reported_after_grace_period() {
 }
 
 #[actix::test]
-async fn errors_of_children_leave_room_for_further_steps() {
+async fn long_errors_of_children_leave_room_in_the_journal_for_further_steps() {
     let parent = node("a", &Log::default(), async |cx: JobContext| {
         cx.step("large", async { Ok("x".repeat((4 << 20) - 1_000)) }).await?;
         let children = cx.start_children("all", vec![Enqueue::new(&Month(0)); 20]).await?;
@@ -264,7 +264,7 @@ async fn errors_of_children_leave_room_for_further_steps() {
 }
 
 #[actix::test]
-async fn a_signal_stays_in_its_senders_tenant() {
+async fn signal_goes_to_the_tenant_of_its_sender_by_default() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let signal = || SendSignal::to_unique::<Flow>("k", &Paid(1));
         let elsewhere = cx.signal("named", signal().tenant("default")).await?;
@@ -317,7 +317,7 @@ async fn continued_flow_keeps_parent_and_unread_signals() {
 }
 
 #[actix::test]
-async fn rewind_reruns_handled_failure_and_later_steps() {
+async fn rewind_to_a_step_whose_error_was_caught_reruns_it_and_the_later_steps() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.enqueue_detached("outside", note("outside")).await?;
         let before = cx.start_child("before", note("before")).await?;
@@ -344,7 +344,7 @@ async fn rewind_reruns_handled_failure_and_later_steps() {
 }
 
 #[actix::test]
-async fn a_flow_keeps_its_version_and_an_older_node_leaves_it_alone() {
+async fn flow_keeps_its_version_and_does_not_run_on_a_node_with_an_older_one() {
     let store = shared_store();
     let deploy = async |version| {
         let flow = async |Flow, cx: JobContext| {
@@ -403,7 +403,7 @@ async fn deadline_interrupts_sleep_wait_and_backoff() {
 }
 
 #[actix::test]
-async fn a_retry_renews_a_missed_deadline_and_sleep_until_follows_the_test_clock() {
+async fn manual_retry_renews_a_deadline_that_passed_during_sleep_until() {
     let time = std::time::SystemTime::now() + 10 * HOUR;
     let (test, ticket, _) = start(move |cx: JobContext| async move {
         cx.deadline(2 * HOUR).await?;
@@ -485,7 +485,7 @@ async fn earlier_failed_step_is_retried_only_if_its_error_is_propagated() {
 }
 
 #[actix::test]
-async fn a_correct_signal_can_follow_one_that_several_attempts_could_not_decode() {
+async fn flow_receives_a_valid_signal_after_several_attempts_failed_on_a_malformed_one() {
     let node = node("a", &Log::default(), async |cx: JobContext| {
         let both =
             futures_util::future::try_join(cx.receive::<Paid>("paid", HOUR), cx.sleep("nap", HOUR));
@@ -505,7 +505,7 @@ async fn a_correct_signal_can_follow_one_that_several_attempts_could_not_decode(
 }
 
 #[actix::test]
-async fn a_wait_in_another_task_lets_a_step_finish() {
+async fn wait_in_a_spawned_task_does_not_interrupt_a_running_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let waiter = cx.clone();
         let paid = tokio::spawn(async move { waiter.receive::<Paid>("paid", HOUR).await });
@@ -522,7 +522,7 @@ async fn a_wait_in_another_task_lets_a_step_finish() {
 }
 
 #[actix::test]
-async fn a_run_ends_only_after_its_branches_have_acted_on_their_signals() {
+async fn continue_with_waits_until_other_branches_have_handled_their_signals() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         if cx.run() == 4 {
             return Ok("done".into());
@@ -542,7 +542,7 @@ async fn a_run_ends_only_after_its_branches_have_acted_on_their_signals() {
 }
 
 #[actix::test]
-async fn a_run_that_has_done_its_work_continues_after_its_deadline() {
+async fn continue_with_starts_the_next_run_even_after_the_deadline() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         cx.deadline(Duration::ZERO).await?;
         if cx.run() == 1 { cx.continue_with(&Flow).await } else { Ok("done".into()) }
@@ -627,14 +627,14 @@ async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, L
 }
 
 #[actix::test]
-async fn job_succeeds_despite_transient_store_errors_in_result_check() {
+async fn job_succeeds_despite_transient_store_errors_while_checking_for_a_parent() {
     let (mesh, calls) = with_failing_checks(vec![StoreError::Busy("locked".into()); 4], 1).await;
     assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
     assert_eq!(calls.take(), ["divide"]);
 }
 
 #[actix::test]
-async fn a_parent_never_reads_a_changed_result_however_the_store_fails() {
+async fn parent_never_gets_a_result_that_json_has_altered_even_if_the_store_fails() {
     for (errors, attempts, runs, phrase) in [
         (vec![StoreError::Failed("reset".into()); 4], 2, 1, "would change on its way"),
         (vec![StoreError::Stopped], 2, 2, "would change on its way"),
@@ -648,7 +648,7 @@ async fn a_parent_never_reads_a_changed_result_however_the_store_fails() {
 }
 
 #[actix::test]
-async fn continue_with_error_uses_phrase_that_all_versions_redact() {
+async fn continue_with_error_is_worded_so_that_every_version_can_redact_it() {
     let node = Mesh::builder("a")
         .job(async |Divide(by), cx: JobContext| cx.continue_with(&Divide(0.0 / by)).await);
     let mesh = node.bind("127.0.0.1:0").start().await.unwrap();
@@ -659,7 +659,7 @@ async fn continue_with_error_uses_phrase_that_all_versions_redact() {
 /// The root flow has the serial key `s`. Its grandchild registers a compensation with that key, and
 /// fails. The root then awaits a child with the serial key `other`.
 #[actix::test]
-async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadlocks() {
+async fn compensation_with_the_serial_key_of_an_ancestor_is_refused_if_it_could_deadlock() {
     for other in ["nobody", "child", "grandchild", "compensation"] {
         let month = move |name, nth| {
             let job = Enqueue::new(&Month(nth));
@@ -701,7 +701,7 @@ async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadl
 /// The root flow has the serial key `s`. A deeper descendant registers a compensation with that
 /// key. The root's child then registers a compensation with the serial key `other`.
 #[actix::test]
-async fn second_serial_key_is_rejected_if_descendant_compensation_uses_ancestor_key() {
+async fn other_serial_keys_are_refused_once_a_descendant_compensates_under_the_root_key() {
     for (case, depth, is_refused) in [
         ("fails", 2, true),
         ("fails", 3, true),
@@ -786,19 +786,19 @@ async fn correct_after(malformed: usize) -> ([Mesh; 2], Ticket<Flow>) {
 }
 
 #[actix::test]
-async fn only_decodable_signal_counts_as_correction_in_crowded_mailbox() {
+async fn flow_with_many_malformed_signals_keeps_waiting_until_a_valid_one_arrives() {
     let _ended = correct_after(120).await;
 }
 
 #[actix::test]
-async fn valid_signal_corrects_malformed_one_across_nodes() {
+async fn valid_signal_replaces_a_malformed_one_in_a_mesh_of_two_nodes() {
     let ([mesh, _other], ticket) = correct_after(1).await;
     assert_eq!(mesh.retry(&ticket).await, Ok(true));
     assert_eq!(mesh.outcome(&ticket).await.unwrap().into_result().unwrap(), "Some(Paid(7))");
 }
 
 #[actix::test]
-async fn a_signal_starts_no_job_of_an_unknown_handler() {
+async fn signal_or_start_rejects_a_job_with_an_unknown_handler() {
     let mesh = Mesh::builder("a").job(month).bind("127.0.0.1:0").start().await.unwrap();
     let signal = SendSignal::to_unique::<Flow>("k", &Paid(1));
     let sent = mesh.signal_or_start(signal, Enqueue::new(&Flow).unique("k")).await;
@@ -809,7 +809,7 @@ async fn a_signal_starts_no_job_of_an_unknown_handler() {
 }
 
 #[actix::test]
-async fn rewind_to_interrupted_step_keeps_preceding_failure() {
+async fn rewind_to_an_interrupted_step_does_not_rerun_an_earlier_failed_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let card = async { Err::<(), _>(JobError::permanent(log(&cx).add("card"))) };
         cx.step("card", card).await.unwrap_err();

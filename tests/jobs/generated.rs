@@ -61,13 +61,13 @@ fn same_effects_and_times(program: &Program, effects: &[Effect]) -> Option<Strin
 }
 
 #[actix::test]
-async fn suspension_changes_neither_effects_nor_their_times() {
+async fn suspending_a_flow_changes_neither_its_side_effects_nor_their_times() {
     let world = simulate(seeds(70), Mix::Smooth, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Smooth, same_effects_and_times);
 }
 
 #[actix::test]
-async fn failed_attempts_and_mistakes_change_no_effect() {
+async fn failed_attempts_and_halts_do_not_change_the_side_effects_of_a_flow() {
     let world = simulate(seeds(70), Mix::Faulty, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Faulty, same_effects);
 }
@@ -148,7 +148,7 @@ async fn a_family_is_undone_as_a_whole_whatever_is_pruned() {
 }
 
 #[actix::test]
-async fn pruning_changes_no_effect() {
+async fn pruning_finished_jobs_does_not_change_the_side_effects_of_a_flow() {
     for mix in [Mix::Smooth, Mix::Faulty, Mix::Outages] {
         let world = simulate(seeds(30), mix, History::Pruned).await;
         let check = if mix == Mix::Smooth { same_effects_and_times } else { same_effects };
@@ -157,7 +157,7 @@ async fn pruning_changes_no_effect() {
 }
 
 #[actix::test]
-async fn pruning_between_crashes_changes_no_effect() {
+async fn pruning_between_crashes_does_not_change_the_side_effects_of_a_flow() {
     let folder = folder_in_memory();
     check_with_pruning(seeds(12), Store::sqlite(folder.path().join("db"))).await;
 }
@@ -169,7 +169,7 @@ async fn run_with_restarts(drains: bool, configure: fn(MeshBuilder) -> MeshBuild
 }
 
 #[actix::test]
-async fn a_draining_node_repeats_no_effect() {
+async fn draining_a_node_repeats_no_side_effect_of_a_flow() {
     run_with_restarts(true, |node| node.slots(4)).await;
 }
 
@@ -180,7 +180,7 @@ async fn an_aborted_node_repeats_only_the_steps_that_it_had_begun() {
 
 /// A flow under a limit is never resident (kept in memory while it waits).
 #[actix::test]
-async fn a_limit_changes_no_effect() {
+async fn concurrency_limit_does_not_change_the_side_effects_of_a_flow() {
     let limited =
         |it: MeshBuilder| it.limit(LimitTarget::handler("flow"), Limit::new().concurrency(3));
     run_with_restarts(true, limited).await;

@@ -69,7 +69,7 @@ async fn equal_priority_jobs_start_in_fifo_order_beyond_deque_capacity() {
 }
 
 #[actix::test]
-async fn handler_can_access_node_and_waits_for_data_provided_later() {
+async fn handler_waits_for_data_that_is_provided_after_the_node_has_started() {
     struct State(Mesh);
     let step = async |_: Step, state: Data<State>, cx: JobContext| {
         assert_eq!(cx.mesh()?.id(), state.0.id());

@@ -140,7 +140,7 @@ async fn deadline_is_compared_with_event_time_not_wake_time() {
 }
 
 #[actix::test]
-async fn late_flow_keeps_event_order_in_later_join() {
+async fn flow_that_wakes_late_delivers_signals_to_a_later_join_in_arrival_order() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         cx.sleep("nap", HOUR).await?;
         let ship = async {
@@ -182,7 +182,7 @@ async fn event_before_deadline_is_delivered_despite_another_pending_wait() {
 }
 
 #[actix::test]
-async fn missed_event_in_unpolled_stream_blocks_no_other_step() {
+async fn overdue_sleep_in_an_unpolled_stream_blocks_no_other_step() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let nap = async |name| cx.sleep(name, HOUR).await.map(|()| name);
         let mut naps: FuturesUnordered<_> = [nap("a"), nap("b"), nap("c")].into_iter().collect();
@@ -200,7 +200,7 @@ async fn missed_event_in_unpolled_stream_blocks_no_other_step() {
 }
 
 #[actix::test]
-async fn a_failure_stays_handled_once_its_fallback_has_begun() {
+async fn failed_step_is_not_retried_once_its_fallback_step_has_started() {
     for (panics, is_joined) in [(false, false), (true, false), (false, true), (true, true)] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
             let card = async { Err::<(), _>(JobError::retry(log(&cx).add("card"))) };
@@ -231,7 +231,7 @@ async fn a_failure_stays_handled_once_its_fallback_has_begun() {
 }
 
 #[actix::test]
-async fn received_signal_that_no_longer_decodes_halts_flow_even_if_caught() {
+async fn stored_signal_that_no_longer_decodes_halts_the_flow_even_if_the_error_is_caught() {
     for reaction in ["waits again", "fails", "returns"] {
         let (test, ticket, log) = start(move |cx: JobContext| async move {
             cx.compensate("refund", note("refund")).await?;
@@ -265,7 +265,7 @@ async fn received_signal_that_no_longer_decodes_halts_flow_even_if_caught() {
 }
 
 #[actix::test]
-async fn a_flow_that_a_rollback_has_halted_gets_a_new_deadline() {
+async fn deadline_is_reset_when_a_rollback_to_an_older_version_halts_the_flow() {
     let store = shared_store();
     let deploy = async |version| {
         let flow = async |Flow, cx: JobContext| {
@@ -288,7 +288,7 @@ async fn a_flow_that_a_rollback_has_halted_gets_a_new_deadline() {
 }
 
 #[actix::test]
-async fn a_drain_stops_a_branch_that_delays_the_next_run() {
+async fn drain_stops_a_branch_between_steps_while_continue_with_waits_for_it() {
     let (folder, effects) = (meshwork_test_support::folder_in_memory(), Log::default());
     let start = async || {
         let node = node("a", &effects, async |cx: JobContext| {

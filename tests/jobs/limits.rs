@@ -52,7 +52,7 @@ fn webhook(customer: &str, fails: bool) -> Enqueue<Webhook> {
 
 #[cfg(feature = "sqlite")]
 #[actix::test]
-async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() {
+async fn three_nodes_run_at_most_two_jobs_per_limit_key_even_if_some_jobs_fail() {
     let (folder, calls) = (tempfile::tempdir().unwrap(), Arc::<Calls>::default());
     let mut nodes: Vec<Mesh> = Vec::new();
     for name in ["a", "b", "c"] {
@@ -83,7 +83,7 @@ async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() 
 
 #[cfg(feature = "sqlite")]
 #[actix::test]
-async fn builder_limit_replaces_old_default_but_not_runtime_limit() {
+async fn builder_limit_replaces_an_earlier_builder_limit_but_not_one_set_at_run_time() {
     let folder = tempfile::tempdir().unwrap();
     let start = async |jobs| {
         let limit = Limit::new().concurrency(jobs);
@@ -126,7 +126,7 @@ async fn a_test_mesh_applies_rates_by_its_own_clock() {
 }
 
 #[actix::test]
-async fn invalid_limits_and_keys_are_rejected() {
+async fn invalid_limits_and_limit_keys_are_rejected() {
     let refused = Mesh::builder("a").limit("a/*", Limit::new().burst(3)).start().await;
     let text = "the limit of key a/*: a burst needs a rate; set a rate too, or leave out the burst";
     assert_eq!(refused.err().unwrap().to_string(), text);

@@ -132,7 +132,7 @@ async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
 }
 
 #[actix::test]
-async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
+async fn reads_and_writes_grow_linearly_with_the_number_of_parallel_branches() {
     for width in [25, 100] {
         let ids = Log::default();
         let log = ids.clone();
@@ -175,7 +175,7 @@ async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
 }
 
 #[actix::test]
-async fn reads_and_writes_grow_linearly_with_the_waits_for_one_signal() {
+async fn reads_and_writes_grow_linearly_with_the_number_of_waits_for_one_signal_name() {
     for width in [25, 100] {
         let rig = Rig::start(move |cx| async move {
             let branch = async |n: usize| {
@@ -203,7 +203,7 @@ async fn reads_and_writes_grow_linearly_with_the_waits_for_one_signal() {
 }
 
 #[actix::test]
-async fn reads_and_writes_grow_linearly_with_the_children_that_race_one_signal() {
+async fn reads_and_writes_grow_linearly_when_many_children_race_against_one_signal() {
     for width in [25, 100] {
         let ids = Log::default();
         let log = ids.clone();
@@ -255,7 +255,7 @@ async fn node_with_deque_space_claims_children_when_saving_step() {
 }
 
 #[test]
-fn the_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
+fn flow_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
     let job = |spec: JobSpec, token| ClaimedJob {
         spec: spec.into(),
         token: FencingToken(token),
@@ -291,7 +291,7 @@ fn the_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
 }
 
 #[test]
-fn wait_is_polled_immediately_if_a_source_may_be_ready() {
+fn wait_polls_the_mailbox_immediately_if_its_signal_or_child_might_be_ready() {
     let (now, mut known) = (Instant::ZERO, KnownFlow::default());
     let source = |text: &str| MailSource(text.into());
     for name in ["a", "b", "c", "d"] {

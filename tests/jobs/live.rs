@@ -87,7 +87,7 @@ async fn until_wanted(node: &Mesh, topic: &str, is_wanted: bool) {
 }
 
 #[actix::test]
-async fn topic_reaches_linked_and_unlinked_nodes_in_order_and_only_its_tenant() {
+async fn topic_delivers_in_order_within_its_tenant_on_linked_and_unlinked_nodes() {
     for is_linked in [true, false] {
         let store = shared_store();
         let a = start("a", &store, None).await;
@@ -135,7 +135,7 @@ async fn subscription_survives_a_restart_of_the_publisher_and_ends_with_its_own_
 }
 
 #[actix::test]
-async fn topic_flood_is_fully_counted_and_disrupts_no_lease_membership_or_call() {
+async fn flooded_topic_counts_missed_messages_and_disrupts_no_lease_membership_or_call() {
     let (store, topic) = (shared_store(), Topic::<String>::new("flood"));
     let a = start("a", &store, None).await;
     let b = start("b", &store, Some(&a)).await;
@@ -204,7 +204,7 @@ impl actix::Handler<Delivery<u32, ()>> for Socket {
 }
 
 #[actix::test]
-async fn recipient_gets_messages_until_stopped_and_wrong_type_becomes_gap() {
+async fn subscribed_actor_gets_messages_until_it_stops_and_mistyped_ones_count_as_missed() {
     let (test, topic) = (test_mesh().await, Topic::<u32>::new("news"));
     let (client, (sender, mut received)) = (test.client().await, mpsc::unbounded_channel());
     client.subscribe_to(&topic).await.unwrap().deliver_to(Socket(sender).start().recipient());
@@ -219,7 +219,7 @@ async fn recipient_gets_messages_until_stopped_and_wrong_type_becomes_gap() {
 }
 
 #[actix::test]
-async fn exceeding_live_limits_returns_errors() {
+async fn exceeding_the_bounds_on_topics_and_subscriptions_returns_errors() {
     let test = test_mesh().await;
     let mesh = test.mesh();
     for name in [String::new(), "x".repeat(257), "a\0".to_owned()] {
@@ -252,7 +252,7 @@ async fn next_state(states: &mut Subscription<Option<Lot>, Option<Lot>>) -> Opti
 }
 
 #[actix::test]
-async fn watcher_gets_only_the_committed_states_of_its_tenant_and_the_edits_of_operators() {
+async fn actor_watcher_sees_only_states_committed_in_its_tenant_including_operator_edits() {
     let (test, tenant) = (test_mesh().await, Tenant::default_tenant());
     let mesh = test.mesh();
     let mut states = mesh.watch_actor::<Lot>(&tenant, "vase").await.unwrap();

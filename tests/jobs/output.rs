@@ -79,7 +79,7 @@ fn metered() -> (Store, Log) {
 }
 
 #[actix::test]
-async fn a_retried_step_replaces_its_items_and_a_finished_one_repeats_none() {
+async fn retried_step_replaces_its_output_while_finished_steps_do_not_repeat_theirs() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         cx.emit(&0).await?;
         cx.step("plan", cx.emit(&1)).await?;
@@ -119,7 +119,7 @@ async fn a_retried_step_replaces_its_items_and_a_finished_one_repeats_none() {
 }
 
 #[actix::test]
-async fn a_rewind_replaces_the_discarded_items_and_a_new_run_appends() {
+async fn rewind_resets_the_output_of_discarded_steps_but_a_new_run_only_appends() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let nth = log(&cx).add("ran");
         cx.step("kept", cx.emit(&nth)).await?;
@@ -141,7 +141,7 @@ async fn a_rewind_replaces_the_discarded_items_and_a_new_run_appends() {
 }
 
 #[actix::test]
-async fn every_kind_of_outcome_follows_the_last_item() {
+async fn job_outcome_is_delivered_after_its_last_output_item() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         cx.emit(&cx.attempt()).await?;
         match cx.key().unwrap() {
@@ -168,7 +168,7 @@ async fn every_kind_of_outcome_follows_the_last_item() {
 }
 
 #[actix::test]
-async fn announcements_and_polls_each_deliver_output_alone() {
+async fn either_polling_or_notifications_suffice_to_deliver_output() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
         for n in 0..3_u64 {
@@ -207,7 +207,7 @@ async fn announcements_and_polls_each_deliver_output_alone() {
 }
 
 #[actix::test]
-async fn paused_reader_gets_unannounced_item_of_idle_job() {
+async fn reader_that_resumes_gets_the_output_of_an_idle_job_without_a_notification() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let gate = cx.data::<Arc<Semaphore>>().unwrap();
         for n in 0..3_u64 {
@@ -237,7 +237,7 @@ async fn paused_reader_gets_unannounced_item_of_idle_job() {
 }
 
 #[actix::test]
-async fn the_last_report_of_a_burst_is_announced() {
+async fn last_of_many_rapid_progress_reports_reaches_subscribers() {
     /// A job that sends exactly this many progress reports finishes immediately afterwards.
     const ENDS_AT: usize = 2 * ANNOUNCED_REPORTS_MAX;
 
@@ -268,7 +268,7 @@ async fn the_last_report_of_a_burst_is_announced() {
 }
 
 #[actix::test]
-async fn late_readers_share_one_page_at_a_time() {
+async fn readers_of_a_finished_job_fetch_output_page_by_page_and_share_their_reads() {
     let (store, log) = metered();
     let node = Mesh::builder("a").store(store).job_blocking(|Flow, cx: JobContext| {
         let item = "x".repeat(ITEM_BYTES_MAX - 2);
@@ -323,7 +323,7 @@ async fn emit_fails_on_full_output_until_next_run_evicts_old_items() {
 }
 
 #[actix::test]
-async fn another_node_gets_each_tenants_items_and_resets_without_polls() {
+async fn other_node_receives_the_output_and_resets_of_each_tenant_without_polling() {
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let number: u32 = cx.key().unwrap().parse().unwrap();
         cx.step("plan", cx.emit(&number)).await?;
@@ -394,7 +394,7 @@ impl<R: StoreRequest<Response: Send + 'static>> actix::Handler<Call<R>> for Prun
 }
 
 #[actix::test]
-async fn deleting_a_job_between_any_two_reads_is_an_error() {
+async fn output_stream_fails_if_its_job_is_deleted_between_two_store_reads() {
     for is_before_page in [false, true] {
         let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let id = JobId::new();

@@ -83,7 +83,7 @@ async fn duplicate_periodic_job_name_is_rejected() {
 }
 
 #[actix::test]
-async fn missed_ticks_follow_their_policy_and_never_repeat() {
+async fn missed_ticks_follow_the_catch_up_policy_and_never_run_twice() {
     catch_up_after_a_restart(Subject::memory()).await;
     catch_up_after_a_restart(Subject::sqlite()).await;
 }
@@ -95,13 +95,13 @@ async fn schedules_change_at_run_time() {
 }
 
 #[actix::test]
-async fn jobs_know_their_tick() {
+async fn periodic_job_can_read_the_time_of_its_tick() {
     schedules::jobs_know_their_tick(Subject::memory()).await;
     schedules::jobs_know_their_tick(Subject::sqlite()).await;
 }
 
 #[actix::test]
-async fn only_stored_jobs_are_reported() {
+async fn schedule_reports_a_job_only_if_that_job_was_stored() {
     schedules::only_stored_jobs_are_reported(Subject::memory()).await;
     schedules::only_stored_jobs_are_reported(Subject::sqlite()).await;
 }

@@ -120,7 +120,7 @@ async fn job_can_override_queue_and_invalid_name_is_rejected() {
 }
 
 #[actix::test]
-async fn a_node_runs_only_its_queues_and_keeps_to_their_caps() {
+async fn node_runs_only_the_queues_it_serves_and_respects_their_slot_limits() {
     let folder = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });
     let a = node("a", folder.path(), &gate).queues(["default"]).start().await.unwrap();

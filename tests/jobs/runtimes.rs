@@ -114,7 +114,7 @@ fn a_test_mesh_agrees_with_a_real_node_under_every_runtime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_test_skips_sleeps_and_keeps_timeouts() {
+async fn test_with_a_paused_tokio_clock_skips_sleeps_but_enforces_job_timeouts() {
     for (sleep, succeeded) in [(Some(HOUR), 1), (Some(3 * HOUR), 0), (None, 0)] {
         let handler = move |_: Plain, cx: JobContext| async move {
             cx.step("before", async { Ok(0) }).await?;
@@ -150,7 +150,7 @@ async fn a_handler_runs_on_the_runtime_of_the_application() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn app_runtime_future_pauses_and_is_dropped_with_its_caller() {
+async fn future_on_the_app_runtime_runs_only_while_its_caller_polls_it() {
     let (done, mut is_done) = oneshot::channel();
     let mut caller = Box::pin(AppRuntime::current().run(async move {
         tokio::time::sleep(2 * HOUR).await;
@@ -171,7 +171,7 @@ async fn a_runtime_that_has_shut_down_causes_a_retry() {
 }
 
 #[actix::test]
-async fn serve_accepts_jobs_but_starts_none_until_the_server_has_stopped() {
+async fn node_accepts_jobs_but_starts_none_while_serve_waits_for_the_server_to_stop() {
     async fn last(
         _: Plain,
         cx: JobContext,

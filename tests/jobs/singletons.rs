@@ -229,7 +229,7 @@ async fn node_survives_panics_in_several_lifecycle_phases() {
 }
 
 #[actix::test]
-async fn drain_awaits_flush_until_deadline_and_calls_reach_successor() {
+async fn drain_gives_a_stopping_singleton_limited_time_before_its_successor_starts() {
     for is_flushed in [true, false] {
         let log = Log::default();
         let [a, b] = pair(&log, node("b", &log)).await;
@@ -256,7 +256,7 @@ async fn drain_awaits_flush_until_deadline_and_calls_reach_successor() {
 }
 
 #[actix::test]
-async fn queued_calls_go_to_the_successor() {
+async fn calls_queued_at_a_drained_singleton_go_to_its_next_instance() {
     let (stuck, healthy) = (Log::default(), Log::default());
     stuck.add("stuck");
     let [a, b] = pair(&stuck, node("b", &healthy)).await;
@@ -331,7 +331,7 @@ mod processes {
     }
 
     #[actix::test]
-    async fn crash_budget_halts_a_singleton_until_it_is_resumed_or_revised() {
+    async fn singleton_that_keeps_crashing_halts_until_it_is_resumed_or_gets_a_new_revision() {
         role::play("node", child);
         for is_revised in [false, true] {
             let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
@@ -355,7 +355,7 @@ mod processes {
     }
 
     #[actix::test]
-    async fn crash_charge_is_withdrawn_when_paused_node_resumes() {
+    async fn presumed_crash_stops_counting_against_a_singleton_when_its_paused_node_resumes() {
         role::play("node", child);
         let (folder, log) = (tempfile::tempdir().unwrap(), Log::default());
         let file = &folder.path().join("jobs.db").display().to_string();
@@ -403,7 +403,7 @@ impl Drop for Reader {
 }
 
 #[actix::test]
-async fn singleton_instances_never_overlap_and_get_increasing_tokens() {
+async fn singleton_instances_never_overlap_and_get_increasing_fencing_tokens() {
     let (store, log) = (shared_store(), Log::default());
     let start = async |name| {
         let log = log.clone();

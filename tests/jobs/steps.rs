@@ -120,7 +120,7 @@ async fn test_context_keeps_steps_between_runs_and_accepts_preset_steps() {
 }
 
 #[actix::test]
-async fn misuse_is_a_permanent_error_that_names_the_step() {
+async fn misusing_a_step_returns_a_permanent_error_that_names_the_step() {
     fn assert_refused<T: std::fmt::Debug>(returned: Result<T, JobError>, text: &str) {
         let error = returned.unwrap_err();
         assert!(error.is_permanent() && error.message().contains(text), "{error:?}");
@@ -216,7 +216,7 @@ async fn stuck(Order(length): Order, cx: JobContext) -> Result<(usize, usize), J
 }
 
 #[actix::test]
-async fn a_timeout_while_a_sleep_waits_for_a_step_uses_no_attempt() {
+async fn timeout_uses_no_attempt_if_a_running_step_keeps_a_sleeping_job_from_suspending() {
     let test = TestMesh::start(Mesh::builder("a").job(stuck)).await.unwrap();
     let job = Enqueue::new(&Order(HOUR)).max_attempts(1).timeout(Duration::from_secs(3));
     test.mesh().enqueue(job).await.unwrap();
@@ -322,7 +322,7 @@ async fn a_sleeping_job_frees_its_slot_and_another_node_resumes_it() {
 
 #[cfg(feature = "postgres")]
 #[actix::test]
-async fn a_step_in_the_applications_transaction_needs_postgres_or_a_test() {
+async fn step_in_own_transaction_works_only_with_postgres_or_a_test_mesh() {
     async fn own(_: Spread, cx: JobContext) -> Result<Vec<usize>, JobError> {
         cx.step_in_own_transaction("own", async |step| step.statement(&vec![7])).await
     }

@@ -127,7 +127,7 @@ async fn a_handler_can_skip_a_malformed_signal() {
 }
 
 #[actix::test]
-async fn a_timeout_is_stored_and_a_late_signal_goes_to_the_next_wait() {
+async fn signal_that_arrives_after_a_wait_has_timed_out_goes_to_the_next_wait() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let mut got = Vec::new();
         for name in ["first", "second", "third"] {
@@ -155,7 +155,7 @@ async fn a_timeout_is_stored_and_a_late_signal_goes_to_the_next_wait() {
 }
 
 #[actix::test]
-async fn children_inherit_context_and_race_loser_can_be_awaited() {
+async fn children_inherit_tenant_and_metadata_and_can_be_awaited_after_losing_a_race() {
     let (test, ticket, log) = start(async |cx: JobContext| {
         let slow = cx.start_child("slow", note("slow").run_after(HOUR)).await?;
         let quick =
@@ -312,7 +312,7 @@ async fn middleware_wraps_every_attempt_in_order_and_cannot_swallow_a_suspension
 }
 
 #[actix::test]
-async fn a_thousand_parents_finish_on_one_slot() {
+async fn many_parents_and_their_children_finish_on_a_node_with_one_slot() {
     let log = Log::default();
     let node = node("a", &log, async |cx: JobContext| {
         let children = cx.start_children("start", [note("a"), note("b")]).await?;

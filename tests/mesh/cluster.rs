@@ -286,7 +286,7 @@ async fn failing_node_is_quarantined_until_it_is_repaired() {
 }
 
 #[actix::test]
-async fn keyed_jobs_go_to_the_owner_of_their_key() {
+async fn jobs_run_on_the_node_that_owns_their_routing_key() {
     let store = shared_store();
     // The nodes only claim jobs when nudged, so the routing key alone decides where a job runs.
     let mut nodes: Vec<Mesh> = Vec::new();
@@ -311,7 +311,7 @@ async fn keyed_jobs_go_to_the_owner_of_their_key() {
 }
 
 #[actix::test]
-async fn id_of_live_node_is_rejected() {
+async fn node_cannot_start_with_the_id_of_a_live_node() {
     let store = shared_store();
     let first = node("twin", &store).start().await.unwrap();
     let error = node("twin", &store).start().await.unwrap_err();
@@ -323,7 +323,7 @@ async fn id_of_live_node_is_rejected() {
 }
 
 #[actix::test]
-async fn tags_are_seen_by_all_and_may_change() {
+async fn peers_see_the_tags_of_a_node_and_later_changes_to_them() {
     let store = shared_store();
     let a = node("a", &store).tags([("zone", "eu"), ("role", "db")]).start().await.unwrap();
     let b = node("b", &store).seed(a.gossip_addr().to_string()).start().await.unwrap();
@@ -544,7 +544,7 @@ async fn slow_subscriber_gets_missed_count_and_delays_no_others() {
 }
 
 #[actix::test]
-async fn a_node_without_slots_enqueues_and_runs_nothing() {
+async fn node_without_slots_can_enqueue_jobs_but_runs_none() {
     let store = shared_store();
     let front = node("front", &store).slots(0).start().await.unwrap();
     let seed = front.gossip_addr().to_string();
@@ -586,7 +586,7 @@ async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
 }
 
 #[actix::test]
-async fn node_survives_dropped_handle_and_shutdown_survives_dropped_future() {
+async fn dropping_a_handle_or_a_shutdown_future_stops_neither_the_node_nor_its_shutdown() {
     let store = shared_store();
     let gate = watch::Sender::new(false);
     let first = holding(node("first", &store), &gate).start().await.unwrap();

@@ -143,7 +143,7 @@ async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
 }
 
 #[actix::test]
-async fn serve_stops_its_server_before_the_drained_node() {
+async fn serve_stops_the_server_before_the_node_when_a_drain_is_requested() {
     let folder = tempfile::tempdir().unwrap();
     let mesh = node("a", &folder).start().await.unwrap();
     let (stop, stopping) = oneshot::channel();
@@ -178,7 +178,7 @@ async fn an_idle_node_writes_only_its_first_report() {
 }
 
 #[actix::test]
-async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_its_peer() {
+async fn broken_unlinked_node_leaves_the_last_attempt_of_a_job_to_its_peer() {
     let folder = meshwork_test_support::folder_in_memory();
     let good = node("good", &folder).poll_interval(Duration::from_millis(400));
     let good = good.start().await.unwrap();
@@ -196,7 +196,7 @@ async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_i
 }
 
 #[actix::test]
-async fn nodes_without_seeds_share_ring_and_long_jobs() {
+async fn nodes_without_seeds_form_one_hash_ring_and_share_long_jobs() {
     let (folder, gate) = (meshwork_test_support::folder_in_memory(), Gate::default());
     let mut nodes = Vec::new();
     for id in ["a", "b", "c"] {

@@ -70,7 +70,7 @@ async fn many_viewers_on_many_nodes_share_one_census() {
 }
 
 #[actix::test]
-async fn census_is_taken_over_when_its_claim_expires() {
+async fn another_node_takes_the_census_if_the_first_does_not_finish_in_time() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
     let claim = ClaimCensus { version: 0, claimed_until_ms: 0, until_ms: START_MS + CLAIM_MS };
@@ -87,7 +87,7 @@ async fn census_is_taken_over_when_its_claim_expires() {
 }
 
 #[actix::test]
-async fn jobs_and_probes_cause_no_census() {
+async fn running_jobs_and_answering_health_checks_cause_no_census() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
     let store = Store::shared(t.store.clone());
@@ -111,7 +111,7 @@ async fn jobs_and_probes_cause_no_census() {
 }
 
 #[actix::test]
-async fn reads_stop_when_nobody_watches_and_resume_with_the_next_viewer() {
+async fn node_reads_the_census_only_while_its_overview_has_a_viewer() {
     let mut t = Subject::memory();
     let (counts, reads) = (spy(&mut t.store.basis), spy(&mut t.store.read_census));
     let (node, other) = (overviews(&t.store), Subject::memory());
@@ -133,7 +133,7 @@ async fn reads_stop_when_nobody_watches_and_resume_with_the_next_viewer() {
 }
 
 #[actix::test]
-async fn changes_show_before_the_census_expires() {
+async fn queue_pauses_and_forced_recounts_appear_before_the_census_expires() {
     let mut t = Subject::memory();
     let counts = spy(&mut t.store.basis);
     let (here, there) = (overviews(&t.store), overviews(&t.store));
@@ -182,7 +182,7 @@ async fn the_last_census_is_served_while_the_store_is_down() {
 }
 
 #[actix::test]
-async fn a_failed_count_is_an_outage_only_once_the_census_is_outdated() {
+async fn failed_census_is_reported_as_an_outage_only_if_no_recent_one_exists() {
     let (mut t, closed) = (Subject::memory(), Subject::memory());
     closed.store.close().await;
     t.store.write_census = closed.store.write_census.clone();
@@ -226,7 +226,7 @@ async fn an_overdue_schedule_needs_attention() {
 }
 
 #[actix::test]
-async fn all_nodes_export_the_same_bounded_queue_series() {
+async fn all_nodes_export_the_same_metrics_for_a_bounded_number_of_queues() {
     let t = Subject::memory();
     let store = Store::shared(t.store.clone());
     let a = Mesh::builder("a").store(store.clone()).job(script).start().await.unwrap();

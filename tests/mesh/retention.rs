@@ -16,12 +16,12 @@ async fn rules_can_shorten_or_extend_default_retention() {
 }
 
 #[actix::test]
-async fn a_node_without_rules_follows_the_stored_ones() {
+async fn node_without_its_own_retention_rules_follows_the_stored_rules() {
     tokio::join!(prune_under_rules(Some("b"), false), prune_under_rules(Some("c"), false));
 }
 
 #[actix::test]
-async fn a_node_restores_its_lost_rules_before_it_deletes() {
+async fn node_rewrites_retention_rules_that_the_store_lost_before_it_prunes_jobs() {
     prune_under_rules(None, true).await;
 }
 

@@ -13,32 +13,34 @@ use meshwork_test_support::wait::{LIMIT, eventually, until};
 use crate::pool::{Pool, Work, outwait, returned, script};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
-    ("blame::only_the_pass_that_aborts_is_poisoned", || {
+    ("blame::only_the_pass_that_crashes_the_process_is_poisoned", || {
         let ends = beside_three_good(2, Pass::named("abort", vec![]));
         assert_eq!(ends, three_and((1, returned(&[1])), (2, PassOutcome::Poisoned)));
     }),
-    ("blame::only_the_pass_that_overruns_times_out", || {
+    ("blame::only_the_pass_that_exceeds_its_deadline_times_out", || {
         let ends = beside_three_good(2, Pass::named("hang", vec![]).deadline(SHORT));
         assert_eq!(ends, three_and((1, returned(&[1])), (1, PassOutcome::TimedOut)));
     }),
-    ("blame::a_pass_with_one_attempt_is_interrupted_and_not_repeated", || {
+    ("blame::a_pass_with_one_attempt_is_not_rerun_when_another_pass_kills_its_process", || {
         let ends = beside_three_good(1, Pass::named("hang", vec![]).deadline(SHORT));
         assert_eq!(ends, three_and((0, PassOutcome::Interrupted), (0, PassOutcome::TimedOut)));
     }),
-    ("blame::only_the_job_that_aborts_fails", || jobs("abort", "the worker process died")),
-    ("blame::only_the_job_that_overruns_fails", || jobs("hang", "50ms")),
-    ("blame::a_retry_can_wait_for_a_pass_of_its_own_process", || nested(false)),
-    ("blame::a_retry_can_call_alone_into_its_own_process", || nested(true)),
-    ("blame::a_retry_can_wait_for_a_pass_of_another_process", || {
+    ("blame::only_the_job_that_crashes_the_worker_process_fails", || {
+        jobs("abort", "the worker process died")
+    }),
+    ("blame::only_the_job_that_exceeds_its_timeout_fails", || jobs("hang", "50ms")),
+    ("blame::a_retry_can_wait_for_a_pass_that_its_own_process_submitted", || nested(false)),
+    ("blame::a_retry_can_wait_for_a_nested_pass_that_must_also_run_alone", || nested(true)),
+    ("blame::a_retry_can_wait_for_a_pass_that_another_process_submitted", || {
         let ends = beside_a_retry(|directory| script(&format!(": > {directory}/go")));
         assert_eq!(ends, [(1, returned(b"")), (0, returned(b""))]);
     }),
-    ("blame::a_retry_in_company_survives_a_crash_on_its_last_attempt", || {
+    ("blame::a_retry_on_its_last_attempt_runs_again_if_another_pass_crashes_the_process", || {
         let ends = beside_a_retry(|_| Pass::named("abort", vec![]).attempts(1));
         assert_eq!(ends, [(2, returned(b"")), (0, PassOutcome::Interrupted)]);
     }),
-    ("blame::an_empty_process_takes_a_retry_before_a_later_pass", retry_first),
-    ("blame::passes_and_jobs_outlast_a_slow_restart", slow_restart),
+    ("blame::a_process_that_becomes_idle_runs_a_retry_before_a_newer_pass", retry_first),
+    ("blame::passes_and_jobs_succeed_even_if_their_crashed_worker_restarts_slowly", slow_restart),
 ];
 
 const SHORT: Duration = Duration::from_millis(50);

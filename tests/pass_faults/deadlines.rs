@@ -19,12 +19,21 @@ use nix::sys::signal::Signal;
 use crate::pool::{Pool, Program, Work, returned, script, worker};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
-    ("deadlines::a_pause_does_not_count", paused),
-    ("deadlines::a_worker_in_another_pid_namespace_is_killed", other_namespace),
-    ("deadlines::an_application_is_not_killed_and_the_caller_gets_an_outcome", not_disposable),
-    ("deadlines::subprocesses_die_with_their_worker_and_fail_no_other_pass", subprocesses),
-    ("deadlines::a_client_without_a_watchdog_gets_every_outcome", no_watchdog),
-    ("deadlines::a_job_behind_a_stuck_worker_is_not_charged", stuck_worker),
+    ("deadlines::a_pause_of_the_worker_process_does_not_count_towards_the_deadline", paused),
+    ("deadlines::an_overdue_worker_is_killed_even_in_another_pid_namespace", other_namespace),
+    (
+        "deadlines::an_overdue_pass_times_out_without_killing_a_non_disposable_process",
+        not_disposable,
+    ),
+    (
+        "deadlines::subprocesses_killed_with_their_worker_are_not_reported_as_closure_errors",
+        subprocesses,
+    ),
+    (
+        "deadlines::a_client_gets_the_outcomes_of_a_killed_worker_even_without_a_watchdog",
+        no_watchdog,
+    ),
+    ("deadlines::a_job_behind_a_stuck_worker_does_not_use_up_an_attempt", stuck_worker),
     ("deadlines::no_pass_starts_after_ctrl_c", ctrl_c),
 ];
 

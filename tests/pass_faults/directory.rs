@@ -11,16 +11,16 @@ use meshwork_test_support::wait::{LIMIT, until};
 use crate::pool::{Pool, Program, worker};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
-    ("directory::every_process_notices_a_removal", || {
+    ("directory::every_process_notices_that_the_pass_directory_was_removed", || {
         disappears(|directory| fs::remove_dir_all(directory).unwrap());
     }),
-    ("directory::every_process_notices_a_replacement", || {
+    ("directory::every_process_notices_that_the_pass_directory_was_replaced", || {
         disappears(|directory| {
             fs::rename(directory, directory.with_extension("old")).unwrap();
             PassHost::open(directory, None).unwrap();
         });
     }),
-    ("directory::a_worker_program_sets_the_geometry", geometry),
+    ("directory::worker_command_line_options_set_the_capacity_of_a_new_directory", geometry),
 ];
 
 fn disappears(remove: fn(&Path)) {

@@ -13,8 +13,8 @@ use crate::pool::{Pool, Program, returned, worker};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
     ("memory::grows_with_the_payload_and_is_released_when_idle", proportional),
-    ("memory::of_a_client_that_left_is_released", departed),
-    ("memory::a_result_without_space_is_an_outcome", no_space),
+    ("memory::of_a_client_is_freed_after_the_client_leaves", departed),
+    ("memory::a_pass_finishes_as_no_space_if_its_result_does_not_fit_the_filesystem", no_space),
 ];
 
 fn used(pool: &Pool) -> u64 {

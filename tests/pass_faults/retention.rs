@@ -16,13 +16,18 @@ use meshwork_test_support::wait::until;
 use crate::pool::{Pool, outwait};
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
-    ("retention::a_long_one_outlasts_other_processes_defaults_and_crashes", kept),
-    ("retention::a_returning_client_has_as_long_to_collect", || returns("3600", Duration::ZERO)),
-    ("retention::the_time_to_collect_starts_when_a_reply_is_seen", || {
-        returns("0", Duration::from_secs(4));
+    ("retention::replies_with_a_long_retention_are_kept_while_those_of_other_clients_expire", kept),
+    ("retention::a_restarted_client_has_its_whole_retention_time_to_collect_old_replies", || {
+        returns("3600", Duration::ZERO)
     }),
+    (
+        "retention::the_time_to_collect_an_inherited_reply_starts_when_the_client_first_sees_it",
+        || {
+            returns("0", Duration::from_secs(4));
+        },
+    ),
     ("retention::a_client_learns_that_its_results_expired", expired),
-    ("retention::a_directory_full_of_long_ones_refuses_a_stranger", full),
+    ("retention::a_new_client_is_refused_if_clients_with_long_retentions_fill_the_directory", full),
 ];
 
 pub(crate) const ROLES: &[Named<Role>] = &[("submitter", submitter)];

@@ -80,7 +80,7 @@ const GRACE: Duration = Duration::from_secs(60);
 const NEVER: Duration = Duration::from_secs(100_000);
 
 pub(crate) const TESTS: &[Named<fn()>] =
-    &[("every_token_returns_once_to_its_client_whatever_is_killed", torture)];
+    &[("every_pass_returns_once_to_its_client_while_processes_are_killed_at_random", torture)];
 
 pub(crate) const ROLES: &[Named<Role>] =
     &[("client", client), ("tortured worker", worker), ("reclaimer", reclaimer)];

@@ -105,7 +105,7 @@ fn separate_machines_finish_all_jobs_despite_a_partition() {
 }
 
 #[test]
-fn reachable_node_is_insecure_only_if_set_at_startup_and_logs_a_warning() {
+fn insecure_mode_can_be_enabled_only_at_startup_and_logs_a_warning() {
     let Some(network) = Network::new(&["open", "closed"]) else {
         skip("making network namespaces needs root");
         return;

@@ -19,14 +19,14 @@ fn first_node_is_ready_although_its_seed_does_not_answer() {
 }
 
 #[test]
-fn socket_can_be_in_the_abstract_namespace() {
+fn systemd_notify_socket_can_be_in_the_abstract_namespace() {
     let service = Service::start_on("@", &[]);
     assert_eq!(service.receive(), READY);
     service.assert_is_fed();
 }
 
 #[test]
-fn watchdog_is_fed_during_a_drain_and_commands_cannot_notify() {
+fn draining_node_feeds_the_watchdog_and_job_commands_cannot_notify_systemd() {
     let command = "wait=env >env.new; mv env.new env; until [ -e go ]; do sleep 0.02; done";
     let mut service = Service::start(&["--run", command, "--drain-limit", "10m"]);
     assert_eq!(service.receive(), READY);
@@ -45,7 +45,7 @@ fn watchdog_is_fed_during_a_drain_and_commands_cannot_notify() {
 }
 
 #[test]
-fn store_outage_fails_a_start_but_does_not_starve_the_watchdog() {
+fn store_outage_fails_a_starting_node_but_a_running_node_still_feeds_the_watchdog() {
     let server = Server::start(false);
     let flags = ["--db", &server.url("postgres"), "--lease-term", "2s"];
     let running = Service::start(&flags);
@@ -61,7 +61,7 @@ fn store_outage_fails_a_start_but_does_not_starve_the_watchdog() {
 }
 
 #[test]
-fn invalid_setting_is_reported_in_one_line() {
+fn invalid_setting_is_reported_to_systemd_in_a_single_status_line() {
     let mut service = Service::start(&["--config", "missing\nREADY=1"]);
     assert_eq!(service.wait(), Some(2));
     let sent = service.pending().concat();

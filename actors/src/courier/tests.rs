@@ -143,7 +143,7 @@ async fn pair() -> [Node; 2] {
 }
 
 #[actix::test]
-async fn round_trips_keep_one_connection_in_each_direction() {
+async fn round_trips_reuse_one_connection_in_each_direction() {
     let [mut a, mut b] = pair().await;
     for n in 0..100_u32 {
         a.send("b", &n.to_le_bytes());
@@ -166,7 +166,7 @@ fn stop_clock() -> std::sync::mpsc::Sender<()> {
 }
 
 #[actix::test]
-async fn key_rotation_under_load_loses_and_reorders_nothing() {
+async fn rotating_encryption_keys_under_load_neither_loses_nor_reorders_payloads() {
     // Stop the clock, because both nodes encrypt on this thread. On a busy machine, that can take
     // longer than the timeout for receipts.
     let _stopped = stop_clock();
@@ -185,7 +185,7 @@ async fn key_rotation_under_load_loses_and_reorders_nothing() {
 }
 
 #[actix::test]
-async fn every_kind_of_loss_is_reported() {
+async fn every_fault_that_can_lose_payloads_is_reported_to_the_service() {
     let faults: [fn(&Node, &Node); 8] = [
         |a, _| a.send("stranger", &[1]),
         |a, _| a.send("b", &vec![0; PARCEL_BYTES_MAX + 1]),
@@ -213,7 +213,7 @@ async fn every_kind_of_loss_is_reported() {
 }
 
 #[actix::test]
-async fn unsent_payloads_are_returned_with_cause_and_no_loss_is_reported() {
+async fn unsent_payloads_are_returned_with_their_cause_instead_of_reported_as_lost() {
     let (mut a, mut b) = (Node::start_with("a", true), Node::start("b"));
     // The handshake fails, because another node answers at that address.
     a.knows(Member { steal: b.me.steal, ..present("c", 1) });

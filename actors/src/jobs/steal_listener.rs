@@ -253,13 +253,13 @@ pub(crate) mod tests {
     }
 
     #[actix::test]
-    async fn member_is_served_until_it_exceeds_the_rate_limit() {
+    async fn steal_requests_of_a_member_are_served_until_it_exceeds_the_rate_limit() {
         let offers = ask_twice(listen(true), "thief", 7).await;
         assert_eq!(offers, [Offer { offer: 4, ..empty_offer(5) }, empty_offer(6)]);
     }
 
     #[actix::test]
-    async fn unknown_peers_and_wrong_generations_never_reach_the_deque() {
+    async fn thief_with_an_unknown_name_or_a_wrong_generation_gets_empty_offers() {
         let addr = listen(true);
         for (thief, generation) in [("stranger", 7), ("thief", 6), ("thief", 8)] {
             assert_eq!(ask_twice(addr, thief, generation).await, [empty_offer(5), empty_offer(6)]);

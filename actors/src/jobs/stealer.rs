@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn wrong_node_at_victim_address_gets_no_request() {
+    async fn thief_sends_no_request_if_another_node_answers_at_the_address_of_the_victim() {
         for other in [endpoint("other", 1), endpoint("victim", 2)] {
             let (connector, mut streams) = mpsc::unbounded_channel();
             let (_, stealer) = thief(Streams(connector), Deque(mpsc::unbounded_channel().0));

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_is_answered_once_in_submission_order() {
+    fn batch_gets_one_reply_with_its_completions_in_submission_order() {
         let mut awaits = PassAwaits::default();
         let (reply, mut answer) = oneshot::channel();
         let passes = vec![pass(5, 1), pass(0, 3), pass(2, 9)];

@@ -103,13 +103,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn type_name_ends_at_its_first_nul() {
+    fn filesystem_type_name_ends_at_its_first_nul_byte() {
         assert_eq!(Medium::of_name(b"nfs\0s\0"), Medium::Network("NFS"));
         assert_eq!(Medium::of_name(b"apfs\0\0"), Medium::Disk);
     }
 
     #[test]
-    fn only_an_existing_path_has_a_filesystem() {
+    fn filesystem_lookup_succeeds_only_for_an_existing_path() {
         let folder = tempfile::tempdir().unwrap();
         assert!(Filesystem::of(folder.path()).unwrap().free_bytes > 0);
         let missing = Filesystem::of(&folder.path().join("missing"));

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn position_retrieves_typed_ticket() {
+    fn position_in_a_batch_retrieves_the_typed_ticket_of_its_job() {
         let mut batch = Batch::new().with(Enqueue::new(&Add(1, 2)));
         let greet = batch.push(Enqueue::new(&Greet("Ada".into())));
         let add = batch.push(Enqueue::new(&Add(3, 4)));

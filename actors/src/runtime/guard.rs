@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_that_panics_on_drop_is_caught() {
+    fn guard_survives_a_panic_payload_whose_destructor_also_panics() {
         assert_eq!(guarded(|| panic!("{} is unlucky", 13)), Err::<(), _>("13 is unlucky".into()));
         assert_eq!(guarded(|| panic!("no")), Err::<(), _>("no".into()));
         let without: Result<(), String> = Err("a panic without a message".into());

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn messages_sent_before_the_start_are_answered_after_it() {
+    async fn messages_sent_before_an_actor_starts_are_answered_once_it_runs() {
         let (deaths, _reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
         let early = unstarted.addr().send(Say(7));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn the_wait_for_a_blocked_thread_is_recorded() {
+    async fn mailbox_delay_caused_by_a_blocked_thread_is_recorded() {
         let (deaths, _reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
         let addr = unstarted.addr();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn unreferenced_actor_runs_until_stopped() {
+    async fn actor_keeps_running_after_all_its_addresses_are_dropped() {
         let (deaths, mut reports) = DeathReporter::new();
         let running =
             Unstarted::<Echo>::new("Echo", 8).start(&Arbiter::current(), &deaths, |_| Echo);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn stopped_arbiter_is_reported_for_each_of_its_actors() {
+    async fn stopping_an_arbiter_reports_each_of_its_actors_as_dead() {
         let (deaths, mut reports) = DeathReporter::new();
         let arbiter = Arbiter::new();
         let start =
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_panic_is_reported_with_its_text_and_a_stop_is_not() {
+    async fn actor_panic_is_reported_but_a_requested_stop_is_not() {
         let (deaths, mut reports) = DeathReporter::new();
         let unstarted = Unstarted::<Echo>::new("Echo", 8);
         let addr = unstarted.addr();

@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn slow_actor_sees_every_event_as_delivered_or_missed() {
+    async fn every_event_is_either_delivered_to_a_slow_actor_or_reported_as_missed() {
         let counter = Counter::default().start_fair();
         let (seen, mut deliveries) = mpsc::unbounded_channel();
         let (resume, go) = tokio::sync::watch::channel(false);

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn admits_one_line_per_interval_and_counts_the_rest() {
+    fn throttle_admits_one_line_per_interval_and_counts_the_rest() {
         let throttle = Throttle::new(Duration::from_millis(100));
         assert_eq!(
             admit_at(&throttle, [0, 0, 99, 100, 250, 349, 350]),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn admits_a_burst_and_reports_suppressed_lines_once() {
+    fn throttle_with_a_burst_size_admits_that_many_lines_per_interval() {
         let throttle = Throttle::with_burst(Duration::from_millis(100), 2);
         assert_eq!(
             admit_at(&throttle, [10, 20, 30, 109, 110, 111, 112]),

@@ -370,7 +370,7 @@ pub(crate) mod tests {
     }
 
     #[actix::test]
-    async fn channel_is_outdated_by_new_primary_key_and_fails_when_its_key_is_removed() {
+    async fn channel_keeps_working_during_key_rotation_until_its_encryption_key_is_removed() {
         let (a, b) = (endpoint("a", 1), endpoint("b", 1));
         let (mut near, mut far) = pair(&a, &b).await;
         for (keys, is_outdated) in [([1, 2], false), ([2, 1], true)] {

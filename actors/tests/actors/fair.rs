@@ -145,7 +145,7 @@ async fn assert_idles(what: &str, turns: impl Fn() -> u64) {
 }
 
 #[actix::test]
-async fn extreme_budgets_make_progress_and_then_idle() {
+async fn actors_and_futures_with_extreme_budgets_finish_their_work_without_spinning() {
     let times = [Duration::ZERO, Duration::from_nanos(1), Duration::MAX];
     let budgets = times.map(|time| [0, 1, u32::MAX].map(|steps| Budget { steps, time }));
     for budget in budgets.into_iter().flatten() {
@@ -384,7 +384,7 @@ async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
 }
 
 #[actix::test]
-async fn set_polls_each_future_once_and_yields_when_budget_is_spent() {
+async fn tenant_set_polls_each_future_once_and_yields_when_its_budget_is_spent() {
     const FUTURES: usize = 10_000;
     let (polls, _) = polls_of(FUTURES, FuturesUnordered::from_iter).await;
     assert!(polls > 2 * FUTURES, "FuturesUnordered does not see that the budget is gone: {polls}");
@@ -446,7 +446,7 @@ async fn self_waking_futures_run_round_robin_and_free_their_entries() {
 }
 
 #[actix::test]
-async fn charged_stream_yields_sooner() {
+async fn stream_yields_sooner_if_its_items_are_charged_to_the_budget() {
     let most_of = async |cost| {
         let count = Count::default();
         let counted = count.clone();

@@ -37,7 +37,7 @@ async fn busy(polls: usize, of: Rc<Cell<usize>>) {
 }
 
 #[actix::test]
-async fn a_tenant_gains_nothing_by_more_futures_or_by_waking_itself() {
+async fn tenant_gets_no_extra_time_by_spawning_more_futures_or_waking_them() {
     let executor = FairExecutor::start(stepwise());
     let (loud, quiet) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
     for _ in 0..1_000 {
@@ -72,7 +72,7 @@ async fn executor_yields_to_other_tasks_after_each_time_slice() {
 }
 
 #[actix::test]
-async fn a_future_may_spawn_panic_and_wake_itself_when_it_is_dropped() {
+async fn executor_survives_a_panicking_future_whose_drop_spawns_and_wakes() {
     struct WakesInDrop(Rc<Notify>, std::task::Waker, FairExecutor<&'static str>);
 
     impl Drop for WakesInDrop {
@@ -99,7 +99,7 @@ async fn a_future_may_spawn_panic_and_wake_itself_when_it_is_dropped() {
 }
 
 #[actix::test]
-async fn wake_ups_from_other_threads_arrive() {
+async fn futures_can_be_woken_from_other_threads() {
     let executor = FairExecutor::start(ExecutorOptions::default());
     let heard = Rc::new(Cell::new(0));
     let senders: Vec<_> = (0..4)

@@ -196,7 +196,7 @@ fn heap_ring_accesses_stay_in_bounds() {
 
 /// Fills every buffer completely, which also touches the last byte of the allocation.
 #[test]
-fn range_fits_maximum_payload_in_every_slot() {
+fn every_pass_slot_of_a_client_can_hold_the_maximum_payload() {
     let mut bench = Bench::new();
     for step in [
         Step::Submit { args: PAYLOAD, low: false },

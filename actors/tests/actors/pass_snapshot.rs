@@ -150,7 +150,7 @@ fn snapshot_during(directory: &Path, change: impl FnOnce() + Send) -> Result<(),
 }
 
 #[test]
-fn snapshot_reports_concurrently_moved_directory() {
+fn snapshot_reports_a_missing_directory_if_it_is_moved_concurrently() {
     let folder = tempfile::tempdir().unwrap();
     let [directory, moved] = ["passes", "moved"].map(|name| folder.path().join(name));
     drop(open(&directory));
@@ -163,7 +163,7 @@ fn snapshot_reports_concurrently_moved_directory() {
 }
 
 #[test]
-fn snapshot_follows_concurrently_replaced_directory() {
+fn snapshot_succeeds_while_the_directory_is_being_replaced() {
     let folder = tempfile::tempdir().unwrap();
     let [directory, other] = ["passes", "other"].map(|name| folder.path().join(name));
     drop((open(&directory), open(&other)));
@@ -205,7 +205,7 @@ fn snapshot_takes_no_lock_and_creates_no_file() {
 }
 
 #[test]
-fn rates_count_from_zero_when_row_changes_owner() {
+fn pass_rates_count_from_zero_for_a_worker_that_replaced_another() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _seats = [host.join_worker("a").unwrap(), host.join_worker("b").unwrap()];

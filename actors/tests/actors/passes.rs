@@ -89,7 +89,7 @@ fn worker_returns_errors_and_panics_and_keeps_running() {
 }
 
 #[test]
-fn full_range_returns_busy_and_loses_no_pass() {
+fn client_without_a_free_pass_slot_returns_busy_and_loses_no_pass() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("full")).unwrap();
@@ -299,7 +299,7 @@ fn pass_can_be_cancelled_until_claimed() {
 }
 
 #[test]
-fn a_poller_that_panics_loses_nothing() {
+fn no_completion_is_lost_when_the_poll_callback_panics() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("panics")).unwrap();
@@ -344,7 +344,7 @@ fn sink_still_receives_completions_after_panic() {
 }
 
 #[test]
-fn unpolled_cancelled_passes_keep_their_slots() {
+fn cancelled_passes_keep_their_slots_until_the_client_polls() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let client = PassClient::join(&host, named("cancels")).unwrap();
@@ -391,7 +391,7 @@ fn leave(host: &Arc<PassHost>, name: &str) {
 }
 
 #[test]
-fn replies_of_unnamed_client_are_not_adopted() {
+fn new_client_does_not_adopt_the_replies_left_by_an_unnamed_client() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     leave(&host, "");
@@ -411,7 +411,7 @@ fn overlong_client_name_is_rejected() {
 }
 
 #[tokio::test]
-async fn unpolled_adopted_replies_are_eventually_dropped() {
+async fn replies_adopted_from_an_earlier_client_are_dropped_if_never_polled() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     leave(&host, "calls");
@@ -430,7 +430,7 @@ async fn unpolled_adopted_replies_are_eventually_dropped() {
 
 /// The caller sleeps between polls, as if it had other work.
 #[test]
-fn infrequent_poller_receives_no_worker_outcome() {
+fn pass_without_a_worker_times_out_even_if_the_client_rarely_polls() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let options = ClientOptions { no_worker_after: Duration::from_millis(50), ..named("seldom") };

@@ -21,7 +21,7 @@ const MIGRATION: &str = "
     END;";
 
 #[actix::test]
-async fn the_application_and_the_store_share_a_file_whichever_comes_first() {
+async fn application_and_store_can_create_their_tables_in_one_file_in_either_order() {
     for is_application_first in [true, false] {
         let folder = tempfile::tempdir().unwrap();
         let (path, options) = (folder.path().join("app.db"), SqliteOptions::default());
@@ -81,7 +81,7 @@ async fn application_statistics_do_not_change_store_query_plans() {
 }
 
 #[test]
-fn a_shared_file_is_changed_only_on_request_and_has_a_version_of_its_own() {
+fn store_in_a_shared_file_checks_its_own_schema_version_and_upgrades_only_if_allowed() {
     let folder = tempfile::tempdir().unwrap();
     let (path, known) = (folder.path().join("app.db"), SCHEMA_VERSION as u32);
     let file = Connection::open(&path).unwrap();

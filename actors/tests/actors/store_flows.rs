@@ -36,7 +36,7 @@ async fn die(store: &StoreHandle, n: u64) {
 }
 
 #[actix::test]
-async fn mail_notice_requires_running_job_and_ready_source() {
+async fn mail_notice_is_sent_only_when_a_running_job_has_a_ready_mailbox_source() {
     let folder = tempfile::tempdir().unwrap();
     let mut memory = MemoryStore::default();
     let mut sqlite =
@@ -89,7 +89,7 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
 }
 
 #[actix::test]
-async fn migration_undoes_the_stragglers_of_a_compensated_family() {
+async fn migration_unwinds_the_remaining_descendants_of_a_compensated_flow() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let store = open(&path);

@@ -116,7 +116,7 @@ async fn one_and_zero_are_booleans_in_options_but_not_in_arguments() {
 }
 
 #[actix::test]
-async fn each_item_of_an_invalid_batch_is_kept_under_its_id_and_harms_no_other_job() {
+async fn invalid_batch_is_stored_as_dead_jobs_without_overwriting_existing_jobs() {
     let t = Subject::sqlite_shared();
     let file = connect(&t);
     file.execute(INSERT, [job(1, "")]).unwrap();
@@ -131,7 +131,7 @@ async fn each_item_of_an_invalid_batch_is_kept_under_its_id_and_harms_no_other_j
 }
 
 #[actix::test]
-async fn a_row_that_the_database_refuses_becomes_dead_and_blocks_no_other() {
+async fn inbox_row_that_the_database_refuses_becomes_dead_without_blocking_other_rows() {
     let t = Subject::sqlite();
     let file = connect(&t);
     let refuse = "CREATE TRIGGER refuse BEFORE INSERT ON job_states WHEN new.priority = 7
@@ -148,7 +148,7 @@ async fn a_row_that_the_database_refuses_becomes_dead_and_blocks_no_other() {
 }
 
 #[actix::test]
-async fn requests_see_a_row_behind_a_backlog_and_each_row_is_admitted_once() {
+async fn whole_inbox_backlog_is_admitted_exactly_once_before_requests_are_answered() {
     let t = Subject::sqlite();
     let (other, arbiter) = start_sqlite(&t.path(), &Default::default());
     let [a] = register(&t.store, ["a"]).await;
@@ -175,7 +175,7 @@ async fn requests_see_a_row_behind_a_backlog_and_each_row_is_admitted_once() {
 }
 
 #[actix::test]
-async fn duplicate_id_resolves_to_original_job_until_pruned() {
+async fn id_of_a_duplicate_unique_job_refers_to_the_original_until_that_is_pruned() {
     let t = Subject::sqlite_shared();
     let file = connect(&t);
     for text in [1, 2].map(|n| job(n, r#","unique":"u""#)) {
@@ -198,7 +198,7 @@ async fn duplicate_id_resolves_to_original_job_until_pruned() {
 }
 
 #[actix::test]
-async fn a_delay_counts_from_the_insert_of_the_row() {
+async fn job_delay_counts_from_when_its_inbox_row_was_inserted() {
     let t = Subject::sqlite();
     let earlier = "INSERT INTO meshwork_inbox (job, inserted_ms) VALUES (?1, ?2)";
     connect(&t).execute(earlier, (job(1, r#","delay":"1m""#), START_MS as i64 - 45_000)).unwrap();
@@ -215,7 +215,7 @@ async fn a_job_gets_the_defaults_of_its_handler() {
 }
 
 #[actix::test]
-async fn debounced_inbox_backlog_runs_once_and_gets_outcome_in_batches() {
+async fn debounced_inbox_jobs_share_one_run_and_receive_its_outcome_in_batches() {
     let t = Subject::sqlite_shared();
     let [a] = register(&t.store, ["a"]).await;
     let mut file = connect(&t);

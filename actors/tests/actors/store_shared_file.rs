@@ -204,7 +204,7 @@ fn five_saturated_processes_all_get_the_write_lock() {
 }
 
 #[test]
-fn two_saturated_processes_share_evenly() {
+fn two_saturated_processes_share_the_write_lock_evenly() {
     role::play("store", child);
     // Each process must insert at least 35% of the jobs.
     share_a_file(2, 30_000, 0.7);
@@ -394,7 +394,7 @@ async fn work(store: &StoreHandle, me: &Owner, salt: u64) {
 }
 
 #[test]
-fn missing_header_is_reported_and_repaired_without_making_file_shared() {
+fn dedicated_file_with_lost_header_fields_is_repaired_instead_of_treated_as_shared() {
     use meshwork_actors::store::sqlite::{OpenError, SqliteOptions, SqliteStore};
     use meshwork_test_support::released::store_file;
 

@@ -98,7 +98,7 @@ async fn a_file_that_cannot_shrink_is_rewritten_only_while_nobody_has_it_open() 
 }
 
 #[actix::test]
-async fn the_log_shrinks_after_a_long_reader_and_never_waits_for_it() {
+async fn write_ahead_log_shrinks_after_a_long_read_without_waiting_for_the_reader() {
     let folder = tempfile::tempdir().unwrap();
     let (path, log) = (folder.path().join("jobs.db"), folder.path().join("jobs.db-wal"));
     // With this timeout, the test would hang if the store waited for the reader.

@@ -131,7 +131,7 @@ async fn older_database_is_migrated_with_its_jobs() {
 }
 
 #[actix::test]
-async fn queue_changes_of_another_process_apply_on_commit() {
+async fn queue_changes_by_another_process_take_effect_as_soon_as_they_commit() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let [(one, _first), (other, _second)] =
@@ -329,7 +329,7 @@ async fn failed_transaction_changes_nothing_and_reports_cause() {
 /// The queue is bounded, every request gets a reply, and a lease operation is accepted even when
 /// the queue is full.
 #[actix::test]
-async fn full_queue_rejects_inserts_but_accepts_lease_operations() {
+async fn full_request_queue_rejects_inserts_but_accepts_lease_operations() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default());
     // Run the store on this thread, so that it handles no message until all have been sent.
@@ -550,7 +550,7 @@ async fn concurrent_callers_share_commits() {
 
 /// SQLite resets the write-ahead log after checkpointing 16 MB of it. These jobs write 60 MB.
 #[actix::test]
-async fn the_log_stays_short_through_a_hundred_thousand_jobs() {
+async fn write_ahead_log_stays_small_while_a_hundred_thousand_jobs_are_inserted() {
     const LOG_BYTES_MAX: u64 = 32 << 20;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");

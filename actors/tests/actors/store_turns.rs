@@ -32,7 +32,7 @@ async fn turns_that_change_nothing_write_nothing_to_the_log() {
 }
 
 #[actix::test]
-async fn a_timer_that_is_reset_leaves_no_row() {
+async fn resetting_a_timer_deletes_the_rows_of_the_old_timer() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     for n in 1..9 {
@@ -52,7 +52,7 @@ async fn a_timer_that_is_reset_leaves_no_row() {
 }
 
 #[actix::test]
-async fn turns_see_the_messages_in_the_inbox() {
+async fn turns_take_account_of_messages_that_are_still_in_the_inbox_table() {
     let t = Subject::sqlite();
     let [a] = register(&t.store, ["a"]).await;
     let file = Connection::open(t.path()).unwrap();
@@ -68,7 +68,7 @@ async fn turns_see_the_messages_in_the_inbox() {
 }
 
 #[actix::test]
-async fn a_turn_sends_a_notice_for_dependants_but_not_for_its_own_jobs() {
+async fn turn_nudges_its_node_for_unblocked_dependants_but_not_for_jobs_it_enqueues() {
     let folder = tempfile::tempdir().unwrap();
     let mut sqlite =
         SqliteStore::open(folder.path().join("db"), &SqliteOptions::default()).unwrap();

@@ -10,17 +10,17 @@ mod sqlite {
     meshwork_test_support::conformance_tests!(Subject::sqlite());
 
     #[test]
-    fn answers_as_the_model() {
+    fn store_gives_the_same_replies_as_the_model() {
         model::check(async |rule| Subject::sqlite_with(rule));
     }
 
     #[test]
-    fn hosts_actors_as_the_model_does() {
+    fn store_gives_the_same_replies_as_the_model_for_durable_actors() {
         model::check_actors(async |rule| Subject::sqlite_with(rule));
     }
 
     #[test]
-    fn answers_like_the_memory_store_under_limits() {
+    fn store_gives_the_same_replies_as_the_model_under_limits() {
         model::check_with_limits(
             async |rule| Subject::sqlite_with(rule),
             model::Parking::AsTheModel,

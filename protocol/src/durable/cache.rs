@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unused_states_are_evicted_by_count_size_and_age() {
+    fn eviction_by_count_size_or_age_removes_only_unused_states() {
         for (bytes, kept_max) in [(1, CACHED_STATES_MAX), (1 << 20, CACHED_BYTES_MAX >> 20)] {
             let (mut cache, now) = (Cache::new(1), Instant::ZERO);
             for n in 0..2 * kept_max {

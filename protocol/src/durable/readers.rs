@@ -118,7 +118,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
-    fn silent_peer_is_asked_again_until_the_timeout() {
+    fn peer_that_does_not_answer_is_asked_again_until_the_timeout() {
         let key = StateKey { tenant: Tenant::default_tenant(), key: "a/b".into() };
         let ask =
             |it: &mut Readers, ms| it.ask(at_ms(ms), 1, &key, vec![node("new"), node("old")]).len();

@@ -57,7 +57,7 @@ mod tests {
     use crate::id::{FencingToken, JobId};
 
     #[test]
-    fn second_audit_abandons_claim_unless_an_older_read_is_in_flight() {
+    fn second_audit_abandons_an_untracked_claim_unless_an_older_read_is_in_flight() {
         let claim = Claim { job: JobId::from_bytes([1; 16]), token: FencingToken(1) };
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
         for (reading_since, is_given_up) in [(None, true), (Some(3), true), (Some(1), false)] {

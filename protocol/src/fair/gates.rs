@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn awaited_priority_is_reported_once_the_gate_stays_open() {
+    fn priority_of_blocked_jobs_is_reported_once_their_gate_opens_and_stays_open() {
         let mut it = gates(TenantOptions::new().concurrency(1));
         let (a, one, any) = (tenant(0), handler("one"), handler("any"));
         it.enter(at_ms(0), &a, &one);
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn gate_table_is_bounded_and_evicts_busy_tenants_last() {
+    fn full_gate_table_evicts_idle_tenants_before_busy_ones() {
         let mut it = gates(TenantOptions::new().rate(2, SECOND));
         let (any, flood) = (handler("any"), tenant(0));
         it.enter(at_ms(0), &flood, &any);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn busiest_tenants_keep_their_rows_among_many_small_ones() {
+    fn busiest_tenants_stay_in_the_ledger_when_many_small_tenants_arrive() {
         let mut ledger = Ledger::default();
         ledger.add(&0, &busy(10_000_000));
         let mut names = 1..;

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn rejection_starts_after_a_window_of_long_waits_and_ends_with_a_short_wait() {
+    fn sustained_long_waits_reject_new_jobs_until_a_job_starts_in_time() {
         let mut it = overload();
         let (a, patient): (Tenant, Tenant) = ("a".parse().unwrap(), "patient".parse().unwrap());
         let ms = Duration::from_millis;
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_tenants_are_evicted_to_make_room() {
+    fn full_overload_table_evicts_tenants_that_have_started_no_job_recently() {
         let mut it = overload();
         for n in 0..2 * GATES_MAX as u64 {
             it.observe(at_ms(n), &Tenant::new(format!("t{n}")).unwrap(), Duration::from_secs(1));

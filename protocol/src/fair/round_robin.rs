@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn newcomer_runs_early_once_per_round() {
+    fn newly_active_tenant_runs_ahead_of_busy_tenants_once_per_round() {
         let mut round = RoundRobin::new(QUANTUM);
         for busy in ["a", "b", "c"] {
             round.ready(&busy, 1);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn debt_is_capped_and_does_not_delay_a_lone_tenant() {
+    fn lone_tenant_runs_at_once_even_with_the_maximum_debt() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&'a', 1);
         round.begin();
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn time_charged_outside_a_slice_is_owed_while_others_have_work() {
+    fn time_used_outside_a_slice_delays_the_tenant_while_others_have_work() {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&'a', 1);
         round.ready(&'b', 1);
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn newcomers_do_not_clear_debts() {
+    fn stream_of_new_tenants_does_not_clear_the_debt_of_a_busy_tenant() {
         let mut round = RoundRobin::new(QUANTUM);
         (0..3).for_each(|n| round.ready(&n, 1));
         let (mut got, mut last) = ([Duration::ZERO; 3], 2);
@@ -426,7 +426,7 @@ mod tests {
         }
 
         #[test]
-        fn exactly_the_tenants_with_work_get_slices(
+        fn time_slices_go_to_every_tenant_with_work_and_to_no_other(
             steps in prop::collection::vec((0usize..6, 1u64..2_000, any::<bool>()), 1..400),
         ) {
             let mut round = RoundRobin::new(QUANTUM);

@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn time_used_alone_is_not_owed_to_a_later_tenant() {
+    fn new_tenant_is_not_owed_the_time_that_another_used_before_it_arrived() {
         let (mut shares, a, b) = (Shares::default(), tenant("a"), tenant("b"));
         start(&mut shares, &a, 0..8);
         shares.advance(Instant::ZERO + ms(3_600_000));
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_tenants_are_bounded_and_then_forgotten() {
+    fn idle_tenants_are_forgotten_when_there_are_too_many_or_after_a_timeout() {
         let mut shares = Shares::default();
         for n in 0..2 * TENANTS_IDLE_MAX as u64 {
             start(&mut shares, &tenant(&format!("t{n}")), [n]);

@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_the_same_signal_poll_in_order() {
+    fn waits_for_the_same_signal_are_woken_in_the_order_they_were_reached() {
         for mut branches in [false, true].map(line) {
             for name in ["z", "a", "b"] {
                 assert_eq!(branches.wake_due(NOW, true).join(" "), name);
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_that_becomes_first_in_line_polls_before_suspension() {
+    fn wait_that_becomes_first_in_line_polls_before_the_flow_is_suspended() {
         let mut branches = line(true);
         assert_eq!(branches.advance(NOW), BranchAction::Idle);
         branches.remove(NOW, "z");
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_in_line_wake_at_their_deadline_or_when_the_head_stalls() {
+    fn later_waits_for_a_signal_wake_at_their_deadline_or_when_the_first_wait_stalls() {
         assert_eq!(line(true).wake_due(NOW + HOUR, false).join(" "), "a b z");
         let mut branches = line(true);
         assert_eq!(branches.wake_due(NOW, true).join(" "), "z");

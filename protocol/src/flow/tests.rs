@@ -44,7 +44,7 @@ fn notes(journal: &mut Journal) -> Option<StepRecord> {
 }
 
 #[test]
-fn stored_step_replays_once_and_only_as_the_same_kind() {
+fn stored_step_is_replayed_once_and_only_as_the_same_kind_of_step() {
     let sleep = StepRecord::new("nap".into(), 1, 0, None, Some(5));
     let it = &mut journal(vec![result("a", "1"), sleep]);
     assert_eq!(reach(it, "a", SLEEP), Err(StepError::OtherKind("a".into())));
@@ -55,7 +55,7 @@ fn stored_step_replays_once_and_only_as_the_same_kind() {
 }
 
 #[test]
-fn a_step_can_run_again_only_until_it_is_sent() {
+fn a_step_can_run_again_only_until_it_is_sent_to_the_store() {
     let it = &mut journal(Vec::new());
     assert_eq!(begin(it, "a"), Ok(StepLookup::New));
     assert_eq!(begin(it, "a"), Err(StepError::Duplicate("a".into())));
@@ -70,7 +70,7 @@ fn a_step_can_run_again_only_until_it_is_sent() {
 }
 
 #[test]
-fn limits_include_the_steps_of_earlier_attempts() {
+fn step_count_and_size_limits_include_the_steps_of_earlier_attempts() {
     let it = &mut journal((2..STEPS_MAX).map(|n| result(&n.to_string(), "1")).collect());
     assert_eq!((begin(it, "a"), begin(it, "b")), (Ok(StepLookup::New), Ok(StepLookup::New)));
     assert_eq!(begin(it, "c"), Err(StepError::TooMany("c".into())));
@@ -88,7 +88,7 @@ fn limits_include_the_steps_of_earlier_attempts() {
 }
 
 #[test]
-fn names_are_short_printable_text() {
+fn step_names_must_be_short_printable_text() {
     let (it, longest) = (&mut journal(Vec::new()), "n".repeat(STEP_NAME_BYTES_MAX));
     for name in ["", "a\0", "a\nb", &format!("{longest}n")] {
         assert_eq!(begin(it, name), Err(StepError::BadName(name.into())));
@@ -100,7 +100,7 @@ fn names_are_short_printable_text() {
 }
 
 #[test]
-fn the_earliest_sleep_suspends_the_job_once_no_other_step_can_proceed() {
+fn idle_flow_is_suspended_until_its_earliest_sleep_ends() {
     let (it, seconds) = (&mut journal(Vec::new()), Duration::from_secs);
     assert_eq!(
         (begin(it, "outer"), begin(it, "beside")),
@@ -120,7 +120,7 @@ fn the_earliest_sleep_suspends_the_job_once_no_other_step_can_proceed() {
 }
 
 #[test]
-fn results_are_replayed_in_their_noted_order_and_before_new_steps() {
+fn results_are_replayed_in_their_recorded_order_before_new_steps_run() {
     let notes = result("\u{1}notes 0", r#"[{"passed":"gone"},{"passed":"b"},{"passed":"a"}]"#);
     let it = &mut journal(vec![result("gone", "0"), result("a", "1"), result("b", "2"), notes]);
     for name in ["new", "a", "b"] {
@@ -132,7 +132,7 @@ fn results_are_replayed_in_their_noted_order_and_before_new_steps() {
 }
 
 #[test]
-fn a_handled_failure_is_forgotten_only_if_it_ends_an_attempt() {
+fn handled_step_failure_is_retried_only_if_the_handler_later_returns_it() {
     let it = &mut journal(Vec::new());
     assert_eq!(begin(it, "card"), Ok(StepLookup::New));
     it.fail("card", declined(), Origin::Unknown);
@@ -157,7 +157,7 @@ fn a_handled_failure_is_forgotten_only_if_it_ends_an_attempt() {
 }
 
 #[test]
-fn a_some_that_json_would_turn_into_none_is_an_error() {
+fn value_is_rejected_if_json_would_turn_its_some_into_none() {
     fn survives<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> bool {
         read_back(value, &serde_json::to_string(value).unwrap()).is_ok()
     }
@@ -167,7 +167,7 @@ fn a_some_that_json_would_turn_into_none_is_an_error() {
 }
 
 #[test]
-fn grace_period_ends_within_first_half_of_timeout() {
+fn suspension_is_delayed_only_within_the_first_half_of_the_attempt_timeout() {
     let (it, seconds) = (journal(Vec::new()).branches, Duration::from_secs);
     assert_eq!(it.idle_timeout(NOW + seconds(1), OutsideAwaits::Present, None), seconds(29));
     assert_eq!(

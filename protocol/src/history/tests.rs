@@ -46,7 +46,7 @@ impl Ring {
 }
 
 #[test]
-fn rollup_is_replaced_when_old_or_future_dated_but_not_by_a_late_write() {
+fn write_replaces_an_outdated_or_future_dated_rollup_but_not_a_more_recent_one() {
     let mut ring = Ring::default();
     for (times, succeeded) in [
         ([60, 60], 10),
@@ -70,7 +70,7 @@ fn rollup_is_replaced_when_old_or_future_dated_but_not_by_a_late_write() {
 }
 
 #[test]
-fn many_names_share_rows_and_every_attempt_is_counted() {
+fn every_attempt_is_counted_even_if_handlers_and_queues_share_overflow_rows() {
     let mut ring = Ring::default();
     for n in 0..300 {
         ring.add([60, 60], ["a", &format!("h{}", n.max(149)), &format!("q{n}")], 1);
@@ -88,7 +88,7 @@ fn many_names_share_rows_and_every_attempt_is_counted() {
 }
 
 #[test]
-fn only_a_lasting_rise_is_a_slowdown() {
+fn only_a_lasting_rise_in_run_time_is_reported_as_a_slowdown() {
     for (run_ms, since) in [
         ([100, 100, 100, 1_000, 0, 1_000], Some(3)),
         ([0, 0, 0, 0, 1_000, 1_000], Some(4)),
@@ -158,7 +158,7 @@ fn filtered_figures_are_exact_or_marked_unknown() {
 }
 
 #[test]
-fn an_interval_that_nobody_recorded_is_unknown() {
+fn interval_without_any_writes_is_reported_as_incomplete() {
     let point = &Ring::default().read(0, &HistoryFilter::default())["points"][0];
     assert_eq!(json!([point["complete"], point["due"]]), json!([false, null]));
 }
@@ -196,7 +196,7 @@ fn each_kind_of_mark_has_its_own_limit() {
 }
 
 #[test]
-fn handlers_are_summed_over_the_period_and_the_selected_queue() {
+fn handler_totals_cover_the_whole_period_but_only_the_selected_queue() {
     let mut ring = Ring::default();
     for (minute, names) in
         [(1, ["a", "g", "q"]), (2, ["b", "g", "q"]), (2, ["a", "g", "r"]), (3, ["a", "h", "q"])]

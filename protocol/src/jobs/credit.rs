@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn no_extra_credits_until_jobs_are_measured_as_short() {
+    fn no_extra_credits_are_granted_until_jobs_are_measured_to_be_short() {
         let mut line = CreditLine::new(4);
         line.observe_start(ms(1));
         assert_eq!(line.grant(0), 4, "nothing is known of jobs");
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn extra_credits_cover_one_start_commit_up_to_the_slot_count() {
+    fn extra_credits_grow_with_the_commit_time_of_a_start_up_to_the_slot_count() {
         let mut line = CreditLine::new(8);
         line.observe_service(ms(20));
         line.observe_start(ms(5));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn started_job_waits_three_job_durations_within_bounds() {
+    fn job_started_in_advance_waits_about_three_job_durations_for_a_slot() {
         for (service_ms, start_ms, wait_ms) in
             [(0, 0, 250), (1, 2, 250), (300, 6, 900), (300, 1, 250), (1_000, 100, 1_000)]
         {
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_wait_of_a_started_job_never_exceeds_a_second() {
+    fn job_started_in_advance_never_waits_more_than_a_second_for_a_slot() {
         let longest = ms(1_000);
         for seed in 0..500 {
             let mut rng = fastrand::Rng::with_seed(seed);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn long_jobs_after_a_batch_extend_the_wait_only_to_a_second() {
+    fn wait_for_a_slot_is_capped_at_a_second_when_batched_jobs_turn_out_to_be_long() {
         let mut line = measured(ms(100));
         line.observe_wait(ms(100));
         line.grant(8);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_is_granted_in_batches_until_jobs_arrive_without_waiting() {
+    fn credits_are_granted_in_batches_only_while_there_is_a_backlog() {
         let mut line = measured(ms(100));
         line.observe_wait(ms(100));
         assert_eq!(line.grant(8), 16);
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn long_jobs_and_idle_slots_are_not_batched() {
+    fn credits_are_not_batched_if_jobs_are_long_or_a_slot_is_idle() {
         for (service, in_hand) in [(ms(401), 8), (ms(100), 7)] {
             let mut line = measured(service);
             line.observe_wait(ms(60_000));
@@ -437,14 +437,14 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_half_a_second_of_work_and_at_least_two_rounds() {
+    fn claim_takes_half_a_second_of_work_but_at_least_two_jobs_per_slot() {
         let claims = [0, 50, 200, 1_000, 1_001].map(|n| measured(ms(n)).pace().claim);
         assert_eq!(claims, [JOBS_AHEAD_MAX, 80, 20, 16, 0]);
         assert_eq!(CreditLine::new(8).pace().claim, 8, "one round while nothing is measured");
     }
 
     #[test]
-    fn without_slots_nothing_is_granted() {
+    fn executor_without_slots_grants_no_credits() {
         let mut line = CreditLine::new(0);
         line.observe_start(ms(1));
         line.observe_service(ms(1));

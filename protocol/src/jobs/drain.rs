@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_deadline_applies_while_awaiting_handlers() {
+    fn second_shutdown_request_can_only_shorten_the_wait_for_handlers() {
         let mut it = waiting();
         begin(&mut it, 10, 5_000);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)), "a later one changes nothing");
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_to_other_phases_are_ignored() {
+    fn drain_ignores_replies_that_do_not_belong_to_its_current_phase() {
         let mut it = waiting();
         for late in
             [PhaseResult::Closed(vec![claim()]), PhaseResult::Released(9), PhaseResult::Retired(9)]

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn node_is_not_idle_until_other_leases_renew_or_end() {
+    fn node_is_not_idle_until_the_leases_of_other_nodes_are_renewed_or_have_ended() {
         let lease = |renewals: u64| {
             let owner = Owner { node: "a".parse().unwrap(), generation: Generation(1) };
             IdleReading { leases: [(owner, renewals)].into(), ..IdleReading::default() }

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn flooding_tenant_leaves_room_for_others_and_for_a_maximal_batch() {
+    fn flooding_tenant_leaves_insert_capacity_for_other_tenants() {
         let [a, b, c]: [Tenant; 3] = ["a", "b", "c"].map(|name| name.parse().unwrap());
         let mut it = Inserts::default();
         assert_eq!(flood(&mut it, &a), INSERTS_MAX / 2);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn byte_limit_applies_unless_nothing_is_in_flight() {
+    fn insert_can_exceed_the_byte_limit_only_if_no_other_insert_is_in_flight() {
         let tenant = "a".parse().unwrap();
         let mut it = Inserts::default();
         assert!(it.has_room_for(2 * INSERT_BYTES_MAX), "nothing else is there");

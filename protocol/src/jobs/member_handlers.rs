@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn member_handlers_are_known_once_their_digest_is_read() {
+    fn handlers_of_a_member_are_unknown_until_they_are_read_from_the_store() {
         let mut it = MemberHandlers::new(node("a"), handlers(&["x"]));
         assert!(it.runs(&node("a"), &job("x")) && !it.runs(&node("b"), &job("x")));
         let (xy, y) = (handlers(&["x", "y"]), handlers(&["y"]));

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn keyed_job_goes_to_a_capable_owner_and_unkeyed_job_stays_local() {
+    fn job_is_placed_by_its_routing_key_or_else_on_the_node_that_accepted_it() {
         let mut it = placement(1);
         assert_eq!(it.place(&keyed("k")), node("a"), "nobody is on the ring");
         assert!(!it.owns(&keyed("k")) && it.owns(&spec(1)));
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn job_without_a_local_handler_goes_to_a_random_capable_member() {
+    fn job_that_this_node_cannot_run_goes_to_a_random_member_that_can() {
         let mut it = placement(7);
         let archive = JobSpec { handler: handler("archive"), ..spec(1) };
         assert_eq!(it.place(&archive), node("a"), "there is nobody else");
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn leaving_node_places_jobs_on_capable_peers() {
+    fn leaving_node_places_new_jobs_on_peers_that_can_run_them() {
         let mut it = placement(1);
         it.set_ring(Arc::new(HashRing::from_members(["a", "b"].map(node), 8)));
         it.leave();
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn job_overload_does_not_reject_actor_messages() {
+    fn actor_messages_are_accepted_while_the_jobs_of_their_tenant_are_overloaded() {
         let overload = |_: &Tenant| Some(Duration::from_secs(2));
         for (name, is_hosted, is_admitted) in
             [("digest", true, true), ("archive", false, true), ("digest", false, false)]
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn inserts_in_flight_are_bounded_and_refused_batch_is_never_built() {
+    fn batch_that_exceeds_the_insert_bounds_is_refused_before_its_jobs_are_built() {
         let mut it = placement(1);
         let unbuilt = |n: usize| (0..n).map(|_| -> JobSpec { panic!("a refused job was built") });
         let refused = it.admit(unbuilt(INSERTS_MAX + 1), no_overload);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_containing_an_overloaded_tenants_job_is_refused() {
+    fn batch_is_refused_if_one_of_its_jobs_belongs_to_an_overloaded_tenant() {
         let mut it = placement(1);
         let (loud, waited): (Tenant, _) = ("loud".parse().unwrap(), Duration::from_secs(2));
         let overload = |tenant: &Tenant| (*tenant == loud).then_some(waited);

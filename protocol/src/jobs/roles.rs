@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_agrees_on_its_roles() {
+    fn nodes_with_the_same_handlers_agree_on_which_of_them_has_each_role() {
         assert_eq!(views("").map(|it| it.is_poller()), [true, false, false]);
         assert_eq!(views("b").map(|it| it.is_poller()), [true, true, false]);
         let last = Some(node("d"));

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_errors_name_the_invalid_setting() {
+    fn validation_accepts_the_defaults_and_names_any_setting_that_is_out_of_range() {
         assert_eq!(SwimConfig::default().validate(), Ok(()));
         let bad = SwimConfig { indirect_ping_count: 17, ..SwimConfig::default() };
         assert_eq!(

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn updates_are_ordered_by_death_then_fewest_sends_then_newest() {
+    fn deaths_are_sent_first_then_the_least_sent_updates_then_the_newest() {
         let mut queue = GossipQueue::default();
         queue.push(member("alive-1", MemberState::Alive));
         assert_eq!(datagram(&mut queue, None, 9).1, ["alive-1"]);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn update_is_sent_up_to_limit_and_never_to_its_subject() {
+    fn update_about_a_member_is_sent_only_to_others_and_a_limited_number_of_times() {
         let mut queue = GossipQueue::default();
         queue.push(member("a", MemberState::Alive));
         assert_eq!(datagram(&mut queue, Some("a"), 3).1, [""; 0]);
@@ -265,7 +265,7 @@ mod tests {
         /// updates about living members get their share of the space. The load report, which is
         /// written earlier, is kept.
         #[test]
-        fn each_class_has_its_share_of_every_datagram(
+        fn every_datagram_has_space_for_updates_about_both_dead_and_living_members(
             members in prop::collection::vec(any_member(), 0..40)
         ) {
             let mut queue = GossipQueue::default();

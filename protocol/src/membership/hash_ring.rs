@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_match_fraction_of_owned_keys() {
+    fn reported_share_of_each_member_matches_the_fraction_of_keys_it_owns() {
         let ring = HashRing::from_members(["a", "b", "c"].map(|id| NodeId::new(id).unwrap()), 2);
         for (member, share) in ring.members().iter().zip(ring.shares()) {
             let owned =
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn three_nodes_share_3000_keys_within_700_and_1300_each() {
+    fn three_members_each_own_between_700_and_1300_of_3000_keys() {
         let ring = HashRing::from_members(workers(3), VIRTUAL_NODES);
         let shares: Vec<usize> = shares(&ring, &keys(3_000)).into_values().collect();
         assert_eq!(shares.len(), 3);
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_is_the_same_on_every_node_and_in_every_version() {
+    fn routing_key_has_the_same_owner_on_every_node_and_in_every_version() {
         let ring = HashRing::from_members(workers(3), VIRTUAL_NODES);
         let owners: Vec<&str> =
             ["a", "b", "c", "user:42", ""].map(|key| ring.owner_of(key).unwrap().as_str()).into();
@@ -537,14 +537,14 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_points_is_bounded() {
+    fn number_of_virtual_nodes_is_clamped_to_the_allowed_range() {
         assert_eq!(HashRing::new(0).virtual_nodes(), 1);
         assert_eq!(HashRing::new(u32::MAX).virtual_nodes(), VIRTUAL_NODES_MAX);
     }
 
     /// The points are built by hand, because real 64-bit hashes would not collide in a test.
     #[test]
-    fn coinciding_points_belong_to_the_smaller_id() {
+    fn member_with_the_smaller_id_wins_when_ring_points_collide() {
         let points = |points: &[(u64, MemberIndex)]| {
             let (hashes, owners) = points.iter().copied().unzip();
             Points::new(hashes, owners)
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn lookup_distinguishes_points_in_one_index_entry() {
+    fn lookup_distinguishes_ring_points_whose_hashes_have_the_same_high_bits() {
         let hashes: Vec<u64> = (0..1_000).map(|i| i << 32).collect();
         let points = Points::new(hashes.clone(), vec![0; 1_000]);
         assert_eq!(points.first[..2], [0, 1_000]);
@@ -657,7 +657,7 @@ mod tests {
         }
 
         #[test]
-        fn equal_members_make_equal_rings(
+        fn rings_with_the_same_members_are_equal_regardless_of_join_order(
             (ids, order) in node_ids(1..10).prop_flat_map(|ids| (Just(ids.clone()), Just(ids).prop_shuffle())),
             churn in prop::collection::vec((any::<prop::sample::Index>(), any::<bool>()), 0..20),
             virtual_nodes in 1_u32..40,

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn unmeasured_member_uses_combined_estimate() {
+    fn timeout_of_an_unmeasured_member_uses_the_estimate_over_all_members() {
         let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let mut trips = RoundTrips::default();
         assert_eq!(trips.timeout(&a), None);

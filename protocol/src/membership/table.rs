@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_has_its_event_and_epochs_grow_by_one() {
+    fn each_visible_change_produces_the_matching_event_with_the_next_epoch() {
         use MemberState::{Alive, Dead, Left, Suspect};
         let mut table = RecordTable::default();
         let steps = [
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_drops_its_oldest_tombstone_and_never_a_present_member() {
+    fn full_table_evicts_its_oldest_tombstone_but_never_a_living_member() {
         let mut table = RecordTable::default();
         for i in 0..MEMBERS_MAX as u64 {
             let state = if i % 2 == 0 { MemberState::Dead } else { MemberState::Alive };

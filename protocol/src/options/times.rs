@@ -212,7 +212,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn written_values_read_back(ms in 0..=DURATION_MS_MAX, unit in 0..5_usize, time in 0..=TIME_MS_MAX) {
+        fn durations_and_timestamps_round_trip_through_text(ms in 0..=DURATION_MS_MAX, unit in 0..5_usize, time in 0..=TIME_MS_MAX) {
             let ms = ms - ms % UNITS[unit].1;
             prop_assert_eq!(parse_duration(&write_duration(ms)), Some(ms));
             prop_assert_eq!(parse_time(&write_time(time)), Some(time));

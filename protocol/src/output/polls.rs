@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_jobs_are_read_only_after_a_write_and_within_one_interval() {
+    fn idle_job_is_not_polled_until_it_changes_and_then_within_one_interval() {
         for jobs in [1, 2, 129, 1_000, 3_000] {
             let mut world = World::idle(jobs);
             assert_eq!(world.run(ACTIVE_FOR), (vec![], 0));
@@ -199,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn an_active_job_is_polled_without_the_idle_ones() {
+    fn polling_an_active_job_does_not_poll_the_idle_jobs() {
         let mut world = World::idle(1_000);
         world.schedule.hurry(world.now, job(7));
         assert_eq!(world.run(Duration::from_secs(1)), (vec![job(7); 5], 0));
     }
 
     #[test]
-    fn poll_interval_starts_when_a_slow_iteration_ends() {
+    fn next_poll_interval_starts_only_when_a_slow_poll_has_ended() {
         let World { mut schedule, now, .. } = World::idle(5_000);
         let began = now + POLL_INTERVALS.1;
         (0..4_000).for_each(|n| schedule.activate(began, job(n)));

@@ -58,7 +58,7 @@ fn attempt(log: &mut Vec<OutputChunk>, runs: (u32, u32), steps: &str, script: &s
 }
 
 #[test]
-fn later_attempt_replaces_only_the_items_of_code_that_reruns() {
+fn later_attempt_replaces_only_the_output_of_code_that_runs_again() {
     for (runs, steps, script, appended) in [
         ((1, 1), "a b", ":0 :3 :5 :6 .", ":6"),
         ((1, 1), "a", ":0 :3 b b:7 b b:8", "b<4 b:7 b<7 b:8"),
@@ -77,7 +77,7 @@ fn later_attempt_replaces_only_the_items_of_code_that_reruns() {
 }
 
 #[test]
-fn next_attempt_always_resets_the_items_of_an_unfinished_step() {
+fn next_attempt_always_withdraws_the_output_of_an_unfinished_step() {
     for (script, appended) in [
         (":0 :3 b b:7 .", "b<2 b:7"),
         (":0 :3 c c:7 .", "b<2 c:7"),
@@ -91,7 +91,7 @@ fn next_attempt_always_resets_the_items_of_an_unfinished_step() {
 }
 
 #[test]
-fn an_unconfirmed_chunk_is_repeated_unchanged() {
+fn output_chunk_is_resent_unchanged_until_the_store_confirms_it() {
     let mut writer = OutputWriter::new(1, 1);
     writer.emit(None, to_raw_value(&1).unwrap()).unwrap();
     let first = writer.chunk();
@@ -102,7 +102,7 @@ fn an_unconfirmed_chunk_is_repeated_unchanged() {
 }
 
 #[test]
-fn output_limit_resets_only_when_the_flow_continues() {
+fn output_size_limit_resets_only_when_the_flow_continues_in_a_new_run() {
     let item = |bytes: usize| to_raw_value(&"x".repeat(bytes - 2)).unwrap();
     let (mut writer, mut log) = (OutputWriter::new(1, 1), Vec::new());
     assert_eq!(

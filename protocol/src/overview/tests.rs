@@ -85,7 +85,7 @@ fn numbers_and_durations_are_formatted_readably() {
 }
 
 #[test]
-fn cells_cover_every_sequence_number_once() {
+fn sample_cells_cover_every_sequence_number_exactly_once() {
     for all in [0..=0, 1..=1, 5..=90, 1..=10_000_000, 1 << 62..=i64::MAX as u64] {
         let cells = cells(&all, &[7..=7, 50..=60], 100);
         let size = all.end() - all.start() + 1;
@@ -96,7 +96,7 @@ fn cells_cover_every_sequence_number_once() {
 }
 
 #[test]
-fn estimates_among_ten_million_jobs_are_close() {
+fn sampled_estimates_among_ten_million_jobs_are_within_ten_percent() {
     let (all, max) = (1..=10_000_000, CensusBudget::default().samples);
     // Each case gives the first job's sequence number, the number of jobs, and the gap between
     // their sequence numbers.
@@ -118,7 +118,7 @@ fn estimates_among_ten_million_jobs_are_close() {
 }
 
 #[test]
-fn landmarks_bound_the_recent_jobs_tightly() {
+fn estimated_range_of_recent_jobs_is_at_most_about_a_quarter_too_large() {
     let all = 1..=10_000_000;
     assert!(landmarks(&all).len() < 80);
     for jobs in [1, 2, 600, 123_456, 10_000_000] {
@@ -160,7 +160,7 @@ fn count(sizes: &[u64]) -> (u64, CensusFindings) {
 }
 
 #[test]
-fn a_count_keeps_to_its_budget_and_counts_small_queues_exactly() {
+fn census_counts_small_queues_exactly_without_exceeding_its_read_budget() {
     let mixed = [vec![10_000_000, 4_999], vec![3; 990]].concat();
     for sizes in [vec![10_000_000], vec![10_000; 1_000], vec![500_000; 20], mixed] {
         let (rows, found) = count(&sizes);
@@ -173,7 +173,7 @@ fn a_count_keeps_to_its_budget_and_counts_small_queues_exactly() {
 }
 
 #[test]
-fn a_census_lasts_in_proportion_to_its_cost() {
+fn census_stays_valid_in_proportion_to_the_time_that_counting_took() {
     let lifetime = |took_ms, cost_max_ms| {
         let findings = CensusFindings {
             cost_max: Duration::from_millis(cost_max_ms),
@@ -194,7 +194,7 @@ fn a_census_lasts_in_proportion_to_its_cost() {
 }
 
 #[test]
-fn forced_counts_are_rate_limited() {
+fn recounts_that_changes_force_before_a_census_expires_are_rate_limited() {
     let mut forced = ForcedCounts::default();
     // Simulates one change per second for a minute, and returns the seconds at which a change
     // forced a new count.
@@ -209,7 +209,7 @@ fn forced_counts_are_rate_limited() {
 }
 
 #[test]
-fn forced_count_burst_is_independent_of_census_lifetime() {
+fn number_of_recounts_allowed_in_a_row_does_not_depend_on_the_census_lifetime() {
     for seed in 0..200 {
         let (mut rng, mut forced) = (fastrand::Rng::with_seed(seed), ForcedCounts::default());
         let admitted = (0..30).filter(|step| {
@@ -221,7 +221,7 @@ fn forced_count_burst_is_independent_of_census_lifetime() {
 }
 
 #[test]
-fn a_count_is_claimed_if_the_census_has_expired_and_nobody_is_counting() {
+fn node_starts_counting_if_the_census_has_expired_and_no_other_node_is_counting() {
     let census = Census { counted_ms: NOW_MS, expires_ms: NOW_MS + 2_000, ..Census::default() };
     let claims = |now_ms, claimed_until_ms, census| {
         claim(&CensusRow { now_ms, claimed_until_ms, ..CensusRow::default() }, census).is_some()
@@ -236,7 +236,7 @@ fn a_count_is_claimed_if_the_census_has_expired_and_nobody_is_counting() {
 }
 
 #[test]
-fn labels_are_bounded_and_stay_with_their_queues() {
+fn queues_keep_their_limited_metrics_labels_from_one_census_to_the_next() {
     let census = |due: &dyn Fn(u64) -> u64, previous: &[QueueName]| {
         let mut queues: Vec<_> = (0..1_100).map(|n| queue(&format!("q{n:04}"), due(n))).collect();
         queues[500].paused_ms = Some(NOW_MS);
@@ -283,7 +283,7 @@ fn paused_queue_needs_attention_only_with_a_backlog() {
 }
 
 #[test]
-fn a_node_is_failing_only_if_others_are_not() {
+fn node_is_reported_as_failing_only_if_other_nodes_mostly_succeed() {
     let bad = |name| NodeStatus {
         last_error: Some("mail: disk full\nat x".into()),
         ..node(name, 0.1, 1.9)
@@ -334,7 +334,7 @@ fn a_node_is_failing_only_if_others_are_not() {
 }
 
 #[test]
-fn a_quarantine_quotes_only_an_error_of_its_handlers() {
+fn quarantine_warning_quotes_an_error_only_if_it_came_from_a_quarantined_handler() {
     for (scope, error, is_quoted) in [
         ("mail", "mail: disk full", true),
         ("mail (tenant acme)", "mail: disk full", true),
@@ -370,7 +370,7 @@ fn crashed_node_stays_listed_for_a_while_after_its_lease_ends() {
 }
 
 #[test]
-fn a_crash_that_only_the_store_knows_is_listed() {
+fn crashed_node_is_listed_even_if_only_the_store_knows_of_the_crash() {
     let members = [("left".parse().unwrap(), (MemberState::Left, None))].into();
     let crashed = ["back", "gone", "left"].map(|name| name.parse().unwrap()).into();
     let facts = Facts { crashed, ..facts(vec![node("back", 0.0, 0.0)], 0) };
@@ -429,7 +429,7 @@ fn a_store_in_trouble_needs_attention() {
 }
 
 #[test]
-fn a_schedule_is_missed_until_it_runs_again() {
+fn schedule_that_skipped_a_tick_is_reported_until_it_runs_again() {
     let missed = |overdue: Option<u64>, skipped: Option<u64>, run: Option<u64>| {
         let [overdue_ms, last_skipped_ms, last_run_ms] =
             [overdue, skipped, run].map(|it| it.map(|minutes| NOW_MS - minutes * MINUTE_MS));
@@ -450,7 +450,7 @@ fn a_schedule_is_missed_until_it_runs_again() {
 }
 
 #[test]
-fn an_outage_dates_from_the_first_unanswered_renewal() {
+fn reported_store_outage_starts_at_the_first_unanswered_lease_renewal() {
     let facts = Facts { error: Some("down".into()), ..facts(vec![node("a", 0.0, 0.0)], 0) };
     let view = Viewpoint { unanswered_ms: MINUTE_MS, ..Viewpoint::default() };
     let item = &compose(&facts, &view).attention[0];
@@ -458,7 +458,7 @@ fn an_outage_dates_from_the_first_unanswered_renewal() {
 }
 
 #[test]
-fn unlinked_nodes_are_named_on_both_sides_and_need_no_attention() {
+fn unlinked_nodes_list_each_other_without_raising_an_attention_item() {
     let overview = |unlinked: &str, term_s| {
         let with_term = |name, seconds| NodeStatus {
             lease_term: Some(Duration::from_secs(seconds)),
@@ -518,7 +518,7 @@ fn a_queue_that_was_just_resumed_is_not_stalled() {
 }
 
 #[test]
-fn serial_key_is_not_blocked_while_its_first_job_changes() {
+fn serial_key_is_reported_as_blocked_only_if_its_first_job_stays_the_same() {
     let mut blockers = Vec::new();
     for (counted_ms, front, items) in [(0, 1, 0), (30_000, 2, 0), (49_999, 2, 0), (50_000, 2, 1)] {
         let item = Attention::new(AttentionKind::BlockedKey, Urgency::Warning, String::new());

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn only_stalled_rows_are_suspected() {
+    fn only_heartbeats_that_stalled_for_the_grace_period_are_reported() {
         let rows = [AtomicU64::new(1), AtomicU64::new(1), AtomicU64::new(NO_BEAT)];
         let mut beats = HeartbeatMonitor::new(3, Duration::from_millis(300));
         assert_eq!(suspects(&mut beats, 1_000, &rows), [0_usize; 0]);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn stalled_row_is_suspected_again_after_each_grace_period() {
+    fn stalled_heartbeat_is_reported_again_after_each_grace_period() {
         let rows = [AtomicU64::new(7)];
         let mut beats = HeartbeatMonitor::new(1, Duration::from_millis(300));
         assert_eq!(suspects(&mut beats, 0, &rows), [0_usize; 0]);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn new_holder_restarts_grace_period() {
+    fn grace_period_restarts_when_a_new_process_takes_over_a_heartbeat_row() {
         let rows = [AtomicU64::new(7)];
         let mut beats = HeartbeatMonitor::new(1, Duration::from_millis(300));
         assert_eq!(suspects(&mut beats, 0, &rows), [0_usize; 0]);

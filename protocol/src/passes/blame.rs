@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn death_while_running_other_passes_never_poisons() {
+    fn pass_is_never_poisoned_by_crashes_during_which_other_passes_also_ran() {
         let (free, alone) = (SlotWord::UNUSED, SlotWord::UNUSED.alone());
         for attempts in 2..=PASS_ATTEMPTS_MAX {
             assert_eq!(
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_pass_of_a_slot_inherits_no_suspicion() {
+    fn next_pass_in_a_slot_does_not_inherit_the_crash_flags_of_the_previous_one() {
         let suspect = SlotWord::UNUSED.alone().ready().unwrap().spared();
         let next = suspect.freed().unwrap().ready().unwrap();
         assert_eq!((next.runs_alone(), next.charged()), (false, 1));

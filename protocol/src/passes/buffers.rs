@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_grows_with_the_arguments() {
+    fn buffer_reservation_grows_with_the_size_of_the_arguments() {
         let pages = |bytes| {
             let reservation = BufferReservation::for_arguments(bytes);
             (reservation.argument_bytes() / PAGE_BYTES, reservation.result_bytes() / PAGE_BYTES)

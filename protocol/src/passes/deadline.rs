@@ -152,12 +152,12 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_is_overdue_in_the_first_round_after_its_limit() {
+    fn pass_becomes_overdue_at_the_first_check_after_its_time_limit() {
         assert_eq!(overdue_at(10, 10, &[50, 100, 130, 150, 200]), Some(150));
     }
 
     #[test]
-    fn process_pause_never_counts_against_the_deadline() {
+    fn time_while_the_process_is_suspended_does_not_count_towards_the_deadline() {
         let rounds = [50, 30_000, 30_050, 30_100, 30_150, 30_200];
         assert_eq!(overdue_at(10, 10, &rounds), Some(30_100));
         assert_eq!(overdue_at(60, 60, &rounds), Some(30_150));
@@ -166,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_expires_even_if_every_round_is_late() {
+    fn deadline_expires_even_if_every_check_runs_late() {
         assert_eq!(overdue_at(0, 0, &[1_000, 2_000, 3_000, 4_000, 5_000]), Some(4_000));
     }
 
     #[test]
-    fn only_a_disposable_process_is_killed() {
+    fn overdue_pass_kills_its_process_only_if_the_process_is_disposable() {
         for is_disposable in [false, true] {
             let mut clock = RunClock::new(at(0));
             clock.tick(at(150));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_limit_sets_no_flag() {
+    fn maximum_time_limit_does_not_overflow_into_the_overdue_flags() {
         let (mut clock, endless) = (RunClock::new(at(0)), Deadline::at(at(1) + Duration::MAX));
         clock.tick(at(30_000));
         assert!(!endless.is_overdue());

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_always_gives_the_same_id() {
+    fn closure_name_always_hashes_to_the_same_id() {
         assert_eq!(ClosureId::of_name("resize"), ClosureId::of_name("resize"));
         assert_eq!(ClosureId::of_name("").to_string(), "0x38d394c2");
     }

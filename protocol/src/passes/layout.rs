@@ -820,12 +820,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn random_bytes_are_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..256), size: u64) {
+        fn random_bytes_are_rejected_as_a_header(bytes in proptest::collection::vec(any::<u8>(), 0..256), size: u64) {
             prop_assert!(Header::from_bytes(&bytes, size).is_err());
         }
 
         #[test]
-        fn sections_of_any_layout_follow_each_other(
+        fn file_sections_are_in_order_for_every_geometry(
             clients in 1u32..=256, doublings in 0u32..=6, workers in 1u32..=16, pages in 0u32..=127,
         ) {
             let geometry = Geometry {

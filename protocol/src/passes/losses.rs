@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn take_returns_each_names_total_once() {
+    fn take_returns_the_total_dropped_replies_of_a_client_only_once() {
         let table: [AtomicU64; 2] = Default::default();
         for (name, count) in [("a", 1), ("", 5), ("b", u64::MAX), ("a", 2), ("c", 0)] {
             record(&table, name, count);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_keeps_the_newest_name() {
+    fn full_table_replaces_an_old_record_to_store_a_new_client_name() {
         let table: [AtomicU64; 2] = Default::default();
         for name in ["a", "b", "c"] {
             record(&table, name, 1);

@@ -287,13 +287,13 @@ mod tests {
     }
 
     #[test]
-    fn spin_never_sleeps_immediately_and_spin_always_keeps_polling() {
+    fn never_policy_sleeps_immediately_while_always_policy_keeps_polling() {
         assert_eq!(AdaptiveSpin::new(Spin::Never).found_nothing(at(0)), IdleAction::Sleep);
         assert_eq!(polls_before_sleep(&mut AdaptiveSpin::new(Spin::Always), 1), 1_000_000);
     }
 
     #[test]
-    fn adaptive_spin_lasts_for_the_wake_up_latency() {
+    fn adaptive_policy_spins_for_as_long_as_a_wake_up_would_take() {
         // The clock is first read at the 64th poll, and the spin is timed from there.
         assert_eq!(polls_before_sleep(&mut AdaptiveSpin::new(Spin::Adaptive), 1), 127);
     }
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn pause_grows_with_streak_of_polled_passes_and_decays_within_nine_polls() {
+    fn long_worker_pause_for_a_polling_client_shrinks_away_within_nine_empty_polls() {
         let mut spinning = AdaptiveSpin::new(Spin::Always);
         (0..9_999).for_each(|_| spinning.found(at(0)));
         assert_eq!(spinning.found_nothing(at(0)), IdleAction::Poll { pauses: WORKER_PAUSES });
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn exhausted_budget_makes_inline_polling_rare_until_it_succeeds() {
+    fn inline_polling_becomes_rare_after_repeated_misses_until_it_finds_a_reply() {
         let mut budget = InlinePollBudget::default();
         for _ in 0..BUDGET {
             assert!(budget.is_worth_it());

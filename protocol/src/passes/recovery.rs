@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn full_scan_probes_workers_then_rehints_then_reclaims_clients() {
+    fn full_scan_checks_workers_then_repairs_the_hint_rings_then_checks_clients() {
         let (directory, mut recovery) = observer();
         assert_eq!(handle(&mut recovery, 0, Input::FullScan), [Effect::CheckFile]);
         directory.join_worker(1, 10, "w");
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeat_check_probes_only_stalled_rows() {
+    fn heartbeat_check_tests_only_the_locks_of_stalled_workers_and_clients() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "still");
         directory.join_worker(1, 10, "beats");
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn process_exit_probes_only_its_own_rows() {
+    fn when_a_process_exits_only_its_own_workers_and_clients_are_checked() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
         directory.join_worker(1, 11, "b");
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_are_reported_after_dead_workers_are_reclaimed() {
+    fn dead_worker_is_reported_as_lost_after_its_passes_are_reclaimed() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
         assert_eq!(handle(&mut recovery, 0, Input::CheckHeartbeats), [Effect::Joined("a")]);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn reused_row_reports_one_loss_and_one_join() {
+    fn replacing_a_worker_between_two_checks_reports_one_loss_and_one_join() {
         let (directory, mut recovery) = observer();
         directory.join_worker(0, 10, "a");
         assert_eq!(handle(&mut recovery, 0, Input::CheckHeartbeats), [Effect::Joined("a")]);
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn each_abandoned_run_is_reported_once() {
+    fn pass_that_keeps_running_past_its_deadline_is_reported_once() {
         let (directory, mut recovery) = observer();
         directory.names.borrow_mut()[1] = "slow";
         let expire = |ms, is_disposable| {
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn client_retention_overrides_watchdog_default() {
+    fn reply_retention_set_by_a_client_overrides_the_watchdog_default() {
         let (directory, mut recovery) = observer();
         directory.join(2, 11);
         directory.join(3, 12);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_workers_pass_is_ready_again_with_the_next_attempt() {
+    fn requeueing_a_claimed_pass_makes_it_ready_with_the_next_attempt_number() {
         let claimed = SlotWord::UNUSED.ready().unwrap().claimed(W).unwrap();
         let again = claimed.requeued().unwrap();
         assert_eq!(format!("{again:?}"), "READY(1, 1)");
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn out_of_range_worker_index_cannot_claim() {
+    fn worker_with_an_out_of_range_index_cannot_claim_a_slot() {
         let ready = SlotWord::UNUSED.ready().unwrap();
         assert_eq!(ready.claimed(WorkerIndex(1 << WORKER_BITS)), None);
         assert!(ready.claimed(WorkerIndex((1 << WORKER_BITS) - 1)).is_some());

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn client_prefers_same_name_range_then_empty_then_any_other() {
+    fn new_client_prefers_slots_left_under_its_name_then_unused_ones_then_any() {
         let ranges = [Some("b"), None, Some("a")];
         assert_eq!(choose("a", &ranges), Some((RangeChoice::SameName, 2)));
         assert_eq!(choose("c", &ranges), Some((RangeChoice::Clean, 1)));
@@ -106,13 +106,13 @@ mod tests {
     }
 
     #[test]
-    fn unnamed_client_has_no_successor() {
+    fn replies_of_an_unnamed_client_are_never_inherited() {
         assert_eq!(choose("", &[Some(""), None]), Some((RangeChoice::Clean, 1)));
         assert_eq!(choose("", &[Some("")]), Some((RangeChoice::OtherName, 0)));
     }
 
     #[test]
-    fn a_long_retention_protects_a_range_until_it_expires() {
+    fn slots_of_a_dead_client_are_not_taken_until_its_long_retention_expires() {
         let at = |seconds: u64| Instant::from_micros(seconds * 1_000_000);
         let rank = |is_named, left: Option<u64>, retention: Option<u64>| {
             let retention = retention.map(Duration::from_secs);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_disowned_only_when_another_name_takes_the_range() {
+    fn old_replies_are_dropped_only_when_a_differently_named_client_takes_the_slots() {
         assert_eq!(RangeChoice::ALL.map(RangeChoice::disowns), [false, false, true]);
     }
 }

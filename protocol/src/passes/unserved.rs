@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn pass_without_worker_is_returned_after_timeout() {
+    fn pass_that_no_worker_can_run_is_returned_to_its_client_after_the_timeout() {
         let mut unserved = UnservedPasses::new(AFTER);
         let waiting = [(pass(0, 1), RESIZE), (pass(1, 1), ENCODE)];
         let check = |unserved: &mut UnservedPasses, us| {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn worker_present_at_one_check_resets_the_timer() {
+    fn no_worker_timeout_restarts_if_any_check_finds_a_worker() {
         let mut unserved = UnservedPasses::new(AFTER);
         let waiting = [(pass(0, 1), RESIZE)];
         assert_eq!(unserved.check(at(0), waiting, |_| false, |_| false), []);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn reused_slot_starts_a_new_timer() {
+    fn no_worker_timeout_restarts_for_a_new_pass_in_the_same_slot() {
         let mut unserved = UnservedPasses::new(AFTER);
         assert_eq!(unserved.check(at(0), [(pass(0, 1), RESIZE)], |_| false, |_| false), []);
         assert_eq!(unserved.check(at(100), [(pass(0, 2), RESIZE)], |_| false, |_| false), []);

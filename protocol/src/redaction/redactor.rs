@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn field_is_redacted_despite_case_escapes_duplicates_or_nesting() {
+    fn letter_case_json_escapes_duplicate_keys_and_nesting_do_not_bypass_redaction() {
         let deep = format!("{}{{\"pin\":1}}{}", "[".repeat(200), "]".repeat(200));
         for (json, expected, is_hidden) in [
             (r#"[{"a":{"PIN":[1]}},2]"#, r#"[{"a":{"PIN":"[redacted]"}},2]"#, true),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_preview_is_shown_only_without_rules() {
+    fn truncated_argument_preview_is_shown_only_if_there_are_no_redaction_rules() {
         struct Preview(Option<String>);
 
         impl Redact for Preview {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn child_result_uses_its_handlers_rules_and_is_hidden_if_handler_is_unknown() {
+    fn child_result_is_redacted_according_to_its_handler_or_hidden_if_that_is_unknown() {
         let (by_field, mut by_handler) = (hiding_pins(), Redaction::default());
         by_handler.add(|owner, part, value| {
             if owner == "secret" && part == DataKind::Result {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_field_that_is_always_shown_may_be_searched() {
+    fn field_is_searchable_only_if_no_redaction_rule_can_hide_it() {
         let mut rules = hiding_pins();
         assert_eq!(
             ["PIN", "order"].map(|it| rules.may_hide(DataKind::Metadata, it)),

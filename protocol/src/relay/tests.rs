@@ -57,7 +57,7 @@ fn each_payload_is_delivered_in_order_or_returned_but_never_both() {
 }
 
 #[test]
-fn idle_node_polls_only_with_unlinked_peers_and_without_notifications() {
+fn idle_node_polls_for_parcels_only_if_it_has_unlinked_peers_and_no_notifications() {
     for (has_unlinked, is_listening) in [(false, false), (false, true), (true, true), (true, false)]
     {
         let mut a = end("a", false);
@@ -69,7 +69,7 @@ fn idle_node_polls_only_with_unlinked_peers_and_without_notifications() {
 }
 
 #[test]
-fn unknown_node_gets_only_replies() {
+fn payload_is_sent_to_an_unknown_node_only_after_that_node_has_sent_one() {
     let (mut a, mut b, mut table) = (end("a", true), end("b", false), JobTable::default());
     b.handle(at_ms(0), payload("a", false, vec![0]));
     assert_eq!(run(&mut b, &mut table, 0), [Effect::Unreachable(node("a"), SERVICE, vec![0])]);
@@ -83,7 +83,7 @@ fn unknown_node_gets_only_replies() {
 }
 
 #[test]
-fn parcels_are_announced_after_their_commit() {
+fn receiver_is_notified_of_parcels_only_after_they_are_committed() {
     for is_listening in [false, true] {
         let mut a = end("a", false);
         a.handle(at_ms(0), Input::Listening(is_listening));
@@ -96,7 +96,7 @@ fn parcels_are_announced_after_their_commit() {
 }
 
 #[test]
-fn failed_swap_is_reported_and_not_repeated() {
+fn failed_write_of_parcels_is_reported_as_a_loss_and_not_retried() {
     let mut a = end("a", true);
     a.handle(at_ms(0), payload("b", true, vec![1]));
     assert!(matches!(a.poll_effect(), Some(Effect::Swap(_))));
@@ -105,7 +105,7 @@ fn failed_swap_is_reported_and_not_repeated() {
 }
 
 #[test]
-fn sparse_hints_are_sent_at_once_and_floods_are_batched() {
+fn occasional_hints_are_sent_at_once_and_frequent_hints_are_batched() {
     for (gap_ms, at_once, expected) in [(4, 1, 250..=250), (1, 50, 100..=104)] {
         let (mut it, mut requests) = (Notifier::new(node("a")), 0);
         for ms in (1_000..2_000).step_by(gap_ms) {
@@ -118,7 +118,7 @@ fn sparse_hints_are_sent_at_once_and_floods_are_batched() {
 }
 
 #[test]
-fn hints_of_one_kind_merge_and_round_trip_through_text() {
+fn hints_of_the_same_kind_merge_into_one_that_survives_encoding_as_text() {
     let (mut it, jobs) = (Notifier::new(node("a")), vec![spec(1).id, spec(2).id]);
     let nudges = [(1, 0), (i16::MIN, 0), (2, 90), (3, 0), (0, 50)];
     for (priority, ms) in nudges {

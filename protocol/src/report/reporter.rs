@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_with_only_sleeping_flows_counts_as_moving_but_has_no_rates() {
+    fn queue_whose_flows_only_sleep_is_reported_as_making_progress_without_rates() {
         let (mut node, mut observed) = (Node::new(), Observed::default());
         observed.attempts.moved(None);
         let report = node.observe(observed).unwrap();
@@ -222,14 +222,14 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_right_from_the_first_second_and_stay_fresh() {
+    fn busy_node_reports_correct_rates_from_its_first_second_onwards() {
         let seconds = (0..5).chain((5..=200).step_by(5));
         let expected = seconds.map(|s: u64| (s, 10 * s.min(60), 1_000 * s.min(60)));
         assert_eq!(Node::new().run(10, 200), expected.collect::<Vec<_>>());
     }
 
     #[test]
-    fn rates_fall_to_zero_within_a_minute_and_then_writes_stop() {
+    fn node_that_becomes_idle_stops_reporting_once_its_rates_have_fallen_to_zero() {
         let mut node = Node::new();
         node.run(10, 100);
         let falling = (1..12).map(|n| (100 + 5 * n, 600 - 50 * n, 60_000)).chain([(160, 0, 0)]);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_repeated_for_a_new_lease_and_after_any_failed_write() {
+    fn unchanged_report_is_written_again_after_a_new_lease_or_a_failed_write() {
         let mut node = Node::new();
         let idle = || Observed { generation: Generation(2), ..Observed::default() };
         let first = node.observe(Observed::default());

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_poll_in_rotation() {
+    fn nodes_take_turns_polling_for_changed_schedules() {
         let every = |step: u64| (1..=60_000 / step).map(|n| n * step).collect::<Vec<_>>();
         for nodes in [1, 3, 20] {
             assert_eq!(polls(nodes, true), every(1_000), "{nodes}");

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn declaration_replaces_an_added_schedule_and_keeps_its_missed_ticks() {
+    fn declaration_replaces_a_schedule_added_at_run_time_without_losing_missed_ticks() {
         let a = NodeId::new("a").unwrap();
         let added = ScheduleRecord::define(None, &definition("same", ScheduleSource::Added), 10);
         assert!(added.is_run_with(None) && !added.is_declared(|_| true));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stored_job_counts_as_the_last_run() {
+    fn tick_is_recorded_as_the_last_run_only_if_its_job_was_stored() {
         let mut record = ScheduleRecord::define(None, &definition("", ScheduleSource::Added), 10);
         let trigger = ScheduleRun { at_ms: 15, job: JobId::new() };
         record.trigger = Some(trigger);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_end_of_a_pause_moves_the_cursor() {
+    fn resuming_a_schedule_discards_past_ticks_only_if_it_was_paused() {
         let mut record = ScheduleRecord::define(None, &definition("", ScheduleSource::Added), 10);
         record.set_paused(false, 20);
         record.set_paused(true, 30);

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_decides_about_missed_ticks() {
+    fn catch_up_policy_decides_which_missed_ticks_are_enqueued() {
         let late = 5 * HOUR + 30_001;
         assert_eq!(hourly(CatchUp::Skip, HOUR, late, 0), (Some((2, 5)), vec![]));
         assert_eq!(hourly(CatchUp::Skip, HOUR, late - 1, 0), (Some((2, 4)), vec![5]));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn latest_tick_survives_an_outage_of_the_store() {
+    fn latest_tick_is_still_enqueued_if_it_fell_into_a_store_outage() {
         let now = 5 * HOUR + HOUR / 2;
         assert_eq!(hourly(CatchUp::Skip, HOUR, now, 4 * HOUR), (Some((2, 4)), vec![5]));
         assert_eq!(hourly(CatchUp::Skip, HOUR, now, HOUR / 4), (Some((2, 5)), vec![]));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn job_id_is_that_of_the_released_version() {
+    fn tick_gets_the_same_job_id_as_in_the_released_version() {
         assert_eq!(
             job_id("mail", "report", 1_797_562_800_000).to_string(),
             "01a28717-9780-7c6f-a752-3821f769cccc"
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_parsed_within_their_bounds() {
+    fn parser_accepts_only_known_catch_up_policies_with_a_count_in_range() {
         for policy in [CatchUp::Skip, CatchUp::Latest, CatchUp::All(1), CatchUp::All(1_000)] {
             assert_eq!(policy.to_string().parse(), Ok(policy));
         }
@@ -246,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_tick_is_enqueued_or_skipped_once_however_the_clock_steps(
+        fn each_tick_is_enqueued_or_skipped_exactly_once_even_if_the_clock_jumps(
             period in prop::sample::select(vec![1_000_u64, 7_000, 60_000]),
             policy in prop::sample::select(vec![CatchUp::Skip, CatchUp::Latest, CatchUp::All(70)]),
             times in prop::collection::vec(0..HOUR, 1..12),

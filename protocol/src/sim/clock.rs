@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wake_up_is_never_early() {
+    fn converting_a_host_deadline_to_simulation_time_never_makes_it_early() {
         for fast_ppm in [0, 1, 999, 1_000] {
             let clock = HostClock { offset: Duration::from_micros(77), fast_ppm };
             for us in [77, 78, 1_000, 1_000_001, 59_999_999] {

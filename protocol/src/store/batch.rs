@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_runs_leases_first_and_reads_last() {
+    fn batch_runs_lease_requests_first_and_reads_last() {
         let mut it = It::default();
         assert_eq!(arrive(&mut it, Precedence::Write, 1, 1), [Effect::Schedule]);
         for (precedence, request) in
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_beyond_a_full_batch_go_into_the_next() {
+    fn requests_that_do_not_fit_in_a_batch_go_into_the_next_batch() {
         let mut it = It::default();
         arrive(&mut it, Precedence::Write, BATCH_UNITS_MAX - 1, 1);
         arrive(&mut it, Precedence::Write, 9, 2);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn full_queue_accepts_only_leases_and_forces_a_commit() {
+    fn full_queue_accepts_only_lease_requests_until_it_has_forced_a_commit() {
         let mut it = It::default();
         arrive(&mut it, Precedence::Write, WAITING_UNITS_MAX - 1, 1);
         assert_eq!(effects(&mut it, Input::Arriving), []);

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_use_the_monotonic_clock_and_fixed_times_the_wall_clock() {
+    fn delays_use_the_monotonic_clock_while_fixed_times_use_the_wall_clock() {
         let now = StoreTime { unix_ms: 5_000, monotonic_ms: 900 };
         let monotonic = |ms| DueTime { clock: ClockKind::Monotonic, ms };
         assert_eq!(now.first_state(Due::AtOnce), (JobState::Queued, monotonic(900)));

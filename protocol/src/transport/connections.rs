@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn openings_are_answered_once_and_rate_limited_per_address() {
+    fn handshake_is_not_answered_if_replayed_or_over_the_rate_limit_of_its_address() {
         let mut connections = Connections::new(4);
         let mut ask = |second: usize, source, opening: usize| {
             let now = Instant::from_micros(1_000_000 * second as u64);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn application_traffic_displaces_no_thief() {
+    fn connections_for_application_traffic_never_evict_a_steal_connection() {
         let mut connections = Connections::new(2);
         connections.enter(from(1, 0), ConnectionPhase::Confirmed);
         for n in 1..2 * PARCEL_STREAMS_MAX {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn source_at_its_limit_displaces_its_own_oldest_connection() {
+    fn address_at_its_connection_limit_evicts_its_own_oldest_connection() {
         let mut connections = Connections::new(4);
         for n in 0..1_000_usize {
             let oldest = n.checked_sub(HANDSHAKES_OF_SOURCE_MAX).map(|n| from(1, n));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn flooding_sources_do_not_displace_a_quiet_source() {
+    fn flood_from_other_addresses_does_not_evict_an_address_with_one_connection() {
         let mut connections = Connections::new(4);
         connections.enter(from(0, 0), ConnectionPhase::Accepted);
         let displaced = (1..10_000)
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn flood_never_displaces_connection_in_later_phase() {
+    fn flood_of_connections_never_evicts_one_in_a_later_handshake_phase() {
         for (proven, flood) in [
             (ConnectionPhase::Opened, ConnectionPhase::Accepted),
             (ConnectionPhase::Confirmed, ConnectionPhase::Opened),

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn outbox_bounds_large_and_empty_payloads() {
+    fn outbox_refuses_an_oversized_payload_and_too_many_empty_ones() {
         let mut outbox = ParcelOutbox::default();
         assert!(
             !outbox.push(ParcelService::Actors, vec![vec![0; PARCEL_BYTES_MAX + 1]]).is_empty()
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_is_unsent_until_its_last_piece_is_taken() {
+    fn payload_counts_as_unsent_until_its_last_piece_is_put_into_a_frame() {
         let payloads = vec![vec![1], vec![2; PARCEL_FRAME_BYTES + 1], vec![3; PARCEL_FRAME_BYTES]];
         for (frames, sent) in [(0, 0), (1, 1), (2, 1), (3, 2)] {
             let mut outbox = ParcelOutbox::default();
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn inbox_refuses_oversized_and_mixed_payloads() {
+    fn inbox_refuses_a_payload_that_is_too_large_or_names_two_services() {
         let piece = |service, len| ParcelPiece { service, is_last: false, bytes: vec![0; len] };
         for next in [piece(ParcelService::Actors, 1), piece(ParcelService::Singletons, 0)] {
             let mut inbox = ParcelInbox::default();
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_stalls_unless_receipts_confirm_outstanding_frames() {
+    fn stream_counts_as_stalled_if_the_peer_acknowledges_no_outstanding_frame() {
         for (sent, frames, is_stalled) in [(0, 0, false), (2, 1, false), (2, 0, true), (2, 3, true)]
         {
             let mut progress = Progress::new(at(0));

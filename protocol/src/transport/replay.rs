@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_are_bounded_and_active_sender_is_kept() {
+    fn limit_on_replay_windows_does_not_evict_an_active_sender() {
         let mut windows = ReplayWindows::default();
         assert!(windows.admit(&sender(0), 0));
         for n in 1..5 * REPLAY_SENDERS_MAX {

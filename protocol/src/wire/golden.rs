@@ -125,7 +125,7 @@ fn job(key: Option<&str>) -> ClaimedJob {
 }
 
 #[test]
-fn integers_use_one_byte_up_to_250_and_a_width_marker_above() {
+fn only_integers_above_250_are_encoded_with_a_width_marker() {
     golden(Generation(0), "00");
     golden(Generation(250), "fa");
     golden(Generation(251), "fbfb00");

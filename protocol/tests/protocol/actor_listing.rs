@@ -72,7 +72,7 @@ fn pages_have_exactly_the_matching_actors() {
 }
 
 #[test]
-fn a_page_skips_other_ranges_and_has_a_bounded_cost() {
+fn page_cost_is_bounded_however_many_actors_do_not_match() {
     let range = |tenant: &'static str, start: &'static str| {
         (0..10_000).map(move |n| (tenant.to_owned(), format!("{start}{n:04}")))
     };

@@ -74,7 +74,7 @@ fn lookup_timing_adapts_to_recent_durations_per_handler() {
 }
 
 #[test]
-fn slow_jobs_cost_no_more_lookups_than_without_pacing() {
+fn adaptive_lookup_timing_adds_no_lookups_for_slow_jobs() {
     for takes_ms in [20, 30, 60, 100, 500, 5_000] {
         let [paced, plain] = [Some("slow"), None].map(|handler| {
             let mut client = Client::new();

@@ -113,7 +113,7 @@ mod order {
     }
 
     #[test]
-    fn rewind_finds_passes_of_newly_registered_closure() {
+    fn rewinding_a_walker_finds_the_skipped_passes_of_a_newly_registered_closure() {
         let heap = heap(2, 4);
         heap.submit(0, call(BLUE));
         heap.submit(1, call(RED));
@@ -125,7 +125,7 @@ mod order {
     }
 
     #[test]
-    fn reused_slot_does_not_inherit_position_of_cancelled_pass() {
+    fn pass_in_a_reused_slot_does_not_inherit_the_queue_position_of_a_cancelled_pass() {
         let heap = heap(3, 8);
         let taken_back = heap.submit(0, call(RED));
         heap.submit(1, call(RED));
@@ -138,7 +138,7 @@ mod order {
     }
 
     #[test]
-    fn next_process_advances_stale_head_and_tail() {
+    fn hint_ring_works_after_a_killed_process_left_its_head_or_tail_behind() {
         let heap = heap(2, 4);
         let mut walker = Walker::default();
         heap.submit(0, call(RED));
@@ -194,7 +194,7 @@ mod order {
     /// Fills the ring with hints of `BLUE` passes, interleaved with stale hints of cancelled
     /// passes.
     #[test]
-    fn a_full_ring_makes_room_and_keeps_its_order() {
+    fn full_hint_ring_drops_stale_hints_and_keeps_the_order_of_the_rest() {
         let heap = heap(4, 8);
         let taken_back = |slot| {
             let ready = heap.submit(slot, call(RED));
@@ -213,7 +213,7 @@ mod order {
     }
 
     #[test]
-    fn unrunnable_pass_does_not_block_ring() {
+    fn pass_that_no_worker_can_run_does_not_block_the_hint_ring() {
         let heap = heap(2, 4);
         heap.submit(0, call(BLUE));
         let mut walker = Walker::default();
@@ -241,7 +241,7 @@ mod order {
     /// If the ring's head stayed behind the positions of all workers, it would appear to be ahead
     /// of them once the lap numbers wrap around.
     #[test]
-    fn head_advances_after_workers_have_skipped_it() {
+    fn ring_head_advances_once_a_pass_that_workers_skipped_is_cancelled() {
         let heap = heap(2, 4);
         let foreign = heap.submit(0, call(BLUE));
         let mut walker = Walker::default();
@@ -361,7 +361,7 @@ mod recovery {
     }
 
     #[test]
-    fn repeated_recovery_only_repeats_announcements() {
+    fn second_recovery_changes_no_pass_and_only_notifies_clients_again() {
         let heap = after_a_death();
         recover(&heap, FIRST);
         let before = states(&heap);
@@ -404,7 +404,7 @@ mod recovery {
     }
 
     #[test]
-    fn rehint_adds_only_missing_hints_to_matching_ring() {
+    fn rehint_adds_each_missing_hint_once_to_the_ring_of_its_priority() {
         let heap = heap(6, 16);
         heap.submit(0, call(RED));
         submit_unhinted(&heap, 1, call(RED));
@@ -423,7 +423,7 @@ mod recovery {
     }
 
     #[test]
-    fn scan_finds_unhinted_passes() {
+    fn scan_finds_passes_that_are_missing_from_the_hint_rings() {
         let heap = heap(3, 8);
         submit_unhinted(&heap, 1, call(BLUE));
         submit_unhinted(&heap, 2, call(RED));
@@ -437,7 +437,7 @@ mod recovery {
     /// A scan may already be past the first pass's slot when that pass is submitted. The worker
     /// must still claim that pass before a later one.
     #[test]
-    fn scan_does_not_overtake_hinted_passes() {
+    fn scan_first_claims_the_passes_that_are_in_the_hint_rings() {
         let heap = heap(4, 8);
         heap.submit(1, call(RED));
         heap.submit(3, call(RED));
@@ -452,7 +452,7 @@ mod sleepers {
     use super::*;
 
     #[test]
-    fn each_eligible_sleeper_is_selected_once() {
+    fn each_eligible_sleeping_worker_is_selected_for_waking_only_once() {
         let mut heap = heap(1, 2);
         heap.sleepers.push(AtomicU64::new(0));
         let board = heap.board();
@@ -468,7 +468,7 @@ mod sleepers {
     }
 
     #[test]
-    fn waking_worker_detects_concurrent_wake_up() {
+    fn worker_that_wakes_by_itself_detects_that_it_was_also_selected_for_waking() {
         let heap = heap(1, 2);
         let board = heap.board();
         board.fall_asleep(FIRST);

@@ -324,7 +324,7 @@ fn loom_explores_both_orders_of_write_and_read() {
 }
 
 #[test]
-fn one_of_two_workers_claims_a_pass_and_sees_its_call() {
+fn exactly_one_of_two_racing_workers_claims_a_pass_and_reads_its_argument() {
     in_every_interleaving(Some(3), || {
         let host = Host::new(1, 2);
         let first = spawn(&host, |host| host.work(&mut Walker::default(), FIRST));
@@ -498,7 +498,7 @@ fn worker_never_misses_wake_up_for_hinted_pass() {
 }
 
 #[test]
-fn busy_worker_forwards_its_wake_up() {
+fn worker_that_is_already_busy_forwards_its_wake_up_to_a_sleeping_worker() {
     in_every_interleaving(None, || {
         let host = Host::new(2, 4);
         host.board().fall_asleep(SECOND);
@@ -545,7 +545,7 @@ fn client_never_misses_wake_up_for_reply() {
 }
 
 #[test]
-fn client_that_sees_done_slot_sees_reply() {
+fn reply_is_visible_as_soon_as_the_client_sees_that_the_pass_is_done() {
     in_every_interleaving(None, || {
         let host = Host::new(1, 2);
         host.submit(0, 5);
@@ -566,7 +566,7 @@ fn client_that_sees_done_slot_sees_reply() {
 }
 
 #[test]
-fn cancel_and_claim_are_exclusive_and_stale_hint_is_ignored() {
+fn pass_is_either_cancelled_or_claimed_even_if_its_slot_is_reused() {
     in_every_interleaving(Some(4), || {
         let host = Host::new(2, 4);
         let client = spawn(&host, |host| {
@@ -639,7 +639,7 @@ fn concurrent_ring_compactions_lose_no_pass() {
 }
 
 #[test]
-fn a_submitter_killed_while_it_makes_room_loses_no_pass() {
+fn no_pass_is_lost_if_a_submitter_is_killed_while_compacting_the_hint_ring() {
     killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(3, 2);
         // The ring holds a valid hint, followed by a cancelled pass's stale hint, which can be
@@ -666,7 +666,7 @@ fn a_submitter_killed_while_it_makes_room_loses_no_pass() {
 }
 
 #[test]
-fn unusable_hint_does_not_block_other_passes() {
+fn pass_with_an_unknown_closure_does_not_keep_a_worker_from_later_passes() {
     killed_at_every_step(Some(3), |kill_point| {
         let host = Host::new(2, 4);
         host.submit_call(0, 5, call(BLUE));

@@ -121,7 +121,7 @@ fn recording(a: &Node, b: &Node) -> Vec<Vec<u8>> {
 /// The expected bytes are for wire version 5. They were computed independently, with libsodium and
 /// with Python's `hmac` and `noiseprotocol`.
 #[test]
-fn golden_bytes() {
+fn encrypted_messages_match_independently_computed_bytes() {
     assert_eq!(key(1).id().to_string(), "9bed24fb");
     let [mut a, b] =
         ["a", "b"].map(|name| Node::with_version(name, keyring(&[1]), WireVersion::PREVIOUS));
@@ -145,7 +145,7 @@ fn golden_bytes() {
 }
 
 #[test]
-fn a_key_is_read_from_base64_and_shown_by_its_id_alone() {
+fn encryption_key_is_parsed_from_base64_and_displayed_only_as_its_id() {
     let text = key_text(&[1; 32]);
     assert_eq!(*text, "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=");
     let read: Key = format!(" {}\r\n", *text).parse().unwrap();
@@ -164,7 +164,7 @@ fn a_key_is_read_from_base64_and_shown_by_its_id_alone() {
 /// See Serf issue 579. The old and the new encryption key are chosen to have the same identifying
 /// byte in the header, which happens for one pair of keys in 255.
 #[test]
-fn only_adjacent_key_rollout_phases_interoperate() {
+fn nodes_interoperate_only_if_at_most_one_phase_apart_in_an_encryption_key_rollout() {
     let (old, new) = (key(1), lookalike(&key(1)));
     let of = |keys: &[&Key]| Keyring::new(keys.iter().copied().cloned()).unwrap();
     let [accept, send, require] = Encryption::ALL.map(|it| of(&[&old]).with_encryption(it));
@@ -184,7 +184,7 @@ fn only_adjacent_key_rollout_phases_interoperate() {
 }
 
 #[test]
-fn initiator_error_identifies_missing_key() {
+fn handshake_error_tells_the_initiator_which_encryption_key_is_missing() {
     for (ours, theirs, error) in [
         (Keyring::default(), keyring(&[1]), StreamError::KeyRequired),
         (keyring(&[1]), Keyring::default(), StreamError::KeyRefused(key(1).id())),
@@ -284,7 +284,7 @@ fn largest_messages_fit_and_leak_no_node_name() {
 }
 
 #[test]
-fn datagram_is_accepted_only_intact_once_and_by_its_addressee() {
+fn datagram_is_accepted_only_by_its_addressee_and_only_if_intact_and_not_replayed() {
     let [mut a, mut b] = pair();
     let mut c = Node::new("c", keyring(&[1]));
     for body in bodies(&b.local.me.node) {
@@ -301,7 +301,7 @@ fn datagram_is_accepted_only_intact_once_and_by_its_addressee() {
 }
 
 #[test]
-fn restarted_node_accepts_only_pings_for_previous_generation() {
+fn restarted_node_rejects_datagrams_for_its_previous_generation_except_pings() {
     let [mut a, b] = pair();
     let mut restarted =
         Node::of(Sender { generation: Generation(3), ..sender("b") }, keyring(&[1]));
@@ -320,7 +320,7 @@ fn restarted_node_accepts_only_pings_for_previous_generation() {
 }
 
 #[test]
-fn forged_and_replayed_datagrams_do_not_consume_member_rate() {
+fn forged_and_replayed_datagrams_do_not_count_towards_the_rate_limit_of_a_member() {
     let [mut a, mut b] = pair();
     let seen = a.send(&b, DatagramBody::Updates);
     b.receive(&seen).unwrap();

@@ -351,7 +351,7 @@ proptest! {
 
     /// The writer accepts exactly the items that fit, and reports its remaining space accurately.
     #[test]
-    fn a_writer_fills_its_budget_and_no_more(
+    fn datagram_writer_accepts_exactly_the_items_that_fit(
         from in sender(),
         body in body(),
         items in prop::collection::vec(
@@ -459,7 +459,7 @@ fn read_response(frames: &[GossipFrame]) -> Result<GossipResponse, StreamError> 
 }
 
 #[test]
-fn largest_records_match_size_limits() {
+fn largest_member_and_load_records_have_exactly_their_declared_sizes() {
     assert_eq!(codec::encoded_len(&widest_member(0)), MEMBER_BYTES_MAX);
     assert_eq!(codec::encoded_len(&plain_member(0)), PLAIN_MEMBER_BYTES_MAX);
     let report = codec::encoded_len(&widest_report(0));
@@ -467,7 +467,7 @@ fn largest_records_match_size_limits() {
 }
 
 #[test]
-fn largest_bodies_leave_room_for_sender_load_report() {
+fn largest_datagram_bodies_leave_room_for_the_load_report_of_the_sender() {
     let addr = widest_member(0).gossip;
     let id = JobId::from_bytes([0xff; 16]);
     for body in [
@@ -660,7 +660,7 @@ fn oversized_frame_is_neither_sent_nor_read() {
 }
 
 #[test]
-fn the_largest_offers_fit_a_frame() {
+fn largest_steal_offers_fit_in_one_frame() {
     let claim = Claim { job: JobId::from_bytes([0xff; 16]), token: FencingToken(u64::MAX) };
     let offer = |jobs| {
         StealFrame::Offer(Offer {

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn summaries_tell_errors_apart() {
+    fn different_errors_get_different_summaries() {
         let python = |file, cause| format!("Traceback:\n  File \"{file}\"\n{cause}\n");
         let [a, b, c] = [python("a", "Timeout"), python("b", "Timeout"), python("a", "Denied")];
         assert_eq!(summaries(&[&a, &a, &c, ""]), ["Timeout", "Timeout", "Denied", ""]);

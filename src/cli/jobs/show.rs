@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_job_shows_its_delay_and_its_first_reason() {
+    fn waiting_job_shows_its_delay_and_the_first_reason_why_it_waits() {
         let detail = |due_s, waits_for| {
             let due_in = Some(Duration::from_secs(due_s));
             let summary = JobSummary { due_in, ..job(1, JobState::Scheduled) };

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn line_options_override_flags() {
+    fn options_in_an_input_line_override_the_command_line_flags() {
         let maker = maker(
             r#"{"handler":"resize","tenant":"acme","at":"1970-01-01T00:00:00.007Z","priority":3}"#,
         );
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_come_from_the_line_and_default_to_the_flags() {
+    fn job_terms_missing_from_an_input_line_default_to_the_command_line_flags() {
         let maker = maker(
             r#"{"handler":"resize","at_most_once":true,"expires_in":"60s","serial":"s","timeout":"2500us"}"#,
         );
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn line_parses_times_like_the_settings() {
+    fn input_line_accepts_the_same_time_formats_as_the_settings() {
         let due = |field: &str, text: &str| {
             let line = serde_json::json!({ "handler": "a", field: text }).to_string();
             maker("{}").of_line(line.as_bytes()).unwrap().spec.due
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn keyed_jobs_go_to_the_key_owner_and_others_are_spread() {
+    fn jobs_are_spread_over_nodes_unless_a_routing_key_selects_one() {
         let lease = |name: &str| {
             let owner = Owner { node: NodeId::new(name).unwrap(), generation: Default::default() };
             LeaseRow {

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_runs_with_results_get_a_curve_in_each_panel() {
+    fn chart_draws_curves_only_for_runs_that_have_results() {
         let ms = Duration::from_millis;
         let forecast = Forecast {
             joining: vec![(ms(0), 0.1), (ms(500), 0.5), (ms(1_000), 1.0)],

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[actix::test]
-    async fn only_a_job_with_steps_reads_from_the_store() {
+    async fn steps_are_read_from_the_store_only_if_the_job_has_any() {
         let closed = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         closed.close().await;
         let (store, cx) = (StepStore::of(&closed), crate::testing::context().build());

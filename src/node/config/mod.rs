@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_hosts_with_ports() {
+    fn seed_must_be_a_host_with_a_valid_port() {
         for good in ["127.0.0.1:7946", "[::1]:7946", "node-1:7946", "node.example.org:1"] {
             assert!(check_seed(good).is_ok(), "{good}");
         }

@@ -953,7 +953,7 @@ mod tests {
     }
 
     #[test]
-    fn every_retention_setting_accepts_forever() {
+    fn every_retention_setting_accepts_the_value_forever() {
         let set = |key: &str, text: &str| crate::Mesh::builder("a").setting(key, text).err();
         for key in ["retention.succeeded", "retention.cancelled", "retention.dead"] {
             assert!(set(key, "forever").is_none(), "{key}");

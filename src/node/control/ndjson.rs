@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_end_with_a_newline_and_are_bounded() {
+    async fn reader_returns_only_terminated_lines_within_the_length_limit() {
         let long = vec![b'x'; LINE_BYTES_MAX];
         let longest = [&long[1..], b"\nb\n"].concat();
         for (bytes, expected, error) in [

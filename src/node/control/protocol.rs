@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_round_trip() {
+    fn control_requests_round_trip_through_json() {
         assert_round_trip(
             &RequestLine { id: 7, request: ControlRequest::Status },
             r#"{"id":7,"request":"status"}"#,
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_round_trip() {
+    fn control_responses_round_trip_through_json() {
         assert_round_trip(
             &ControlResponse::Ready {
                 requeued: 0,

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn error_names_an_overlong_path() {
+    async fn overlong_socket_path_is_named_in_the_bind_error() {
         let path = PathBuf::from(format!("/tmp/{}", "x".repeat(110)));
         let error = bind(&path).await.unwrap_err().to_string();
         assert!(error.starts_with("/tmp/xxx"), "{error}");

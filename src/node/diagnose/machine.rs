@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn network_or_full_filesystem_is_unusable() {
+    fn network_filesystems_and_full_filesystems_are_reported_as_unusable() {
         let with = |magic, free_bytes| {
             judge(
                 Filesystem { medium: Medium::of_magic(magic), free_bytes, is_noexec: false },

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn list_of_hours_runs_once_on_both_clock_changes() {
+    fn listed_hour_ticks_once_when_daylight_saving_skips_or_repeats_it() {
         let of = |day| ticks("30 2,14 * * *", "Europe/Berlin", day, 2);
         assert_eq!(of("2026-03-29T00:00:00Z"), ["2026-03-29T01:00:00Z", "2026-03-29T12:30:00Z"]);
         assert_eq!(of("2026-10-25T00:00:00Z"), ["2026-10-25T00:30:00Z", "2026-10-25T13:30:00Z"]);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn ticks_match_a_simulated_clock_across_both_clock_changes() {
+    fn ticks_match_a_simulated_clock_across_daylight_saving_changes() {
         // These zones cover clock changes at 02:00 and at midnight, and shifts of 30 minutes, two
         // hours and a whole day.
         let zones = [
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn day_fields_combine_as_in_cron() {
+    fn day_of_month_and_weekday_fields_combine_as_in_standard_cron() {
         type Field = (&'static str, fn(i8) -> bool);
         let days: [Field; 7] = [
             ("*", |_| true),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn step_beyond_its_range_is_a_flaw_in_every_field() {
+    fn cron_step_larger_than_the_range_of_any_field_gets_a_warning() {
         let flaw = |expression| Schedule::cron(expression).unwrap().flaw();
         for (expression, selects) in [
             ("*/61 * * * * *", "second 0"),
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_of_other_schedulers_are_refused_with_a_remedy() {
+    fn syntax_of_other_schedulers_is_refused_with_a_suggested_fix() {
         for (text, remedy) in [
             ("@reboot", "when your program starts"),
             (" @REBOOT backup.sh", "when your program starts"),

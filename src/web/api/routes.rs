@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_openapi_file_describes_exactly_these_routes_and_parameters() {
+    fn openapi_file_describes_exactly_the_served_routes_and_their_parameters() {
         let file: Value = serde_json::from_str(OPENAPI).unwrap();
         let mut described = BTreeSet::new();
         for (path, operations) in file["paths"].as_object().unwrap() {

@@ -85,12 +85,12 @@ pub(crate) const TESTS: &[Named<fn()>] = &[
     ("jobs_survive_faults_on_postgres", || torture(Part::Torture, Database::postgres)),
     ("steps_survive_a_kill_at_every_point_on_sqlite", || kill_in_steps(Database::sqlite)),
     ("steps_survive_a_kill_at_every_point_on_postgres", || kill_in_steps(Database::postgres)),
-    ("synchronous_failovers", || promote_under_load(Synchronous, None)),
-    ("asynchronous_failovers", || promote_under_load(Asynchronous, None)),
-    ("synchronous_failovers_behind_a_pooler", || {
+    ("synchronous_failovers_lose_no_accepted_job", || promote_under_load(Synchronous, None)),
+    ("jobs_resume_after_asynchronous_failovers", || promote_under_load(Asynchronous, None)),
+    ("synchronous_failovers_behind_a_pooler_lose_no_accepted_job", || {
         promote_under_load(Synchronous, Some(PoolMode::Session));
     }),
-    ("asynchronous_failovers_behind_a_pooler", || {
+    ("jobs_resume_after_asynchronous_failovers_behind_a_pooler", || {
         promote_under_load(Asynchronous, Some(PoolMode::Transaction));
     }),
 ];

@@ -217,7 +217,7 @@ async fn job_is_retried_until_a_worker_joins() {
 }
 
 #[actix::test]
-async fn handlers_in_workers_need_passes() {
+async fn node_with_handlers_in_workers_fails_to_start_unless_passes_are_configured() {
     let builder = Mesh::builder("a").job_in_workers::<Square>(JobOptions::new());
     let error = builder.start().await.unwrap_err();
     assert!(matches!(error, StartError::NoPasses(_)));

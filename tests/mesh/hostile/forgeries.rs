@@ -26,7 +26,7 @@ use meshwork_test_support::specimens::{
 const REFUSAL: &[u8] = b"\0\0\0\x04mw\x06\0";
 
 #[actix::test]
-async fn node_with_wrong_or_missing_key_is_rejected_with_reason() {
+async fn node_with_a_wrong_or_missing_encryption_key_is_told_why_it_cannot_join() {
     let cluster = Cluster::start(2, &[1]).await;
     let wrong = format!("the peer does not have key {}", key(2).id());
     for (keys, why) in [(&[2][..], wrong.as_str()), (&[], "the peer requires encryption")] {
@@ -46,7 +46,7 @@ async fn node_with_wrong_or_missing_key_is_rejected_with_reason() {
 }
 
 #[actix::test]
-async fn forged_member_updates_are_ignored_without_the_key() {
+async fn member_updates_from_a_peer_without_the_encryption_key_are_ignored() {
     let cluster = Cluster::start(3, &[1]).await;
     let table = cluster.target().members();
     let [target, second, third] = [0, 1, 2].map(|n| table.members[n].clone());
@@ -183,7 +183,7 @@ async fn replay_attack_on_restarted_node_revives_no_member() {
 }
 
 #[actix::test]
-async fn a_thief_with_the_key_gets_nothing_unless_its_handshake_names_a_member() {
+async fn thief_with_the_encryption_key_is_served_only_if_it_is_a_current_member() {
     let cluster = Cluster::start(2, &[1]).await;
     let (node, generation) = (cluster.nodes[1].id().clone(), cluster.nodes[1].generation());
     let mut attacker = cluster.attacker(keyring(&[1]));
@@ -238,7 +238,7 @@ async fn impostor_seed_learns_nothing_and_does_not_block_startup() {
 
 #[actix::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
-async fn node_reached_through_its_old_address_reports_no_id_conflict() {
+async fn node_whose_old_address_forwards_to_itself_reports_no_id_conflict() {
     let cluster = Cluster::start(0, &[]).await;
     let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let new = std::net::SocketAddr::from(([127, 0, 0, 2], ports::reserved().port()));

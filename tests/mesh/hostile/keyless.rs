@@ -44,7 +44,7 @@ async fn foreign_datagrams_are_counted_and_dropped() {
 
 /// Decoding a datagram of this mesh takes time, so each source address is rate limited.
 #[actix::test]
-async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
+async fn flood_from_one_address_is_rate_limited_before_it_is_decoded() {
     let cluster = Cluster::start(1, &[]).await;
     let [mut flood, other] = [(); 2].map(|()| cluster.attacker(Keyring::default()));
     let good = flood.ping();
@@ -71,7 +71,7 @@ async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
 }
 
 #[actix::test]
-async fn foreign_frames_close_only_their_stream() {
+async fn invalid_frames_close_only_the_connection_that_carried_them() {
     let cluster = Cluster::start(1, &[]).await;
     let mut attacker = cluster.attacker(Keyring::default());
     let handshake =

@@ -46,7 +46,7 @@ async fn key_rollout_and_rotation_under_load_cause_no_suspicion_or_failed_steal(
 }
 
 #[actix::test]
-async fn node_that_missed_rotation_reports_key_and_joins_after_update() {
+async fn node_that_missed_a_key_rotation_names_its_old_key_and_joins_with_the_new_one() {
     let mut cluster = Cluster::start(3, &[1]).await;
     cluster.nodes.pop().unwrap().shutdown(Duration::ZERO).await;
     for phase in [&[1, 2][..], &[2, 1], &[2]] {
@@ -64,7 +64,7 @@ async fn node_that_missed_rotation_reports_key_and_joins_after_update() {
 }
 
 #[actix::test]
-async fn removed_key_is_rejected_even_on_open_stream() {
+async fn removed_encryption_key_is_rejected_even_on_an_open_connection() {
     let cluster = Cluster::start(1, &[2, 1]).await;
     let mut attacker = cluster.attacker(keyring(&[1]));
     let Handshake { mut stream, mut cipher, confirmation, .. } =

@@ -87,14 +87,14 @@ fn died(reason: StopReason) -> String {
 }
 
 #[actix::test]
-async fn handler_that_stops_arbiter_stops_node_and_jobs_run_elsewhere() {
+async fn node_stops_and_its_jobs_move_if_a_handler_stops_its_arbiter() {
     let jobs = [Act::Wait, Act::StopArbiter];
     let reason = assert_stops_and_jobs_move(&jobs, Placement::default(), || {}).await;
     assert_eq!(died(reason), "TenantShard");
 }
 
 #[actix::test]
-async fn stopped_arbiter_stops_node_and_reason_names_actor() {
+async fn node_whose_arbiter_stops_names_the_dead_actor_in_its_stop_reason() {
     type AssignArbiter = fn(Placement, actix_rt::ArbiterHandle) -> Placement;
     let work = [
         "ActorHost",
@@ -170,7 +170,7 @@ async fn poison_job_is_dead_after_three_node_crashes() {
 }
 
 #[actix::test]
-async fn jobs_concurrent_with_poison_job_rerun_once_without_crash_charge() {
+async fn jobs_that_ran_beside_a_poison_job_rerun_once_and_are_not_blamed_for_the_crash() {
     #[derive(Serialize, Deserialize)]
     struct Neighbour {
         is_poison: bool,

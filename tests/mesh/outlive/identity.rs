@@ -23,7 +23,7 @@ async fn refused(builder: MeshBuilder) -> String {
 }
 
 #[actix::test]
-async fn node_with_different_store_mesh_name_or_ring_is_rejected_with_reason() {
+async fn node_with_another_store_mesh_name_or_hash_ring_is_told_why_it_cannot_join() {
     let [a, b] = folders();
     let one = of("one", a.path()).start().await.unwrap();
     let seed = one.gossip_addr().to_string();

@@ -169,7 +169,7 @@ async fn panic_anywhere_in_attempt_fails_it_and_frees_slot() {
 
 #[cfg(target_os = "linux")]
 #[actix::test]
-async fn panic_anywhere_in_closure_completes_pass_and_worker_survives() {
+async fn worker_reports_and_survives_a_panic_anywhere_in_a_pass_closure() {
     use meshwork::passes::{Pass, PassRegistry, Passes};
 
     struct Bytes(bool);

@@ -36,7 +36,7 @@ async fn register(t: &Subject, id: &str, gossip: Option<std::net::SocketAddr>) -
 }
 
 #[actix::test]
-async fn an_id_is_taken_over_only_if_its_lease_is_not_renewed() {
+async fn node_id_can_be_taken_over_only_if_its_lease_is_no_longer_renewed() {
     let t = Subject::sqlite();
     // Cover the case of equal addresses too, because identical replicas on different machines have
     // the same loopback address.
@@ -61,7 +61,7 @@ async fn an_id_is_taken_over_only_if_its_lease_is_not_renewed() {
 }
 
 #[actix::test]
-async fn replicas_link_only_with_a_key_and_are_reported_accordingly() {
+async fn overview_and_doctor_show_that_only_replicas_with_an_encryption_key_link() {
     let t = Subject::sqlite();
     let a = replica(&t).id("a").keys([key(1)]).start().await.unwrap();
     let b = replica(&t).id("b").keys([key(1)]).start().await.unwrap();
@@ -90,7 +90,7 @@ async fn replicas_link_only_with_a_key_and_are_reported_accordingly() {
 }
 
 #[actix::test]
-async fn a_replica_with_a_shorter_term_reaps_no_live_one() {
+async fn replica_with_a_shorter_lease_term_does_not_reap_a_live_replica() {
     let t = Subject::sqlite();
     let long = replica(&t).lease_term(Duration::from_secs(3_600)).start().await.unwrap();
     let short = replica(&t).start().await.unwrap();
@@ -107,7 +107,7 @@ async fn a_replica_with_a_shorter_term_reaps_no_live_one() {
 }
 
 #[actix::test]
-async fn serve_fails_after_a_fatal_stop() {
+async fn serve_returns_an_error_if_its_node_is_replaced() {
     let t = Subject::sqlite();
     let mesh = replica(&t).start().await.unwrap();
     let by = register(&t, mesh.id().as_str(), None).await.generation;

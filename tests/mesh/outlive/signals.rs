@@ -122,7 +122,7 @@ fn second_signal_stops_node_immediately() {
 /// Covers a common mistake: the server handles the signal and stops the `System`, which also stops
 /// the node.
 #[test]
-fn stopping_system_before_node_is_reported() {
+fn node_logs_that_the_actix_system_stopped_before_it_was_shut_down() {
     role::play("server", program_with_a_server);
     let folder = tempfile::tempdir().unwrap();
     let started = start(folder.path(), "run", 600_000);

@@ -107,7 +107,7 @@ async fn drain_starts_no_queued_job_and_consumes_no_attempt() {
 }
 
 #[actix::test]
-async fn drain_releases_jobs_started_in_advance() {
+async fn drain_releases_jobs_whose_start_was_recorded_before_they_had_a_slot() {
     let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
@@ -141,7 +141,7 @@ async fn a_peer_takes_over_the_jobs_of_a_stopped_node_without_a_poll() {
 }
 
 #[actix::test]
-async fn kill_consumes_attempt_only_of_running_jobs() {
+async fn killing_a_node_uses_an_attempt_only_for_its_running_jobs() {
     play_child();
     let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Stuck>();
@@ -158,7 +158,7 @@ async fn kill_consumes_attempt_only_of_running_jobs() {
 }
 
 #[actix::test]
-async fn killed_last_attempt_is_distinguished_from_failure() {
+async fn job_whose_node_is_killed_in_its_last_attempt_is_reported_as_interrupted() {
     play_child();
     let folder = folder_in_memory();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Stuck>();
@@ -241,9 +241,9 @@ async fn killed_process_counts_as_crash_but_paused_one_does_not() {
 }
 
 /// The simulator also checks this while the backlog's jobs keep finishing, in
-/// `an_urgent_job_overtakes_a_backlog_from_any_node`.
+/// `urgent_job_overtakes_a_backlog_whichever_node_accepts_it`.
 #[actix::test]
-async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
+async fn urgent_job_gets_the_next_free_slot_whichever_node_enqueued_it() {
     for is_local in [true, false] {
         let (folder, gate) = (folder_in_memory(), gate());
         let mesh = with(node("one", folder.path()).slots(2), &gate).start().await.unwrap();
@@ -271,7 +271,7 @@ async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
 }
 
 #[actix::test]
-async fn short_delay_uses_timer_instead_of_poll() {
+async fn job_with_a_short_delay_starts_without_waiting_for_a_poll() {
     let folder = folder_in_memory();
     let gate = gate();
     gate.open.add_permits(9);

@@ -43,7 +43,7 @@ async fn unserved(mesh: &Mesh) -> Vec<(String, u64)> {
 }
 
 #[actix::test]
-async fn unserved_jobs_block_no_others_and_run_when_handler_joins() {
+async fn unserved_jobs_block_no_others_and_run_once_a_node_with_their_handler_joins() {
     // Use more jobs than fit in the deque.
     let count = meshwork_test_support::sized(200, 1_000);
     let folder = tempfile::tempdir().unwrap();
@@ -108,7 +108,7 @@ fn new(builder: MeshBuilder) -> MeshBuilder {
 }
 
 #[actix::test]
-async fn a_rolling_deployment_under_load_loses_nothing_and_nothing_waits_for_a_poll() {
+async fn rolling_deployment_under_load_runs_every_job_without_waiting_for_a_poll() {
     let folder = tempfile::tempdir().unwrap();
     let id = |n: usize| format!("n{n}");
     // The enqueueing node declares every job type from the start.

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 const OVERFLOW_BYTES: u64 = 256 << 10;
 
 #[actix::test]
-async fn a_stalled_reader_is_sent_a_gap_instead_of_a_backlog() {
+async fn stalled_reader_gets_the_number_of_missed_events_instead_of_a_backlog() {
     let page = synthetic_mesh::serve().await;
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();

@@ -16,7 +16,7 @@ async fn await_response(page: &Serving, path: &str, status: u16, words: &str) {
 }
 
 #[actix::test]
-async fn health_names_blocked_thread_and_stalled_store_fails_only_readiness() {
+async fn health_checks_distinguish_a_blocked_thread_from_a_stalled_store() {
     let [work, tenant, other, store] = [(); 4].map(|()| Arbiter::new().handle());
     let placement = Placement::default()
         .work(work.clone())

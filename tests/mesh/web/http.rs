@@ -12,7 +12,7 @@ const SAME: &str = "Sec-Fetch-Site: same-origin";
 const JOB: &str = "/api/jobs/01890000-0000-7000-8000-000000000000";
 
 #[actix::test]
-async fn each_request_gets_a_clear_status() {
+async fn valid_and_invalid_requests_get_the_appropriate_http_status() {
     let folder = tempfile::tempdir().unwrap();
     let node = Running::start(folder.path(), &format!("{NODE} --http-host mesh.example")).await;
     let huge = format!("Cookie: {}", "x".repeat(1 << 20));

@@ -56,7 +56,7 @@ fn value(text: &str, series: &str) -> f64 {
 }
 
 #[actix::test]
-async fn every_series_of_an_alert_exists_before_the_first_job() {
+async fn every_metric_that_an_alert_uses_is_exported_before_the_first_job() {
     let mesh = Mesh::builder("a").job(script).start().await.unwrap();
     // Wait for the first census here. A scrape would wait for it too, but that wait can time out on
     // a stalled machine.

@@ -100,7 +100,7 @@ async fn change_without_origin_header_requires_a_token() {
 }
 
 #[actix::test]
-async fn login_only_access_rejects_anonymous_clients_and_read_token_is_validated() {
+async fn login_rejects_anonymous_clients_and_short_or_reused_read_token_is_refused() {
     let shop = Shop::start(None, |_| Access::login(login)).await;
     shop.anonymous.expect(401, "GET /overview", "").await;
     shop.anonymous.with("Cookie: account=bob").ok("GET /overview").await;

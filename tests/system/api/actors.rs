@@ -97,7 +97,7 @@ impl Bank {
 }
 
 #[actix::test]
-async fn an_unreadable_state_is_reported_without_its_data_and_repaired() {
+async fn unreadable_actor_state_is_reported_without_its_data_and_can_be_repaired() {
     for database in [None, Some("unreadable_actors")] {
         let bank = Bank::open(database).await;
         let api = &bank.shop.api;
@@ -212,7 +212,7 @@ async fn commands_list_replace_and_delete_actors() {
 }
 
 #[actix::test]
-async fn a_running_turn_repeats_on_the_replaced_state() {
+async fn turn_runs_again_if_the_actor_state_is_replaced_while_it_runs() {
     let (bank, tenant) = (Bank::open(None).await, &Tenant::default_tenant());
     let (mesh, client) = (&bank.shop.mesh, &bank.client);
     let replace = async {

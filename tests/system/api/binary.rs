@@ -32,7 +32,7 @@ fn audit_lines(folder: &Path) -> Vec<String> {
 }
 
 #[actix::test]
-async fn the_flags_set_roles_and_redaction_and_each_change_is_logged_once() {
+async fn http_flags_configure_roles_and_redaction_and_each_change_is_audited_once() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     for name in ["write", "read"] {
@@ -101,7 +101,7 @@ async fn local_client_is_a_viewer_and_cannot_forge_log_lines() {
 }
 
 #[actix::test]
-async fn waiting_requests_and_slow_bodies_leave_room_for_probes_and_pages() {
+async fn long_polls_and_slow_uploads_do_not_block_health_probes_or_dashboard_reads() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
     let job = api.enqueue(json!({ "handler": "later" })).await;
@@ -140,7 +140,7 @@ async fn waiting_requests_and_slow_bodies_leave_room_for_probes_and_pages() {
 }
 
 #[actix::test]
-async fn demo_api_rejects_changes_that_would_break_verification() {
+async fn demo_rejects_api_changes_that_would_break_the_check_of_its_results() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("file"), "text\n").unwrap();
     let args = "demo file --nodes=2 --work-ms=0 --page --http=127.0.0.1:0";
@@ -160,7 +160,7 @@ async fn demo_api_rejects_changes_that_would_break_verification() {
 }
 
 #[actix::test]
-async fn audit_log_records_bulk_action_and_omits_double_encoded_job() {
+async fn audit_log_records_a_bulk_action_but_not_the_data_of_a_malformed_job() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
     let job = json!({ "handler": "pay", "arguments": "s3cret" }).to_string();
@@ -205,7 +205,7 @@ async fn stalled_requests_do_not_block_health_probes() {
 }
 
 #[actix::test]
-async fn an_interrupted_demo_waits_for_its_paused_queue() {
+async fn interrupted_demo_does_not_exit_until_its_paused_queue_is_resumed() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("file"), "text\n").unwrap();
     let args = "demo file --nodes=2 --work-ms=0 --page --http=127.0.0.1:0";

@@ -121,7 +121,7 @@ fn close(value: &mut Value, file: &Value) {
 
 #[test]
 #[should_panic(expected = "additionalProperties")]
-fn an_undescribed_field_breaks_the_contract() {
+fn contract_check_rejects_a_field_that_the_openapi_file_does_not_describe() {
     let body = json!({ "done": "", "changed": true, "extra": 1 });
     CONTRACT.check("POST /queues/q/pause", "", 200, &body);
 }

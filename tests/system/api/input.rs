@@ -90,7 +90,7 @@ async fn error_names_the_invalid_body_field() {
 }
 
 #[actix::test]
-async fn bodies_are_bounded() {
+async fn oversized_request_bodies_are_rejected() {
     let shop = Shop::open().await;
     let job = |bytes: usize| json!({ "handler": "later", "arguments": "x".repeat(bytes - 2) });
     shop.api.enqueue(job(1 << 20)).await;

@@ -46,7 +46,7 @@ fn rows(options: &Options) -> impl Iterator<Item = (&'static JobOption, &Value)>
 }
 
 #[test]
-fn the_examples_and_the_openapi_file_have_exactly_the_options_of_the_table() {
+fn test_examples_and_the_openapi_file_list_exactly_the_defined_job_options() {
     let table: BTreeSet<_> = OPTIONS.iter().map(|option| option.name.to_owned()).collect();
     let examples = examples("any", JobId::new()).into_iter().flatten();
     assert_eq!(BTreeSet::from_iter(examples.map(|(name, _)| name)), table);

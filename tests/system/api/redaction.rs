@@ -57,7 +57,7 @@ fn parts(job: &Value) -> [&Value; 3] {
 }
 
 #[actix::test]
-async fn fields_are_hidden_at_any_depth() {
+async fn redacted_fields_are_hidden_at_any_nesting_depth() {
     let job = nothing_leaks(|access| access.redact_fields(["Password"])).await;
     let expected = json!({ "a": [{ "PassWord": "[redacted]" }], "z": "" });
     assert_eq!(parts(&job), [&expected; 3]);
@@ -70,7 +70,7 @@ async fn redact_all_hides_arguments_results_and_steps() {
 }
 
 #[actix::test]
-async fn redaction_closure_receives_handler_and_job_part() {
+async fn redaction_closure_is_told_the_handler_and_which_part_of_the_job_it_redacts() {
     let rule = |handler: &str, part: JobPart, value: &mut Value| {
         if handler == "echo" {
             *value = format!("{part:?}").into();

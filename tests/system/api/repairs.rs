@@ -149,7 +149,7 @@ async fn flows_are_resumed_and_rewound_on_postgres() {
 }
 
 #[actix::test]
-async fn actions_on_inbox_duplicate_apply_to_the_unique_key_holder() {
+async fn actions_on_a_job_deduplicated_in_the_inbox_apply_to_the_job_with_its_unique_key() {
     let dir = ShellDir::new();
     let mesh = super::flows::node().store(Store::sqlite(dir.0.path().join("meshwork.db")));
     let Shop { api, .. } = &Shop::serve(mesh.start().await.unwrap(), |access| access);

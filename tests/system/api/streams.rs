@@ -11,7 +11,7 @@ use super::client::text;
 use super::shop::{Echo, Shop};
 
 #[actix::test]
-async fn readers_and_producers_have_separate_limits() {
+async fn event_streams_and_waiting_enqueue_requests_have_separate_limits() {
     let shop = Shop::open().await;
     let (api, later) = (&shop.api, json!({ "handler": "echo", "delay": "1d" }));
     let job = api.enqueue(later.clone()).await;

@@ -242,7 +242,7 @@ async fn check_database(dir: &ShellDir, db: &str) {
 }
 
 #[actix::test]
-async fn flows_are_traced_and_found_in_memory() {
+async fn api_finds_flows_and_shows_their_traces_on_the_memory_store() {
     let shop = serve(Store::memory()).await;
     check_trace(&shop.api).await;
     check_search(&shop.api).await;
@@ -250,13 +250,13 @@ async fn flows_are_traced_and_found_in_memory() {
 }
 
 #[actix::test]
-async fn flows_are_traced_and_found_on_sqlite() {
+async fn api_finds_flows_and_shows_their_traces_on_sqlite() {
     let dir = ShellDir::new();
     check_database(&dir, dir.0.path().join("jobs.db").to_str().unwrap()).await;
 }
 
 #[actix::test]
-async fn flows_are_traced_and_found_on_postgres() {
+async fn api_finds_flows_and_shows_their_traces_on_postgres() {
     SERVER.create("traces", None);
     check_database(&ShellDir::new(), &SERVER.url("traces")).await;
 }

@@ -31,7 +31,7 @@ async fn record_a_spike(store: Store, at_ms: u64) {
 }
 
 #[actix::test]
-async fn handlers_are_sorted_and_a_spike_leads_to_its_jobs() {
+async fn history_view_sorts_handlers_and_links_a_failure_spike_to_the_failed_jobs() {
     let folder = tempfile::tempdir().unwrap();
     let store = || Store::sqlite(folder.path().join("jobs.db"));
     let builder = node("a").status_socket(None).store(store());

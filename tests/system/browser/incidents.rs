@@ -29,7 +29,7 @@ async fn pair(folder: &tempfile::TempDir, second: &str) -> (Mesh, Mesh) {
 }
 
 #[actix::test]
-async fn forgotten_pause_is_found_and_resumed() {
+async fn queue_that_was_left_paused_is_found_and_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
     // Pause the queue through the worker, so that the node that serves the page has no local
@@ -108,7 +108,7 @@ async fn failing_queue_alert_links_to_its_errors() {
 }
 
 #[actix::test]
-async fn node_that_fails_everything_is_found_and_drained() {
+async fn node_on_which_every_attempt_fails_is_found_and_drained() {
     let folder = tempfile::tempdir().unwrap();
     let (web, broken) = pair(&folder, "broken").await;
     let (tab, _page) = open(&web).await;

@@ -6,7 +6,7 @@ use super::shop::{LATER, charge, failing, node, open, until_stored};
 use crate::api::flows;
 
 #[actix::test]
-async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
+async fn job_filters_and_the_open_job_are_restored_by_a_reload_and_by_the_back_button() {
     let mesh = node("a").start().await.unwrap();
     mesh.enqueue_all((0..60).map(|_| charge("ada").queue("q&a").run_after(LATER))).await.unwrap();
     let dead = mesh.enqueue(failing("bob", "100% #1 a+b?")).await.unwrap();
@@ -115,7 +115,7 @@ async fn job_page_shows_dependencies_and_run_now_unblocks_the_dependant() {
 }
 
 #[actix::test]
-async fn bulk_actions_change_only_the_jobs_that_were_counted() {
+async fn bulk_action_changes_only_the_jobs_that_its_confirmation_dialog_counted() {
     let mesh = node("a").start().await.unwrap();
     let later = |tenant| charge("ada").tenant(tenant).run_after(LATER);
     mesh.enqueue_all([later("x"), later("x"), later("y"), charge("bob").tenant("x")])
@@ -221,7 +221,7 @@ async fn unfinished_counts_are_shown_as_lower_bounds() {
 }
 
 #[actix::test]
-async fn an_operator_sends_the_signal_that_a_job_waits_for_and_reads_an_actor() {
+async fn operator_can_signal_a_waiting_job_and_see_the_resulting_actor_state() {
     let mesh = flows::node().start().await.unwrap();
     let job = mesh.enqueue(Enqueue::new(&flows::Relay(2))).await.unwrap();
     let (tab, _page) = open(&mesh).await;

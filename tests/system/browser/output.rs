@@ -35,7 +35,7 @@ async fn answer(
 }
 
 #[actix::test]
-async fn output_is_shown_live_as_text_and_replaced() {
+async fn job_output_is_shown_live_as_plain_text_and_replaced_when_its_step_reruns() {
     let (tokens, receiver) = mpsc::unbounded_channel::<String>();
     let mesh = node("a").data(Mutex::new(receiver)).job(answer).start().await.unwrap();
     let job = mesh.enqueue(Enqueue::new(&Answer)).await.unwrap().id();

@@ -12,7 +12,7 @@ use meshwork_test_support::web::{Running, Script, TOKEN, ask, script};
 use super::tab::Tab;
 
 #[actix::test]
-async fn demo_still_verifies_after_dashboard_actions() {
+async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     let (tab, folder) = (Tab::new().await, tempfile::tempdir().unwrap());
     std::fs::write(folder.path().join("file"), "text").unwrap();
     let flags =
@@ -94,7 +94,7 @@ async fn demo_still_verifies_after_dashboard_actions() {
 }
 
 #[actix::test]
-async fn embedded_dashboard_requests_token_escapes_names_and_reconnects() {
+async fn embedded_dashboard_asks_for_a_token_and_escapes_names_and_reconnects() {
     const ERROR: &str = "<img src=//example.invalid onerror=alert(1)>";
     let tab = Tab::new().await;
     let folder = tempfile::tempdir().unwrap();

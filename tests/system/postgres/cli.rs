@@ -42,7 +42,7 @@ fn a_node_is_listed_and_drained_in_a_custom_schema() {
 }
 
 #[test]
-fn jobs_are_found_by_their_text_and_run_now_in_a_custom_schema() {
+fn text_search_and_retry_now_work_in_a_custom_schema() {
     let server = Server::start(false);
     search_and_run_now(&format!("{}&schema=work", server.url("postgres")));
 }
@@ -66,7 +66,7 @@ fn jobs_from_sql_are_found_by_status_before_any_node_has_run() {
 }
 
 #[test]
-fn a_pruned_prerequisite_permits_a_retry_only_if_it_succeeded() {
+fn job_with_a_pruned_prerequisite_can_be_retried_only_if_the_prerequisite_succeeded() {
     let server = Server::start(false);
     retry_without_prerequisites(&server.url("postgres"), "meshwork.", |sql| {
         server.ask("postgres", sql);
@@ -147,7 +147,7 @@ fn password_is_absent_from_logs_status_and_child_command_lines() {
 }
 
 #[test]
-fn doctor_checks_the_server() {
+fn doctor_reports_on_the_settings_and_availability_of_the_postgres_server() {
     let (dir, server) = (ShellDir::new(), Server::start(false));
     let db = format!("--db '{}'", server.url("postgres"));
     for words in ["within a second", "turn fsync", "no tables yet"] {
@@ -161,7 +161,7 @@ fn doctor_checks_the_server() {
 }
 
 #[test]
-fn demo_nodes_share_the_server() {
+fn demo_nodes_can_use_postgres_as_their_shared_store() {
     let (dir, server) = (ShellDir::new(), Server::start(false));
     dir.run(0, "mkdir -p files/sub && : >files/empty && seq 9 >files/a && seq 999 >files/sub/b");
     let flags = format!("--nodes 2 --no-latency --jobs 200 --db {}", server.tcp_url("postgres"));

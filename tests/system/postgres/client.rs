@@ -28,7 +28,7 @@ async fn a_client_does_not_upgrade_the_schema() {
 }
 
 #[actix::test]
-async fn follower_detects_sql_change_to_one_of_many_idle_jobs() {
+async fn client_that_follows_many_idle_jobs_notices_when_sql_finishes_one() {
     let name = database(&SERVER);
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
     migrate(&options).await.unwrap();
@@ -92,7 +92,7 @@ async fn count(_: Count, cx: JobContext) -> Result<(String, usize), JobError> {
 }
 
 #[actix::test]
-async fn a_handlers_batch_commits_and_rolls_back_with_its_transaction() {
+async fn batch_enqueued_by_a_handler_commits_or_rolls_back_with_the_handler_transaction() {
     let url = format!("{}&schema=jobs", SERVER.url(&database(&SERVER)));
     let store = Store::postgres_with(PostgresOptions::new(&url).unwrap());
     let mesh = Mesh::builder("a").store(store).job(parent).job(count).start().await.unwrap();

@@ -294,7 +294,7 @@ async fn target_session_attrs_selects_the_server() {
 }
 
 #[actix::test]
-async fn a_hung_host_is_skipped_and_then_tried_last() {
+async fn hung_host_is_skipped_and_later_connections_try_it_last() {
     let server = Server::start(false);
     // The kernel completes the TCP handshake, and nothing ever answers.
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -356,7 +356,7 @@ async fn pooled_connections_follow_switchovers_in_both_directions() {
 }
 
 #[actix::test]
-async fn pooler_is_detected_and_errors_name_its_unsupported_setting() {
+async fn pooler_is_detected_and_errors_name_the_pooler_setting_to_change() {
     let (server, other) = (Server::start(false), Server::start(true));
     let ask = async |url: String| ServerFacts::ask(&PostgresOptions::new(&url).unwrap()).await;
     assert!(!ask(server.tcp_url("postgres")).await.unwrap().is_pooled);

@@ -79,7 +79,7 @@ fn contents(database: &str) -> String {
 }
 
 #[actix::test]
-async fn every_kind_of_copy_keeps_every_table_and_entry_point() {
+async fn every_way_of_copying_a_store_preserves_its_rows_and_sql_entry_points() {
     let source = released_database(&SERVER, 3);
     migrate(&options(&source, true)).await.unwrap();
     use_every_entry_point(&source, "source");
@@ -145,7 +145,7 @@ async fn incomplete_copy_of_any_version_is_reported_and_repaired() {
 }
 
 #[actix::test]
-async fn a_restore_in_progress_is_not_repaired() {
+async fn migrate_refuses_to_repair_a_database_that_is_still_being_restored() {
     let copy = restore(&dump(&used().await, &["--section=pre-data"]));
     let error = migrate(&options(&copy, true)).await.unwrap_err();
     assert!(error.to_string().contains("let it finish"), "{error}");
@@ -153,7 +153,7 @@ async fn a_restore_in_progress_is_not_repaired() {
 }
 
 #[actix::test]
-async fn a_repair_lowers_no_sequence_that_an_operator_has_raised() {
+async fn repair_does_not_lower_a_sequence_that_an_operator_has_raised() {
     let copy = without_sequences(&used().await);
     SERVER.ask(&copy, "ALTER SEQUENCE meshwork.jobs_seq_seq RESTART WITH 5000");
     migrate(&options(&copy, false)).await.unwrap();
@@ -175,7 +175,7 @@ async fn a_failed_repair_changes_nothing() {
 }
 
 #[actix::test]
-async fn node_works_after_a_restore_without_privileges() {
+async fn node_works_after_restoring_a_dump_that_omits_grants() {
     let copy = restore(&dump(&used().await, &["--no-acl"]));
     // No function may read a sequence with the caller's privileges: that needs SELECT, and the
     // manual grants only USAGE.

@@ -124,7 +124,7 @@ const LONG_AND_WIDE: &str = "
         SELECT job, 0, CASE n % 2 WHEN 0 THEN 'children 20' ELSE 'children c' || n END, n, md5(n::text)::uuid FROM earlier";
 
 #[actix::test]
-async fn reads_for_signals_polls_and_children_do_not_grow_with_flow_size() {
+async fn rows_read_per_signal_wait_or_child_do_not_grow_with_the_size_of_the_flow() {
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
         let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
@@ -231,7 +231,7 @@ async fn take_every_turn(t: &Subject, n: u64) {
 }
 
 #[actix::test]
-async fn call_writes_three_rows() {
+async fn each_actor_call_writes_three_rows() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     for known in 0..10_u64 {
@@ -243,7 +243,7 @@ async fn call_writes_three_rows() {
 }
 
 #[actix::test]
-async fn pruning_round_scans_retained_messages_at_most_twice() {
+async fn pruning_scans_the_actor_messages_that_it_must_keep_at_most_twice() {
     let t = Subject::postgres().await;
     let finished = "
         INSERT INTO meshwork.job_states (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_message, finished_ms)
@@ -258,7 +258,7 @@ async fn pruning_round_scans_retained_messages_at_most_twice() {
 }
 
 #[actix::test]
-async fn no_request_reads_the_departed_nodes() {
+async fn requests_do_not_scan_the_rows_of_departed_nodes() {
     let t = Subject::postgres().await;
     let departed = "
         INSERT INTO meshwork.nodes (id, generation, renewed_ms, departed_ms)
@@ -370,7 +370,7 @@ async fn job_without_options_stays_out_of_the_partial_indexes() {
 
 /// Starting a job changes no indexed column, so the server can use a heap-only tuple (HOT) update.
 #[actix::test]
-async fn a_start_writes_nothing_into_the_indexes() {
+async fn starting_a_job_writes_no_index_entry() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (0..1_000).map(|n| claimed(n, &a)).collect()).await;
@@ -449,7 +449,7 @@ async fn polls_skip_dead_index_entries_kept_by_an_old_snapshot() {
 }
 
 #[actix::test]
-async fn floors_do_not_hide_the_next_job_of_a_serial_key() {
+async fn skipping_dead_index_entries_does_not_hide_the_next_job_of_a_serial_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let user = client(&t).await;
@@ -539,7 +539,7 @@ async fn empty_claim_takes_no_lock_and_writes_no_wal() {
 }
 
 #[actix::test]
-async fn node_uses_three_connections_and_one_for_actors() {
+async fn node_uses_three_connections_and_opens_a_fourth_for_actor_turns() {
     let database = database(&SERVER);
     let store = open(&SERVER.url(&database)).await;
     let [a] = register(&store, ["a"]).await;
@@ -557,7 +557,7 @@ async fn node_uses_three_connections_and_one_for_actors() {
 }
 
 #[actix::test]
-async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
+async fn jobs_enqueued_through_sql_share_announcements_and_are_left_to_their_affinity_node() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     let [a, _] = register(&store, ["a", "b"]).await;
@@ -596,7 +596,7 @@ async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
 }
 
 #[actix::test]
-async fn rows_read_grow_linearly_with_the_width_of_a_suspended_flow() {
+async fn rows_read_for_a_suspended_flow_grow_linearly_with_its_number_of_children() {
     let mut rows = Vec::new();
     for width in [25, 100] {
         let t = Subject::postgres().await;

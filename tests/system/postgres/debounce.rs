@@ -21,7 +21,7 @@ fn enqueue(n: u64) -> String {
 }
 
 #[actix::test]
-async fn an_open_transaction_blocks_no_debounced_job_and_the_last_commit_wins() {
+async fn debounce_keeps_the_last_committed_job_without_waiting_for_open_transactions() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let pass = || t.clock.advance(Duration::from_millis(10));
@@ -117,7 +117,7 @@ async fn reindex(Reindex(version): Reindex, runs: Data<Runs>) -> Result<i32, Job
 }
 
 #[actix::test]
-async fn racing_debounced_edits_are_covered_by_runs_that_never_overlap() {
+async fn concurrent_debounced_jobs_get_their_outcomes_from_runs_that_never_overlap() {
     const EDITS: i32 = 25;
     let database = database(&SERVER);
     let (url, runs) = (SERVER.url(&database), Runs::default());

@@ -61,7 +61,7 @@ fn a_role_with_the_documented_grants_runs_jobs_on_tables_of_another_role() {
 }
 
 #[test]
-fn doctor_finds_an_unfit_database() {
+fn doctor_reports_a_wrong_encoding_a_read_only_role_and_an_old_server() {
     let (server, url) = server_with_role();
     for (name, expected) in [("LATIN1", "error"), ("SQL_ASCII", "warning")] {
         let create =
@@ -126,7 +126,7 @@ fn doctor_describes_a_pooler() {
 }
 
 #[test]
-fn doctor_describes_replication_without_monitoring_privileges() {
+fn doctor_needs_no_monitoring_privileges_to_describe_replication() {
     let (primary, url) = server_with_role();
     assert_eq!(severity(&url, "failover"), "none");
     let standby = primary.standby();

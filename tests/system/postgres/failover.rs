@@ -93,7 +93,7 @@ async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
 
 /// Each case loses one kind of write. Behind the pooler, the store's connections do not even break.
 #[actix::test]
-async fn lost_commit_voids_all_leases_and_no_token_is_issued_twice() {
+async fn lost_commit_invalidates_all_leases_and_no_fencing_token_is_issued_twice() {
     let cases = ["insert", "claim", "start", "finish", "renew", "register"];
     let (mut primary, mut standby) = (Server::start(false), None::<Server>);
     let pooler = Pooler::start(&primary, PoolMode::Transaction);
@@ -182,7 +182,7 @@ async fn commit_is_not_acknowledged_until_a_synchronous_standby_has_it() {
 }
 
 #[actix::test]
-async fn every_connection_follows_a_switchover() {
+async fn every_connection_moves_to_the_new_primary_after_a_switchover() {
     let primary = Server::start(false);
     let standby = primary.standby();
     let store = open(&both(&primary, &standby)).await;

@@ -89,7 +89,7 @@ fn post(database: &str, function: &str, request: &Value) -> String {
 }
 
 #[actix::test]
-async fn a_locked_descendant_delays_the_compensations_the_serial_key_and_the_deletion() {
+async fn dead_flow_does_not_finish_unwinding_while_the_row_of_a_descendant_is_locked() {
     let t = Subject::postgres().await;
     let (store, retry) = (&t.store, client(&t).await);
     let a = running(store, [serial(1, "k"), serial(2, "k")]).await;
@@ -116,7 +116,7 @@ async fn a_locked_descendant_delays_the_compensations_the_serial_key_and_the_del
 }
 
 #[actix::test]
-async fn mail_wakes_a_locked_flow_once_it_is_unlocked() {
+async fn signal_or_child_outcome_wakes_a_flow_once_its_row_is_unlocked() {
     for source in ["signal s", "children 2"] {
         let t = Subject::postgres().await;
         let (store, other) = (&t.store, client(&t).await);
@@ -135,7 +135,7 @@ async fn mail_wakes_a_locked_flow_once_it_is_unlocked() {
 }
 
 #[actix::test]
-async fn the_node_of_a_running_flow_is_notified_of_each_ready_source() {
+async fn node_of_a_running_flow_is_notified_when_a_signal_arrives_or_children_finish() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     while notices.next().await != Some(Notice::Listening(true)) {}
@@ -174,7 +174,7 @@ async fn finishing_a_child_notifies_a_parent_on_the_same_node() {
 }
 
 #[actix::test]
-async fn concurrent_signals_start_one_job_and_wait_for_an_open_transaction_with_its_key() {
+async fn concurrent_signals_reach_one_job_even_if_an_open_transaction_holds_its_unique_key() {
     for (ending, has_won) in [("COMMIT", true), ("ROLLBACK", false)] {
         let t = Subject::postgres().await;
         let (url, user) = (SERVER.url(&t.database()), client(&t).await);
@@ -228,7 +228,7 @@ async fn duplicate_sql_signal_is_delivered_once_if_its_job_is_retried_before_com
 }
 
 #[actix::test]
-async fn late_committed_signal_leaves_its_duplicate_with_the_next_key_holder() {
+async fn signal_committed_after_its_job_died_stays_only_with_the_next_job_of_its_unique_key() {
     let t = Subject::postgres().await;
     let (a, user) = (running(&t.store, [holder(1)]).await, client(&t).await);
     let send =
@@ -329,7 +329,7 @@ impl Released {
 }
 
 #[actix::test]
-async fn migration_cancels_leftover_descendants_and_adds_holds() {
+async fn migration_lets_existing_flows_unwind_before_the_next_job_of_their_serial_key_runs() {
     let old = Released::with_jobs(&["a", "b", "b"]);
     for (parent, add_child, n) in
         [(1, "undo", 11), (1, "undo", 12), (1, "attached", 4), (4, "attached", 5), (2, "undo", 21)]
@@ -356,7 +356,7 @@ async fn migration_cancels_leftover_descendants_and_adds_holds() {
 }
 
 #[actix::test]
-async fn hold_added_by_migration_does_not_block_child_of_running_compensation() {
+async fn serial_key_hold_added_by_migration_does_not_block_a_child_of_a_running_compensation() {
     let old = Released::with_jobs(&["a", "a"]);
     old.add_child(1, "undo", 11);
     old.set(1, "state = 6, finished_ms = 1");
@@ -520,7 +520,7 @@ async fn families_unwind_in_order_despite_retries_cancellations_and_deletions() 
 }
 
 #[actix::test]
-async fn an_action_on_a_single_job_waits_for_its_lock() {
+async fn operator_action_on_a_single_job_waits_for_the_row_lock_instead_of_skipping_it() {
     let t = Subject::postgres().await;
     let (store, other, jobs) = (&t.store, client(&t).await, || vec![id(1)]);
     running(store, [spec(1)]).await;
@@ -545,7 +545,7 @@ async fn an_action_on_a_single_job_waits_for_its_lock() {
 }
 
 #[actix::test]
-async fn ancestry_reports_parent_and_serial_keys() {
+async fn ancestry_of_a_job_includes_its_parent_and_its_serial_keys() {
     let t = Subject::postgres().await;
     running(&t.store, [serial(1, "k")]).await;
     let jobs = vec![unclaimed(serial(9, "undo"), "a")];

@@ -15,7 +15,7 @@ async fn restarts_repeat_only_the_steps_that_an_aborted_node_had_begun() {
 }
 
 #[actix::test]
-async fn pruning_between_crashes_changes_no_effect() {
+async fn pruning_between_crashes_does_not_change_the_effects_of_generated_flows() {
     SERVER.create("generated_pruning", None);
     check_with_pruning(seeds(12), SERVER.url("generated_pruning").parse().unwrap()).await;
 }

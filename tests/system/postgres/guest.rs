@@ -192,7 +192,7 @@ async fn every_entry_point_works_in_every_kind_of_transaction() {
 }
 
 #[actix::test]
-async fn signals_are_deduplicated_refused_and_bounded_at_every_isolation_level() {
+async fn sql_signals_are_validated_and_deduplicated_at_every_isolation_level() {
     let name = migrated().await;
     let (app, other) = (client(&name).await, client(&name).await);
     let store = open(&SERVER.url(&name)).await;
@@ -242,7 +242,7 @@ async fn signals_are_deduplicated_refused_and_bounded_at_every_isolation_level()
 }
 
 #[actix::test]
-async fn committed_signal_resolves_a_wait_once_even_before_delivery() {
+async fn committed_sql_signal_answers_one_wait_even_before_a_node_has_processed_it() {
     let name = migrated().await;
     let ask = |sql: &str| SERVER.ask(&name, sql);
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
@@ -263,7 +263,7 @@ async fn committed_signal_resolves_a_wait_once_even_before_delivery() {
 }
 
 #[actix::test]
-async fn a_commit_is_announced_although_the_server_allows_prepared_transactions() {
+async fn committed_jobs_are_announced_even_if_the_server_allows_prepared_transactions() {
     let client = client(&migrated().await).await;
     let job = "SELECT meshwork.enqueue('work', '0')";
     let was_announced = async || {
@@ -287,7 +287,7 @@ async fn a_commit_is_announced_although_the_server_allows_prepared_transactions(
 }
 
 #[actix::test]
-async fn snapshot_transaction_finds_unique_key_holder_despite_concurrent_update() {
+async fn enqueue_under_snapshot_isolation_finds_a_duplicate_that_was_updated_concurrently() {
     let name = migrated().await;
     let (app, other) = (client(&name).await, client(&name).await);
     for level in ["REPEATABLE READ", "SERIALIZABLE"] {
@@ -307,7 +307,7 @@ async fn snapshot_transaction_finds_unique_key_holder_despite_concurrent_update(
 }
 
 #[actix::test]
-async fn batches_with_the_same_keys_in_any_order_do_not_deadlock() {
+async fn batches_with_the_same_unique_keys_in_any_order_do_not_deadlock() {
     let name = migrated().await;
     let mesh = node(&name).await;
     let clients = join_all([(); 3].map(|()| client(&name))).await;
@@ -326,7 +326,7 @@ async fn batches_with_the_same_keys_in_any_order_do_not_deadlock() {
 }
 
 #[actix::test]
-async fn takeover_terminates_earlier_attempt_but_not_unrelated_lock_holders() {
+async fn new_attempt_terminates_the_transaction_of_the_earlier_attempt_but_no_other_session() {
     let name = migrated().await;
     let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
     let (app, transactions) = (client(&name).await, Transactions::new(&options).unwrap());
@@ -356,7 +356,7 @@ async fn takeover_terminates_earlier_attempt_but_not_unrelated_lock_holders() {
 }
 
 #[actix::test]
-async fn inserts_blocked_on_one_key_queue_up_without_delaying_others() {
+async fn inserts_blocked_on_one_unique_key_do_not_delay_other_inserts() {
     let name = migrated().await;
     let (app, store) = (client(&name).await, open(&SERVER.url(&name)).await);
     let [a] = register(&store, ["a"]).await;
@@ -391,7 +391,7 @@ async fn inserts_blocked_on_one_key_queue_up_without_delaying_others() {
 }
 
 #[actix::test]
-async fn a_tick_that_waits_for_a_key_delays_no_other_schedule() {
+async fn schedule_blocked_on_a_unique_key_does_not_delay_other_schedules() {
     let name = migrated().await;
     let (app, mesh) = (client(&name).await, node(&name).await);
     app.batch_execute("BEGIN").await.unwrap();

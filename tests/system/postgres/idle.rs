@@ -80,7 +80,7 @@ impl Handles<Ring> for Alarm {
 }
 
 #[actix::test]
-async fn idle_waits_for_flows_retries_actors_and_limits() {
+async fn node_is_not_idle_while_flows_retries_actors_or_rate_limited_jobs_have_work_left() {
     let folder = folder_in_memory();
     let postgres = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
     for store in [postgres, Store::sqlite(folder.path().join("jobs.db"))] {
@@ -95,7 +95,7 @@ async fn idle_waits_for_flows_retries_actors_and_limits() {
 }
 
 #[actix::test]
-async fn idle_waits_for_a_job_behind_a_backlog_of_unserved_sql_jobs() {
+async fn node_is_not_idle_until_it_runs_a_job_queued_behind_many_unserved_sql_jobs() {
     let database = database(&SERVER);
     let store = Store::postgres(&SERVER.url(&database)).unwrap();
     meshwork::Client::connect(store.clone()).await.unwrap();

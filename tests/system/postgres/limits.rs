@@ -236,7 +236,7 @@ fn serial_and_limited(n: u64) -> NewJob {
 }
 
 #[actix::test]
-async fn an_insert_holds_no_gate_while_it_waits_for_a_row_or_a_serial_key() {
+async fn insert_holds_no_gate_lock_while_it_waits_for_a_row_or_a_serial_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(8)).await;
@@ -268,7 +268,7 @@ async fn an_insert_holds_no_gate_while_it_waits_for_a_row_or_a_serial_key() {
 }
 
 #[actix::test]
-async fn a_serial_insert_does_not_overtake_the_parked_jobs_of_its_limit_key() {
+async fn new_job_with_a_serial_key_does_not_overtake_the_parked_jobs_of_its_limit_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(4)).await;
@@ -278,7 +278,7 @@ async fn a_serial_insert_does_not_overtake_the_parked_jobs_of_its_limit_key() {
 }
 
 #[actix::test]
-async fn concurrent_starts_take_exactly_the_tokens_of_a_rate() {
+async fn concurrent_nodes_start_exactly_as_many_jobs_as_the_rate_limit_allows() {
     let t = Subject::postgres().await;
     let nodes = nodes(&t).await;
     insert_all(&t.store, &nodes[0].1, (0..400).map(|n| limited(n, &format!("k{}", n % 4)))).await;
@@ -306,7 +306,7 @@ const LOCK_GATE: &str = "
     FROM meshwork.gate_of(0, 'k') g";
 
 #[actix::test]
-async fn stalled_holder_of_a_gate_delays_no_other_job() {
+async fn stalled_transaction_that_locks_a_gate_delays_only_the_jobs_of_that_gate() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
@@ -320,7 +320,7 @@ async fn stalled_holder_of_a_gate_delays_no_other_job() {
 }
 
 #[actix::test]
-async fn nonempty_claim_does_not_park_jobs_of_a_merely_locked_gate() {
+async fn claim_that_found_other_jobs_does_not_park_a_job_whose_gate_is_locked_but_not_full() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
@@ -341,7 +341,7 @@ async fn nonempty_claim_does_not_park_jobs_of_a_merely_locked_gate() {
 }
 
 #[actix::test]
-async fn concurrent_inserts_claim_exactly_half_of_a_limit() {
+async fn concurrent_inserts_claim_their_own_jobs_with_exactly_half_of_the_permits() {
     for scope in LimitScope::ALL {
         for limit in [Limit::new().concurrency(12), Limit::new().rate(12, HOUR)] {
             let t = Subject::postgres().await;
@@ -371,7 +371,7 @@ async fn concurrent_inserts_claim_exactly_half_of_a_limit() {
 }
 
 #[actix::test]
-async fn new_limit_waits_for_the_claims_in_progress() {
+async fn setting_a_limit_waits_for_claims_that_are_in_progress() {
     let t = Subject::postgres().await;
     register(&t.store, ["a"]).await;
     let claiming = client(&t).await;
@@ -386,7 +386,7 @@ async fn new_limit_waits_for_the_claims_in_progress() {
 }
 
 #[actix::test]
-async fn repeated_exchange_takes_each_token_once() {
+async fn retried_exchange_takes_each_rate_limit_token_only_once() {
     for loss in [Loss::Request, Loss::Reply] {
         let t = Subject::postgres().await;
         let proxy = Proxy::start(SERVER.port()).await;
@@ -439,7 +439,7 @@ const BACKLOGS: &str = "
         FROM generate_series(1, 20000) n, meshwork.handlers h, meshwork.store s, meshwork.clock()";
 
 #[actix::test]
-async fn claims_read_neither_parked_backlogs_nor_other_keys() {
+async fn claims_scan_neither_parked_backlogs_nor_the_rows_of_unrelated_limit_keys() {
     // A plan is cached on first use, and replanned after `ANALYZE`.
     for (before, after) in [("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
@@ -481,7 +481,7 @@ async fn claims_read_neither_parked_backlogs_nor_other_keys() {
 }
 
 #[actix::test]
-async fn many_keys_leave_no_rows_behind() {
+async fn rate_limit_rows_are_deleted_once_their_limit_keys_are_idle() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "*", Limit::new().rate(1, HOUR)).await;
@@ -499,7 +499,7 @@ async fn many_keys_leave_no_rows_behind() {
 }
 
 #[actix::test]
-async fn sql_flood_is_parked_and_its_transaction_blocks_no_claim() {
+async fn many_limited_jobs_enqueued_through_sql_are_parked_without_blocking_claims() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(1)).await;
@@ -537,7 +537,7 @@ async fn sql_rejects_an_invalid_limit_key() {
 }
 
 #[actix::test]
-async fn upgrade_keeps_the_privileges_on_enqueue() {
+async fn schema_upgrade_keeps_the_privileges_on_the_enqueue_function() {
     let database = released_database(&SERVER, 1);
     let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
     let restrict = "
@@ -555,7 +555,7 @@ async fn upgrade_keeps_the_privileges_on_enqueue() {
 }
 
 #[actix::test]
-async fn successive_small_claims_use_the_permits_of_all_keys() {
+async fn successive_small_claims_use_the_permits_of_every_limit_key() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "*", Limit::new().concurrency(6)).await;
@@ -572,7 +572,7 @@ async fn due_in(store: &StoreHandle) -> Option<Duration> {
 }
 
 #[actix::test]
-async fn permit_freed_while_a_claim_parks_is_noticed_without_a_poll() {
+async fn permit_freed_while_a_claim_is_parking_jobs_is_noticed_without_polling() {
     const FINISH: &str = "UPDATE meshwork.job_states SET state = 4 WHERE state = 2";
     let during_the_claim = format!(
         "CREATE FUNCTION finish() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {FINISH}; RETURN NULL; END';
@@ -597,7 +597,7 @@ async fn permit_freed_while_a_claim_parks_is_noticed_without_a_poll() {
 }
 
 #[actix::test]
-async fn rate_token_refilled_during_a_claim_still_schedules_a_wakeup() {
+async fn wakeup_is_scheduled_even_if_a_rate_limit_refills_during_the_claim() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let ticking = "

@@ -174,7 +174,7 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
 }
 
 #[actix::test]
-async fn upgrade_under_vacuums_and_role_timeouts_fails_no_client() {
+async fn upgrade_succeeds_without_client_errors_despite_slow_vacuums_and_role_timeouts() {
     for version in 2..MIGRATIONS.len() {
         for is_printed in [false, true] {
             upgrade_in_use(version, is_printed).await;
@@ -183,7 +183,7 @@ async fn upgrade_under_vacuums_and_role_timeouts_fails_no_client() {
 }
 
 #[actix::test]
-async fn the_next_migration_locks_every_table_and_view() {
+async fn migration_lock_covers_every_table_and_view_of_the_current_schema() {
     let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
     migrate(&options).await.unwrap();
     let check = Migration::Scripts(&["
@@ -199,7 +199,7 @@ async fn the_next_migration_locks_every_table_and_view() {
 }
 
 #[actix::test]
-async fn views_keep_their_options() {
+async fn upgrade_keeps_the_options_that_were_set_on_views() {
     let set = "
         ALTER VIEW meshwork.job SET (security_barrier);
         DO $$ BEGIN IF current_setting('server_version_num')::integer >= 150000 THEN
@@ -242,7 +242,7 @@ const LOCK_WAITS: &str = "
     SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 
 #[actix::test]
-async fn blocked_migration_reports_and_yields_to_its_blocker_and_can_be_retried() {
+async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_commits() {
     let name = released_database(&SERVER, 2);
     let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
     app.batch_execute(&enqueue_receiver()).await.unwrap();
@@ -278,7 +278,7 @@ async fn first_request_blocked_by_a_migration_gets_a_retryable_error() {
 }
 
 #[actix::test]
-async fn an_index_build_names_its_blocker_and_can_be_interrupted() {
+async fn blocked_index_build_names_the_blocking_session_and_can_be_cancelled_and_rerun() {
     let name = released_database(&SERVER, 3);
     let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
     let snapshot = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = nightly; SELECT";

@@ -58,7 +58,7 @@ async fn send_every_change(store: &StoreHandle, before: impl Fn()) -> Vec<String
 }
 
 #[actix::test]
-async fn repeated_exchange_is_answered_like_the_first() {
+async fn exchange_retried_after_a_broken_connection_gives_the_same_answers() {
     let expected = send_every_change(&open(&SERVER.url(&database(&SERVER))).await, || {}).await;
     for loss in [Loss::Request, Loss::Reply] {
         let proxy = Proxy::start(SERVER.port()).await;
@@ -72,7 +72,7 @@ async fn repeated_exchange_is_answered_like_the_first() {
 }
 
 #[actix::test]
-async fn solo_calls_are_repeated_and_unreported_children_are_released() {
+async fn fast_path_calls_survive_a_lost_reply_without_leaving_children_claimed() {
     for loss in [Loss::Request, Loss::Reply] {
         let proxy = Proxy::start(SERVER.port()).await;
         let store = open(&proxy.url(&database(&SERVER))).await;
@@ -111,7 +111,7 @@ async fn solo_calls_are_repeated_and_unreported_children_are_released() {
 }
 
 #[actix::test]
-async fn repeated_registration_is_not_taken_for_another_process() {
+async fn retried_registration_is_not_mistaken_for_that_of_another_process() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;
     let [a] = register(&store, ["a"]).await;
@@ -179,7 +179,7 @@ async fn claims_and_starts_of_an_unconfirmed_exchange_are_undone() {
 }
 
 #[actix::test]
-async fn session_whose_client_went_silent_does_not_block_the_lease() {
+async fn open_transaction_of_a_frozen_node_does_not_prevent_reaping_its_lease() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let silent = client(&t).await;

@@ -128,7 +128,7 @@ impl Scenario<'_> {
 }
 
 #[actix::test]
-async fn overlapping_transactions_strand_no_job_and_keep_keys_exclusive() {
+async fn overlapping_transactions_neither_strand_jobs_nor_run_two_jobs_of_one_key_at_once() {
     let t = Subject::postgres().await;
     let [node] = register(&t.store, ["a"]).await;
     let mut users = Vec::new();
@@ -175,7 +175,7 @@ async fn with_expired_holder() -> (Subject, [Owner; 2]) {
 }
 
 #[actix::test]
-async fn a_transaction_that_takes_an_expired_jobs_key_blocks_no_node() {
+async fn open_transaction_that_reuses_the_unique_key_of_an_expired_job_blocks_no_node() {
     for (end, holder) in [("COMMIT", 2), ("ROLLBACK", 4)] {
         let (t, [a, b]) = with_expired_holder().await;
         let user = client(&t).await;
@@ -199,7 +199,7 @@ async fn a_transaction_that_takes_an_expired_jobs_key_blocks_no_node() {
 }
 
 #[actix::test]
-async fn racing_transactions_give_an_expired_jobs_key_to_one_job() {
+async fn only_one_of_two_racing_transactions_gets_the_unique_key_of_an_expired_job() {
     let (t, _) = with_expired_holder().await;
     let (first, second) = (client(&t).await, client(&t).await);
     first.batch_execute(&format!("BEGIN; {}", enqueue_unique(2))).await.unwrap();
@@ -214,7 +214,7 @@ async fn racing_transactions_give_an_expired_jobs_key_to_one_job() {
 }
 
 #[actix::test]
-async fn a_new_limit_does_not_wait_for_a_transaction_that_takes_an_expired_jobs_key() {
+async fn setting_a_limit_is_not_blocked_by_reuse_of_the_unique_key_of_an_expired_job() {
     let (t, _) = with_expired_holder().await;
     let user = client(&t).await;
     user.batch_execute(&format!("BEGIN; {}", enqueue_unique(2))).await.unwrap();

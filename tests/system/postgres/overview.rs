@@ -61,7 +61,7 @@ async fn listing_the_nodes_does_not_wait_for_a_slow_read() {
 }
 
 #[actix::test]
-async fn sql_jobs_are_counted_before_they_have_a_lane() {
+async fn census_counts_jobs_enqueued_through_sql_before_they_are_assigned_a_lane() {
     let t = Subject::postgres().await;
     register(&t.store, ["a"]).await;
     SERVER.ask(
@@ -84,7 +84,7 @@ async fn sql_jobs_are_counted_before_they_have_a_lane() {
 }
 
 #[test]
-fn a_read_only_role_counts_the_queues_before_any_node_has_run() {
+fn read_only_role_can_count_the_jobs_of_each_queue_before_any_node_has_run() {
     let (server, dir) = (Server::start(false), ShellDir::new());
     dir.run(0, &format!("meshwork migrate --db '{}'", server.url("postgres")));
     server.ask(

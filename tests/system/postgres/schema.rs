@@ -24,7 +24,7 @@ async fn concurrently_starting_nodes_create_the_schema_once() {
 }
 
 #[actix::test]
-async fn schema_of_another_version_is_rejected_or_left_unchanged() {
+async fn opening_rejects_a_newer_schema_and_creates_none_if_upgrades_are_off() {
     let database = database(&SERVER);
     let url = SERVER.url(&database);
     let mut looking = PostgresOptions::new(&url).unwrap();
@@ -42,7 +42,7 @@ async fn schema_of_another_version_is_rejected_or_left_unchanged() {
 }
 
 #[actix::test]
-async fn renewal_fails_after_an_incompatible_schema_upgrade() {
+async fn lease_renewal_fails_after_an_incompatible_schema_upgrade() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     SERVER.ask(&t.database(), "UPDATE meshwork.store SET version = 99, oldest = 99");
@@ -67,7 +67,7 @@ async fn work(server: &Server, database: &str, schema: &str, url: &str) {
 }
 
 #[actix::test]
-async fn one_database_holds_a_mesh_in_each_schema() {
+async fn meshes_in_different_schemas_can_share_one_database() {
     let database = database(&SERVER);
     // The last two schema names are also names of variables in the store's SQL functions.
     for schema in ["meshwork", "billing", "jobs", "claim"] {
@@ -219,7 +219,7 @@ async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
 
 /// The index build has to wait for a transaction that stays open for longer than any request may take.
 #[actix::test]
-async fn migration_runs_without_timeout_while_stores_stay_open() {
+async fn slow_migration_neither_times_out_nor_disrupts_running_nodes() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let mut options = PostgresOptions::new(&SERVER.url(&t.database())).unwrap();
@@ -256,7 +256,7 @@ async fn migration_runs_without_timeout_while_stores_stay_open() {
 }
 
 #[actix::test]
-async fn sql_enqueue_accepts_json_types_and_rejects_two_due_times() {
+async fn sql_enqueue_accepts_json_and_jsonb_but_rejects_run_at_combined_with_delay() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let enqueue = "

@@ -48,7 +48,7 @@ async fn a_step_whose_reply_is_lost_is_stored_once() {
 }
 
 #[actix::test]
-async fn output_survives_lost_replies_and_waits_for_no_lock() {
+async fn appending_job_output_survives_lost_replies_and_does_not_wait_for_a_row_lock() {
     let (proxy, name) = (Proxy::start(SERVER.port()).await, database(&SERVER));
     let store = open(&proxy.url(&name)).await;
     running(&store).await;
@@ -75,7 +75,7 @@ async fn write(client: &Client, claim: Claim, effect: &str) -> Result<(), String
 }
 
 #[actix::test]
-async fn a_frozen_attempt_blocks_nobody_and_cannot_commit_late() {
+async fn step_transaction_of_a_frozen_attempt_can_neither_block_the_next_attempt_nor_commit() {
     let t = Subject::postgres().await;
     SERVER.ask(&t.database(), EFFECTS);
     let (frozen, next) = (client(&t).await, client(&t).await);
@@ -210,7 +210,7 @@ async fn a_handler_with_a_transaction_cannot_begin_another_for_a_step() {
 }
 
 #[actix::test]
-async fn rejected_step_commit_is_recoverable_and_cancellation_stops_later_steps() {
+async fn transactional_steps_continue_after_a_rejected_commit_but_stop_after_cancellation() {
     let pay = async |Pay(url), cx: JobContext| {
         let twice =
             "CREATE TABLE once (n int UNIQUE INITIALLY DEFERRED); INSERT INTO once VALUES (1), (1)";

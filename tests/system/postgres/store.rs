@@ -35,7 +35,7 @@ async fn a_job_from_sql_for_an_unknown_handler_is_unserved() {
 }
 
 #[actix::test]
-async fn requests_sent_during_an_outage_complete_after_restart() {
+async fn requests_sent_during_an_outage_complete_after_the_server_restarts() {
     let server = Server::start(true);
     let store = open(&server.url("postgres")).await;
     let [a] = register(&store, ["a"]).await;
@@ -72,7 +72,7 @@ async fn outage_error_names_the_server_without_the_password() {
 }
 
 #[actix::test]
-async fn another_database_under_the_same_name_is_not_written_to() {
+async fn store_refuses_to_write_to_a_database_that_was_recreated_under_the_same_name() {
     let database = database(&SERVER);
     let store = open(&SERVER.url(&database)).await;
     let [a] = register(&store, ["a"]).await;
@@ -235,7 +235,7 @@ async fn jobs_with_circular_dependencies_still_run() {
 }
 
 #[actix::test]
-async fn succeeded_prerequisite_pruned_before_commit_still_releases_its_dependant() {
+async fn job_runs_even_if_its_succeeded_prerequisite_is_pruned_before_the_enqueue_commits() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
@@ -255,7 +255,7 @@ async fn succeeded_prerequisite_pruned_before_commit_still_releases_its_dependan
 }
 
 #[actix::test]
-async fn next_serial_job_runs_if_its_predecessor_is_pruned_before_settling() {
+async fn next_job_of_a_serial_key_runs_even_if_its_predecessor_is_pruned_before_settling() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let first = NewJob { claim: true, ..unclaimed(serial(1, "k"), "a") };
@@ -313,7 +313,7 @@ async fn job_enqueued_from_an_old_snapshot_does_not_wait_for_finished_jobs() {
 }
 
 #[actix::test]
-async fn transactional_finish_sees_concurrent_changes_despite_default_isolation() {
+async fn handler_transaction_sees_concurrent_job_changes_whatever_the_default_isolation() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let database = t.database();
@@ -377,7 +377,7 @@ async fn one_transaction_settles_a_bounded_number_of_dependants() {
 }
 
 #[actix::test]
-async fn requests_fail_with_gone_after_the_schema_is_dropped() {
+async fn requests_fail_with_a_store_gone_error_after_the_schema_is_dropped() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     SERVER.ask(&t.database(), "DROP SCHEMA meshwork CASCADE");

@@ -154,7 +154,7 @@ async fn superseded_attempt_commits_nothing_and_does_not_block_its_successor() {
 }
 
 #[actix::test]
-async fn exhausted_handler_pool_blocks_neither_renewals_nor_other_jobs() {
+async fn exhausted_pool_of_handler_connections_blocks_neither_lease_renewals_nor_other_jobs() {
     let database = database();
     let (written, mut runs) = mpsc::unbounded_channel();
     let control =
@@ -241,7 +241,7 @@ async fn refused_connection_does_not_consume_an_attempt() {
 }
 
 #[actix::test]
-async fn reconnects_to_a_read_only_server_use_backoff() {
+async fn store_backs_off_between_reconnections_to_a_read_only_server() {
     let database = database();
     let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
     options.busy_wait = Duration::from_secs(1);
@@ -270,7 +270,7 @@ async fn reconnects_to_a_read_only_server_use_backoff() {
 }
 
 #[actix::test]
-async fn a_request_whose_deadline_passes_during_a_retry_reports_the_cause() {
+async fn request_that_times_out_during_a_retry_reports_the_error_that_caused_the_retry() {
     let database = database();
     let mut options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
     let busy_wait = Duration::from_secs(3);
@@ -432,7 +432,7 @@ async fn jobs_can_be_enqueued_with_plain_sql() {
 }
 
 #[actix::test]
-async fn transactional_handler_fails_startup_without_postgres() {
+async fn node_with_a_transactional_handler_fails_to_start_without_postgres() {
     let started = Mesh::builder("a").bind("127.0.0.1:0").job(add).start().await;
     let error = started.err().map(|error| error.to_string()).unwrap();
     assert_eq!(

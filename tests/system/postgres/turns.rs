@@ -62,7 +62,7 @@ async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {
 }
 
 #[actix::test]
-async fn unsettled_committed_message_precedes_a_later_call() {
+async fn committed_actor_message_runs_before_a_later_call_even_if_it_is_not_settled_yet() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
     user.batch_execute("BEGIN").await.unwrap();
@@ -75,7 +75,7 @@ async fn unsettled_committed_message_precedes_a_later_call() {
 }
 
 #[actix::test]
-async fn blocked_and_rejected_turns_leave_the_rest_of_their_batch_alone() {
+async fn blocked_or_rejected_turn_does_not_fail_the_other_turns_of_its_batch() {
     let t = Subject::postgres().await;
     let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
     let jobs = [message(1, "leader"), timer(2, "timer", 0)];
@@ -125,7 +125,7 @@ async fn turns_are_not_blocked_by_serial_key_locks_or_other_requests() {
 }
 
 #[actix::test]
-async fn racing_call_and_insert_with_the_same_id_apply_once() {
+async fn actor_call_that_races_with_an_insert_of_the_same_job_id_takes_effect_once() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
     for n in 0..100 {
@@ -147,7 +147,7 @@ async fn racing_call_and_insert_with_the_same_id_apply_once() {
 }
 
 #[actix::test]
-async fn hosts_that_write_the_same_keys_in_opposite_orders_lose_no_update() {
+async fn nodes_that_update_the_same_actors_in_opposite_orders_lose_no_update() {
     let database = database(&SERVER);
     let host = async |name, keys: [&str; 5], first: u64| {
         let store = fixtures::open(&SERVER.url(&database)).await;
@@ -170,7 +170,7 @@ async fn hosts_that_write_the_same_keys_in_opposite_orders_lose_no_update() {
 }
 
 #[actix::test]
-async fn message_that_arrives_while_its_key_is_freed_is_never_stranded() {
+async fn actor_message_that_arrives_while_the_previous_turn_commits_is_never_stranded() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
     insert(store, &a, vec![unclaimed(message(0, "k"), "a")]).await;
@@ -188,7 +188,7 @@ async fn message_that_arrives_while_its_key_is_freed_is_never_stranded() {
 }
 
 #[actix::test]
-async fn repeated_turns_take_effect_once() {
+async fn turn_retried_after_a_broken_connection_takes_effect_once() {
     for (loss, of_call) in [(Loss::Request, DONE), (Loss::Reply, CloseOutcome::Declined)] {
         let proxy = Proxy::start(SERVER.port()).await;
         let store = &fixtures::open(&proxy.url(&database(&SERVER))).await;
@@ -218,7 +218,7 @@ async fn deleted_timer_is_not_taken_for_a_lost_commit() {
 }
 
 #[actix::test]
-async fn guest_insert_notifies_the_host_of_a_few_messages_and_announces_the_rest() {
+async fn client_insert_notifies_per_actor_message_only_if_there_are_few_messages() {
     let database = database(&SERVER);
     let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
     let [a, _] = register(&store, ["a", "b"]).await;
@@ -265,7 +265,7 @@ fn old_turn(n: u64, delay_ms: u64, fires: Option<u64>) -> String {
 }
 
 #[actix::test]
-async fn timers_of_older_nodes_are_listed_until_their_messages_finish() {
+async fn timer_set_by_an_older_node_stays_listed_until_its_message_finishes() {
     let t = Subject::postgres().await;
     let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
     let rows = || SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.timers");

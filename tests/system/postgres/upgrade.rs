@@ -40,7 +40,7 @@ async fn note(_: Note, cx: JobContext, runs: Data<Runs>) -> Result<(), JobError>
 }
 
 #[actix::test]
-async fn rolling_upgrade_under_load_loses_and_repeats_nothing() {
+async fn rolling_upgrade_under_load_runs_every_job_exactly_once() {
     let (database, runs) = (database(&SERVER), Runs::default());
     let url = SERVER.url(&database);
     let start = async |n: usize, ahead: u8, seed: Option<&Mesh>| {

@@ -433,7 +433,7 @@ mod tests {
     /// The collector only looks at slots whose completion is announced. A sweep must not clear the
     /// announcement of a reply that has just arrived, or the reply would not be delivered.
     #[test]
-    fn sweep_for_adopted_replies_leaves_other_replies_announced() {
+    fn sweeping_inherited_replies_does_not_hide_a_new_reply_from_the_collector() {
         let directory = tempfile::tempdir().unwrap();
         let host = PassHost::open(directory.path(), None).unwrap();
         let registry = PassRegistry::new();

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn process_identifies_itself_and_does_not_kill_itself() {
+    fn process_can_open_but_not_kill_its_own_identity() {
         let this = ProcessIdentity::this();
         assert!(this.start > 0 && this.namespace > 0);
         assert!(this.open(&this).is_some());
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn reused_pid_is_a_different_process() {
+    fn same_pid_with_another_start_time_is_a_different_process() {
         let this = ProcessIdentity::this();
         let earlier = ProcessIdentity { start: this.start - 1, ..this };
         assert!(earlier.open(&this).is_none());

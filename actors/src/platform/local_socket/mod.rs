@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn listener_keeps_a_file_that_took_its_path() {
+    async fn dropping_a_listener_does_not_remove_a_file_that_replaced_its_socket() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         let listener = Listener::bind(&path).unwrap();

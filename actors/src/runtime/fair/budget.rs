@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slice_ends_at_step_or_time_limit_but_allows_one_step() {
+    fn time_slice_ends_at_its_step_or_time_limit_but_always_allows_one_step() {
         let slice = TimeSlice::new(Budget { steps: 3, time: Duration::MAX });
         assert!(!slice.is_spent(), "it has not begun");
         slice.begin();

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn panic_is_returned_and_abandoned_task_never_starts() {
+    async fn pool_returns_a_panic_as_an_error_and_skips_abandoned_tasks() {
         let pool = pool(1);
         let (hold, held) = mpsc::channel::<()>();
         let first = pool.run('a', 1, move || assert!(held.recv().is_err()));

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_name_their_states() {
+    fn sql_statements_write_job_states_as_names_instead_of_numbers() {
         let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/sqlite")];
         while let Some(path) = paths.pop() {
             // Migrations may write states as numbers, and this file contains deliberate examples of
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn bare_states_are_detected() {
+    fn job_states_written_as_numbers_are_detected() {
         for bare in [
             "s.state=1",
             "state\n<> 4",
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn names_match_the_stored_numbers() {
+    fn state_names_in_sql_expand_to_the_stored_numbers() {
         for state in JobState::ALL {
             let named = match state {
                 JobState::Scheduled => sql!(SCHEDULED),

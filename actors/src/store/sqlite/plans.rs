@@ -252,7 +252,7 @@ fn statements_use_their_index_and_avoid_unbounded_sorts() {
 }
 
 #[test]
-fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
+fn inspection_and_poll_queries_scan_only_the_tables_of_nodes_and_handlers() {
     let folder = tempfile::tempdir().unwrap();
     let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
     for (sql, scanned) in [
@@ -286,7 +286,7 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
 }
 
 #[test]
-fn signals_polls_and_completions_do_not_scan_flow_history() {
+fn flow_queries_use_an_index_instead_of_scanning_the_flow_history() {
     let folder = tempfile::tempdir().unwrap();
     let (connection, ..) = open(&folder.path().join("jobs.db"), &SqliteOptions::default()).unwrap();
     for (sql, search) in [

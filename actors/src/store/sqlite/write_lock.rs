@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn new_writer_waits_while_a_flag_is_up() {
+    fn new_writer_yields_while_an_overdue_process_has_its_flag_up() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [newcomer, overdue] = [(); 2].map(|()| opened(&path, Duration::from_millis(500)));
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn flag_of_a_stopped_process_is_awaited_only_once() {
+    fn writer_waits_only_once_for_the_overdue_flag_of_a_suspended_process() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, stopped] = [(); 2].map(|()| opened(&path, Duration::from_millis(10)));
@@ -381,7 +381,7 @@ mod tests {
     /// With many waiting processes, one of them always has the flag up. It must not be ignored
     /// then.
     #[test]
-    fn flag_is_not_ignored_while_others_write() {
+    fn overdue_flag_is_not_ignored_while_other_processes_are_writing() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let own = opened(&path, Duration::from_secs(10));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn flag_is_raised_only_while_requesting_the_write_lock() {
+    fn overdue_flag_is_raised_only_while_the_write_lock_is_requested() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| opened(&path, LONG));
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusive_section_proceeds_despite_a_stopped_process() {
+    fn exclusive_section_proceeds_although_a_suspended_process_has_its_flag_up() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, stopped] = [(); 2].map(|()| opened(&path, Duration::from_millis(10)));
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn flag_in_its_own_file_is_seen_by_other_connections() {
+    fn overdue_flag_in_a_separate_lock_file_is_seen_by_other_connections() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| {
@@ -480,7 +480,7 @@ mod tests {
     // The filesystems of macOS and Windows reject file names that are not valid Unicode.
     #[cfg(target_os = "linux")]
     #[test]
-    fn log_is_found_through_symlinks_and_non_utf8_names() {
+    fn write_ahead_log_is_found_through_symlinks_and_non_utf8_names() {
         use std::os::unix::ffi::OsStrExt;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(std::ffi::OsStr::from_bytes(b"not \xff utf-8.db"));
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn checking_the_flag_does_not_appear_to_raise_it() {
+    fn checking_the_overdue_flag_does_not_make_it_look_raised_to_other_connections() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("jobs.db");
         let [own, other] = [(); 2].map(|()| opened(&path, LONG));

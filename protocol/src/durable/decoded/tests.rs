@@ -64,7 +64,7 @@ struct New {
 }
 
 #[test]
-fn unchanged_state_is_neither_written_nor_created() {
+fn unchanged_state_neither_rewrites_nor_creates_a_record() {
     assert_eq!(change(None, 0, |_: &mut Old| ()), None);
     let record = stored(r#"{"id":1,"count":2,"points":3,"a":4,"b":5}"#);
     assert_eq!(change(record.clone(), 0, |_: &mut Old| ()), record);
@@ -72,7 +72,7 @@ fn unchanged_state_is_neither_written_nor_created() {
 }
 
 #[test]
-fn unknown_field_is_shelved_and_restorable_for_a_week() {
+fn unknown_field_is_set_aside_and_can_be_restored_for_a_week() {
     let record = change(stored(r#"{"id":1,"count":0,"points":3}"#), 1, |it: &mut Old| it.count = 1);
     assert!(record.as_ref().unwrap().contains(r#""state":{"id":1,"count":1}"#));
     let record = change(record, 7, |it: &mut Old| it.count = 2);
@@ -82,7 +82,7 @@ fn unknown_field_is_shelved_and_restorable_for_a_week() {
 }
 
 #[test]
-fn field_that_the_type_reads_is_never_resurrected() {
+fn known_field_that_a_handler_cleared_is_not_restored() {
     #[derive(Default, Serialize, Deserialize)]
     struct Renamed {
         #[serde(alias = "coupon", default, skip_serializing_if = "Option::is_none")]
@@ -104,7 +104,7 @@ fn field_that_the_type_reads_is_never_resurrected() {
 }
 
 #[test]
-fn nested_fields_follow_their_items_through_any_change() {
+fn unknown_nested_fields_stay_with_their_list_items_through_random_changes() {
     type Carts<T> = BTreeMap<u8, Vec<T>>;
     for seed in 0..200 {
         let (mut rng, mut expected, mut record) =
@@ -133,7 +133,7 @@ fn nested_fields_follow_their_items_through_any_change() {
 }
 
 #[test]
-fn field_does_not_move_to_an_object_with_another_id() {
+fn unknown_field_does_not_move_to_an_object_with_another_id() {
     let record = stored(r#"{"a":{"id":1,"count":0,"points":3},"b":{"id":2,"count":0,"points":4}}"#);
     let record =
         change(record, 0, |it: &mut BTreeMap<char, Old>| it.values_mut().for_each(|it| it.id = 2));
@@ -155,7 +155,7 @@ fn undecodable_shelved_field_does_not_block_restoring_others() {
 }
 
 #[test]
-fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
+fn unknown_field_stays_with_a_changed_list_item_only_if_the_item_has_an_id() {
     // A list in which each item has a quantity and a label. The nth item of the old list also gets
     // an unknown field with the value n.
     type Items<'a> = &'a [(u8, &'a str)];
@@ -188,7 +188,7 @@ fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
 }
 
 #[test]
-fn field_follows_an_item_whose_text_changes_if_its_keys_are_unique() {
+fn unknown_field_stays_with_an_edited_list_item_if_the_item_id_is_unique() {
     #[derive(Default, Serialize, Deserialize)]
     struct Order {
         order_id: u8,
@@ -225,7 +225,7 @@ struct Balance {
 }
 
 #[test]
-fn field_that_may_have_been_renamed_is_not_reset() {
+fn state_with_a_possibly_renamed_field_is_rejected_instead_of_reset() {
     let record = change(stored(r#"{"cents":99}"#), 0, |it: &mut Balance| it.balance += 1);
     let nested = stored(r#"[{"balance":0},{"balance":100}]"#);
     for error in [refusal::<Cents>(record), refusal::<Vec<Cents>>(nested)] {
@@ -236,7 +236,7 @@ fn field_that_may_have_been_renamed_is_not_reset() {
 }
 
 #[test]
-fn one_field_can_be_removed_and_another_added() {
+fn removing_one_field_and_adding_another_can_pass_the_rename_check() {
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
     struct Declared {
@@ -251,7 +251,7 @@ fn one_field_can_be_removed_and_another_added() {
 }
 
 #[test]
-fn values_under_both_names_of_a_field_are_kept_and_reported() {
+fn values_under_both_a_field_name_and_its_alias_are_kept_but_fail_to_load() {
     #[derive(Default, Serialize, Deserialize)]
     struct Sparse {
         #[serde(skip_serializing_if = "Option::is_none")]

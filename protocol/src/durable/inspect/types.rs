@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn large_types_are_skipped_and_small_ones_counted() {
+    fn type_search_counts_actors_exactly_only_for_types_with_few_actors() {
         let ranges = [
             ("s", "a/", 20_000),
             ("s", "a0/", 2),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn many_other_keys_cut_the_search_short() {
+    fn type_search_stops_early_if_many_keys_do_not_belong_to_actors() {
         let expected = json!({ "types": [found("a", 1, false)], "cut_short": true });
         assert_eq!(
             search(None, &[("s", "a/", 1), ("s", "flow/", 20_000)]),

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_flow_keeps_its_failed_step_unless_it_has_resumed() {
+    fn cancelled_flow_reports_its_failed_step_unless_it_resumed_after_the_failure() {
         let failed_step = FailedStep { step: "ship".into(), ran_ms: Some(5) };
         let log = Some(format!("[{}]", failed_step.event(10)).into());
         let attempts =
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_point_is_after_a_sleep_only_if_the_sleep_has_ended() {
+    fn trace_shows_a_flow_as_stopped_after_a_sleep_only_if_the_sleep_has_ended() {
         for (left_ms, is_after) in [(0, true), (900, false)] {
             let stop = trace(JobState::Dead, 1, &[sleep(left_ms)], &[]).stop;
             assert_eq!(stop, Some(StopPoint { step: "nap".into(), is_after }));
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_that_earlier_runs_have_received_are_omitted() {
+    fn trace_omits_signals_that_earlier_runs_have_received() {
         let source = MailSource("signal paid".into());
         let signal = |at_ms: u64, is_read: bool| ChildEntry {
             source: source.clone(),

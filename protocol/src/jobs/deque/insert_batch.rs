@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unique_key_gets_its_own_insert_in_order() {
+    fn job_with_a_unique_key_gets_its_own_insert_without_reordering_the_requests() {
         assert_eq!(callers(&batches(5, Some(2))), [vec![0, 1], vec![2], vec![3, 4]]);
     }
 
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejected_insert_is_retried_once_per_caller() {
+    fn rejected_combined_insert_is_retried_separately_for_each_caller() {
         let rejected = || Err(StoreError::Failed("bad value".into()));
         let InsertAnswer::Retry(mut alone) = batches(2, None).remove(0).answered(rejected()) else {
             panic!("two callers shared the insert");

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn hint_counts_only_jobs_the_peer_can_run() {
+    fn waiting_thief_is_notified_only_of_jobs_that_it_can_run() {
         let mut lifelines = Lifelines::new(3);
         ids(3).iter().for_each(|id| lifelines.remember(id));
         let [n0, n1, n2] = ids(3).try_into().unwrap();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_lifelines_are_hinted_first_and_at_most_one_per_job() {
+    fn each_new_job_notifies_at_most_one_waiting_thief_starting_with_the_oldest() {
         let mut lifelines = Lifelines::new(3);
         for id in ids(4) {
             lifelines.remember(&id);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_hints_are_logarithmic_in_the_job_count() {
+    fn waiting_thief_is_notified_again_only_when_the_number_of_jobs_doubles() {
         let mut lifelines = Lifelines::new(1);
         lifelines.remember(&node("t"));
         let hints: usize = (1..=1_024).map(|n| hints(&mut lifelines, at_ms(0), n).len()).sum();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn lifeline_graph_is_connected_with_log_n_edges_per_node() {
+    fn work_can_reach_every_node_although_each_registers_with_only_log_n_peers() {
         assert_eq!(lifelines_of(0, &ids(1)), []);
         for n in 2..70 {
             let ids = ids(n);

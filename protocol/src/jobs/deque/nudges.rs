@@ -66,7 +66,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
-    fn nudges_during_a_pause_merge_into_one_due_and_one_delayed() {
+    fn throttled_nudges_are_merged_into_one_for_due_jobs_and_one_for_delayed_jobs() {
         let mut nudges = Nudges::default();
         let [a, b] = ["a", "b"].map(node);
         let nudge = Nudge::now;

@@ -188,7 +188,7 @@ mod tests {
     use crate::wire::stream::{StealFrame, encode_frame};
 
     #[test]
-    fn a_claim_that_was_lost_and_won_again_may_be_in_two_offers() {
+    fn job_that_was_lost_and_claimed_again_can_be_in_two_steal_offers() {
         let mut transit = InTransit::default();
         let deadline = Instant::from_micros(9);
         assert_eq!(transit.offer(owner("t"), vec![entry(1, true, 0)], deadline), 1);

@@ -712,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_pops_owned_jobs_before_others_and_the_newest_first() {
+    fn pop_prefers_jobs_that_this_node_owns_and_then_the_newest() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted(vec![entry(1, true, 10), entry(2, false, 10), entry(3, true, 10)]);
         deque.push_sorted(vec![entry(4, false, 20)]);
@@ -720,7 +720,7 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_priority_is_popped_before_a_hotter_job() {
+    fn pop_prefers_a_higher_priority_to_a_job_that_this_node_owns() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted(vec![
             with_priority(1, true, 10, 0),
@@ -732,7 +732,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_past_the_age_bound_is_the_next_of_its_priority() {
+    fn job_older_than_front_age_max_runs_before_newer_jobs_of_its_priority() {
         let mut deque = deque(0, Duration::from_secs(1));
         deque.push_sorted(vec![entry(1, false, 0), with_priority(9, false, 0, -1)]);
         deque.push_sorted(vec![entry(2, true, 500), entry(3, true, 900)]);
@@ -742,7 +742,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kth_overtaking_pop_takes_the_oldest_job() {
+    fn oldest_job_runs_after_higher_priorities_have_overtaken_it_a_set_number_of_times() {
         let mut deque = deque(3, NEVER);
         deque.push_sorted(vec![with_priority(1, false, 0, -9)]);
         deque.push_sorted((2..8).map(|n| entry(n, true, n)).collect());
@@ -753,7 +753,7 @@ mod tests {
     }
 
     #[test]
-    fn steal_order_is_non_owned_then_priority_then_age() {
+    fn steal_prefers_jobs_that_the_victim_does_not_own_then_high_priority_then_old_jobs() {
         let mut deque = deque(0, NEVER);
         let pinned = claimed(JobSpec { pinned: true, priority: 9, ..spec(7) }, 1);
         deque.push_sorted(vec![
@@ -800,7 +800,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_claim_keeps_the_greater_token() {
+    fn job_that_is_pushed_twice_keeps_the_claim_with_the_greater_fencing_token() {
         let mut deque = deque(0, NEVER);
         for token in [2, 3, 1] {
             deque.push_sorted(vec![DequeEntry {
@@ -835,7 +835,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_rotate_regardless_of_their_job_counts() {
+    fn tenants_take_turns_however_many_jobs_each_has() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted((1..=6).map(|n| of_tenant(n, 0)).collect());
         deque.push_sorted(vec![of_tenant(7, 1), of_tenant(8, 1), of_tenant(9, 2)]);
@@ -852,7 +852,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_tenant_loses_jobs_until_shares_are_equal() {
+    fn jobs_of_the_largest_tenant_are_evicted_until_the_deque_is_shared_equally() {
         let mut deque = deque(0, NEVER);
         deque.push_sorted((1..=5).map(|n| of_tenant(n, 0)).collect());
         let mut gave_way = Vec::new();

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_are_tracked_separately_until_the_table_overflows() {
+    fn jobs_left_in_the_store_are_tracked_per_tenant_until_the_table_is_full() {
         let mut it = Spilled::default();
         it.add(&tenant(0), 3);
         it.add(&tenant(0), 1);

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn store_is_queried_on_demand_and_at_most_once_per_second() {
+    fn unserved_handlers_are_queried_on_demand_but_at_most_once_per_second() {
         let mut it = UnservedWatch::default();
         assert!(!it.ask(at_ms(0)), "there is no reason");
         it.want();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_poller_and_nodes_with_a_report_poll_ten_times_as_often_as_others() {
+    fn node_polls_ten_times_as_often_if_it_is_the_poller_or_knows_an_unserved_handler() {
         let polls = |is_poller, names: &[&str]| {
             let mut it = UnservedWatch::default();
             it.set_poller(at_ms(0), is_poller);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn served_handler_is_reported_and_failed_query_is_retried() {
+    fn changes_in_unserved_handlers_are_reported_after_a_failed_query_is_retried() {
         let mut it = UnservedWatch::default();
         it.want();
         assert!(it.ask(at_ms(0)));

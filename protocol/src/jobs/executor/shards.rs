@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_avoid_a_blocked_shard_and_the_blocking_kind_waits() {
+    fn jobs_avoid_a_blocked_shard_unless_they_would_block_the_next_one_too() {
         let mut shards = Shards::new(3);
         let of = |shard, but: usize| {
             let on = |n: &usize| Shards::new(3).of(&tenant(*n)) == [shard];
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn job_goes_to_its_tenants_least_busy_shard() {
+    fn job_goes_to_the_least_busy_shard_of_its_tenant() {
         let mut shards = Shards::new(4);
         let own = shards.of(&spec(0).tenant);
         let first = shards.choose(&spec(0)).unwrap();

@@ -249,7 +249,7 @@ fn job_frees_its_slot_before_its_result_is_recorded() {
 }
 
 #[test]
-fn refused_start_returns_its_credit_without_running() {
+fn job_whose_start_the_store_refuses_returns_its_credit_without_running() {
     let mut executor = opened(1);
     executor.handle(at_ms(0), run(job(0)));
     effects(&mut executor);
@@ -263,7 +263,7 @@ fn refused_start_returns_its_credit_without_running() {
 }
 
 #[test]
-fn failed_attempt_follows_the_handlers_retry_policy() {
+fn failed_attempt_is_retried_according_to_the_policy_of_its_handler() {
     let failed = |error: &str| AttemptEnd::Retry { error: error.into(), after: None };
     let mut executor = opened(1);
     started(&mut executor, 1);
@@ -411,7 +411,7 @@ fn job_without_a_handler_returns_to_the_store_unstarted() {
 }
 
 #[test]
-fn early_starts_are_undone_when_running_jobs_take_long() {
+fn starts_of_jobs_that_wait_for_a_slot_are_undone_if_the_running_jobs_take_long() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     executor.handle(at_ms(0), returned(0));
@@ -439,7 +439,7 @@ fn early_starts_are_undone_when_running_jobs_take_long() {
 }
 
 #[test]
-fn drain_runs_no_new_handler_and_undoes_early_starts() {
+fn drain_returns_every_job_that_is_not_yet_running_to_the_store() {
     let mut executor = opened(1);
     started(&mut executor, 2);
     executor.handle(at_ms(0), run(job(2)));
@@ -494,7 +494,7 @@ fn cancel_all_aborts_handlers_and_keeps_pending_completions() {
 }
 
 #[test]
-fn idle_is_reported_once_after_await_idle() {
+fn draining_executor_reports_only_once_that_it_is_idle() {
     let mut idle = opened(1);
     idle.handle(at_ms(0), Input::AwaitIdle);
     assert_eq!(effects(&mut idle), [Effect::Idle], "at once, when it is idle already");
@@ -509,7 +509,7 @@ fn idle_is_reported_once_after_await_idle() {
 }
 
 #[test]
-fn slow_start_commits_increase_credits() {
+fn executor_grants_more_credits_when_starts_take_long_to_commit() {
     let mut executor = opened(4);
     started(&mut executor, 4);
     executor.handle(at_ms(20), returned(0));
@@ -603,7 +603,7 @@ fn a_blocking_handler_keeps_its_slot() {
 }
 
 #[test]
-fn waiting_job_of_a_blocking_kind_returns_its_credit() {
+fn job_that_waits_for_a_blocked_shard_returns_to_the_store_and_frees_its_credit() {
     let mut executor = sharded(2, 2);
     effects(&mut executor);
     let own = executor.shards.of(&spec(0).tenant)[0];
@@ -637,7 +637,7 @@ fn cancel(n: u64) -> Input {
 }
 
 #[test]
-fn cancelled_handler_is_notified_once_and_only_success_overrides_cancellation() {
+fn job_cancelled_while_running_is_recorded_as_cancelled_unless_it_succeeds() {
     let mut executor = opened(2);
     started(&mut executor, 2);
     for n in 0..2 {
@@ -689,7 +689,7 @@ fn job_cancelled_before_getting_a_slot_never_runs() {
 }
 
 #[test]
-fn already_started_job_runs_at_once_or_has_its_start_undone() {
+fn job_that_arrives_already_started_either_runs_or_has_its_start_undone() {
     let is_started = |n| run(ClaimedJob { started_in: Some(BEFORE), ..job(n) });
     let mut executor = opened(1);
     executor.handle(at_ms(0), is_started(0));
@@ -753,7 +753,7 @@ fn sent(executor: &mut Executor, ms: u64) -> Vec<Effect> {
 }
 
 #[test]
-fn completions_under_a_backlog_leave_with_the_next_batch_of_starts() {
+fn under_a_backlog_completions_are_sent_with_the_next_batch_of_starts() {
     let mut executor = batching(job(1));
     for (n, ms) in (1..).zip([200, 200, 200, 200, 300, 300, 300]) {
         executor.handle(at_ms(ms), returned(n));
@@ -764,7 +764,7 @@ fn completions_under_a_backlog_leave_with_the_next_batch_of_starts() {
 }
 
 #[test]
-fn a_completion_waits_for_two_job_durations_at_most() {
+fn completion_is_held_back_for_at_most_two_job_durations() {
     let mut executor = batching(job(1));
     executor.handle(at_ms(200), returned(1));
     assert_eq!(sent(&mut executor, 200), []);
@@ -776,7 +776,7 @@ fn a_completion_waits_for_two_job_durations_at_most() {
 }
 
 #[test]
-fn drain_or_suspect_flushes_delayed_completions() {
+fn delayed_completions_are_sent_when_a_drain_begins_or_a_crash_suspect_arrives() {
     for input in [Input::AwaitIdle, run(ClaimedJob { is_suspect: true, ..job(9) })] {
         let mut executor = batching(job(1));
         executor.handle(at_ms(200), returned(1));
@@ -787,7 +787,7 @@ fn drain_or_suspect_flushes_delayed_completions() {
 }
 
 #[test]
-fn completions_of_last_attempts_and_of_jobs_with_keys_are_not_delayed() {
+fn completion_is_not_delayed_for_a_last_attempt_or_a_job_with_a_serial_or_unique_key() {
     let with = |terms| claimed(JobSpec { terms, max_attempts: 2, ..spec(1) }, 1);
     for first in [
         ClaimedJob { attempt: 2, ..job(1) },
@@ -802,7 +802,7 @@ fn completions_of_last_attempts_and_of_jobs_with_keys_are_not_delayed() {
 }
 
 #[test]
-fn a_last_attempt_is_not_started_to_fill_a_batch() {
+fn job_on_its_last_attempt_is_not_started_early_to_fill_a_batch() {
     let deferred = || {
         let mut executor = backlogged(job(1));
         executor.handle(at_ms(100), overdue(ClaimedJob { attempt: 2, ..job(5) }));
@@ -826,7 +826,7 @@ fn rejected(serials: &[Serial]) -> Vec<Input> {
 }
 
 #[test]
-fn completions_that_failed_with_a_claim_are_sent_again_alone() {
+fn completions_are_resent_separately_if_the_claim_that_carried_them_fails() {
     let mut executor = opened(2);
     started(&mut executor, 1);
     handle_each(&mut executor, [(1, returned(0))]);
@@ -837,7 +837,7 @@ fn completions_that_failed_with_a_claim_are_sent_again_alone() {
 }
 
 #[test]
-fn a_rejected_batch_is_split_and_only_the_rejected_result_is_replaced() {
+fn only_the_bad_result_is_replaced_when_the_store_rejects_a_batch_of_completions() {
     let mut executor = opened(2);
     started(&mut executor, 2);
     handle_each(&mut executor, [(1, returned(0)), (1, returned(1))]);
@@ -860,7 +860,7 @@ fn a_rejected_batch_is_split_and_only_the_rejected_result_is_replaced() {
 }
 
 #[test]
-fn a_rejected_error_is_replaced_once_and_keeps_its_disposition() {
+fn error_text_that_the_store_rejects_is_replaced_once_without_changing_the_retry() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     let delay = Duration::from_secs(7);
@@ -886,7 +886,7 @@ fn audited(executor: &Executor, running: &[u64]) -> Audit {
 }
 
 #[test]
-fn an_audit_keeps_only_the_differences_and_a_disowned_job_is_not_recorded_as_cancelled() {
+fn audit_stops_a_handler_whose_claim_is_lost_without_cancelling_its_job() {
     let mut executor = opened(4);
     started(&mut executor, 3);
     handle_each(&mut executor, [(1, returned(0)), (1, run(job(3)))]);
@@ -907,7 +907,7 @@ fn an_audit_keeps_only_the_differences_and_a_disowned_job_is_not_recorded_as_can
 }
 
 #[test]
-fn an_urgent_job_without_a_credit_gets_the_next_slot_and_its_completion_is_not_delayed() {
+fn urgent_job_waits_neither_for_a_credit_nor_for_a_batch() {
     let mut executor = batching(job(1));
     let (granted, job) = (executor.granted(), ClaimedJob { started_in: Some(NOW), ..job(13) });
     let urgent = Assignment { is_urgent: true, has_credit: false, ..assignment(job) };
@@ -948,7 +948,7 @@ fn a_completion_that_other_jobs_wait_for_is_handed_to_the_dispatcher() {
 }
 
 #[test]
-fn undoing_a_limited_jobs_start_requests_a_rate_token_refund() {
+fn undoing_the_start_of_a_job_with_a_permit_requests_a_refund_of_its_rate_token() {
     let mut executor = opened(1);
     started(&mut executor, 1);
     let (permit, due_for) = (Permit::Spare, Duration::from_millis(20));
@@ -962,7 +962,7 @@ fn undoing_a_limited_jobs_start_requests_a_rate_token_refund() {
 }
 
 #[test]
-fn a_resident_flow_frees_its_slot_and_queues_for_it_again() {
+fn flow_that_waits_in_memory_gives_up_its_slot_until_it_resumes() {
     let (mut executor, serial) = (opened(1), Serial(0));
     started(&mut executor, 2);
     let granted = Effect::Slot { serial, is_granted: true };
@@ -981,7 +981,7 @@ fn a_resident_flow_frees_its_slot_and_queues_for_it_again() {
 }
 
 #[test]
-fn a_flow_is_not_resident_under_a_limit_or_on_its_last_attempt() {
+fn flow_cannot_wait_in_memory_if_it_is_under_a_limit_or_on_its_last_attempt() {
     let assignments = [
         Assignment { is_limited: true, ..assignment(job(0)) },
         assignment(ClaimedJob { permit: Permit::Spare, ..job(0) }),
@@ -1000,7 +1000,7 @@ fn chunk(jobs: std::ops::Range<u64>) -> Input {
 }
 
 #[test]
-fn a_chunk_has_one_slot_and_one_credit_whichever_starts_are_refused() {
+fn chunk_holds_one_slot_and_one_credit_even_if_the_store_refuses_some_of_its_jobs() {
     for (refused, is_reversed) in (0..8).flat_map(|mask| [(mask, false), (mask, true)]) {
         let mut executor = opened(1);
         assert_eq!(handle_each(&mut executor, [(0, chunk(0..3))]), [starts(0..3)]);
@@ -1032,7 +1032,7 @@ fn a_chunk_has_one_slot_and_one_credit_whichever_starts_are_refused() {
 }
 
 #[test]
-fn a_chunk_waits_unstarted_behind_a_suspect_and_a_drain_releases_all_its_jobs() {
+fn drain_releases_all_jobs_of_a_chunk_that_waits_behind_a_crash_suspect() {
     let mut executor = opened(2);
     executor.handle(at_ms(0), run(ClaimedJob { is_suspect: true, ..job(0) }));
     assert_eq!(handle_each(&mut executor, [(0, chunk(1..3))]), [start(0)]);

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_peer_is_unlinked_after_the_grace_period_while_it_renews() {
+    fn node_that_renews_its_lease_but_never_joins_is_unlinked_after_a_grace_period() {
         let mut it = watch(false);
         assert_eq!(it.poll_timeout(), Some(at_ms(1_000)));
         it.handle_timeout(at_ms(1_000));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn linked_node_ignores_an_unknown_peer_until_it_renews_or_reports() {
+    fn linked_node_ignores_an_unknown_peer_until_it_renews_its_lease_or_sends_a_report() {
         for renews in [true, false] {
             let mut it = watch(false);
             it.handle_member(at_ms(0), &node("c"), MemberState::Alive);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_member_is_unlinked_only_if_it_renews_afterwards() {
+    fn unresponsive_member_counts_as_unlinked_only_if_it_keeps_renewing_its_lease() {
         let (mut dead, mut silent) = (watch(true), watch(true));
         dead.handle_member(at_ms(6_000), &node("b"), MemberState::Dead);
         silent.observe(at_ms(6_000), LinkObservation::Silent([owner("b")].into()));

@@ -32,7 +32,7 @@ fn config() -> LeaseConfig {
 }
 
 #[test]
-fn holder_stops_before_the_term_and_observer_reaps_after_it() {
+fn lease_holder_stops_before_an_observer_can_reap_its_lease() {
     let config = config();
     assert_eq!((config.term(), config.period()), (ms(15_000), ms(5_000)));
     assert_eq!((config.valid(), config.unchanged()), (ms(14_235), ms(15_015)));
@@ -67,7 +67,7 @@ mod held {
     }
 
     #[test]
-    fn lease_renews_every_third_of_a_term_and_counts_from_the_send_time() {
+    fn renewal_extends_the_lease_from_the_time_at_which_it_was_sent() {
         let mut lease = HeldLease::new(config(), at(1_000));
         assert_eq!(lease.deadline(), at(15_235));
         assert_eq!(lease.poll_timeout(), Some(at(6_000)));
@@ -83,7 +83,7 @@ mod held {
     }
 
     #[test]
-    fn late_and_repeated_answers_never_move_the_deadline_back() {
+    fn late_or_repeated_renewal_replies_never_shorten_the_lease() {
         let mut lease = HeldLease::new(config(), at(0));
         lease.handle_timeout(at(5_000));
         lease.handle_timeout(at(10_000));
@@ -160,7 +160,7 @@ mod observer {
     }
 
     #[test]
-    fn waits_for_the_longer_of_the_two_terms() {
+    fn observer_waits_for_its_own_term_or_that_of_the_holder_whichever_is_longer() {
         for (term_s, due_ms) in [(1, 15_015), (15, 15_015), (60, 60_060)] {
             let term = Some(Duration::from_secs(term_s));
             // The store lists the term of a node of an older release only once that node has
@@ -197,7 +197,7 @@ mod observer {
     }
 
     #[test]
-    fn scans_happen_at_possible_expiry_and_are_rate_limited() {
+    fn observer_scans_as_soon_as_a_lease_may_have_expired_but_at_a_limited_rate() {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("dead", 1), 7, None)]);
         let mut scans = Vec::new();
@@ -215,7 +215,7 @@ mod observer {
     }
 
     #[test]
-    fn renewal_absence_or_new_generation_resets_the_expiry_timer() {
+    fn expiry_timer_restarts_if_a_lease_is_renewed_reappears_or_has_a_new_generation() {
         let mut observer = observer();
         observer.handle_leases(at(0), [(owner("a", 1), 7, None), (owner("b", 1), 7, None)]);
         observer.handle_leases(at(8_000), [(owner("a", 1), 8, None)]);
@@ -228,7 +228,7 @@ mod observer {
     }
 
     #[test]
-    fn stale_listing_does_not_count_as_a_renewal() {
+    fn stale_lease_listing_does_not_restart_the_expiry_timer() {
         let mut observer = observer();
         observer.handle_leases(at(0), [(owner("a", 1), 8, None)]);
         observer.handle_leases(at(10), [(owner("a", 1), 7, None)]);
@@ -237,7 +237,7 @@ mod observer {
     }
 
     #[test]
-    fn failed_reap_is_retried_but_outdated_reap_is_not() {
+    fn reap_is_retried_after_a_failure_but_not_if_the_lease_was_renewed() {
         let mut observer = observer();
         let lease = [(owner("a", 1), 7, None)];
         observer.handle_leases(at(0), lease.clone());
@@ -256,7 +256,7 @@ mod observer {
     }
 
     #[test]
-    fn gossip_triggers_a_scan_but_never_shortens_the_term() {
+    fn death_reported_by_gossip_triggers_a_lease_scan_but_no_early_reap() {
         let mut observer = observer();
         observer.handle_leases(at(10), [(owner("a", 1), 7, None)]);
         observer.handle_member(at(20), &NodeId::new("a").unwrap(), MemberState::Dead);
@@ -274,7 +274,7 @@ mod observer {
     }
 
     #[test]
-    fn only_suspected_members_get_a_process_check_and_exit_reaps_once() {
+    fn lease_of_a_suspected_member_is_reaped_at_once_if_its_process_has_exited() {
         let mut observer = third();
         assert_eq!(effects(&mut observer), []);
         observer.handle_member(at(20), &owner("a", 1).node, MemberState::Suspect);
@@ -296,7 +296,7 @@ mod observer {
     }
 
     #[test]
-    fn the_third_member_scans_every_three_terms_and_repeats_a_scan_that_failed() {
+    fn member_that_is_not_a_watcher_scans_every_three_terms_unless_a_scan_fails() {
         let mut observer = third();
         let due = observer.poll_timeout().unwrap();
         assert!((at(43_750)..=at(45_000)).contains(&due), "{due:?}");
@@ -306,7 +306,7 @@ mod observer {
     }
 
     #[test]
-    fn the_third_member_replaces_a_suspected_watcher_at_once() {
+    fn next_member_starts_scanning_leases_as_soon_as_a_watcher_is_suspected() {
         let mut observer = third();
         observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Suspect);
         assert_eq!(effects(&mut observer), []);
@@ -317,7 +317,7 @@ mod observer {
     }
 
     #[test]
-    fn the_third_member_follows_the_lease_of_a_dead_node_until_it_expires() {
+    fn member_that_is_not_a_watcher_still_scans_when_the_lease_of_a_dead_node_expires() {
         let mut observer = third();
         observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
@@ -394,7 +394,7 @@ mod orphans {
     }
 
     #[test]
-    fn lists_once_a_term_unless_the_node_is_idle() {
+    fn node_audits_its_claims_once_per_term_unless_it_is_idle() {
         let mut orphans = Orphans::new(config(), at(0));
         let mut listed = Vec::new();
         for term in 1..=14 {
@@ -415,7 +415,7 @@ mod orphans {
     }
 
     #[test]
-    fn readopts_claims_that_two_successive_audits_did_not_find() {
+    fn node_recovers_a_claim_that_two_successive_audits_show_as_untracked() {
         let mut orphans = Orphans::new(config(), at(0));
         assert_eq!(repairs(&mut orphans, audit(1_000, &[2, 3], &[])), [], "a reply may be late");
         assert_eq!(orphans.poll_timeout(), Some(at(8_500)));
@@ -431,7 +431,7 @@ mod orphans {
     }
 
     #[test]
-    fn interrupts_stranded_attempts_unless_an_older_start_is_unanswered() {
+    fn untracked_running_job_is_interrupted_unless_a_pending_request_may_have_started_it() {
         let mut orphans = Orphans::new(config(), at(0));
         let starting =
             |ms, since| Audit { starting_since: Some(at(since)), ..audit(ms, &[], &[1, 2]) };
@@ -445,7 +445,7 @@ mod orphans {
     }
 
     #[test]
-    fn handler_is_disowned_only_by_a_listing_requested_after_its_start() {
+    fn audit_cancels_a_handler_only_if_the_claims_were_listed_after_it_started() {
         let mut orphans = Orphans::new(config(), at(0));
         let unlisted = |ms| Audit { disowned: vec![claim(1)], ..audit(ms, &[], &[]) };
         orphans.handle_audit(at(20_000), unlisted(1_000));

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_share_their_lookups() {
+    fn concurrent_callers_share_their_outcome_lookups() {
         let later: Vec<u64> = lookups(500).into_iter().filter(|ms| *ms >= 500).collect();
         assert!(later.iter().all(|ms| ms % 25 == 0), "{later:?}");
         // One lookup per tick, and another when the regular poll falls on the same tick.

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn prioritized_job_goes_first_and_appears_once_per_batch() {
+    fn prioritized_job_moves_to_the_front_of_the_batch_without_being_duplicated() {
         let mut queue = looked_up_once(600);
         queue.begin_round(|_| true);
         queue.prioritize(id(3));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_are_bounded_and_skip_no_job() {
+    fn each_round_of_lookups_continues_where_the_last_one_reached_its_bound() {
         let jobs = 2 * LOOKUP_ROTATION_MAX + 1;
         let mut queue = looked_up_once(jobs);
         let mut poll = || {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_without_waiters_are_dropped() {
+    fn jobs_that_nobody_awaits_are_dropped_from_the_lookup_queue() {
         let mut queue = looked_up_once(4);
         queue.prioritize(id(2));
         queue.begin_round(|job| *job == id(1));

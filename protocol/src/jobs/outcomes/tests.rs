@@ -58,7 +58,7 @@ fn failed() -> StoreError {
 }
 
 #[test]
-fn local_success_answers_current_and_slightly_late_callers() {
+fn success_on_this_node_answers_waiting_callers_and_those_that_arrive_just_after() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(1), wait(1, 7));
     outcomes.handle(at_ms(1), wait(2, 7));
@@ -88,7 +88,7 @@ fn dead_outcome_is_not_cached_because_the_job_may_be_retried() {
 }
 
 #[test]
-fn a_late_end_event_does_not_answer_the_caller_of_a_retried_job() {
+fn late_report_of_an_old_outcome_does_not_answer_the_caller_of_a_retried_job() {
     let dead = Recorded::Dead { error: "no".into(), attempts: 1 };
     let died = Input::Ended { job: id(7), origin: node("me"), recorded: dead };
     let cancelled = Input::Cancelled(Cancelled { ended: ids(&[7]), running: Vec::new() });
@@ -105,7 +105,7 @@ fn a_late_end_event_does_not_answer_the_caller_of_a_retried_job() {
 }
 
 #[test]
-fn lookup_answers_later_callers_only_with_a_success() {
+fn caller_that_arrives_during_a_lookup_gets_its_result_only_if_the_job_succeeded() {
     let dead = Recorded::Dead { error: "no".into(), attempts: 1 };
     for read in [Some(dead), Some(Recorded::Cancelled), None] {
         let mut outcomes = outcomes();
@@ -139,7 +139,7 @@ fn jobs_awaited_during_a_lookup_share_the_next_one() {
 }
 
 #[test]
-fn hint_triggers_a_lookup_only_for_awaited_jobs() {
+fn report_of_finished_jobs_triggers_a_lookup_only_for_those_that_are_awaited() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(0), wait(1, 1));
     outcomes.handle(at_ms(0), looked_up(&[1], Ok(vec![row(1, None)])));
@@ -180,7 +180,7 @@ fn abandoned_waiters_get_no_reply_and_cause_no_lookup() {
 }
 
 #[test]
-fn callers_are_refused_when_too_many_wait_until_some_have_left() {
+fn new_callers_are_refused_while_too_many_are_waiting() {
     let mut outcomes = outcomes();
     for n in 0..AWAITS_MAX as u64 {
         outcomes.handle(at_ms(0), wait(n, n % 2));
@@ -198,7 +198,7 @@ fn callers_are_refused_when_too_many_wait_until_some_have_left() {
 }
 
 #[test]
-fn origins_are_notified_at_once_and_then_in_bounded_batches() {
+fn node_that_accepted_jobs_is_notified_of_the_first_outcome_at_once_then_in_batches() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(10), ended(0, "me"));
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(1_000)), "nobody is to be told");
@@ -236,7 +236,7 @@ fn outcome_cache_is_bounded_by_count() {
 }
 
 #[test]
-fn lookups_are_batched_and_cover_all_jobs() {
+fn all_awaited_jobs_are_looked_up_in_batches_of_bounded_size() {
     let mut outcomes = outcomes();
     let all: Vec<u64> = (0..=LOOKUP_JOBS_MAX as u64 + 1).collect();
     for n in &all {
@@ -253,7 +253,7 @@ fn lookups_are_batched_and_cover_all_jobs() {
 }
 
 #[test]
-fn process_without_jobs_replies_no_such_job_and_sets_no_timer() {
+fn process_without_a_job_store_answers_that_no_such_job_exists() {
     let mut outcomes = Outcomes::without_jobs();
     outcomes.handle(at_ms(0), wait(1, 1));
     assert_eq!(effects(&mut outcomes), [no_such_job(1, 1)]);
@@ -277,7 +277,7 @@ fn cancellation_answers_waiters_and_notifies_nodes_with_running_jobs() {
 }
 
 #[test]
-fn a_new_job_is_looked_up_only_after_a_hint_or_a_moment() {
+fn first_lookup_of_a_new_job_is_delayed_unless_it_is_reported_as_finished() {
     let mut outcomes = outcomes();
     outcomes.handle(at_ms(0), Input::EndedElsewhere(ids(&[3])));
     for n in 1..=3 {
@@ -293,7 +293,7 @@ fn a_new_job_is_looked_up_only_after_a_hint_or_a_moment() {
 }
 
 #[test]
-fn new_jobs_are_looked_up_later_while_awaited_jobs_end_here() {
+fn first_lookup_is_delayed_longer_while_awaited_jobs_finish_on_this_node() {
     let mut outcomes = outcomes();
     let new = |n| Input::AwaitNew { waiter: WaiterId(n), job: id(n) };
     outcomes.handle(at_ms(1), new(1));

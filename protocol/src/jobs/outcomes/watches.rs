@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn watcher_is_notified_once_whether_its_watch_or_the_outcome_comes_first() {
+    fn watching_process_is_notified_once_even_if_the_job_finished_before_it_asked() {
         let job = spec(1).id;
         for recorded in [Recorded::Succeeded("1".into()), Recorded::Cancelled] {
             let ended = Input::Ended { job, origin: node("other"), recorded };
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn awaited_jobs_are_watched_repeatedly_but_only_beside_unlinked_nodes() {
+    fn node_repeats_its_requests_for_outcomes_only_while_it_has_unlinked_peers() {
         let (mut it, job) = (Outcomes::new(node("a"), at_ms(0)), spec(1).id);
         it.handle(at_ms(0), Input::AwaitNew { waiter: WaiterId(1), job });
         let is_watched = |s: &u64| {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_caller_polls_before_it_watches() {
+    fn second_concurrent_caller_polls_the_store_before_asking_to_be_notified() {
         let (mut it, job) = (Outcomes::without_hints(node("client"), at_ms(0)), spec(2).id);
         it.set_watching(true);
         it.handle(at_ms(0), Input::EndedElsewhere(vec![spec(3).id]));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn client_that_receives_hints_does_not_poll_for_a_short_job() {
+    fn client_that_is_notified_of_outcomes_does_not_poll_for_a_short_job() {
         let (mut it, job) = (Outcomes::without_hints(node("client"), at_ms(0)), spec(1).id);
         it.set_watching(true);
         it.handle(at_ms(0), Input::EndedElsewhere(vec![spec(2).id]));

@@ -95,7 +95,7 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, node};
 
     #[test]
-    fn the_window_slides() {
+    fn steal_requests_are_limited_per_peer_over_a_sliding_window() {
         let mut limit = RateLimit::new(2);
         let (a, b) = (node("a"), node("b"));
         let asked = [(0, &a), (600, &a), (700, &a), (700, &b), (999, &a), (1_000, &a), (1_100, &a)];
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn new_names_cannot_exceed_the_per_address_limit() {
+    fn peer_cannot_exceed_the_limit_of_its_address_by_using_new_node_names() {
         let mut limit = RateLimit::new(10);
         let mut ask = |n: u32, source: u8| {
             limit.allow_from(at_ms(0), &node(&format!("n{n}")), [10, 0, 0, source].into())
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_is_no_limit() {
+    fn rate_of_zero_disables_the_steal_rate_limit() {
         let mut limit = RateLimit::new(0);
         assert!((0..1_000).all(|_| limit.allow(at_ms(0), &node("a"))));
         assert_eq!(limit.peers(), 0);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_is_worth_a_trip_if_it_outlasts_the_trip() {
+    fn victim_is_worth_asking_if_its_backlog_lasts_longer_than_a_steal_takes() {
         assert_eq!(prospect(30, 20_000, 4, 0).drain_us(), 150_000);
         assert!(!prospect(30, 20_000, 4, 150_000).is_worth_a_trip());
         assert!(prospect(31, 20_000, 4, 150_000).is_worth_a_trip());
@@ -73,14 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn the_work_of_a_node_no_busier_than_this_one_is_not_worth_a_trip() {
+    fn victim_is_not_worth_asking_unless_it_is_busier_than_the_thief() {
         let busier = prospect(30, 20_000, 4, 1_000);
         assert!(busier.is_worth_a_trip());
         assert!(!Prospect { surplus: 0, ..busier }.is_worth_a_trip());
     }
 
     #[test]
-    fn unmeasured_victim_is_worth_a_trip_unless_it_has_no_jobs() {
+    fn unmeasured_victim_is_worth_asking_unless_it_has_no_jobs() {
         assert!(prospect(1, 0, 4, 1_000_000).is_worth_a_trip());
         assert!(prospect(1, 1, 4, 0).is_worth_a_trip());
         assert!(!prospect(0, 0, 0, 0).is_worth_a_trip());
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn two_random_choices_favour_busy_victims_but_reach_all() {
+    fn random_choice_favours_busy_victims_but_sometimes_picks_each_of_them() {
         let prospects =
             [prospect(10, 1_000, 1, 0), prospect(100, 1_000, 1, 0), prospect(50, 1_000, 1, 0)];
         let mut rng = fastrand::Rng::with_seed(7);

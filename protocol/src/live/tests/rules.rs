@@ -66,7 +66,7 @@ fn hub_without_subscribers_does_nothing() {
 }
 
 #[test]
-fn renewal_reveals_a_lost_last_message_a_restart_and_a_silent_node() {
+fn renewing_a_subscription_detects_lost_messages_restarts_and_silent_nodes() {
     let (hub, renewal) = (&mut Hub::new(0), || to_b(HubFrame::Subscribe(vec![topic()])));
     assert_eq!(step(hub, START, Input::Subscribe(topic())), [Effect::FindPeers]);
     assert_eq!(step(hub, START, peers(&["b"])), [renewal()]);
@@ -80,7 +80,7 @@ fn renewal_reveals_a_lost_last_message_a_restart_and_a_silent_node() {
 }
 
 #[test]
-fn node_that_never_confirms_delays_the_snapshot_and_leaves_a_gap() {
+fn subscription_starts_late_and_reports_a_gap_if_a_node_never_confirms_it() {
     let hub = &mut Hub::new(0);
     step(hub, START, Input::Subscribe(topic()));
     step(hub, START, peers(&["b"]));
@@ -89,7 +89,7 @@ fn node_that_never_confirms_delays_the_snapshot_and_leaves_a_gap() {
 }
 
 #[test]
-fn stalled_peer_gets_one_window_and_learns_of_the_gap_after_confirming() {
+fn peer_with_a_full_window_learns_of_dropped_messages_once_it_catches_up() {
     let hub = &mut Hub::new(0);
     step(hub, START, from_b(HubFrame::Subscribe(vec![topic()])));
     let flood = vec![LivePayload(vec![0; MESSAGE_BYTES_MAX]); 40];
@@ -154,7 +154,7 @@ fn leaving_or_restarting_node_causes_a_gap_only_if_messages_may_be_lost() {
 }
 
 #[test]
-fn flood_leaves_room_in_the_window_for_another_tenant() {
+fn flooding_tenant_leaves_room_in_the_send_window_for_another_tenant() {
     let hub = &mut Hub::new(0);
     step(hub, START, from_b(HubFrame::Subscribe(vec![topic(), foreign_topic()])));
     for _ in 0..2 {
@@ -171,7 +171,7 @@ fn flood_leaves_room_in_the_window_for_another_tenant() {
 }
 
 #[test]
-fn client_forwards_through_the_same_node_until_it_fails() {
+fn client_publishes_through_the_same_node_until_that_node_fails() {
     let hub = &mut Hub::new(0);
     let forward = |hub: &mut Hub, number: u64, at: Duration| {
         step(hub, at, Input::Forward(number, topic(), LivePayload::default()));
@@ -188,7 +188,7 @@ fn client_forwards_through_the_same_node_until_it_fails() {
 }
 
 #[test]
-fn slow_poll_neither_delays_nor_undoes_a_change() {
+fn slow_read_of_a_watched_actor_neither_delays_nor_undoes_a_newer_change() {
     let hub = &mut Hub::new(0);
     let actor = || Subject::Actor(Tenant::default_tenant(), "a/b".into());
     let state = |version: i64| State { version, record: Some(version.to_string().into()) };

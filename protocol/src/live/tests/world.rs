@@ -342,7 +342,7 @@ impl World {
 }
 
 #[test]
-fn faults_cause_no_reordering_silent_gaps_or_leaked_subscriptions() {
+fn faults_never_reorder_messages_hide_a_gap_or_leak_a_subscription() {
     for seed in 0..sized(30, 2_000) {
         let mut world = World::new(seed, true);
         world.run();
@@ -359,7 +359,7 @@ fn faults_cause_no_reordering_silent_gaps_or_leaked_subscriptions() {
 }
 
 #[test]
-fn nothing_is_missed_without_faults() {
+fn subscribers_miss_nothing_when_there_are_no_faults() {
     for seed in 0..sized(10, 500) {
         let mut world = World::new(seed, false);
         world.run();

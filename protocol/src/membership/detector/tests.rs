@@ -153,7 +153,7 @@ fn unanswered_ping_triggers_indirect_and_tcp_probes_then_suspicion() {
 }
 
 #[test]
-fn probe_fails_early_once_every_route_has_failed() {
+fn probe_fails_early_once_the_tcp_ping_and_all_indirect_pings_have_failed() {
     let peers = ["a", "b", "c", "d"].map(|name| member(name, 10));
     let mut detector = detector(&peers);
     detector.handle_timeout(ms(100));
@@ -173,7 +173,7 @@ fn probe_fails_early_once_every_route_has_failed() {
 }
 
 #[test]
-fn node_without_replies_reports_isolation_first_and_gossips_no_accusations() {
+fn node_that_gets_no_replies_reports_isolation_instead_of_gossiping_accusations() {
     let peers = [member("a", 10), member("b", 20), member("c", 30), member("d", 40)];
     let mut detector = detector(&peers);
     let (mut accused, mut isolated_after) = (Vec::new(), None);
@@ -204,7 +204,7 @@ fn node_without_replies_reports_isolation_first_and_gossips_no_accusations() {
 }
 
 #[test]
-fn confirmations_shorten_a_suspicion() {
+fn each_further_accuser_shortens_the_suspicion_timeout() {
     let peers: Vec<Member> = (0..9).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);
     detector.period_at = Some(ms(1_000_000));
@@ -223,7 +223,7 @@ fn confirmations_shorten_a_suspicion() {
 /// The start times of suspicions are staggered. Without a cap, every accusation in a flood would
 /// further delay all later suspicions.
 #[test]
-fn accusation_flood_does_not_delay_next_suspicion_indefinitely() {
+fn flood_of_accusations_adds_only_a_bounded_delay_to_the_next_suspicion() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(&[a.clone(), b.clone()]);
     detector.period_at = Some(ms(1_000_000));
@@ -237,7 +237,7 @@ fn accusation_flood_does_not_delay_next_suspicion_indefinitely() {
 }
 
 #[test]
-fn simultaneous_suspicions_are_staggered_across_periods() {
+fn suspicions_that_start_together_time_out_over_several_periods() {
     let peers: Vec<Member> = (0..20).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);
     detector.period_at = Some(ms(1_000_000));
@@ -255,7 +255,7 @@ fn simultaneous_suspicions_are_staggered_across_periods() {
 }
 
 #[test]
-fn accuser_keeps_pinging_suspect_until_it_refutes_or_dies() {
+fn node_keeps_pinging_a_member_it_accused_until_the_suspicion_ends() {
     let a = member("a", 10);
     let mut detector = detector(std::slice::from_ref(&a));
     for now in [100, 150, 200] {
@@ -279,7 +279,7 @@ fn accuser_keeps_pinging_suspect_until_it_refutes_or_dies() {
 }
 
 #[test]
-fn ack_from_another_id_or_older_generation_is_ignored() {
+fn ack_from_the_wrong_node_or_an_older_generation_is_ignored() {
     let (a, b) = (Member { generation: Generation(5), ..member("a", 10) }, member("b", 20));
     let older = Member { generation: Generation(4), ..a.clone() };
     let newer = Member { generation: Generation(6), ..a.clone() };
@@ -328,7 +328,7 @@ fn relayed_ack_or_tcp_ping_completes_a_probe() {
 }
 
 #[test]
-fn tcp_pings_that_loop_back_do_not_hide_isolation() {
+fn node_detects_isolation_even_if_its_tcp_pings_loop_back_to_itself() {
     let mut detector = detector(&["a", "b", "c", "d"].map(|name| member(name, 10)));
     let itself = Sender { node: id("me"), generation: Generation(1) };
     while let Some(now) = detector.poll_timeout().filter(|at| *at < ms(3_000)) {
@@ -376,7 +376,7 @@ fn each_round_probes_every_member_once_including_newcomers() {
 }
 
 #[test]
-fn indirect_probe_sends_timely_nack_and_relays_the_ack() {
+fn indirect_prober_forwards_a_late_ack_after_sending_its_nack_on_time() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(&[a.clone(), b.clone()]);
     detector.period_at = Some(ms(10_000));
@@ -452,7 +452,7 @@ fn pending_updates_are_gossiped_between_pings() {
 }
 
 #[test]
-fn bulk_changes_are_not_gossiped_except_suspicions() {
+fn only_the_suspicions_from_a_large_state_exchange_are_gossiped() {
     let peers = [member("a", 10), member("b", 20), member("c", 30)];
     let mut detector = detector(&peers);
     let suspect = with(&peers[2], 0, MemberState::Suspect);
@@ -463,7 +463,7 @@ fn bulk_changes_are_not_gossiped_except_suspicions() {
 }
 
 #[test]
-fn suspicion_times_out_into_death_unless_refuted() {
+fn suspect_is_declared_dead_unless_it_refutes_the_suspicion_in_time() {
     let a = member("a", 10);
     let lasts = suspicion::timeout(4, 2, PERIOD);
     let mut detector = detector(std::slice::from_ref(&a));
@@ -490,7 +490,7 @@ fn suspicion_times_out_into_death_unless_refuted() {
 }
 
 #[test]
-fn accusations_from_dead_member_are_ignored_until_it_refutes() {
+fn accusations_by_a_member_declared_dead_are_ignored_until_it_is_alive_again() {
     let [a, b, dead] = [member("a", 10), member("b", 20), member("dead", 30)];
     let gone = with(&dead, 0, MemberState::Dead);
     let mut detector = detector(&[a.clone(), b.clone(), gone]);
@@ -520,7 +520,7 @@ fn accusations_from_dead_member_are_ignored_until_it_refutes() {
 }
 
 #[test]
-fn poor_local_health_extends_suspicions() {
+fn unhealthy_node_waits_longer_before_it_declares_a_suspect_dead() {
     let a = member("a", 10);
     let lasts = suspicion::timeout(4, 2, PERIOD);
     let mut detector = detector(std::slice::from_ref(&a));
@@ -558,7 +558,7 @@ fn probe_timeout_adapts_to_round_trip_time() {
 }
 
 #[test]
-fn datagram_to_non_alive_member_carries_its_record_first() {
+fn datagram_to_a_suspect_dead_or_departed_member_starts_with_the_record_about_it() {
     let a = member("a", 10);
     for state in [MemberState::Suspect, MemberState::Dead, MemberState::Left] {
         let said = with(&a, 3, state);
@@ -598,7 +598,7 @@ fn refutation_is_sent_to_accuser_immediately() {
 }
 
 #[test]
-fn stalled_node_accuses_nobody_and_extends_suspicions() {
+fn stalled_node_extends_its_suspicion_timeouts_instead_of_accusing_members() {
     let (a, b) = (member("a", 10), member("b", 20));
     let mut detector = detector(std::slice::from_ref(&a));
     let lasts = suspicion::MAX_FACTOR * suspicion::timeout(4, 3, PERIOD);
@@ -631,7 +631,7 @@ fn replies_to_dead_and_unknown_peers_are_rate_limited() {
 }
 
 #[test]
-fn departure_is_sent_before_all_other_updates() {
+fn leaving_node_sends_its_own_departure_before_all_other_updates() {
     let peers: Vec<Member> = (0..200).map(|i| member(&format!("member-{i}"), 10 + i)).collect();
     let config = SwimConfig { protocol_period: PERIOD, ..SwimConfig::default() };
     let mut detector = Detector::new(config, member("me", 1), 1);

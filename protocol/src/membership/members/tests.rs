@@ -100,7 +100,7 @@ fn dials(effects: &[Effect]) -> Vec<(u64, Target, Request)> {
 }
 
 #[test]
-fn start_announces_node_and_sends_join_to_every_seed() {
+fn starting_node_announces_itself_and_sends_a_join_request_to_every_seed() {
     let seeds = vec!["a:1".to_string(), "b:1".to_string(), "a:1".to_string()];
     let me = process("me", 1, 5);
     let mut members = Members::new(config(), me.clone(), seeds, 1);
@@ -116,7 +116,7 @@ fn start_announces_node_and_sends_join_to_every_seed() {
 }
 
 #[test]
-fn accusation_is_refuted_with_next_incarnation_unless_stale() {
+fn node_refutes_each_new_accusation_with_a_higher_incarnation() {
     let me = process("me", 1, 5);
     for state in [MemberState::Suspect, MemberState::Dead, MemberState::Left] {
         let mut members = members(&[]);
@@ -129,7 +129,7 @@ fn accusation_is_refuted_with_next_incarnation_unless_stale() {
 }
 
 #[test]
-fn member_requests_higher_generation_when_its_name_has_a_newer_process() {
+fn member_requests_a_higher_generation_when_a_newer_process_uses_its_name() {
     let mut members = members(&[]);
     hear(&mut members, &[member("a", 10)]);
     let too_low = |at_least| Effect::GenerationTooLow { at_least: Generation(at_least) };
@@ -143,7 +143,7 @@ fn member_requests_higher_generation_when_its_name_has_a_newer_process() {
 }
 
 #[test]
-fn generation_tie_is_broken_by_address_in_any_order() {
+fn record_with_the_higher_address_wins_a_generation_tie_in_any_arrival_order() {
     let (low, high) = (process("x", 10, 1), process("x", 20, 1));
     for order in [[&low, &high], [&high, &low]] {
         let mut members = members(&[]);
@@ -155,7 +155,7 @@ fn generation_tie_is_broken_by_address_in_any_order() {
 }
 
 #[test]
-fn joining_node_requests_generation_above_the_highest_known() {
+fn joining_node_requests_a_generation_above_the_highest_known_for_its_name() {
     let mut members = members(&["seed:1"]);
     let too_low = |at_least| Effect::GenerationTooLow { at_least: Generation(at_least) };
     let answer = GossipResponse::State { members: Vec::new(), highest: Some(Generation(8)) };
@@ -179,7 +179,7 @@ fn joining_node_requests_generation_above_the_highest_known() {
 }
 
 #[test]
-fn a_verdict_applies_only_to_the_record_that_was_probed() {
+fn probe_verdict_applies_only_to_the_incarnation_that_was_probed() {
     let a = with(&member("a", 10), 2, MemberState::Alive);
     let verdict = |incarnation, state| ProbeVerdict {
         id: id("a"),
@@ -225,7 +225,7 @@ fn alive_record_with_full_accuser_list_can_still_be_accused() {
 /// A service's DNS name resolves to the addresses of all its nodes, so dialling it again can reach
 /// a different node. The first retry comes soon, and later ones are periodic.
 #[test]
-fn seed_leading_to_self_is_retried_soon_and_host_name_periodically() {
+fn host_name_seed_keeps_being_dialled_after_it_resolved_to_the_node_itself() {
     let mut members = members(&["mesh:7946", "10.0.0.9:7946"]);
     let empty = || GossipResponse::State { members: Vec::new(), highest: None };
     members.handle_response(ms(1), 1, Ok((sender(&process("me", 1, 5)), empty())));
@@ -251,7 +251,7 @@ fn seed_leading_to_self_is_retried_soon_and_host_name_periodically() {
 }
 
 #[test]
-fn a_node_is_its_own_seed_only_if_every_seed_leads_to_it() {
+fn node_reports_being_its_own_seed_only_if_every_seed_resolves_to_it() {
     let empty = || GossipResponse::State { members: Vec::new(), highest: None };
     let echo = || Ok((sender(&process("me", 1, 5)), empty()));
     let other = Ok((sender(&member("nine", 9)), empty()));
@@ -265,7 +265,7 @@ fn a_node_is_its_own_seed_only_if_every_seed_leads_to_it() {
 }
 
 #[test]
-fn tag_change_at_last_incarnation_requests_new_generation() {
+fn changing_tags_at_the_maximum_incarnation_requests_a_new_generation() {
     let mut members = members(&[]);
     let me = process("me", 1, 5);
     hear(&mut members, &[with(&me, GENERATION_ACCEPTED_MAX - 1, MemberState::Suspect)]);
@@ -341,7 +341,7 @@ fn join(known: &Member, newcomer: &Member, answered: Option<&Member>) -> Effect 
 }
 
 #[test]
-fn name_conflict_is_resolved_by_liveness_and_generation() {
+fn newcomer_gets_a_used_name_only_if_it_is_newer_and_the_holder_does_not_answer() {
     let refused = Effect::Respond { id: 7, response: GossipResponse::Refused { holder: addr(10) } };
     let too_low = |highest| Effect::Respond {
         id: 7,
@@ -380,7 +380,7 @@ fn name_conflict_is_resolved_by_liveness_and_generation() {
 }
 
 #[test]
-fn join_under_receivers_name_is_refused_unless_from_itself() {
+fn node_refuses_a_join_request_from_another_process_with_the_same_name() {
     let mut members = members(&[]);
     let (me, other) = (process("me", 1, 5), process("me", 2, 6));
     members.handle_request(ms(1), 1, &sender(&me), Request::Join { me: me.clone() });
@@ -395,7 +395,7 @@ fn join_under_receivers_name_is_refused_unless_from_itself() {
 }
 
 #[test]
-fn large_state_exchange_is_chunked_and_merges_both_tables() {
+fn state_exchange_in_several_frames_merges_two_large_tables() {
     let many = |prefix: &str| -> Vec<Member> {
         (0..1_500).map(|i| member(&format!("{prefix}{i}"), 1_000 + i)).collect()
     };
@@ -437,7 +437,7 @@ fn large_state_exchange_is_chunked_and_merges_both_tables() {
 }
 
 #[test]
-fn reported_death_becomes_suspicion_and_forgotten_tombstones_stay_forgotten() {
+fn tombstone_from_a_peer_neither_kills_a_member_nor_restores_a_forgotten_record() {
     let (a, long_dead) = (member("a", 10), with(&member("b", 20), 0, MemberState::Dead));
     let dead = with(&a, 0, MemberState::Dead);
     let mut members = members(&[]);
@@ -502,7 +502,7 @@ fn tombstone_is_forgotten_after_retention() {
 }
 
 #[test]
-fn new_loads_of_present_members_are_stored_and_published() {
+fn new_load_reports_of_living_members_are_stored_and_published() {
     let mut members = members(&[]);
     let a = member("a", 10);
     hear(&mut members, std::slice::from_ref(&a));
@@ -534,7 +534,7 @@ fn record_without_usable_address_is_rejected() {
 }
 
 #[test]
-fn departed_node_sends_and_answers_no_requests() {
+fn node_that_has_left_neither_sends_nor_answers_requests() {
     let mut members = members(&["seed:1"]);
     hear(&mut members, &[member("a", 10)]);
     members.leave(ms(2));
@@ -665,7 +665,7 @@ proptest! {
 }
 
 #[test]
-fn unknown_listed_nodes_are_dialled_round_robin_with_backoff() {
+fn nodes_known_only_from_the_store_are_dialled_round_robin_with_backoff() {
     let dialled = |members: &mut Members, at_ms: u64| {
         let lease = |name: &str, at| (Owner { node: id(name), generation: Generation(1) }, at);
         let loopback = SocketAddr::from(([127, 0, 0, 1], 9));

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_job_is_replaced_exactly_when_a_newer_one_is_in_front() {
+    fn dead_job_must_be_marked_as_replaced_exactly_when_a_newer_job_is_next_to_run() {
         assert!(check(&[(Dead, 0, Some(1)), (Dead, 1, Some(2)), (Scheduled, 0, None)]));
         assert!(!check(&[(Dead, 1, None), (Scheduled, 0, None)]), "old arguments can be retried");
         assert!(!check(&[(Dead, 1, Some(1)), (Succeeded, 1, None)]), "replaced too late");

@@ -82,7 +82,7 @@ fn applied(live: &[(&str, u64)], changes: Vec<RowChange>) -> Applied {
 }
 
 #[test]
-fn detects_token_issued_to_two_owners() {
+fn invariant_detects_a_fencing_token_issued_to_two_owners() {
     let (world, mut rule) = (world(), one_owner::OneOwner::default());
     let live = [("a", 1), ("b", 1)];
     let to = |name, token| applied(&live, vec![change(None, held(JobState::Claimed, name, token))]);
@@ -97,7 +97,7 @@ fn detects_token_issued_to_two_owners() {
 }
 
 #[test]
-fn detects_non_increasing_token_and_change_to_finished_job() {
+fn invariant_detects_a_token_that_does_not_grow_or_a_change_to_a_finished_job() {
     let (world, mut rule) = (world(), tokens_grow::TokensGrow);
     let mut check =
         |before, after| rule.check_store(&world, &applied(&[], vec![change(Some(before), after)]));
@@ -113,7 +113,7 @@ fn detects_non_increasing_token_and_change_to_finished_job() {
 /// `NoStaleWrite` and `TokensGrow` both make an exception for debouncing. This test pins down
 /// exactly which writes it allows.
 #[test]
-fn debounce_exception_allows_only_replacement_writes() {
+fn invariants_allow_only_the_writes_needed_to_replace_a_debounced_job() {
     use JobState::{Cancelled, Claimed, Dead, Failed, Queued, Running, Scheduled, Succeeded};
     let world = world();
     let unowned = |state| ClaimStatus { owner: None, ..held(state, "a", 1) };
@@ -151,7 +151,7 @@ fn check(rule: &mut impl Invariant, world: &World, outputs: &[Output]) -> Result
 }
 
 #[test]
-fn detects_deque_over_capacity_except_for_readopted_jobs() {
+fn invariant_detects_a_deque_that_exceeds_its_capacity() {
     let (mut world, mut rule) = (world(), DequeSpaceBounded::default());
     assert_eq!(check(&mut rule, &world, &[]), Ok(()));
     let jobs = (1..=5).map(|n| claimed(spec(n), 1)).collect();
@@ -163,7 +163,7 @@ fn detects_deque_over_capacity_except_for_readopted_jobs() {
 }
 
 #[test]
-fn detects_executor_holding_more_jobs_than_twice_its_slots() {
+fn invariant_detects_an_executor_holding_more_than_two_jobs_per_slot() {
     let (mut world, mut rule) = (world(), jobs_bounded::JobsBounded);
     assert_eq!(check(&mut rule, &world, &[]), Ok(()));
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
@@ -175,7 +175,7 @@ fn detects_executor_holding_more_jobs_than_twice_its_slots() {
 }
 
 #[test]
-fn detects_too_many_starts() {
+fn invariant_detects_a_job_that_starts_more_often_than_its_attempt_limit() {
     let (world, mut rule) = (world(), attempts::AttemptLimit::default());
     let mut begin = |n, terms| {
         let job = claimed(JobSpec { terms, max_attempts: 2, ..spec(n) }, 1).into();
@@ -193,7 +193,7 @@ fn detects_too_many_starts() {
 }
 
 #[test]
-fn detects_cancelled_job_started_by_later_claim() {
+fn invariant_detects_a_cancelled_job_that_starts_under_a_later_claim() {
     let (world, mut rule) = (world(), cancelled::CancelledJobs::default());
     let marked = ClaimStatus { is_cancelled: true, ..held(JobState::Running, "a", 3) };
     assert_eq!(rule.check_store(&world, &applied(&[], vec![change(None, marked)])), Ok(()));
@@ -206,7 +206,7 @@ fn detects_cancelled_job_started_by_later_claim() {
 }
 
 #[test]
-fn detects_start_of_job_that_finished_without_running() {
+fn invariant_detects_the_start_of_a_job_that_was_cancelled_before_it_ran() {
     let (world, mut rule) = (world(), cancelled::CancelledJobs::default());
     let expired = ClaimStatus { owner: None, ..held(JobState::Cancelled, "a", 1) };
     assert_eq!(rule.check_store(&world, &applied(&[], vec![change(None, expired)])), Ok(()));
@@ -230,7 +230,7 @@ fn inserted(world: &mut World, spec: JobSpec) -> Applied {
 }
 
 #[test]
-fn detects_start_of_expired_job() {
+fn invariant_detects_the_start_of_an_expired_job() {
     let started = || applied(&[], vec![change(None, held(JobState::Running, "a", 1))]);
     for (after_ms, says) in [(99, None), (100, Some("has expired"))] {
         let (mut world, mut rule) = (world(), expired::ExpiredJobs::default());
@@ -246,7 +246,7 @@ fn detects_start_of_expired_job() {
 }
 
 #[test]
-fn detects_duplicate_unique_key() {
+fn invariant_detects_two_unfinished_jobs_with_the_same_unique_key() {
     let (mut world, mut rule) = (world(), unique::UniqueJobs::default());
     let terms = Terms { unique: Some("k".into()), ..Terms::default() };
     // No node has this handler, so the job stays unfinished.
@@ -288,7 +288,7 @@ fn begin(world: &mut World, n: u64) {
 }
 
 #[test]
-fn detects_crash_charged_to_job_that_did_not_run_alone() {
+fn invariant_detects_a_crash_counted_against_a_job_that_did_not_run_alone() {
     let (mut world, mut rule) =
         (world_with(2, Sharing::default()), charges::ChargedAlone::default());
     let me = world.hosts()[0].id.clone();
@@ -302,7 +302,7 @@ fn detects_crash_charged_to_job_that_did_not_run_alone() {
 }
 
 #[test]
-fn detects_start_before_prerequisite() {
+fn invariant_detects_a_job_that_starts_before_its_prerequisite_has_succeeded() {
     let mut world = world();
     let after = Some([Prerequisite { job: id(2), must_succeed: true }].into());
     let terms = Terms { after, ..Terms::default() };
@@ -326,7 +326,7 @@ fn detects_start_before_prerequisite() {
 }
 
 #[test]
-fn detects_exceeded_tenant_concurrency() {
+fn invariant_detects_a_tenant_that_exceeds_its_concurrency_limit() {
     let others = TenantOptions::new().concurrency(1);
     let tenants = TenantOptionsMap { others, ..TenantOptionsMap::default() };
     let mut world = world_with(2, Sharing { tenants, ..Sharing::default() });
@@ -339,7 +339,7 @@ fn detects_exceeded_tenant_concurrency() {
 }
 
 #[test]
-fn detects_claim_from_paused_queue() {
+fn invariant_detects_a_job_claimed_from_a_paused_queue() {
     let mut world = world();
     let job = world.submit(0, JobPlan::default());
     world.run_for(Duration::from_millis(100));
@@ -363,7 +363,7 @@ fn detects_claim_from_paused_queue() {
 }
 
 #[test]
-fn detects_steal_request_in_idle_mesh() {
+fn invariant_detects_a_steal_request_in_an_idle_mesh() {
     let (mut world, mut rule) = (world(), silence::IdleMeshSilent::default());
     let me = world.hosts()[0].me().clone();
     let steal = [Output::Jobs(JobsOutput::Steal(me, 1, 1, Load::default()))];
@@ -376,7 +376,7 @@ fn detects_steal_request_in_idle_mesh() {
 }
 
 #[test]
-fn detects_lost_duplicate_and_spurious_ticks() {
+fn invariant_detects_lost_duplicated_and_spurious_schedule_ticks() {
     let periodic = Periodic { every_ms: 10, takes_ms: 1, is_unique: false };
     let definition = periodic.define("s", CatchUp::Skip, ScheduleSource::Added);
     let at = |cursor_ms| ScheduleRecord::define(None, &definition, cursor_ms);
@@ -400,7 +400,7 @@ fn detects_lost_duplicate_and_spurious_ticks() {
 }
 
 #[test]
-fn detects_out_of_order_starts_while_a_family_unwinds() {
+fn invariant_detects_jobs_that_start_out_of_order_while_a_flow_is_unwound() {
     let (mut world, mut rule) = (world(), families::UnwoundFamilies::default());
     let [flow, next, unrelated, child, undo] =
         [Some("s"), Some("s"), Some("t"), None, None].map(|key| {

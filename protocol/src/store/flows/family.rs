@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_job_with_compensations_is_undone_with_its_attached_ancestors() {
+    fn attached_descendant_of_a_cancelled_flow_is_undone_only_if_it_has_compensations() {
         let (job, parent) = (JobId::from_bytes([1; 16]), JobId::from_bytes([2; 16]));
         let child = || Ancestry { parent: Some(parent), is_attached: true, ..Ancestry::default() };
         let cancelled = || Ancestry { is_cancelled: true, ..Ancestry::default() };

@@ -780,7 +780,7 @@ mod tests {
     }
 
     #[test]
-    fn every_eighth_claim_takes_one_from_the_other_end() {
+    fn every_eighth_claim_takes_one_job_of_the_lowest_priority() {
         let due = Due::new(&[(1, "a", 5, true), (2, "a", 5, true), (3, "a", -5, false)]);
         let mut rotation = ClaimRotation::default();
         let taken: Vec<_> = (0..8).map(|_| due.take(&mut rotation, 2)).collect();
@@ -789,7 +789,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_at_a_limit_are_skipped_at_both_ends() {
+    fn tenant_at_a_limit_is_skipped_at_both_the_highest_and_the_lowest_priority() {
         let jobs = [(1, "a", 9, true), (2, "b", 5, false), (3, "c", 0, true), (4, "a", -9, true)];
         let due = Due::new(&jobs);
         let mut rotation = ClaimRotation::default();
@@ -884,7 +884,7 @@ mod tests {
     }
 
     #[test]
-    fn round_ends_despite_more_late_tenants_than_the_skip_limit() {
+    fn tenant_round_ends_even_if_more_new_tenants_arrive_than_a_claim_can_skip() {
         let names: Vec<_> = (0..3 * LATE_TENANTS_MAX).map(|n| format!("m{n:04}")).collect();
         let late = names.iter().zip(10..).map(|(name, seq)| (seq, name.as_str(), 0, false));
         let due = Due::new(&late.chain([(1, "a", 0, false)]).collect::<Vec<_>>());
@@ -901,7 +901,7 @@ mod tests {
         /// descending names. Random prefixes make each series sort anywhere among the recurring
         /// tenants.
         #[test]
-        fn no_choice_of_names_delays_a_tenant_by_more_than_one_round(
+        fn tenant_is_delayed_by_at_most_one_round_whatever_the_other_tenants_are_named(
             sources in prop::collection::vec(("[a-e]", 0u8..3), 1..6),
             arrivals in prop::collection::vec(any::<prop::sample::Index>(), 50..200),
             first in "[a-f]",
@@ -921,7 +921,7 @@ mod tests {
         /// A claim takes as many jobs as it can, and none twice. Within a priority, no tenant gets
         /// two more jobs than a tenant that still has jobs waiting.
         #[test]
-        fn claim_is_full_and_fair_among_tenants(
+        fn claim_takes_as_many_jobs_as_it_can_and_shares_them_fairly_among_tenants(
             jobs in prop::collection::vec((0usize..5, -1i16..2, any::<bool>()), 0..60),
             max in 0usize..40,
             claims in 0u64..20,

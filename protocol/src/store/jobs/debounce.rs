@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_checked_against_their_ranges() {
+    fn missing_or_out_of_range_debounce_options_are_rejected() {
         let ms = |ms| Some(Duration::from_millis(ms));
         let error = |key, quiet, max| Debounce::new(key, quiet, max).unwrap_err().to_string();
         assert_eq!(Debounce::new(None, None, None), Ok(None));

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_holder_of_a_unique_key_replaces_an_earlier_job_of_the_request() {
+    fn prerequisite_whose_unique_key_is_taken_is_replaced_by_the_job_that_holds_the_key() {
         let jobs = [
             job(1, &[]),
             job(2, &[(1, true), (9, false)]),

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn each_state_of_a_prerequisite_is_awaited_accepted_or_refused() {
+    fn state_of_a_prerequisite_decides_whether_a_retry_waits_proceeds_or_is_refused() {
         for state in JobState::ALL {
             for must_succeed in [false, true] {
                 let RetryPlan { requeued, refused, .. } =
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn unique_key_conflict_also_refuses_dependants() {
+    fn retry_refused_for_a_unique_key_conflict_is_also_refused_for_dependants() {
         let unique = |job| RetryCandidate { unique: Some("k".into()), ..job };
         let blocked = unique(job(4, &[(0, JobState::Dead, true)]));
         let dependant = job(3, &[(1, JobState::Dead, true)]);

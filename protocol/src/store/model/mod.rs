@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_finished_jobs_are_forgotten_but_counted() {
+    fn oldest_finished_jobs_are_evicted_but_remain_in_the_job_counts() {
         let mut table = JobTable::default();
         let owner = Owner { node: NodeId::new("a").unwrap(), generation: Generation(1) };
         let jobs = REMEMBERED_MAX as u64 + 2;

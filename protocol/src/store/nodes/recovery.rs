@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_is_charged_to_a_job_that_was_alone() {
+    fn crash_counts_against_the_crash_budget_of_a_job_that_was_running_alone() {
         let waiting = HeldJob { started: None, ..started(0, 0, 0) };
         let alone = |rule: CrashRule, crashes| {
             rule.orphan(LeaseEnd::Crash, 4, &[started(5, crashes, 0), waiting]).swap_remove(0)
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_expiry_costs_no_attempt_and_has_its_own_budget() {
+    fn lease_expiry_counts_against_its_own_budget_instead_of_costing_an_attempt() {
         let (rule, expiry) = (CrashRule::default(), LeaseEnd::Lapse);
         let held = [started(1, 2, 0), started(2, 2, LEASE_EXPIRY_BUDGET - 1), started(3, 2, 5)];
         let ended = rule.orphan(expiry, 2, &held);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn started_job_that_may_not_run_again_is_dead() {
+    fn started_job_that_must_not_run_again_is_marked_dead_when_its_lease_ends() {
         let rule = CrashRule::default();
         let last = HeldJob { is_last: true, ..started(1, 0, 0) };
         let once = HeldJob { at_most_once: true, ..started(2, 0, 0) };
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn job_cancelled_while_running_is_not_requeued() {
+    fn job_cancelled_while_running_is_not_requeued_when_its_lease_ends() {
         let cancelled = HeldJob { is_cancelled: true, is_last: true, ..started(1, 2, 0) };
         for end in [LeaseEnd::Crash, LeaseEnd::Lapse, LeaseEnd::Stop] {
             let ended = &CrashRule::default().orphan(end, 1, &[cancelled])[0];

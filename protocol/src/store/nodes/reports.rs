@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gossip_refines_the_state_of_the_same_generation() {
+    fn gossip_updates_the_state_of_a_node_only_if_the_generation_matches() {
         use NodeState::{Alive, Draining, Suspect, Unreachable};
         let node = NodeId::new("a").unwrap();
         let row = NodeRow {

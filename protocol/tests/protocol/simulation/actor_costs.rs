@@ -70,7 +70,7 @@ fn call_to_a_loaded_actor_costs_one_request_from_any_node() {
 }
 
 #[test]
-fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
+fn calls_to_a_busy_actor_stop_being_stored_once_an_enqueued_message_is_handled() {
     for_seeds(40, |seed| {
         let mut world = quiet_mesh(seed);
         let flood = |world: &mut World, calls: usize| {
@@ -144,7 +144,7 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
 }
 
 #[test]
-fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
+fn crashing_message_exceeds_its_crash_budget_only_if_it_first_ran_unclaimed() {
     for_seeds(40, |seed| {
         // The store cannot attribute a crash to a call that was not stored, or to a message that is
         // not the first of its turn. At most one crash goes uncounted, because a retried call
@@ -179,7 +179,7 @@ fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
 }
 
 #[test]
-fn idle_hosts_only_poll() {
+fn idle_actor_hosts_cost_no_more_than_their_periodic_polls() {
     // Neither a distant timer nor a backlog of jobs gives an actor host any work. The backlog wakes
     // each host once per second.
     for (jobs, max) in [(0, 45), (100, 130)] {
@@ -228,7 +228,7 @@ fn calls_and_timer_run_in_chronological_order() {
 }
 
 #[test]
-fn stored_calls_stay_ahead_of_a_timer_while_their_read_is_repeated() {
+fn stored_calls_run_before_a_later_timer_even_if_reading_them_is_retried() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, small());
         let arm =

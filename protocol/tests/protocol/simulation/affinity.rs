@@ -146,22 +146,22 @@ fn assert_hit_rates(source: EnqueueSource) {
 }
 
 #[test]
-fn jobs_from_a_node_run_on_their_owners() {
+fn jobs_enqueued_on_a_node_run_on_the_owner_of_their_routing_key() {
     assert_hit_rates(EnqueueSource::Node);
 }
 
 #[test]
-fn jobs_from_the_command_line_run_on_their_owners() {
+fn jobs_enqueued_by_the_command_line_run_on_the_owner_of_their_routing_key() {
     assert_hit_rates(EnqueueSource::CommandLine);
 }
 
 #[test]
-fn jobs_from_sql_run_on_their_owners() {
+fn jobs_enqueued_by_sql_run_on_the_owner_of_their_routing_key() {
     assert_hit_rates(EnqueueSource::Sql);
 }
 
 #[test]
-fn a_backlog_of_one_key_uses_every_node() {
+fn backlog_with_a_single_routing_key_uses_every_node() {
     for source in [EnqueueSource::Node, EnqueueSource::Sql] {
         let mut mesh = Mesh::new(6);
         mesh.offer(source, 900, 1e6, |_| "hot".into());
@@ -172,7 +172,7 @@ fn a_backlog_of_one_key_uses_every_node() {
 }
 
 #[test]
-fn a_key_that_needs_two_nodes_overflows_to_the_next_on_the_ring() {
+fn jobs_that_overload_their_key_owner_spill_to_the_next_nodes_on_the_hash_ring() {
     let mut mesh = Mesh::new(8);
     mesh.offer(EnqueueSource::Node, 400, 1.5 / 8.0, |_| "warm".into());
     let (near, wait) = (mesh.share_on_first(3), mesh.longest_wait());
@@ -181,7 +181,7 @@ fn a_key_that_needs_two_nodes_overflows_to_the_next_on_the_ring() {
 }
 
 #[test]
-fn jobs_of_a_busy_owner_start_elsewhere_after_the_wait() {
+fn jobs_reserved_for_a_busy_node_start_elsewhere_when_the_reservation_ends() {
     for source in [EnqueueSource::Node, EnqueueSource::CommandLine, EnqueueSource::Sql] {
         let mut mesh = Mesh::new(4);
         for _ in 0..3 * SLOTS {
@@ -196,7 +196,7 @@ fn jobs_of_a_busy_owner_start_elsewhere_after_the_wait() {
 }
 
 #[test]
-fn jobs_of_a_crashed_owner_start_elsewhere_after_the_wait() {
+fn jobs_reserved_for_a_crashed_node_start_elsewhere_when_the_reservation_ends() {
     let mut mesh = Mesh::new(4);
     let key = mesh.key_of(&node(3));
     mesh.world.crash(3);
@@ -208,7 +208,7 @@ fn jobs_of_a_crashed_owner_start_elsewhere_after_the_wait() {
 }
 
 #[test]
-fn a_job_that_is_enqueued_while_its_owner_leaves_waits_for_no_poll() {
+fn job_enqueued_while_its_key_owner_leaves_starts_without_waiting_for_a_poll() {
     for enqueued_at in 0..20 {
         let mut mesh = Mesh::new(4);
         let order = JobPlan { key: Some(mesh.key_of(&node(3))), ..JobPlan::default() };
@@ -230,7 +230,7 @@ fn a_job_that_is_enqueued_while_its_owner_leaves_waits_for_no_poll() {
 }
 
 #[test]
-fn thieves_take_jobs_without_a_key_first() {
+fn thieves_first_take_jobs_without_a_routing_key() {
     let mut mesh = Mesh::new(2);
     let key = mesh.key_of(&node(0));
     for key in [Some(key), None] {
@@ -244,7 +244,7 @@ fn thieves_take_jobs_without_a_key_first() {
 }
 
 #[test]
-fn jobs_without_a_key_are_never_routed() {
+fn jobs_without_a_routing_key_cause_no_route_request() {
     let mut mesh = Mesh::new(4);
     mesh.world.take_requests();
     for _ in 0..100 {

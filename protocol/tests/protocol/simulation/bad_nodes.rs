@@ -90,7 +90,7 @@ fn broken_nodes_kill_no_job_and_cost_little_throughput() {
 }
 
 #[test]
-fn permanently_failing_node_kills_only_claimed_and_probe_jobs() {
+fn node_that_fails_all_jobs_permanently_is_quarantined_before_most_jobs_die() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, 4, 4);
         world.set_defect(3, Some(AttemptAction::Fail));
@@ -101,7 +101,7 @@ fn permanently_failing_node_kills_only_claimed_and_probe_jobs() {
 }
 
 #[test]
-fn a_quarantine_ends_when_the_node_is_repaired_or_alone() {
+fn quarantine_ends_when_the_node_is_repaired_or_is_the_only_one_left() {
     for_seeds(20, |seed| {
         for is_repaired in [true, false] {
             let mut world = mesh(seed, 2, 8);
@@ -215,7 +215,7 @@ fn new_jobs_do_not_wait_for_the_reruns_after_a_crash() {
 }
 
 #[test]
-fn crash_suspects_run_even_if_designated_node_is_unavailable() {
+fn crash_suspects_rerun_even_if_the_node_chosen_for_them_cannot_reach_the_store() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, 3, 4);
         world.share_one_machine();
@@ -253,7 +253,7 @@ fn crash_under_load(world: &mut World, seed: u64) -> HostIx {
 }
 
 #[test]
-fn claimed_jobs_move_on_declared_death_and_running_jobs_on_lease_expiry() {
+fn dead_node_loses_unstarted_jobs_at_once_but_running_jobs_only_at_lease_expiry() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, 4, 4);
         let victim = crash_under_load(&mut world, seed);

@@ -71,7 +71,7 @@ fn every_invariant_holds_for_mixed_chunks_under_the_limits_of_a_node() {
 }
 
 #[test]
-fn crash_while_chunk_fills_consumes_no_attempts() {
+fn crash_consumes_no_attempt_of_jobs_that_wait_for_a_batch_to_fill() {
     for_seeds(RUNS / 16, |seed| {
         let mut world =
             World::mesh_with_jobs(seed, swim(), config(50, 2_500), Faults::lossy(0.0), 1);

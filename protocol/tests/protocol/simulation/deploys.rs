@@ -100,7 +100,7 @@ fn rolling_deployment_runs_every_job_once_its_handler_is_available() {
 }
 
 #[test]
-fn unserved_jobs_delay_no_others_and_start_once_served() {
+fn unserved_jobs_wait_for_a_node_with_their_handler_without_delaying_other_jobs() {
     for_seeds(20, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = old_mesh(seed);

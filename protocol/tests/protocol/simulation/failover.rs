@@ -63,17 +63,17 @@ fn undetected_loss(seed: u64, sabotage: Option<Sabotage>) -> World {
 }
 
 #[test]
-fn commits_in_doubt_and_a_lossless_failover_strand_no_job() {
+fn all_jobs_finish_despite_unconfirmed_commits_and_a_lossless_failover() {
     for_seeds(200, |seed| settle(&mut commits_in_doubt(seed, None)));
 }
 
 #[test]
-fn undetected_commit_loss_strands_no_job() {
+fn all_jobs_finish_even_if_a_failover_loses_commits_unnoticed() {
     for_seeds(200, |seed| finish(&mut undetected_loss(seed, None)).unwrap());
 }
 
 #[test]
-fn failover_scenarios_strand_jobs_without_audit_of_running_jobs() {
+fn failovers_leave_jobs_stuck_if_the_audit_of_claims_omits_running_jobs() {
     for scenario in [commits_in_doubt, undetected_loss] {
         let strands = |seed| {
             let run = catch_unwind(|| finish(&mut scenario(seed, Some(Sabotage::UnlistedRuns))));
@@ -86,7 +86,7 @@ fn failover_scenarios_strand_jobs_without_audit_of_running_jobs() {
 }
 
 #[test]
-fn lossy_failovers_reuse_no_token_and_surviving_jobs_finish() {
+fn jobs_that_survive_a_lossy_failover_finish_without_reusing_a_fencing_token() {
     for_seeds(200, |seed| {
         let (mut world, mut rng) = (mesh(seed, small()), fastrand::Rng::with_seed(seed));
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
@@ -107,7 +107,7 @@ fn lossy_failovers_reuse_no_token_and_surviving_jobs_finish() {
 }
 
 #[test]
-fn with_the_default_lease_work_resumes_within_5_s_of_a_promotion() {
+fn work_resumes_within_5_s_of_a_failover_with_the_default_lease_term() {
     for_seeds(200, |seed| {
         let mut world = mesh(seed, JobsConfig { lease: LeaseConfig::default(), ..small() });
         let mut rng = fastrand::Rng::with_seed(seed);

@@ -18,7 +18,7 @@ use meshwork_protocol::store::{CountJobs, ReadJob, ReadSteps, RunNow};
 use super::jobs_common::{calm, ms, settle_store, small, swim, unlink_some};
 
 #[test]
-fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
+fn flows_under_faults_succeed_or_are_undone_without_losing_or_repeating_a_signal() {
     let seen_states = AtomicU32::new(0);
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);

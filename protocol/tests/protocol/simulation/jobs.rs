@@ -85,7 +85,7 @@ fn the_job_of_a_tick_runs_once_although_each_node_submits_it() {
 }
 
 #[test]
-fn running_job_is_cancelled_by_hint_or_by_next_renewal() {
+fn cancellation_reaches_a_running_job_through_a_hint_or_the_next_lease_renewal() {
     for_seeds(50, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 2);
         let play = AttemptScript { attempts: vec![(ms(60_000), AttemptAction::Succeed)] };
@@ -142,7 +142,7 @@ fn cancelled_running_job_never_restarts_after_node_fault() {
 }
 
 #[test]
-fn crashing_job_dies_without_charging_concurrent_jobs() {
+fn job_that_crashes_its_node_dies_without_adding_to_the_crash_count_of_other_jobs() {
     for_seeds(100, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);
@@ -233,7 +233,7 @@ fn assert_detected(sabotage: Sabotage, by: &str, likely: u64) {
 }
 
 #[test]
-fn invariants_detect_store_that_ignores_tokens() {
+fn invariants_detect_a_store_that_ignores_fencing_tokens() {
     assert_detected(Sabotage::StaleTokens, "no stale write", 53);
 }
 

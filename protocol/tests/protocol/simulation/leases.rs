@@ -15,7 +15,7 @@ fn mesh(seed: u64) -> World {
 }
 
 #[test]
-fn in_an_idle_mesh_two_nodes_scan_every_period_and_audits_are_rare() {
+fn only_two_nodes_of_an_idle_mesh_scan_leases_often_and_all_audit_claims_rarely() {
     let mut world = mesh(1);
     world.run_for(12 * TERM);
     let requests = world.take_requests();
@@ -31,7 +31,7 @@ fn in_an_idle_mesh_two_nodes_scan_every_period_and_audits_are_rare() {
 }
 
 #[test]
-fn two_scanners_reap_crashed_node_without_extra_delay() {
+fn crashed_node_is_reaped_on_time_although_only_two_nodes_scan_the_leases() {
     let cases: [(&[HostIx], bool); 6] = [
         (&[5], false),
         (&[0], false),

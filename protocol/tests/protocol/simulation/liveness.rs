@@ -150,7 +150,7 @@ fn the_invariant_notices_a_store_that_withholds_jobs_or_ignores_other_lanes() {
 }
 
 #[test]
-fn an_urgent_job_overtakes_a_backlog_from_any_node() {
+fn urgent_job_overtakes_a_backlog_whichever_node_accepts_it() {
     for_seeds(10, |seed| {
         for nodes in ["d", "md"] {
             let mut world = mesh(seed, nodes, 2);
@@ -185,7 +185,7 @@ fn urgent_job_in_another_queue_gets_next_permit() {
 }
 
 #[test]
-fn tenant_gets_next_permit_after_its_long_job_finishes() {
+fn urgent_job_gets_the_next_permit_even_after_a_long_job_of_its_tenant() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "b", 2);
         world.set_limit(LimitTarget::key("k"), Limit::new().concurrency(1));
@@ -198,7 +198,7 @@ fn tenant_gets_next_permit_after_its_long_job_finishes() {
 }
 
 #[test]
-fn node_that_skips_tenant_leaves_permit_to_peer() {
+fn node_that_keeps_its_free_slot_for_other_tenants_leaves_the_permit_to_a_peer() {
     for_seeds(10, |seed| {
         for nodes in ["bd", "bb"] {
             let mut world = mesh(seed, nodes, 2);
@@ -238,7 +238,7 @@ fn busy_node_does_not_withhold_permit_from_idle_node() {
 }
 
 #[test]
-fn busy_node_does_not_reclaim_permit_for_higher_priority() {
+fn urgent_jobs_of_a_busy_node_do_not_keep_taking_the_permit_from_an_idle_node() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "dm", 1);
         world.set_limit(LimitTarget::key("k"), Limit::new().concurrency(1));
@@ -255,7 +255,7 @@ fn busy_node_does_not_reclaim_permit_for_higher_priority() {
 }
 
 #[test]
-fn permit_is_used_despite_other_claims_between_rival_checks() {
+fn node_uses_a_permit_that_a_busy_peer_leaves_free_while_also_claiming_other_jobs() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "dm", 1);
         world.set_limit(LimitTarget::tenant("acme"), Limit::new().concurrency(5));
@@ -277,7 +277,7 @@ fn permit_is_used_despite_other_claims_between_rival_checks() {
 }
 
 #[test]
-fn blocked_job_is_stolen_once_peer_becomes_idle() {
+fn job_waiting_behind_a_long_job_is_stolen_once_a_peer_becomes_idle() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 1);
         let pinned = |length_ms| JobPlan { pinned: true, ..order(length_ms) };
@@ -290,7 +290,7 @@ fn blocked_job_is_stolen_once_peer_becomes_idle() {
 }
 
 #[test]
-fn blocked_job_is_stolen_even_after_short_jobs() {
+fn job_waiting_behind_a_long_job_is_stolen_even_if_earlier_jobs_were_short() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 1);
         flood(&mut world, 20, &JobPlan { pinned: true, ..order(0) });
@@ -305,7 +305,7 @@ fn blocked_job_is_stolen_even_after_short_jobs() {
 }
 
 #[test]
-fn job_excluded_from_reserved_slot_is_stolen_even_after_short_jobs() {
+fn job_that_cannot_use_a_reserved_slot_is_stolen_even_if_earlier_jobs_were_short() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 2);
         // These jobs make the node reserve a slot for their tenant.
@@ -377,7 +377,7 @@ fn a_rate_token_is_spent_only_by_a_job_that_runs() {
 }
 
 #[test]
-fn a_quiet_tenant_gets_the_next_slot_beside_a_backlog() {
+fn quiet_tenant_gets_the_next_slot_despite_the_backlog_of_another_tenant() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "b", 8);
         flood(&mut world, 2_000, &JobPlan { max_attempts: 5, ..order(20) });

@@ -129,7 +129,7 @@ fn empty_jobs_are_claimed_started_and_completed_in_large_batches() {
 }
 
 #[test]
-fn an_idle_mesh_polls_little_and_all_nodes_claim_from_a_new_backlog_at_once() {
+fn all_nodes_claim_from_a_new_backlog_at_once_although_idle_nodes_rarely_poll() {
     let mut world = mesh(8, ms(1), Faults::none());
     world.run_for(ms(20_000));
     let requests = world.take_requests();

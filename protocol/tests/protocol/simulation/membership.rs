@@ -60,7 +60,7 @@ fn death_bound(config: &SwimConfig, nodes: usize) -> Duration {
 }
 
 #[test]
-fn meshes_of_5_16_and_64_converge_within_two_seconds() {
+fn meshes_of_5_16_and_64_nodes_converge_within_two_seconds() {
     for nodes in [5, 16, 64] {
         let mut times = Vec::new();
         for_seeds(8, |seed| {
@@ -102,7 +102,7 @@ fn same_seed_reproduces_run() {
 }
 
 #[test]
-fn a_crash_is_known_to_all_within_the_bound() {
+fn all_members_learn_of_a_crash_within_the_predicted_time() {
     let mut periods = Vec::new();
     for nodes in [5, 16] {
         for_seeds(16, |seed| {
@@ -162,7 +162,7 @@ fn paused_node_declared_dead_rejoins_with_same_generation() {
 }
 
 #[test]
-fn a_stalled_node_does_not_accuse_the_healthy() {
+fn stalled_node_does_not_suspect_healthy_members() {
     for_seeds(16, |seed| {
         let mut world = settled(seed, 8);
         // Round trips are long enough that a probe is often in flight when the process stops.
@@ -365,7 +365,7 @@ fn a_node_restarts_under_its_name_after_its_death_is_known() {
 }
 
 #[test]
-fn same_name_new_address_is_admitted_at_once() {
+fn node_that_restarts_at_a_new_address_is_admitted_at_once() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
         world.crash(2);
@@ -378,7 +378,7 @@ fn same_name_new_address_is_admitted_at_once() {
 }
 
 #[test]
-fn node_registers_above_gossiped_generation_if_store_lost_it() {
+fn node_picks_a_generation_above_the_gossiped_one_if_the_store_lost_its_record() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
         for _ in 0..3 {
@@ -399,7 +399,7 @@ fn node_registers_above_gossiped_generation_if_store_lost_it() {
 }
 
 #[test]
-fn departure_spreads_quickly_and_id_can_rejoin() {
+fn node_that_leaves_is_soon_known_to_have_left_and_can_rejoin_under_its_id() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 8);
         world.leave(3);
@@ -458,7 +458,7 @@ fn a_mass_restart_leaves_nobody_dead() {
 }
 
 #[test]
-fn stale_table_does_not_revive_dead_member() {
+fn outdated_member_table_does_not_revive_a_dead_member() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 8);
         world.pause(5);

@@ -184,7 +184,7 @@ fn saturated_limit_has_90_percent_utilisation() {
 }
 
 #[test]
-fn a_key_at_its_limit_delays_no_other_job_and_costs_no_claims_or_attempts() {
+fn parked_jobs_delay_no_other_job_and_cost_no_claims_or_attempts() {
     let [small, large] = [2, 300].map(|jobs| {
         let mut world = mesh(1, "k".into(), at_once(2));
         flood(&mut world, jobs, &keyed(60_000));
@@ -234,7 +234,7 @@ fn waiting_job_gets_freed_permit_without_poll() {
 }
 
 #[test]
-fn the_permits_of_a_crashed_node_are_free_within_a_lease() {
+fn permits_of_a_crashed_node_are_freed_when_its_lease_expires() {
     for_seeds(40, |seed| {
         let mut world = mesh(seed, "k".into(), at_once(1));
         let first = world.submit(1, keyed(60_000));

@@ -59,7 +59,7 @@ fn queue_restrictions_and_caps_hold_under_chaos() {
 }
 
 #[test]
-fn a_job_is_placed_on_a_node_of_its_queue_without_waiting_for_a_poll() {
+fn job_reaches_a_node_that_serves_its_queue_without_waiting_for_a_poll() {
     for_seeds(20, |seed| {
         let (only_mail, only_default) = (QueueSet::from([Some(mail())]), QueueSet::from([None]));
         let mut world =

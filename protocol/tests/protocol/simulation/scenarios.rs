@@ -19,16 +19,16 @@ fn play(part: usize) {
 }
 
 #[test]
-fn scenarios_1_4_and_7() {
+fn shared_scenarios_1_4_and_7_pass_in_the_simulator() {
     play(0);
 }
 
 #[test]
-fn scenarios_2_5_and_8() {
+fn shared_scenarios_2_5_and_8_pass_in_the_simulator() {
     play(1);
 }
 
 #[test]
-fn scenarios_3_6_and_9() {
+fn shared_scenarios_3_6_and_9_pass_in_the_simulator() {
     play(2);
 }

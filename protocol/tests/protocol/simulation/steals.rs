@@ -143,7 +143,7 @@ macro_rules! each_step {
 
         /// Fails to compile if a step is missing from the list.
         #[test]
-        fn every_step_has_its_test() {
+        fn every_step_of_a_steal_has_a_fault_test() {
             let all = [$(StealPhase::$step),*];
             for step in all {
                 match step {
@@ -155,14 +155,14 @@ macro_rules! each_step {
 }
 
 each_step! {
-    after_the_request_is_sent: RequestSent,
-    after_the_request_has_arrived: RequestArrived,
-    after_the_offer_is_sent: OfferSent,
-    after_the_transfer_is_asked_for: TransferSent,
-    after_the_transfer_is_applied: TransferApplied,
-    after_the_settlement_is_sent: SettleSent,
-    after_the_settlement_has_arrived: SettleArrived,
-    after_the_retake_is_asked_for: RetakeSent,
-    after_the_retake_is_applied: RetakeApplied,
-    after_the_reading_back_is_asked_for: ReadBackSent,
+    jobs_survive_any_fault_after_the_steal_request_is_sent: RequestSent,
+    jobs_survive_any_fault_after_the_steal_request_has_arrived: RequestArrived,
+    jobs_survive_any_fault_after_the_victim_sends_its_offer: OfferSent,
+    jobs_survive_any_fault_after_the_thief_requests_their_transfer: TransferSent,
+    jobs_survive_any_fault_after_the_store_transfers_them: TransferApplied,
+    jobs_survive_any_fault_after_the_thief_sends_the_result_of_the_steal: SettleSent,
+    jobs_survive_any_fault_after_the_victim_receives_the_result_of_the_steal: SettleArrived,
+    jobs_survive_any_fault_after_the_victim_requests_them_back_from_the_store: RetakeSent,
+    jobs_survive_any_fault_after_the_store_returns_them_to_the_victim: RetakeApplied,
+    jobs_survive_any_fault_while_the_thief_checks_an_unconfirmed_transfer: ReadBackSent,
 }

@@ -64,7 +64,7 @@ fn runs(world: &World, tenant: &str) -> Vec<(Instant, Duration)> {
 }
 
 #[test]
-fn a_small_tenant_starts_within_a_poll_interval_of_a_free_slot() {
+fn job_of_a_small_tenant_starts_within_one_poll_after_a_slot_becomes_free() {
     let routes = [(OUTSIDE, OUTSIDE), (OUTSIDE, NODE), (NODE, OUTSIDE), (NODE, NODE)];
     for (nodes, length_ms, jobs) in [(1, 100, 400), (1, 3_000, 100), (3, 400, 500), (3, 3_000, 300)]
     {
@@ -163,7 +163,7 @@ fn waits_of_small_jobs(world: &mut World, host: HostIx, jobs: usize) -> Vec<Dura
 }
 
 #[test]
-fn long_jobs_leave_room_for_a_recent_tenant_and_take_every_slot_when_alone() {
+fn long_jobs_leave_a_slot_free_only_if_another_tenant_was_recently_active() {
     for host in [NODE, OUTSIDE] {
         let mut world = mesh(1, Sharing::default());
         flood(&mut world, host, "long", 10_000, 100);
@@ -182,7 +182,7 @@ fn long_jobs_leave_room_for_a_recent_tenant_and_take_every_slot_when_alone() {
 }
 
 #[test]
-fn new_flood_of_long_jobs_leaves_slot_for_recent_tenant() {
+fn new_flood_of_long_jobs_leaves_a_slot_for_a_recently_active_tenant() {
     for host in [NODE, OUTSIDE] {
         let mut world = mesh(1, Sharing::default());
         waits_of_small_jobs(&mut world, host, 3);
@@ -209,7 +209,7 @@ fn a_tenant_with_a_concurrency_limit_may_use_all_of_it() {
 }
 
 #[test]
-fn among_many_tenants_with_long_jobs_a_new_one_starts_within_two_rounds() {
+fn new_tenant_waits_at_most_two_rounds_through_many_tenants_with_long_jobs() {
     let mut world = mesh(1, Sharing::default());
     for n in 0..100 {
         flood(&mut world, OUTSIDE, &format!("t{n:03}"), 2_000, 4);
@@ -223,7 +223,7 @@ fn among_many_tenants_with_long_jobs_a_new_one_starts_within_two_rounds() {
 }
 
 #[test]
-fn a_stream_of_new_tenants_delays_another_by_at_most_one_more_round() {
+fn stream_of_new_tenants_delays_a_waiting_tenant_by_at_most_one_extra_round() {
     // The first 130 jobs of 80 ms create a backlog of 1.3 s. One new job every 10 ms then keeps it
     // constant.
     for name in ["b", "order-000000200x", "z"] {

@@ -41,7 +41,7 @@ fn longest_wait(world: &mut World, jobs: usize, length_ms: u64) -> Duration {
 }
 
 #[test]
-fn long_jobs_of_one_node_use_the_slots_of_all() {
+fn long_jobs_enqueued_on_one_node_use_the_slots_of_all_nodes() {
     for_seeds(20, |seed| {
         for rounds in [1, 5] {
             let took = longest_wait(&mut mesh(seed, false), 6 * rounds, 4_000) + ms(4_000);
@@ -52,7 +52,7 @@ fn long_jobs_of_one_node_use_the_slots_of_all() {
 }
 
 #[test]
-fn short_jobs_keep_their_throughput() {
+fn short_jobs_run_almost_as_fast_on_unlinked_nodes_as_on_linked_ones() {
     for_seeds(10, |seed| {
         let [linked, unlinked] = [true, false].map(|it| longest_wait(&mut mesh(seed, it), 900, 10));
         assert!(unlinked <= linked.mul_f64(1.15), "{unlinked:?} against {linked:?}");
@@ -60,7 +60,7 @@ fn short_jobs_keep_their_throughput() {
 }
 
 #[test]
-fn long_jobs_that_follow_short_ones_are_released() {
+fn node_releases_surplus_claims_when_long_jobs_follow_short_ones() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, false);
         longest_wait(&mut world, 100, 5);
@@ -70,7 +70,7 @@ fn long_jobs_that_follow_short_ones_are_released() {
 }
 
 #[test]
-fn retries_leave_a_broken_node() {
+fn jobs_that_fail_on_a_broken_node_are_retried_on_other_nodes() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, false);
         world.set_defect(0, Some(AttemptAction::Retry));
@@ -84,7 +84,7 @@ fn retries_leave_a_broken_node() {
 }
 
 #[test]
-fn all_nodes_agree_on_the_owner_of_a_key() {
+fn all_nodes_agree_on_the_owner_of_a_routing_key() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, false);
         for host in 0..3 {

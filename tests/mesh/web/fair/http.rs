@@ -45,7 +45,7 @@ fn pipelined_requests_of_several_tenants_are_answered_in_order() {
 }
 
 #[test]
-fn limits_refuse_requests_until_others_finish() {
+fn requests_over_a_concurrency_limit_are_refused_until_earlier_ones_finish() {
     for setup in WITH_TENANTS {
         let server = Server::limited(setup);
         let mut client = server.connect();
@@ -75,7 +75,7 @@ fn disconnect_drops_the_handler_or_body() {
 }
 
 #[test]
-fn failure_ends_only_its_own_response_and_never_looks_complete() {
+fn failing_handler_or_body_visibly_aborts_only_its_own_response() {
     for setup in WITH_TENANTS {
         let server = Server::limited(setup);
         let mut other = server.connect();

@@ -33,7 +33,7 @@ fn flood(connect: impl Fn() -> Client) -> Vec<Client> {
 }
 
 #[test]
-fn request_overtakes_another_tenants_requests() {
+fn request_overtakes_the_queued_requests_of_another_tenant() {
     let ahead = |setup| {
         let server = Server::start(setup);
         let mut flood = flood(|| used_by(&server, "loud"));
@@ -54,7 +54,7 @@ fn request_on_a_new_connection_overtakes_endless_bodies() {
 }
 
 #[test]
-fn request_overtakes_the_tenant_that_last_used_its_connection() {
+fn request_overtakes_a_flood_even_on_a_connection_that_the_flooding_tenant_used() {
     let server = Server::start(Setup::Fair);
     let mut shared = used_by(&server, "loud");
     let _flood = flood(|| server.connect().open("loud", "/endless"));
@@ -63,7 +63,7 @@ fn request_overtakes_the_tenant_that_last_used_its_connection() {
 }
 
 #[test]
-fn request_overtakes_another_tenants_spawned_futures() {
+fn request_overtakes_the_futures_that_another_tenant_has_spawned() {
     for setup in WITH_TENANTS {
         let server = Server::start(setup);
         let mut loud = server.connect();
@@ -78,7 +78,7 @@ fn request_overtakes_another_tenants_spawned_futures() {
 }
 
 #[test]
-fn websocket_message_is_answered_before_another_tenants_sockets_are_read() {
+fn websocket_message_is_answered_before_the_sockets_of_a_flooding_tenant_are_read() {
     let answer = |setup| {
         let server = Server::start(setup);
         *server.state.sockets.lock().unwrap() = Some(Vec::new());
@@ -114,7 +114,7 @@ fn server_without_the_middleware_isolates_ip_addresses() {
 }
 
 #[test]
-fn slow_upload_handler_gets_one_piece_per_poll() {
+fn slow_upload_handler_receives_at_most_16_kib_per_poll() {
     for setup in WITH_TENANTS {
         let server = Server::start(setup);
         let mut client = server.connect();

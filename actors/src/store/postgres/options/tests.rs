@@ -136,7 +136,7 @@ fn a_reserved_word_is_refused_as_a_schema() {
 }
 
 #[test]
-fn an_empty_password_in_a_url_counts_as_none() {
+fn empty_password_in_a_url_is_treated_as_no_password() {
     let options = parse_in(&[("PGPASSWORD", "s3cret")], "postgres://app:@db/app").unwrap();
     assert_eq!(options.password().as_deref(), Some("s3cret"));
     assert!(parse("postgres://app:@db/app?password_file=f").password.file.is_some());

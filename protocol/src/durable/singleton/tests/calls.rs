@@ -26,7 +26,7 @@ fn step(
 }
 
 #[test]
-fn only_a_refused_call_is_sent_again() {
+fn call_is_resent_only_if_the_node_replied_that_the_singleton_is_not_there() {
     let calls = &mut SingletonCalls::new(0);
     let send = |to, id| Effect::Send(node(to), id, request());
     let located = |at| Input::Located("s".into(), Ok(node(at)));
@@ -48,7 +48,7 @@ fn only_a_refused_call_is_sent_again() {
 }
 
 #[test]
-fn unsent_call_waits_for_a_takeover_until_its_timeout() {
+fn unsent_call_waits_until_another_node_takes_over_or_the_call_times_out() {
     for is_taken_over in [true, false] {
         let calls = &mut SingletonCalls::new(0);
         let located = |at| Input::Located("s".into(), Ok(node(at)));
@@ -67,7 +67,7 @@ fn unsent_call_waits_for_a_takeover_until_its_timeout() {
 }
 
 #[test]
-fn waiting_calls_are_bounded_and_time_out_with_the_reason() {
+fn calls_to_an_unknown_singleton_time_out_and_excess_calls_are_rejected() {
     let calls = &mut SingletonCalls::new(0);
     let effects: Vec<_> =
         (0..=CALLS_MAX).flat_map(|n| step(calls, Input::Call(n, request()))).collect();

@@ -11,7 +11,7 @@ fn crash(world: &mut World, times: usize) {
 }
 
 #[test]
-fn at_most_one_actor_runs_and_tokens_increase_under_random_faults() {
+fn singleton_runs_on_one_node_at_a_time_with_growing_tokens_under_random_faults() {
     for seed in 0..200 {
         let (mut world, may_kill) = (World::new(seed), seed % 2 == 0);
         world.faults = 0.2;
@@ -39,7 +39,7 @@ fn at_most_one_actor_runs_and_tokens_increase_under_random_faults() {
 }
 
 #[test]
-fn halt_doubles_with_each_crash_beyond_the_budget() {
+fn halt_duration_doubles_with_each_crash_beyond_the_crash_budget() {
     let mut world = World::new(1);
     for halt in [0, 0, 2, 4, 8, 16, 32, 64, 128, 256, 512] {
         crash(&mut world, 1);
@@ -49,7 +49,7 @@ fn halt_doubles_with_each_crash_beyond_the_budget() {
 }
 
 #[test]
-fn operator_or_higher_revision_ends_a_halt() {
+fn halted_singleton_starts_when_resumed_or_when_a_higher_revision_is_deployed() {
     for is_deployment in [false, true] {
         let mut world = World::new(1);
         crash(&mut world, 8);
@@ -67,7 +67,7 @@ fn operator_or_higher_revision_ends_a_halt() {
 }
 
 #[test]
-fn long_run_clears_crashes_and_failures() {
+fn crash_and_failure_counts_are_reset_once_the_singleton_has_run_long_enough() {
     let mut world = World::new(1);
     crash(&mut world, 2);
     let (n, _) = world.await_start();
@@ -79,7 +79,7 @@ fn long_run_clears_crashes_and_failures() {
 }
 
 #[test]
-fn draining_node_keeps_singleton_until_it_stops_and_counts_no_crash() {
+fn draining_node_hands_over_its_singleton_once_stopped_without_counting_a_crash() {
     for is_killed in [false, true] {
         let mut world = World::new(1);
         let (n, _) = world.await_start();
@@ -124,7 +124,7 @@ fn failing_singleton_backs_off_and_tries_every_node() {
 }
 
 #[test]
-fn holder_restarts_its_actor_if_the_store_loses_the_record() {
+fn node_restarts_its_singleton_if_the_store_loses_the_record() {
     let mut world = World::new(1);
     world.nodes[1..].iter_mut().for_each(|node| node.paused_until_ms = u64::MAX);
     world.run(1_000);
@@ -135,7 +135,7 @@ fn holder_restarts_its_actor_if_the_store_loses_the_record() {
 }
 
 #[test]
-fn record_keeps_the_released_fields() {
+fn singleton_record_keeps_the_fields_that_released_versions_read() {
     let old = State { version: 1, record: Some(r#"{"lease":["a",2],"token":7}"#.into()) };
     let new = Holder::decode(&old).unwrap().encode(&old, 3).record.unwrap();
     assert!(new.contains(r#""lease":["a",2]"#) && new.contains(r#""token":7"#), "{new}");

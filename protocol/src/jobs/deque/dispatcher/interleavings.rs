@@ -610,7 +610,7 @@ fn pick<T: Copy>(from: &[T], bits: u8) -> impl Iterator<Item = T> {
 
 proptest! {
     #[test]
-    fn every_job_has_one_location_and_no_space_leaks(
+    fn dispatcher_accounts_for_every_job_and_all_deque_space_under_random_inputs(
         ops in prop::collection::vec(op(), 1..120),
         capacity in 1usize..20,
         has_limits in any::<bool>(),
@@ -640,7 +640,7 @@ proptest! {
 }
 
 #[test]
-fn the_operations_send_every_kind_of_input() {
+fn generated_operations_cover_every_kind_of_dispatcher_input() {
     let (mut model, mut runner) = (Model::new(8, true), TestRunner::deterministic());
     for _ in 0..2_000 {
         model.step(op().new_tree(&mut runner).unwrap().current());

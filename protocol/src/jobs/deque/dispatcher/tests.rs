@@ -247,7 +247,7 @@ fn local_due_job_is_inserted_as_claimed_if_there_is_space() {
 }
 
 #[test]
-fn a_job_never_overtakes_one_of_its_priority_that_waits_in_the_store() {
+fn new_job_never_overtakes_a_stored_job_of_the_same_priority() {
     let mut it = dispatcher(4);
     let with = |n, priority| JobSpec { priority, ..spec(n) };
     let jobs = (10..14).map(|n| claimed(with(n, 9), 1)).collect();
@@ -259,7 +259,7 @@ fn a_job_never_overtakes_one_of_its_priority_that_waits_in_the_store() {
 }
 
 #[test]
-fn claim_sent_before_an_insert_does_not_clear_its_spilled_job() {
+fn empty_claim_sent_before_an_insert_does_not_let_new_jobs_overtake_the_stored_job() {
     let mut it = dispatcher(8);
     let plans = planned(&mut it, 0, &[spec(1)]);
     it.handle(at_ms(4), Input::Nudged(Nudge::now(0)));
@@ -271,7 +271,7 @@ fn claim_sent_before_an_insert_does_not_clear_its_spilled_job() {
 }
 
 #[test]
-fn insert_queues_claimed_jobs_and_nudges_each_other_owner_once() {
+fn insert_nudges_each_peer_that_owns_some_of_its_jobs_only_once() {
     let mut it = dispatcher(3);
     let later = JobSpec { due: Due::At { unix_ms: 9_000 }, ..keyed(7, "d") };
     let jobs = [
@@ -309,7 +309,7 @@ fn insert_queues_claimed_jobs_and_nudges_each_other_owner_once() {
 }
 
 #[test]
-fn a_claim_made_under_a_lost_lease_is_not_run() {
+fn job_claimed_under_a_lost_lease_is_not_run() {
     let mut it = dispatcher(8);
     let plans = planned(&mut it, 0, &[keyed(1, "a")]);
     push(&mut it, at_ms(0), [2, 3]);
@@ -324,7 +324,7 @@ fn a_claim_made_under_a_lost_lease_is_not_run() {
 }
 
 #[test]
-fn each_credit_runs_one_job_and_reports_its_wait() {
+fn each_credit_sends_one_job_to_the_executor_with_its_waiting_time() {
     let mut it = dispatcher(8);
     it.handle(at_ms(10), Input::PushSorted { jobs: vec![job(1)], source: JobSource::Stolen });
     effects(&mut it);
@@ -345,7 +345,7 @@ fn each_credit_runs_one_job_and_reports_its_wait() {
 }
 
 #[test]
-fn low_deque_gives_the_thief_half_the_free_space_once() {
+fn low_deque_triggers_one_steal_for_half_of_its_free_space() {
     let mut it = dispatcher(16);
     push(&mut it, at_ms(0), 0..4);
     assert_eq!(effects(&mut it), []);
@@ -362,7 +362,7 @@ fn low_deque_gives_the_thief_half_the_free_space_once() {
 }
 
 #[test]
-fn successful_thief_gets_space_again() {
+fn successful_steal_is_followed_by_another_steal() {
     let mut it = dispatcher(16);
     assert_eq!(it.acquire_to_steal(at_ms(0)), 8);
     it.handle(
@@ -375,7 +375,7 @@ fn successful_thief_gets_space_again() {
 }
 
 #[test]
-fn thief_that_got_no_space_gets_the_next_free_unit() {
+fn steal_that_found_no_deque_space_starts_as_soon_as_space_is_freed() {
     let mut it = dispatcher(2);
     assert_eq!([(); 3].map(|()| it.acquire_to_steal(at_ms(0))), [1, 1, 0]);
     release(&mut it, 1);
@@ -399,7 +399,7 @@ fn low_water_mark_is_capped_at_half_the_capacity() {
 }
 
 #[test]
-fn offer_is_half_the_jobs_capped_by_request_and_batch_size() {
+fn victim_offers_half_of_its_jobs_up_to_the_requested_number_and_the_batch_size() {
     let config = DequeConfig { capacity: 100, max_steal_batch: 4, ..DequeConfig::default() };
     let mut it = new(config);
     members(&mut it, 0, [("t", handlers(&["digest"]).digest())]);
@@ -413,7 +413,7 @@ fn offer_is_half_the_jobs_capped_by_request_and_batch_size() {
 }
 
 #[test]
-fn equally_busy_thief_gets_no_jobs_and_becomes_a_lifeline() {
+fn victim_offers_no_more_jobs_than_would_even_out_the_two_loads() {
     let mut it = dispatcher(100);
     push(&mut it, at_ms(0), 0..12);
     let busy = |queued| Load { queued, running: 2, slots: 2, ..Load::default() };
@@ -426,7 +426,7 @@ fn equally_busy_thief_gets_no_jobs_and_becomes_a_lifeline() {
 }
 
 #[test]
-fn settlement_drops_taken_jobs_and_requeues_the_rest_in_order() {
+fn offered_jobs_that_the_thief_did_not_take_are_requeued_in_their_old_order() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), 1..5);
     let plan = offer(&mut it, at_ms(1), &owner("t"), 9);
@@ -441,7 +441,7 @@ fn settlement_drops_taken_jobs_and_requeues_the_rest_in_order() {
 }
 
 #[test]
-fn duplicate_settlements_and_those_from_other_thieves_are_ignored() {
+fn offer_can_be_settled_only_once_and_only_by_its_thief() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), 1..3);
     offer(&mut it, at_ms(0), &owner("t"), 9);
@@ -458,7 +458,7 @@ fn duplicate_settlements_and_those_from_other_thieves_are_ignored() {
 }
 
 #[test]
-fn expired_offer_requeues_only_the_jobs_retaken_in_the_store() {
+fn expired_offer_requeues_only_the_jobs_that_the_victim_takes_back_in_the_store() {
     let mut it = dispatcher(16);
     push(&mut it, at_ms(0), 1..7);
     offer(&mut it, at_ms(1), &owner("t"), 9);
@@ -483,7 +483,7 @@ fn expired_offer_requeues_only_the_jobs_retaken_in_the_store() {
 }
 
 #[test]
-fn a_retake_that_failed_is_tried_again_and_may_be_settled_meanwhile() {
+fn failed_retake_of_an_offer_is_retried_unless_the_thief_settles_it_first() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), [1, 2]);
     offer(&mut it, at_ms(0), &owner("t"), 9);
@@ -500,7 +500,7 @@ fn a_retake_that_failed_is_tried_again_and_may_be_settled_meanwhile() {
 }
 
 #[test]
-fn lifelines_get_throttled_hints_when_work_arrives() {
+fn waiting_thieves_are_notified_of_new_work_at_a_limited_rate() {
     let mut it = dispatcher(64);
     for thief in ["t", "u", "v"] {
         assert_eq!(offer(&mut it, at_ms(0), &owner(thief), 4).jobs, []);
@@ -541,7 +541,7 @@ fn closed_dispatcher_neither_runs_nor_offers_jobs() {
 }
 
 #[test]
-fn a_closed_node_wakes_one_peer_for_a_new_job_and_none_for_a_wake() {
+fn closed_node_forwards_a_nudge_for_a_job_but_not_a_general_wake_up() {
     let mut it = dispatcher(8);
     it.close();
     it.handle(at_ms(0), Input::Nudged(Nudge::WAKE));
@@ -571,7 +571,7 @@ fn job_enqueued_by_a_handler_after_close_is_stored_for_another_node() {
 }
 
 #[test]
-fn failed_insert_frees_its_space_and_in_flight_count() {
+fn failed_insert_no_longer_holds_deque_space_or_counts_as_in_flight() {
     let mut it = dispatcher(2);
     let plans = planned(&mut it, 0, &[spec(1), spec(2), keyed(3, "b")]);
     assert_eq!((it.reserved(), it.placement.in_flight()), (2, 3));
@@ -632,7 +632,7 @@ fn offers_and_hints_cover_only_jobs_the_thief_can_run() {
 }
 
 #[test]
-fn keyed_jobs_of_another_handler_do_not_hide_jobs_from_a_thief() {
+fn keyed_jobs_that_a_thief_cannot_run_do_not_hide_other_jobs_from_it() {
     let known = ["archive", "digest"].map(|name| (handler(name), RunsAt::Here)).into();
     let (here, of_b) = (handlers(&["archive", "digest"]), handlers(&["archive"]));
     let mut it = build(newest_first(9), here, known, Sharing::default());
@@ -648,7 +648,7 @@ fn keyed_jobs_of_another_handler_do_not_hide_jobs_from_a_thief() {
 }
 
 #[test]
-fn job_without_a_local_handler_stays_unclaimed_and_triggers_one_unserved_query() {
+fn jobs_that_no_node_can_run_trigger_only_one_query_for_unserved_handlers() {
     let config = DequeConfig::default();
     let known = [("digest", RunsAt::Here), ("archive", RunsAt::Elsewhere)];
     let known = known.map(|(name, at)| (handler(name), at)).into();
@@ -698,7 +698,7 @@ fn job_without_a_local_handler_stays_unclaimed_and_triggers_one_unserved_query()
 }
 
 #[test]
-fn full_deque_evicts_the_lowest_priority() {
+fn full_deque_evicts_its_lowest_priority_job_for_a_job_of_higher_priority() {
     let mut it = new(DequeConfig { steal_threshold: 0, ..newest_first(3) });
     let with = |n, priority| JobSpec { priority, ..spec(n) };
     let jobs = [with(1, 0), with(2, 1), with(3, 0)].map(|spec| claimed(spec, 1)).into();
@@ -780,7 +780,7 @@ fn insert(it: &mut Dispatcher, now: Instant, jobs: &[JobSpec]) -> Vec<bool> {
 }
 
 #[test]
-fn job_blocked_by_a_limit_stays_in_the_store_until_it_clears() {
+fn job_blocked_by_a_limit_stays_in_the_store_until_the_limit_has_room() {
     let mut it = limited(8, 4, TenantOptions::new().concurrency(1), Limits::default());
     assert_eq!(insert(&mut it, at_ms(1), &[of(1, "one")]), [true]);
     assert_eq!(trace(&mut it), ["run 1"]);
@@ -860,7 +860,7 @@ fn overloaded_tenant_is_rejected_until_its_queue_is_empty() {
 }
 
 #[test]
-fn spilled_job_prolongs_load_shedding_only_for_its_expected_wait() {
+fn job_left_in_the_store_prolongs_load_shedding_only_until_it_should_have_started() {
     let options = TenantOptions::new().wait_max(Duration::from_millis(50));
     let mut it = limited(2, 0, options, Limits::default());
     let jobs = [1, 2, 3].map(|n| of(n, "one"));
@@ -875,7 +875,7 @@ fn spilled_job_prolongs_load_shedding_only_for_its_expected_wait() {
 }
 
 #[test]
-fn a_claim_is_known_while_an_executor_has_it() {
+fn dispatcher_tracks_a_job_until_it_leaves_the_executor() {
     let mut it = dispatcher(8);
     push(&mut it, at_ms(0), [1]);
     credit(&mut it, at_ms(0), 1);
@@ -885,7 +885,7 @@ fn a_claim_is_known_while_an_executor_has_it() {
 }
 
 #[test]
-fn jobs_of_a_blocking_kind_stay_in_the_store_until_unblocked() {
+fn jobs_stay_in_the_store_while_one_with_their_tenant_and_handler_blocks_a_thread() {
     let of = |n, tenant| claimed(of(n, tenant), 1);
     let mut it = new(newest_first(64));
     let jobs = vec![of(1, "loud"), of(2, "quiet")];
@@ -929,7 +929,7 @@ fn a_job_that_an_executor_would_take_at_once_is_inserted_as_started() {
 }
 
 #[test]
-fn no_job_that_may_have_to_wait_is_inserted_as_started() {
+fn job_is_not_inserted_as_started_if_it_might_have_to_wait() {
     let limits = Limits { concurrency: Some(1), ..Limits::default() };
     let sharing = Sharing { handlers: [(handler("digest"), limits)].into(), ..Sharing::default() };
     let (config, here) = (DequeConfig::default(), handlers(&["digest"]));
@@ -1002,7 +1002,7 @@ fn short_jobs_raise_the_capacity_and_low_water_mark() {
 }
 
 #[test]
-fn inserts_and_claims_do_not_start_jobs_with_spare_credits() {
+fn inserts_and_claims_do_not_use_credits_that_were_granted_only_to_fill_a_batch() {
     let mut it = dispatcher(8);
     set_pace(&mut it, ExecutorPace { spare_credits: 4, ..ExecutorPace::default() });
     credit(&mut it, at_ms(0), 5);
@@ -1012,7 +1012,7 @@ fn inserts_and_claims_do_not_start_jobs_with_spare_credits() {
 }
 
 #[test]
-fn quiet_tenants_job_is_inserted_as_started_during_a_backlog() {
+fn job_of_an_idle_tenant_is_inserted_as_started_while_another_tenant_has_a_backlog() {
     let mut it = new(newest_first(64));
     set_pace(&mut it, ExecutorPace { slots: 4, is_batching: true, ..ExecutorPace::default() });
     let due_for = Duration::from_secs(1);

@@ -30,7 +30,7 @@ fn complete(executor: &mut Executor, ms: u64, n: u64) {
 }
 
 #[test]
-fn suspect_waits_for_earlier_jobs_and_runs_alone() {
+fn crash_suspect_runs_alone_after_the_earlier_jobs_have_finished() {
     let mut executor = opened(4);
     for input in [run(job(0)), suspect(1), suspect(2), run(job(3)), run(job(4))] {
         executor.handle(at_ms(0), input);
@@ -49,7 +49,7 @@ fn suspect_waits_for_earlier_jobs_and_runs_alone() {
 }
 
 #[test]
-fn exclusive_run_and_the_wait_for_it_time_out() {
+fn waiting_jobs_start_when_a_pending_or_active_exclusive_run_times_out() {
     let mut executor = opened(4);
     for input in [run(job(0)), suspect(1), run(job(2))] {
         executor.handle(at_ms(0), input);
@@ -78,7 +78,7 @@ fn crashed() -> Executor {
 }
 
 #[test]
-fn long_suspect_suspends_exclusive_runs_until_waiting_jobs_finish() {
+fn after_a_timeout_no_suspect_runs_alone_until_the_delayed_jobs_have_finished() {
     let mut executor = crashed();
     executor.handle(at_ms(1), may_run(0));
     assert_eq!(starts(&mut executor), [0]);
@@ -95,7 +95,7 @@ fn long_suspect_suspends_exclusive_runs_until_waiting_jobs_finish() {
 }
 
 #[test]
-fn suspects_run_alone_until_the_total_timeout_then_together() {
+fn remaining_crash_suspects_start_together_once_their_total_wait_times_out() {
     let mut executor = crashed();
     for n in 0..14 {
         assert_eq!(starts(&mut executor), [n]);
@@ -140,7 +140,7 @@ fn exclusive_run_does_not_time_out_while_its_thread_is_blocked() {
 }
 
 #[test]
-fn jobs_behind_a_suspect_are_requeued_on_drain_and_dropped_on_lease_loss() {
+fn jobs_waiting_for_an_exclusive_run_leave_the_executor_on_a_drain_or_a_lost_lease() {
     let given = || {
         let mut executor = opened(4);
         for input in [run(job(0)), suspect(1), run(job(2))] {

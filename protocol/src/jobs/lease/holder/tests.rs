@@ -81,7 +81,7 @@ fn registering() -> LeaseHolder {
 }
 
 #[test]
-fn successful_renewal_extends_the_deadline_and_failed_one_is_retried() {
+fn only_a_successful_renewal_extends_the_lease_deadline() {
     let mut holder = holder();
     holder.handle_timeout(at_ms(5_000));
     assert_eq!(own(&mut holder), [renew(3, 5_000)]);
@@ -168,7 +168,7 @@ fn a_registration_that_failed_is_tried_again_after_a_second() {
 }
 
 #[test]
-fn superseded_holder_yields_permanently() {
+fn node_never_registers_again_after_another_process_has_taken_its_name() {
     let mut holder = registering();
     let taken = StoreError::Taken(node("me"), Generation(9));
     holder.handle(at_ms(6_500), Input::Registered(Err(taken)));
@@ -180,7 +180,7 @@ fn superseded_holder_yields_permanently() {
 }
 
 #[test]
-fn register_again_applies_only_while_a_lease_is_held() {
+fn request_to_register_again_is_ignored_unless_the_node_holds_a_lease() {
     let again = |at_least| Input::RegisterAgain { at_least: Generation(at_least) };
     let mut holder = holder();
     holder.handle(at_ms(1_000), again(3));
@@ -255,7 +255,7 @@ fn peer_leases_are_monitored_during_registration() {
 }
 
 #[test]
-fn cancellation_hint_triggers_an_early_renewal_that_lists_cancelled_jobs() {
+fn node_renews_its_lease_early_to_learn_which_job_was_cancelled() {
     let mut holder = holder();
     holder.handle(at_ms(100), Input::JobCancelled);
     assert_eq!(own(&mut holder), []);
@@ -270,7 +270,7 @@ fn cancellation_hint_triggers_an_early_renewal_that_lists_cancelled_jobs() {
 }
 
 #[test]
-fn a_failed_request_brings_the_renewal_forward() {
+fn failed_store_request_triggers_an_early_lease_renewal() {
     let mut holder = holder();
     holder.handle(at_ms(2_000), Input::RequestFailed);
     holder.handle_timeout(at_ms(2_000));
@@ -278,7 +278,7 @@ fn a_failed_request_brings_the_renewal_forward() {
 }
 
 #[test]
-fn nothing_is_repaired_without_a_lease() {
+fn audit_repairs_nothing_while_the_node_has_no_lease() {
     let mut holder = registering();
     let claim = Claim { job: id(1), token: FencingToken(1) };
     for ms in [21_000, 40_000] {

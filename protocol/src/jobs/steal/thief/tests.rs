@@ -152,7 +152,7 @@ fn pushed(jobs: Vec<ClaimedJob>) -> Effect {
 }
 
 #[test]
-fn paused_thief_releases_its_space_and_reacquires_on_resume() {
+fn paused_thief_holds_no_deque_space_until_it_is_resumed() {
     let mut it = thief(&["b"]);
     it.handle(at_ms(0), Input::Paused(true));
     it.load(at_ms(0), &load("b", 1, 100));
@@ -174,7 +174,7 @@ fn a_paused_thief_declines_the_offer_for_an_earlier_request() {
 }
 
 #[test]
-fn load_age_includes_time_before_and_after_arrival() {
+fn age_of_a_load_report_includes_the_time_before_and_after_it_arrived() {
     let mut it = thief(&["b"]);
     it.load(at_ms(500), &LoadReport { age_ms: 300, ..load("b", 1, 100) });
     assert_eq!(idle(&mut it, 520, 4), [ask("b", 1, 4)]);
@@ -182,7 +182,7 @@ fn load_age_includes_time_before_and_after_arrival() {
 }
 
 #[test]
-fn request_timeout_follows_the_round_trip_within_bounds() {
+fn steal_request_timeout_adapts_to_the_round_trip_time_within_bounds() {
     for (took_ms, has_ms) in [(1, 1_000), (200, 1_800), (900, 3_500)] {
         let mut it = thief(&["b"]);
         idle(&mut it, 0, 4);
@@ -237,7 +237,7 @@ fn next_request_waits_until_the_deque_grants_space_again() {
 }
 
 #[test]
-fn pending_requests_continue_during_a_transfer() {
+fn thief_accepts_the_offer_for_an_earlier_request_while_a_transfer_is_in_flight() {
     let mut it = offered_while_asking();
     it.answered(at_ms(30), &node("c"), 2, offer(2, 8, vec![job(3)]));
     let transfer =
@@ -254,7 +254,7 @@ fn pending_requests_continue_during_a_transfer() {
 }
 
 #[test]
-fn large_jobs_are_fetched_with_the_transfer() {
+fn jobs_offered_by_reference_are_fetched_from_the_store_with_the_transfer() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 100));
     idle(&mut it, 0, 2);
@@ -270,7 +270,7 @@ fn large_jobs_are_fetched_with_the_transfer() {
 }
 
 #[test]
-fn unanswered_request_times_out_and_starts_a_backoff() {
+fn thief_backs_off_from_a_victim_that_does_not_answer_in_time() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 100));
     idle(&mut it, 0, 4);
@@ -292,7 +292,7 @@ fn unanswered_request_times_out_and_starts_a_backoff() {
 }
 
 #[test]
-fn backoff_doubles_up_to_its_bound_and_an_answer_ends_it() {
+fn backoff_from_a_victim_doubles_up_to_a_maximum_until_the_victim_answers() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 100));
     let mut now = at_ms(0);
@@ -317,7 +317,7 @@ fn backoff_doubles_up_to_its_bound_and_an_answer_ends_it() {
 }
 
 #[test]
-fn read_back_after_a_lost_reply_leaves_jobs_with_skipped_tokens_to_the_audit() {
+fn after_a_lost_transfer_reply_only_jobs_with_the_expected_fencing_token_are_queued() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Err(TransferError::Unknown));
     let read = |it: &mut Thief| {
@@ -338,7 +338,7 @@ fn read_back_after_a_lost_reply_leaves_jobs_with_skipped_tokens_to_the_audit() {
 }
 
 #[test]
-fn timed_out_transfer_is_read_back_and_accepts_a_late_reply() {
+fn late_reply_to_a_timed_out_transfer_queues_its_jobs_exactly_once() {
     let mut it = offered();
     it.handle_timeout(at_ms(2_020));
     let [Effect::ReadBack { .. }] = effects(&mut it)[..] else { panic!("a reading back") };
@@ -354,7 +354,7 @@ fn timed_out_transfer_is_read_back_and_accepts_a_late_reply() {
 }
 
 #[test]
-fn transfer_is_abandoned_after_repeated_read_back_failures() {
+fn transfer_is_abandoned_if_its_result_repeatedly_cannot_be_read_from_the_store() {
     let mut it = offered();
     for _ in 0..READ_BACK_TRIES_MAX {
         it.handle_timeout(it.poll_timeout().unwrap());
@@ -385,7 +385,7 @@ fn a_second_answer_to_a_request_is_ignored() {
 }
 
 #[test]
-fn offer_is_deduplicated_and_truncated_to_the_request() {
+fn thief_ignores_offered_jobs_that_are_duplicates_or_exceed_its_request() {
     let mut it = thief(&["b"]);
     it.load(at_ms(0), &load("b", 1, 1));
     idle(&mut it, 0, 2);
@@ -396,7 +396,7 @@ fn offer_is_deduplicated_and_truncated_to_the_request() {
 }
 
 #[test]
-fn the_death_of_a_victim_frees_its_request_and_leaves_its_transfers_alone() {
+fn death_of_a_victim_ends_a_pending_request_but_not_a_transfer_in_flight() {
     let mut it = offered_while_asking();
     for name in ["b", "c"] {
         let member = Member { state: MemberState::Dead, ..member(name) };
@@ -411,7 +411,7 @@ fn the_death_of_a_victim_frees_its_request_and_leaves_its_transfers_alone() {
 }
 
 #[test]
-fn a_lost_lease_forgets_everything_in_flight() {
+fn thief_abandons_all_requests_and_transfers_when_its_lease_is_lost() {
     let mut it = offered_while_asking();
     it.handle(at_ms(720), Input::LeaseLost);
     assert_eq!(effects(&mut it), [Effect::Release { space: 5 }, Effect::Acquire]);
@@ -423,7 +423,7 @@ fn a_lost_lease_forgets_everything_in_flight() {
 }
 
 #[test]
-fn space_is_split_between_requests_and_the_rest_is_returned() {
+fn thief_divides_its_deque_space_among_concurrent_requests() {
     let mut it = thief(&["b", "c", "d"]);
     for name in ["b", "c", "d"] {
         it.load(at_ms(0), &load(name, 1, 100));
@@ -447,7 +447,7 @@ fn space_is_split_between_requests_and_the_rest_is_returned() {
 }
 
 #[test]
-fn thief_skips_suspects_wrong_generations_and_small_backlogs() {
+fn thief_ignores_suspected_peers_small_backlogs_and_reports_of_other_generations() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Ok(vec![]));
     effects(&mut it);
@@ -472,7 +472,7 @@ fn thief_skips_suspects_wrong_generations_and_small_backlogs() {
 }
 
 #[test]
-fn an_idle_node_registers_once_with_its_lifelines_and_is_silent() {
+fn idle_thief_sends_nothing_after_asking_a_few_peers_to_notify_it_of_work() {
     let mut it = thief(&["b", "c", "d", "e", "f"]);
     let mut order = Vec::new();
     let mut now = idle(&mut it, 0, 8);
@@ -494,7 +494,7 @@ fn an_idle_node_registers_once_with_its_lifelines_and_is_silent() {
 }
 
 #[test]
-fn lifeline_registration_waits_for_pending_steals_and_repeats_after_success() {
+fn thief_asks_to_be_notified_of_work_only_after_its_pending_steals_have_ended() {
     let mut it = thief(&["b", "c"]);
     it.load(at_ms(0), &load("b", 1, 1));
     let rest = Effect::Release { space: 2 };
@@ -534,7 +534,7 @@ fn restarted_peer_is_treated_as_new() {
 }
 
 #[test]
-fn hint_or_new_load_report_triggers_a_steal() {
+fn notification_of_work_or_a_new_load_report_triggers_a_steal() {
     let mut it = thief(&["b"]);
     assert_eq!(idle(&mut it, 0, 8), [ask("b", 1, 8)]);
     it.answered(at_ms(1), &node("b"), 1, offer(1, 0, vec![]));
@@ -567,7 +567,7 @@ fn empty_offer_suppresses_requests_until_a_newer_load_report() {
 }
 
 #[test]
-fn low_water_covers_the_longest_likely_round_trip() {
+fn low_water_mark_holds_enough_jobs_to_last_through_the_slowest_likely_steal() {
     let mut it = thief(&["b", "c"]);
     let own = Load { slots: 4, service_us: 20_000, ..Load::default() };
     it.load(at_ms(0), &load("b", 1, 1_000));
@@ -599,7 +599,7 @@ fn low_water_covers_the_longest_likely_round_trip() {
 }
 
 #[test]
-fn many_thieves_do_not_herd() {
+fn many_thieves_do_not_all_choose_the_same_victim() {
     let loads = [load("v", 1, 90), load("w", 1, 100), load("x", 1, 80)];
     let mut asks = SortedMap::new();
     for n in 0..20 {
@@ -620,7 +620,7 @@ proptest! {
     /// For any input sequence: space is conserved, no job is pushed twice, no request is sent
     /// during a transfer, no worthwhile victim is overlooked, and every steal terminates.
     #[test]
-    fn space_is_conserved(inputs in prop::collection::vec((0u8..10, 0u8..3, 0u8..8), 1..80)) {
+    fn thief_never_leaks_deque_space_under_random_inputs(inputs in prop::collection::vec((0u8..10, 0u8..3, 0u8..8), 1..80)) {
         let mut it = thief(&["b", "c", "d"]);
         let names = ["b", "c", "d"];
         let (mut now, mut version, mut offers, mut acquired) = (0, 0, 0, 0);

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_differing_only_in_numbers_have_the_same_outline() {
+    fn errors_that_differ_only_in_numbers_are_masked_to_the_same_text() {
         let one = outline("no answer from 10.0.0.1:80 after 1.5s (attempt 3 of 3)");
         assert_eq!(one, "no answer from #.#.#.#:# after #.# (attempt # of #)");
         assert_eq!(outline("no answer from 10.0.0.27:443 after 2.0s (attempt 9 of 9)"), one);

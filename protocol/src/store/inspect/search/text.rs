@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn case_is_ignored_only_for_one_to_one_mappings() {
+    fn search_ignores_case_only_if_upper_and_lower_case_map_one_to_one() {
         let is_in = |needle, text| Needle::new(Some(needle)).unwrap().is_in(text);
         assert!(is_in("éCOLE", "l'École") && is_in("ЖУК", "жук") && is_in("a\0", "A\0"));
         assert!(!is_in("ss", "ß") && !is_in("k", "\u{212a}") && !is_in("e", "é"));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_found_as_python_writes_it() {
+    fn search_matches_json_with_the_spaces_and_escapes_that_python_writes() {
         let json = r#"{"id": 4, "name": "Zo\u00eb \uD83D\uDE00"}"#;
         let is_in = |needle| Needle::new(Some(needle)).unwrap().is_in(json);
         assert!(is_in(r#"4,"name":"zoë"#) && is_in("ZOË 😀") && !is_in("zoé"));

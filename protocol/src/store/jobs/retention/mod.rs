@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_grow_in_a_long_round_and_reset_in_the_next() {
+    fn each_pruning_round_starts_with_small_batches_and_enlarges_them_if_it_runs_long() {
         let retention = Retention::indefinite().dead(DAY);
         let mut pruner = Pruner::new(retention, Vec::new(), Instant::ZERO).begins_small(true);
         let took = PRUNE_SMALL_FOR / 3;
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_state_with_a_backlog_or_an_error_lags() {
+    fn pruning_lags_only_for_the_job_state_that_has_a_backlog_or_an_error() {
         let (took, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
         let end = Instant::ZERO + hour;
         for (stuck, fails) in STATES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_returns_to_the_jobs_that_were_spared() {
+    fn pruning_retries_old_jobs_that_the_store_could_not_delete() {
         let rules = rules_of(RuleScope::Handler, "h", Retention::indefinite().dead(DAY));
         let mut pruner = Pruner::new(Retention::indefinite(), rules.into(), Instant::ZERO);
         let job = [PruneCandidate {
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn later_sweep_deletes_messages_spared_by_a_short_retention() {
+    fn actor_messages_too_young_for_a_short_retention_are_deleted_later() {
         let (kept, short) = (Retention::indefinite(), Retention::indefinite().until_delivered());
         for (default, rule, handler) in [(kept, short, "h"), (short, kept, "other")] {
             let rules = rules_of(RuleScope::Handler, "h", rule);

@@ -98,13 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn tokens_return_at_the_rate_up_to_the_burst() {
+    fn bucket_refills_at_the_configured_rate_up_to_the_burst_size() {
         let available = |after_ms| spent(per_second(10).burst(3), 3, after_ms).available();
         assert_eq!([0, 99, 100, 299, 300, 9_000].map(available), [0, 0, 1, 2, 3, 3]);
     }
 
     #[test]
-    fn rate_change_keeps_spent_tokens_spent() {
+    fn changing_the_rate_does_not_restore_spent_tokens() {
         let available = |starts, limit: Limit, after_ms| {
             let bucket = spent(per_second(10), starts, 0).bucket.converted(limit, NOW);
             Tokens::new(limit, bucket, NOW + after_ms).unwrap().available()
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_rate_wakes_for_each_token_and_a_fast_one_for_a_batch() {
+    fn nodes_are_woken_per_token_at_a_slow_rate_and_per_batch_of_tokens_at_a_fast_rate() {
         assert_eq!(spent(per_second(10), 10, 0).refilled_at_ms(0), NOW + 100);
         assert_eq!(spent(per_second(10), 7, 0).refilled_at_ms(3), NOW + 100);
         assert_eq!(spent(per_second(1_000), 1_000, 0).refilled_at_ms(0), NOW + 25);

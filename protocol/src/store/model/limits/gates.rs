@@ -253,7 +253,7 @@ mod tests {
     use crate::store::limits::rules::SetLimit;
 
     #[test]
-    fn full_buckets_are_forgotten_in_bounded_steps() {
+    fn refilled_token_buckets_are_deleted_in_batches_of_bounded_size() {
         let mut table = JobTable::default();
         let limit = Some(Limit::new().rate(1, Duration::from_secs(1)));
         table

@@ -104,7 +104,7 @@ pub(super) async fn actors_are_listed_if_they_have_a_state_or_a_message(t: Subje
     }
 }
 
-pub(super) async fn actor_reads_respect_their_limits(t: Subject) {
+pub(super) async fn reads_of_actors_and_their_messages_stop_at_the_maximum_result_size(t: Subject) {
     for key in ["a/1", "a/3", "a/4"] {
         write(&t, actor(key), RECORD).await;
     }
@@ -125,7 +125,9 @@ pub(super) async fn actor_reads_respect_their_limits(t: Subject) {
     assert_eq!((found.actor.messages, listed), (30, Vec::from_iter((11..31).map(id))));
 }
 
-pub(super) async fn an_actor_shows_its_live_timers_first_message_and_shelved_names(t: Subject) {
+pub(super) async fn actor_details_list_live_timers_the_first_message_and_shelved_field_names(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     populate_actor(&t).await;
     put(&t, [message(5, "a/k"), message(6, "a/k")]).await;
@@ -157,7 +159,7 @@ pub(super) async fn an_actor_shows_its_live_timers_first_message_and_shelved_nam
     );
 }
 
-pub(super) async fn replacing_or_deleting_a_state_requires_its_version(t: Subject) {
+pub(super) async fn replacing_or_deleting_actor_state_requires_its_current_version(t: Subject) {
     let ([a], tenant) = (register(&t.store, ["a"]).await, Tenant::default_tenant());
     let first = populate_actor(&t).await;
     let timers = details(&t, "a/k").await.unwrap().timers;
@@ -185,7 +187,9 @@ pub(super) async fn replacing_or_deleting_a_state_requires_its_version(t: Subjec
     assert_eq!(stored(&t).await, [3, 5, 6]);
 }
 
-pub(super) async fn a_replacement_needs_an_address_a_format_and_a_bounded_state(t: Subject) {
+pub(super) async fn replacing_actor_state_rejects_a_bad_address_a_missing_format_or_oversized_json(
+    t: Subject,
+) {
     let none = ActorVersion::NONE;
     for address in ["a", "/k", "singleton a/b", "a/\0", &format!("a/{}", "k".repeat(255))] {
         assert_eq!(
@@ -209,7 +213,9 @@ pub(super) async fn a_replacement_needs_an_address_a_format_and_a_bounded_state(
     }
 }
 
-pub(super) async fn unreadable_state_needs_attention_in_every_message_state(t: Subject) {
+pub(super) async fn unreadable_actor_is_reported_whether_its_message_is_waiting_or_running(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     put(&t, (10..1_110).map(|n| timer(n, "a/idle", 3_600_000))).await;
     put(&t, [message(1, "a/k"), message(2, "a/k"), message(3, "a/failing")]).await;

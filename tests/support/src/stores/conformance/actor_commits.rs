@@ -21,7 +21,9 @@ use super::flow_fixtures::*;
 use crate::stores::turn_requests::*;
 use crate::stores::*;
 
-pub(super) async fn calls_are_stored_in_order_as_if_they_had_run_on_the_owner(t: Subject) {
+pub(super) async fn direct_calls_are_stored_in_order_as_jobs_that_ran_on_the_committing_node(
+    t: Subject,
+) {
     let [b] = register(&t.store, ["b"]).await;
     let mut call = JobSpec { priority: 3, ..queued_in(message(7, "k"), "q") };
     call.terms.trace = TraceContext::parse(PARENT);
@@ -45,7 +47,7 @@ pub(super) async fn calls_are_stored_in_order_as_if_they_had_run_on_the_owner(t:
     assert_eq!(open(&t.store, &b, claiming("k")).await, idle, "no state was created");
 }
 
-pub(super) async fn turn_changes_the_state_only_if_its_version_matches(t: Subject) {
+pub(super) async fn turn_changes_the_actor_state_only_if_it_knows_the_current_version(t: Subject) {
     let ([a], mut current) = (register(&t.store, ["a"]).await, 0);
     for new in [None, Some(0), Some(-1), None, Some(3), Some(0), Some(5)] {
         let turn =
@@ -59,7 +61,7 @@ pub(super) async fn turn_changes_the_state_only_if_its_version_matches(t: Subjec
     }
 }
 
-pub(super) async fn a_call_under_a_pause_or_a_limit_has_to_be_stored_first(t: Subject) {
+pub(super) async fn direct_call_is_declined_if_its_queue_is_paused_or_has_a_limit(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     restrict(&t).await;
     for (queue, is_restricted) in [("paused", true), ("limited", true), ("free", false)] {
@@ -73,7 +75,9 @@ pub(super) async fn a_call_under_a_pause_or_a_limit_has_to_be_stored_first(t: Su
     }
 }
 
-pub(super) async fn call_without_an_open_turn_overtakes_no_message_or_timer(t: Subject) {
+pub(super) async fn call_that_skipped_reading_the_store_cannot_overtake_a_message_or_timer(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let unread = |n, key, timers| CloseTurn { unread: Some(timers), ..calling(n, key) };
     put(&t, [timer(1, "k", 5), timer(2, "k", 9), JobSpec { due: at(99), ..message(3, "l") }]).await;
@@ -137,7 +141,7 @@ pub(super) async fn closing_a_turn_is_atomic_and_idempotent(t: Subject) {
     }
 }
 
-pub(super) async fn a_refused_turn_does_not_affect_the_others_of_its_request(t: Subject) {
+pub(super) async fn refused_turn_does_not_affect_other_turns_in_the_same_request(t: Subject) {
     let [owner] = register(&t.store, ["a"]).await;
     let twice = [calling(4, "o").calls, calling(4, "o").calls].concat();
     let turns = [
@@ -161,7 +165,9 @@ pub(super) async fn a_refused_turn_does_not_affect_the_others_of_its_request(t: 
     assert_eq!(stored(&t).await, [1, 3]);
 }
 
-pub(super) async fn a_turn_reports_its_own_messages_and_due_timers(t: Subject) {
+pub(super) async fn closing_a_turn_reports_more_work_if_it_messaged_itself_or_a_timer_is_due(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, key, job) in [(1, "k", message(2, "k")), (3, "l", timer(4, "l", 0))] {
         let turn = CloseTurn { jobs: vec![unclaimed(job, "a")], ..calling(n, key) };
@@ -173,7 +179,9 @@ pub(super) async fn a_turn_reports_its_own_messages_and_due_timers(t: Subject) {
     assert_eq!(close(&t.store, &a, leading(2, 1, "k")).await, MORE);
 }
 
-pub(super) async fn a_turn_wakes_dependants_parents_and_receivers(t: Subject) {
+pub(super) async fn committing_a_turn_wakes_dependent_jobs_parent_flows_and_signalled_flows(
+    t: Subject,
+) {
     let a = begin(&t, [spec(1), spec(2), spec(3)]).await;
     die(&t, 3).await;
     tie(&t, claim(1, 1), "x", ChildKind::Attached, vec![message(4, "k"), message(5, "k")]).await;
@@ -197,7 +205,9 @@ pub(super) async fn a_turn_wakes_dependants_parents_and_receivers(t: Subject) {
     assert_eq!(due, [1, 2, 6, 7].map(id));
 }
 
-pub(super) async fn turn_may_overfill_a_mailbox_but_the_next_is_refused(t: Subject) {
+pub(super) async fn turn_that_signals_a_flow_is_refused_only_if_the_mailbox_was_already_full(
+    t: Subject,
+) {
     let (a, max) = (running(&t).await, UNREAD_SIGNALS_MAX as u64);
     let turn = |n, ids: std::ops::Range<u64>| CloseTurn {
         signals: ids.map(|it| signal(1, "a", it)).collect(),
@@ -213,7 +223,7 @@ pub(super) async fn turn_may_overfill_a_mailbox_but_the_next_is_refused(t: Subje
     assert_eq!(close(&t.store, &a, turn(4, 0..1)).await, undelivered);
 }
 
-pub(super) async fn retention_spares_young_succeeded_messages_and_nothing_else(t: Subject) {
+pub(super) async fn only_recently_succeeded_actor_messages_are_exempt_from_pruning(t: Subject) {
     let unpinned = JobSpec { pinned: false, ..message(5, "m") };
     let a = begin(&t, [message(1, "k"), message(4, "l"), unpinned, spec(6), spec(7)]).await;
     finish(&t.store, vec![succeeded(1, 1)]).await;

@@ -13,7 +13,7 @@ use super::flow_fixtures::*;
 use crate::stores::turn_requests::*;
 use crate::stores::*;
 
-pub(super) async fn turns_need_a_live_lease(t: Subject) {
+pub(super) async fn opening_or_closing_a_turn_requires_a_live_lease(t: Subject) {
     let [owner, _] = register(&t.store, ["a", "a"]).await;
     put(&t, [message(1, "k")]).await;
     let lost = StoreError::LeaseLost(owner.clone());
@@ -24,7 +24,7 @@ pub(super) async fn turns_need_a_live_lease(t: Subject) {
     assert_eq!((stored(&t).await, state(&t.store, 1).await), (vec![1], JobState::Queued));
 }
 
-pub(super) async fn actors_are_opened_independently_per_tenant_and_key(t: Subject) {
+pub(super) async fn turns_of_different_tenants_and_actor_keys_are_opened_independently(t: Subject) {
     let [owner] = register(&t.store, ["a"]).await;
     for (n, key) in [(1, "k"), (2, "l")] {
         commit(&t, &owner, CloseTurn { state: Some(version(7)), ..calling(n, key) }).await;
@@ -50,7 +50,9 @@ pub(super) async fn actors_are_opened_independently_per_tenant_and_key(t: Subjec
     assert_eq!(ask(&t.store, OpenTurns { owner, accepts: handlers(), turns }).await, Ok(expected));
 }
 
-pub(super) async fn an_open_turn_claims_the_front_once_whatever_its_affinity(t: Subject) {
+pub(super) async fn opening_a_turn_claims_the_first_message_once_regardless_of_its_affinity(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     put(&t, [message(1, "k"), message(2, "k")]).await;
     t.clock.advance(5 * MS);
@@ -70,7 +72,7 @@ pub(super) async fn an_open_turn_claims_the_front_once_whatever_its_affinity(t: 
     assert_eq!(next(&t, &a, "k").await, "started 1, token 2, attempt 2");
 }
 
-pub(super) async fn open_turn_does_not_claim_an_unrunnable_message(t: Subject) {
+pub(super) async fn opening_a_turn_does_not_claim_a_message_that_cannot_run(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     restrict(&t).await;
     let mut jobs = [1, 2, 3, 4, 5, 6].map(|n| message(n, &n.to_string()));
@@ -96,7 +98,9 @@ pub(super) async fn open_turn_does_not_claim_an_unrunnable_message(t: Subject) {
     );
 }
 
-pub(super) async fn an_open_turn_starts_only_a_message_that_may_start_at_once(t: Subject) {
+pub(super) async fn opening_a_turn_does_not_start_a_crash_suspect_at_most_once_or_expiring_message(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let mut jobs = [message(1, "suspect"), message(2, "once"), message(3, "expires")];
     jobs[1].terms.at_most_once = true;
@@ -114,7 +118,9 @@ pub(super) async fn an_open_turn_starts_only_a_message_that_may_start_at_once(t:
     assert_eq!(next(&t, &a, "suspect").await, "started 1, token 3, attempt 2");
 }
 
-pub(super) async fn followers_end_before_the_first_message_that_has_to_wait(t: Subject) {
+pub(super) async fn turn_includes_further_messages_only_up_to_the_first_that_has_to_wait(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     restrict(&t).await;
     let mut jobs = [1, 2, 3, 4, 5, 6, 7, 8].map(|n| message(n, "k"));
@@ -139,7 +145,9 @@ pub(super) async fn followers_end_before_the_first_message_that_has_to_wait(t: S
     assert_eq!(read("large", 9).await, ((11..15).map(id).collect(), false));
 }
 
-pub(super) async fn a_hold_blocks_calls_timers_and_messages(t: Subject) {
+pub(super) async fn compensating_flow_blocks_the_calls_timers_and_messages_of_its_serial_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     hold(&t, &a, "k").await;
     let blocked = OpenedTurn { next: NextWork::Blocked, ..OpenedTurn::default() };
@@ -155,7 +163,9 @@ pub(super) async fn a_hold_blocks_calls_timers_and_messages(t: Subject) {
     assert_eq!(next(&t, &a, "k").await, "timer 2, 1 ms late");
 }
 
-pub(super) async fn a_crash_is_charged_to_suspect_messages_before_a_suspect_job(t: Subject) {
+pub(super) async fn crash_counts_against_suspected_actor_messages_rather_than_a_suspected_job(
+    t: Subject,
+) {
     let [mut a] = register(&t.store, ["a"]).await;
     let jobs = [message(1, "k"), message(2, "l"), message(3, "m"), message(4, "n")];
     let jobs = jobs.into_iter().chain((5..=8).map(spec)).chain([message(9, "o")]);

@@ -61,7 +61,7 @@ pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_inserti
     }
 }
 
-pub(super) async fn no_claim_or_insert_starts_a_timer(t: Subject) {
+pub(super) async fn claiming_or_inserting_a_timer_never_marks_it_as_running(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let eager = NewJob { claim: true, start: true, ..unclaimed(timer(1, "k", 0), "a") };
     assert_eq!(insert(&t.store, &a, vec![eager]).await, [Inserted::Claimed(claim(1, 1).token)]);
@@ -81,7 +81,9 @@ pub(super) async fn no_claim_or_insert_starts_a_timer(t: Subject) {
     assert_eq!(held.unstarted, [claim(2, 1), claim(3, 1)]);
 }
 
-pub(super) async fn claimed_timer_that_is_not_next_is_rescheduled_in_order(t: Subject) {
+pub(super) async fn claimed_timer_that_has_to_wait_is_rescheduled_without_losing_its_position(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     put(&t, [timer(1, "k", 1), timer(2, "k", 999)]).await;
     t.clock.advance(2 * MS);
@@ -102,7 +104,7 @@ pub(super) async fn claimed_timer_that_is_not_next_is_rescheduled_in_order(t: Su
     assert_eq!(next(&t, &a, "k").await, format!("timer 2, {} ms late", TIMER_RECHECK.as_millis()));
 }
 
-pub(super) async fn due_timer_overtakes_a_message_claimed_by_the_owner(t: Subject) {
+pub(super) async fn due_timer_overtakes_a_later_message_that_the_same_node_has_claimed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, key) in [(10, "claimed"), (20, "started"), (30, "cancelled")] {
         put(&t, [timer(n, key, 0)]).await;
@@ -128,7 +130,9 @@ pub(super) async fn due_timer_overtakes_a_message_claimed_by_the_owner(t: Subjec
     assert_eq!(next(&t, &a, "cancelled").await, "started 32, token 1, attempt 1");
 }
 
-pub(super) async fn timers_do_not_overtake_fired_retrying_or_foreign_fronts(t: Subject) {
+pub(super) async fn timer_cannot_overtake_a_fired_timer_a_retry_or_a_message_that_runs_elsewhere(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let fronts = [
         (&a, fired(11, "1")),
@@ -156,7 +160,7 @@ pub(super) async fn timers_do_not_overtake_fired_retrying_or_foreign_fronts(t: S
     }
 }
 
-pub(super) async fn firing_only_deletes_the_timer_if_its_message_exists(t: Subject) {
+pub(super) async fn firing_a_timer_whose_message_already_exists_just_deletes_the_timer(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     commit(&t, &a, calling(101, "k")).await;
     put(&t, [timer(1, "k", 0), message(2, "k")]).await;
@@ -164,7 +168,7 @@ pub(super) async fn firing_only_deletes_the_timer_if_its_message_exists(t: Subje
     assert_eq!((stored(&t).await, run(&t, &a).await), (vec![2, 101], vec![id(2)]));
 }
 
-pub(super) async fn turn_deletes_only_its_own_actors_timers(t: Subject) {
+pub(super) async fn turn_can_delete_only_the_timers_of_its_own_actor(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     put(&t, [timer(1, "k", 0)]).await;
     claim_due(&t.store, &b, 1).await;
@@ -186,7 +190,9 @@ pub(super) async fn turn_deletes_only_its_own_actors_timers(t: Subject) {
     assert_eq!(recorded(&t, [7, 8]).await, ends.map(Some));
 }
 
-pub(super) async fn operators_cancel_retry_run_and_delete_timers(t: Subject) {
+pub(super) async fn timers_can_be_cancelled_retried_run_early_and_deleted_by_an_operator(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let timers = async || open(&t.store, &a, reading("k")).await.timers;
     put(&t, [timer(1, "k", 99), timer(2, "k", 99)]).await;
@@ -205,7 +211,9 @@ pub(super) async fn operators_cancel_retry_run_and_delete_timers(t: Subject) {
     assert_eq!(timers().await, [id(1)]);
 }
 
-pub(super) async fn a_timer_that_an_older_node_has_fired_is_listed_until_it_ends(t: Subject) {
+pub(super) async fn timer_fired_by_an_older_version_stays_listed_until_its_message_finishes(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let appended = JobSpec { origin: timer_origin(), ..message(2, "k") };
     put(&t, [message(1, "k"), appended, message(3, "k")]).await;
@@ -219,7 +227,9 @@ pub(super) async fn a_timer_that_an_older_node_has_fired_is_listed_until_it_ends
     assert_eq!(open(&t.store, &a, reading("k")).await.timers, []);
 }
 
-pub(super) async fn only_the_newest_timers_are_listed_but_any_can_be_next(t: Subject) {
+pub(super) async fn timer_is_still_next_to_fire_even_if_newer_timers_push_it_out_of_the_listing(
+    t: Subject,
+) {
     let ([a], max) = (register(&t.store, ["a"]).await, LISTED_TIMERS_MAX as u64);
     put(&t, (0..=max).map(|n| timer(n, "k", n))).await;
     let listed = open(&t.store, &a, reading("k")).await.timers;
@@ -227,7 +237,7 @@ pub(super) async fn only_the_newest_timers_are_listed_but_any_can_be_next(t: Sub
     assert_eq!(next(&t, &a, "k").await, "timer 0, 0 ms late");
 }
 
-pub(super) async fn a_timer_does_not_fire_after_an_interrupted_message(t: Subject) {
+pub(super) async fn timer_does_not_fire_again_if_its_previous_message_was_interrupted(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, key, end, expected) in [
         (1, "k", Disposition::Interrupted("crashed".into()), CloseOutcome::Interrupted),

@@ -39,7 +39,9 @@ async fn claim_needing(
     (claimed.jobs.iter().map(|job| job.spec.id).collect(), claimed.left)
 }
 
-pub(super) async fn a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed(t: Subject) {
+pub(super) async fn job_reserved_for_a_peer_is_claimed_only_after_a_wait_by_a_node_that_needs_work(
+    t: Subject,
+) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let mut jobs: Vec<_> = (1..=4).map(|n| keyed(n, "k", "b")).collect();
     jobs.extend([unclaimed(spec(5), "b"), keyed(6, "l", "a")]);
@@ -54,7 +56,9 @@ pub(super) async fn a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed(t
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [3, 4].map(|n| (id(n), 1, 1)));
 }
 
-pub(super) async fn old_keyed_jobs_stay_in_the_tenant_rotation(t: Subject) {
+pub(super) async fn jobs_whose_reservation_has_expired_take_turns_with_the_jobs_of_other_tenants(
+    t: Subject,
+) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let tenant = Tenant::new("other").unwrap();
     let other = |n| unclaimed(JobSpec { tenant: tenant.clone(), ..spec(n) }, "a");
@@ -63,7 +67,9 @@ pub(super) async fn old_keyed_jobs_stay_in_the_tenant_rotation(t: Subject) {
     assert_eq!(claim_needing(&t, &a, 0).await.0, [1, 3, 2, 4].map(id));
 }
 
-pub(super) async fn a_route_gives_jobs_to_their_owners_and_overflow_to_the_sender(t: Subject) {
+pub(super) async fn routing_assigns_jobs_to_their_key_owners_and_any_overflow_to_the_requesting_node(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let ring = Arc::new(HashRing::from_members([node("a"), node("b")], 150));
     let key_of = |owner: &Owner| {
@@ -93,7 +99,9 @@ pub(super) async fn a_route_gives_jobs_to_their_owners_and_overflow_to_the_sende
     assert_eq!(claim_needing(&t, &a, 9).await, (vec![id(2)], vec![]));
 }
 
-pub(super) async fn messages_are_reserved_as_long_as_other_keyed_jobs(t: Subject) {
+pub(super) async fn actor_messages_are_reserved_for_the_same_time_as_other_jobs_with_a_routing_key(
+    t: Subject,
+) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let jobs = [(1, "k", "k", true), (2, "l", "l", false), (3, "m", "other", true)];
     let jobs = jobs.map(|(n, key, of, pinned)| {

@@ -73,7 +73,9 @@ async fn apply_to_all(
     }
 }
 
-pub(super) async fn run_now_keeps_attempts_dependants_and_ordering(t: Subject) {
+pub(super) async fn running_a_job_early_preserves_its_attempt_count_dependants_and_serial_order(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     add_run(&t, &a, [(spec(1), backoff(HOUR_MS)), (spec(2), Disposition::Dead("no".into()))]).await;
     let later = |job| JobSpec { due: at(HOUR_MS), ..job };
@@ -102,7 +104,9 @@ pub(super) async fn run_now_keeps_attempts_dependants_and_ordering(t: Subject) {
     claims(&t, &a, &[4, 5]).await;
 }
 
-pub(super) async fn run_now_ends_a_sleep_but_respects_pauses_limits_and_expiry(t: Subject) {
+pub(super) async fn running_a_job_early_ends_its_sleep_but_respects_paused_queues_limits_and_expiry(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
@@ -140,7 +144,7 @@ pub(super) async fn run_now_ends_a_sleep_but_respects_pauses_limits_and_expiry(t
     claims(&t, &a, &[5]).await;
 }
 
-pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
+pub(super) async fn running_flows_early_in_bulk_ends_only_one_sleep_of_each_flow(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let sleep = async |job: &ClaimedJob, name: &str, ms| {
         let (claim, delay) = (job.claim(), Duration::from_millis(ms));
@@ -169,7 +173,7 @@ pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
     finds(&t, &scheduled, &[0]).await;
 }
 
-pub(super) async fn delete_spares_running_jobs_and_needed_outcomes(t: Subject) {
+pub(super) async fn deletion_skips_running_jobs_and_jobs_whose_outcome_is_still_needed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let success = || Disposition::Succeeded("1".into());
     let ends = [success(), success(), Disposition::Dead("no".into()), backoff(HOUR_MS)];
@@ -197,7 +201,7 @@ pub(super) async fn delete_spares_running_jobs_and_needed_outcomes(t: Subject) {
     assert_eq!(ask(&t.store, ReadJob { job: id(3) }).await.unwrap().unwrap().errors, []);
 }
 
-pub(super) async fn delete_frees_serial_unique_and_debounce_keys(t: Subject) {
+pub(super) async fn deleting_a_job_frees_its_serial_unique_and_debounce_keys(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     add(&t, &a, [serial(1, "k"), serial(2, "k"), serial(3, "k"), unique(4, "u")]).await;
     add(&t, &a, [5, 6].map(|n| debounced(n, "leader", 1, None))).await;
@@ -211,7 +215,9 @@ pub(super) async fn delete_frees_serial_unique_and_debounce_keys(t: Subject) {
     claims(&t, &a, &[3]).await;
 }
 
-pub(super) async fn a_bulk_action_changes_each_job_once_although_it_fails_again(t: Subject) {
+pub(super) async fn bulk_action_changes_each_job_only_once_even_if_the_job_fails_again_meanwhile(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let (all, dead) = (BULK_STEP_MAX as u64 + 20, Disposition::Dead("no".into()));
     add_run(&t, &a, (0..all).map(|n| (spec(n), dead.clone()))).await;
@@ -241,7 +247,9 @@ pub(super) async fn a_bulk_action_changes_each_job_once_although_it_fails_again(
     assert_eq!(early.await, (all + 1, 1));
 }
 
-pub(super) async fn a_bulk_action_spares_jobs_accepted_after_the_count(t: Subject) {
+pub(super) async fn bulk_action_skips_jobs_that_were_enqueued_after_its_matches_were_counted(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     add(&t, &a, [delayed(1, HOUR_MS), spec(2), spec(3)]).await;
     let waiting = with_status(&[JobStatus::Due, JobStatus::Scheduled]);
@@ -269,7 +277,7 @@ pub(super) async fn a_bulk_action_spares_jobs_accepted_after_the_count(t: Subjec
     finds(&t, &all, &[4, 5]).await;
 }
 
-pub(super) async fn deleting_a_group_deletes_exactly_its_jobs(t: Subject) {
+pub(super) async fn deleting_an_error_group_deletes_exactly_the_jobs_in_that_group(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let traceback = |cause| format!("Traceback:\n  {}\n{cause}\n", "frame ".repeat(99));
     let (timeout, denied) = (traceback("Timeout"), traceback("Denied"));
@@ -310,7 +318,9 @@ pub(super) async fn deleting_a_group_deletes_exactly_its_jobs(t: Subject) {
     finds(&t, &JobQuery::default(), &[]).await;
 }
 
-pub(super) async fn a_bulk_action_spares_jobs_that_finished_after_the_count(t: Subject) {
+pub(super) async fn bulk_action_skips_jobs_that_finished_after_its_matches_were_counted(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let (dies, dead) = (Disposition::Dead("no".into()), with_status(&[JobStatus::Dead]));
     add_run(&t, &a, [(spec(1), dies.clone())]).await;
@@ -328,7 +338,9 @@ pub(super) async fn a_bulk_action_spares_jobs_that_finished_after_the_count(t: S
     assert_eq!(apply_to_all(&t, BulkAction::Delete, &dead, None, async |_| {}).await, (1, 0));
 }
 
-pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject) {
+pub(super) async fn pruning_can_be_stopped_between_batches_without_losing_count_of_removed_jobs(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let succeeded =
         (1..=PRUNE_MAX as u64 + 1).map(|n| (spec(n), Disposition::Succeeded("1".into())));
@@ -342,7 +354,7 @@ pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject)
     assert_eq!((stopped, counts.removed), (Ok(None), PRUNE_MAX + 2));
 }
 
-pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
+pub(super) async fn bulk_actions_find_jobs_that_were_stored_while_the_clock_was_wrong(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let (all, mut jobs) = (JobQuery::default(), Vec::new());
     // Create one dead and one sleeping job under each of a fast, a slow and a correct clock.

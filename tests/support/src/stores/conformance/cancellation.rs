@@ -30,7 +30,7 @@ pub(super) async fn unstarted_jobs_are_cancelled_immediately(t: Subject) {
     assert_eq!(claim_due(&t.store, &a, 9).await, []);
 }
 
-pub(super) async fn cancelled_running_job_is_reported_at_each_renewal(t: Subject) {
+pub(super) async fn every_lease_renewal_reports_the_running_jobs_that_were_cancelled(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(5, &b)]).await;
@@ -115,7 +115,9 @@ pub(super) async fn job_not_started_in_time_expires_and_never_runs(t: Subject) {
     assert_eq!(cancel(&t, [6]).await, Cancelled::default());
 }
 
-pub(super) async fn expiry_uses_the_jobs_clock_and_spares_jobs_that_have_run(t: Subject) {
+pub(super) async fn only_jobs_that_never_ran_expire_at_their_wall_clock_or_monotonic_deadline(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let at_5_ms = Due::At { unix_ms: START_MS + 5 };
     let held = |n| NewJob { claim: true, ..unclaimed(expiring(n, Due::After { ms: 5 }), "a") };

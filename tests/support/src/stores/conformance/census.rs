@@ -107,7 +107,7 @@ pub(super) async fn census_counts_many_queues_separately(t: Subject) {
     assert_eq!(found.totals.estimated, []);
 }
 
-pub(super) async fn a_census_estimates_only_what_exceeds_its_budget(t: Subject) {
+pub(super) async fn census_estimates_a_count_only_if_it_exceeds_the_read_budget(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     store(&t, (0..300).map(|n| in_queue(n, "failed"))).await;
     claim_due(&t.store, &a, 300).await;
@@ -136,7 +136,7 @@ pub(super) async fn a_census_estimates_only_what_exceeds_its_budget(t: Subject) 
     assert_eq!((numbers(&exact), exact.estimated), ([639, 200, 0, 0, 300], vec![]));
 }
 
-pub(super) async fn a_census_reads_the_newest_dead_jobs(t: Subject) {
+pub(super) async fn census_with_a_small_budget_reads_the_newest_dead_jobs_first(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let queue = |n| if (50..53).contains(&n) { "small" } else { "large" };
     store(&t, (0..100).map(|n| in_queue(n, queue(n)))).await;
@@ -217,7 +217,9 @@ pub(super) async fn a_census_finds_unserved_jobs_and_reached_limits(t: Subject) 
     assert_eq!(numbers(&found.totals), [20, 0, 5, 0, 0]);
 }
 
-pub(super) async fn a_limit_is_not_blamed_while_its_jobs_wait_for_slots(t: Subject) {
+pub(super) async fn census_does_not_report_a_limit_if_its_jobs_only_wait_for_free_slots(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for target in [
         LimitTarget::key("shop"),
@@ -248,7 +250,7 @@ pub(super) async fn a_limit_is_not_blamed_while_its_jobs_wait_for_slots(t: Subje
     }
 }
 
-pub(super) async fn only_one_reader_can_claim_the_census(t: Subject) {
+pub(super) async fn only_one_node_at_a_time_can_claim_the_right_to_take_the_census(t: Subject) {
     let read = async |known| ask(&t.store, ReadCensus { known }).await.unwrap();
     let claim = async |version, claimed_until_ms, until_ms| {
         ask(&t.store, ClaimCensus { version, claimed_until_ms, until_ms }).await.unwrap()
@@ -268,7 +270,7 @@ pub(super) async fn only_one_reader_can_claim_the_census(t: Subject) {
     assert_eq!(read(7).await, CensusRow { record: None, ..row });
 }
 
-pub(super) async fn sleeping_jobs_do_not_hide_a_halted_flow(t: Subject) {
+pub(super) async fn census_finds_a_halted_flow_among_many_delayed_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     add_run(&t, &a, [(spec(1), halt()), (spec(2), backoff(1_000))]).await;
     store(&t, [delayed(3, HALT_DELAY.as_millis() as u64)]).await;

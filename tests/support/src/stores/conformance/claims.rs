@@ -17,7 +17,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn claims_order_by_priority_then_affinity(t: Subject) {
+pub(super) async fn jobs_are_claimed_in_order_of_priority_and_then_affinity(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let job = |n, priority, affinity| {
         let spec = JobSpec { priority, ..spec(n) };
@@ -46,7 +46,7 @@ pub(super) async fn claims_order_by_priority_then_affinity(t: Subject) {
     assert_eq!(claim_due(&t.store, &b, 100).await, []);
 }
 
-pub(super) async fn a_claim_returns_what_was_inserted(t: Subject) {
+pub(super) async fn claimed_job_has_every_field_that_it_was_inserted_with(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let full = JobSpec {
         arguments: "{\"text\":\"ü\u{1}\\u0000 🦀\"}".into(),
@@ -91,7 +91,7 @@ pub(super) async fn a_claim_returns_what_was_inserted(t: Subject) {
     assert_eq!((&*claimed[0].spec, &*claimed[1].spec), (&full, &patient));
 }
 
-pub(super) async fn a_claim_takes_no_more_than_is_asked_for(t: Subject) {
+pub(super) async fn claim_takes_no_more_jobs_than_requested(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (0..5).map(|n| unclaimed(spec(n), "b")).collect()).await;
     assert_eq!(claim_due(&t.store, &a, 0).await, []);
@@ -99,7 +99,7 @@ pub(super) async fn a_claim_takes_no_more_than_is_asked_for(t: Subject) {
     assert_eq!(claim_due(&t.store, &a, usize::MAX).await.len(), 3);
 }
 
-pub(super) async fn a_claim_is_started_once(t: Subject) {
+pub(super) async fn claimed_job_can_be_started_only_once_and_only_by_its_owner(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     assert_eq!(start(&t.store, &b, vec![claim(1, 1)]).await, [false], "not the owner");
@@ -112,7 +112,7 @@ pub(super) async fn a_claim_is_started_once(t: Subject) {
     assert_eq!(state(&t.store, 2).await, JobState::Claimed);
 }
 
-pub(super) async fn insert_starts_a_claimed_job_if_its_terms_allow(t: Subject) {
+pub(super) async fn insert_can_claim_and_start_a_job_in_one_write_if_its_options_allow(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let started = |n| NewJob { start: true, ..claimed(n, &a) };
     let once = Terms { at_most_once: true, ..Terms::default() };
@@ -183,7 +183,7 @@ pub(super) async fn claim_starts_the_requested_number_of_jobs(t: Subject) {
     assert_eq!((got.iter().filter(|job| job.is_suspect).count(), started.len()), (2, 0));
 }
 
-pub(super) async fn a_finish_needs_the_token_of_the_run(t: Subject) {
+pub(super) async fn finishing_a_job_requires_the_fencing_token_of_the_running_attempt(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a)]).await;
     assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [false], "it was never started");
@@ -198,7 +198,7 @@ pub(super) async fn a_finish_needs_the_token_of_the_run(t: Subject) {
 }
 
 /// An owner that was presumed dead must not overwrite its successor.
-pub(super) async fn a_stale_owner_changes_nothing(t: Subject) {
+pub(super) async fn former_owner_cannot_change_a_job_that_another_node_has_taken_over(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
@@ -223,7 +223,7 @@ pub(super) async fn a_stale_owner_changes_nothing(t: Subject) {
     assert_eq!(finish(&t.store, vec![succeeded(1, 3)]).await, [true]);
 }
 
-pub(super) async fn progress_is_recorded_only_under_the_running_claim(t: Subject) {
+pub(super) async fn only_the_running_attempt_of_a_job_can_record_progress(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
@@ -326,7 +326,9 @@ fn ids(jobs: &[ClaimedJob]) -> Vec<JobId> {
     jobs.iter().map(|job| job.spec.id).collect()
 }
 
-pub(super) async fn tenant_rotation_ignores_affinity(t: Subject) {
+pub(super) async fn tenants_take_turns_in_a_claim_regardless_of_the_affinity_of_their_jobs(
+    t: Subject,
+) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let flood = (1..=20).map(|n| of_tenant(n, "big", if n == 1 { "b" } else { "a" }));
     let small = [(21, "peer", "b"), (22, "small", "nobody"), (23, "small", "a")];
@@ -335,7 +337,9 @@ pub(super) async fn tenant_rotation_ignores_affinity(t: Subject) {
     assert_eq!(ids(&claim_due(&t.store, &a, 6).await), [2, 21, 23, 3, 22, 4].map(id));
 }
 
-pub(super) async fn new_tenants_with_rising_names_do_not_prolong_a_round(t: Subject) {
+pub(super) async fn stream_of_new_tenants_with_ascending_names_does_not_starve_an_earlier_name(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let order = |n| of_tenant(n, &format!("order-{n:03}"), "a");
     insert(&t.store, &a, (1..=6).map(order).collect()).await;
@@ -367,7 +371,9 @@ pub(super) async fn claim_reports_how_long_each_job_was_due(t: Subject) {
     assert_eq!(due_for(&claim_due(&t.store, &a, 9).await), [(id(1), ms(1_005))]);
 }
 
-pub(super) async fn next_due_reports_the_highest_priority_and_its_tenants(t: Subject) {
+pub(super) async fn polling_for_due_jobs_reports_the_highest_priority_and_the_tenants_that_have_it(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let upcoming = async || ask(&t.store, NextDue::of(node("a"))).await.unwrap();
     assert_eq!(upcoming().await, Upcoming::default());
@@ -450,7 +456,7 @@ pub(super) async fn claim_takes_only_jobs_of_registered_handlers(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &owner("b", 2), 9).await).len(), 2);
 }
 
-pub(super) async fn unserved_jobs_are_counted_and_handler_sets_are_stored(t: Subject) {
+pub(super) async fn unserved_jobs_are_counted_using_the_stored_handler_sets(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let job = |n, name, due_ms| {
         unclaimed(JobSpec { handler: handler(name), due: at(due_ms), ..spec(n) }, "a")

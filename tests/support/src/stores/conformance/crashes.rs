@@ -13,7 +13,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn unstart_refunds_the_attempt(t: Subject) {
+pub(super) async fn undoing_the_start_of_a_job_gives_its_attempt_back(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
@@ -46,7 +46,9 @@ pub(super) async fn crash_costs_every_started_job_an_attempt(t: Subject) {
     assert_eq!(attempts, [(id(1), 2), (id(2), 2), (id(3), 2), (id(4), 1)]);
 }
 
-pub(super) async fn crash_marks_suspects_and_charges_only_a_job_running_alone(t: Subject) {
+pub(super) async fn crash_makes_running_jobs_suspects_but_counts_only_against_a_job_that_ran_alone(
+    t: Subject,
+) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     let crash = |owner| ask(&t.store, Reap { owner, renewals: 0, ended: true });
     let suspects = async |owner: &Owner| {
@@ -166,7 +168,9 @@ pub(super) async fn lease_expiry_does_not_count_as_a_crash(t: Subject) {
     assert_eq!(row.last_error.as_deref(), Some("interrupted by the expiry of its node's lease"));
 }
 
-pub(super) async fn declared_lease_end_overrides_the_observed_one(t: Subject) {
+pub(super) async fn reason_that_a_node_declares_for_ending_its_lease_overrides_the_observed_reason(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
@@ -186,7 +190,7 @@ pub(super) async fn declared_lease_end_overrides_the_observed_one(t: Subject) {
     assert_eq!(row.last_error.as_deref(), Some("interrupted by the crash of its node"));
 }
 
-pub(super) async fn given_up_attempt_is_not_counted(t: Subject) {
+pub(super) async fn attempt_aborted_through_no_fault_of_the_job_is_not_counted(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
@@ -218,7 +222,7 @@ pub(super) async fn claim_can_exclude_crash_suspects(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(1), 3, 2), (id(2), 3, 2)]);
 }
 
-pub(super) async fn a_claim_starts_no_job_that_waits_for_a_chunk(t: Subject) {
+pub(super) async fn claim_does_not_start_a_job_that_has_to_wait_for_a_batch_to_fill(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let (own, other) = (spec(0).handler, "other".parse().unwrap());
     for (n, gathered, serial, starts) in

@@ -57,7 +57,9 @@ fn result(n: u64) -> Option<Recorded> {
     Some(Recorded::Succeeded(n.to_string().into()))
 }
 
-pub(super) async fn a_debounced_job_replaces_the_waiting_one_and_postpones_it(t: Subject) {
+pub(super) async fn debounced_job_replaces_the_waiting_job_and_restarts_the_quiet_period(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     edit(&t, &a, [1], None).await;
     insert(&t.store, &a, vec![unclaimed(after(9, &[(1, true)]), "a")]).await;
@@ -121,7 +123,9 @@ pub(super) async fn debounced_jobs_arriving_during_a_run_cause_one_more_run(t: S
     assert_eq!(claim_due(&t.store, &b, 9).await, []);
 }
 
-pub(super) async fn a_debounced_job_loses_its_claim_only_before_its_deadline(t: Subject) {
+pub(super) async fn claimed_debounced_job_can_be_replaced_only_until_its_maximum_delay_has_passed(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     edit(&t, &a, [1], Some(15)).await;
     wait(&t, 10);
@@ -139,7 +143,7 @@ pub(super) async fn a_debounced_job_loses_its_claim_only_before_its_deadline(t: 
     assert_eq!(due_in(&t).await, Some(Duration::from_millis(10)), "a new deadline");
 }
 
-pub(super) async fn newer_debounced_arguments_replace_a_retry_or_a_snooze(t: Subject) {
+pub(super) async fn newer_debounced_job_replaces_one_that_awaits_a_retry_or_is_snoozed(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let delay = Duration::from_secs(3_600);
     let retry = Disposition::RetryAfter { delay, error: "io".into() };
@@ -165,7 +169,7 @@ pub(super) async fn newer_debounced_arguments_replace_a_retry_or_a_snooze(t: Sub
     assert_eq!(recorded(&t, [1, 2, 3, 4, 5, 6]).await, [7; 6].map(result));
 }
 
-pub(super) async fn a_crashed_debounced_job_finishes_before_the_newer_one(t: Subject) {
+pub(super) async fn debounced_job_whose_node_crashed_is_rerun_before_the_newer_job(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     edit(&t, &a, [1], None).await;
     wait(&t, 10);
@@ -220,7 +224,9 @@ pub(super) async fn retried_debounced_job_does_not_override_newer_arguments(t: S
     assert_eq!(recorded(&t, [1, 2]).await, [result(3), result(3)]);
 }
 
-pub(super) async fn dead_debounced_job_cannot_be_retried_after_a_newer_one(t: Subject) {
+pub(super) async fn dead_debounced_job_cannot_be_rerun_once_a_newer_job_has_replaced_it(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let all = || [1, 2, 3, 4].map(id).to_vec();
     let dead = || Disposition::Dead("no".into());
@@ -277,7 +283,9 @@ pub(super) async fn long_debounced_burst_is_cancelled_and_retried_as_a_whole(t: 
     assert_eq!(count(&t, JobState::Succeeded).await, LONG);
 }
 
-pub(super) async fn cancelling_a_replaced_job_of_a_long_burst_affects_no_other(t: Subject) {
+pub(super) async fn cancelling_one_replaced_job_does_not_affect_the_rest_of_a_long_burst(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     edit_long(&t, &a).await;
     cancel(&t, [SETTLE_MAX as u64]).await;
@@ -289,7 +297,9 @@ pub(super) async fn cancelling_a_replaced_job_of_a_long_burst_affects_no_other(t
     assert_eq!(count(&t, JobState::Succeeded).await, LONG - 1);
 }
 
-pub(super) async fn retrying_a_debounced_job_includes_its_burst_and_their_dependants(t: Subject) {
+pub(super) async fn retry_of_a_debounced_job_covers_the_jobs_it_replaced_and_their_dependants(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let dependants = async || t.admin().cancelled_because_of(&[id(3)], 9).await.unwrap();
     edit(&t, &a, [1, 2, 3], None).await;
@@ -307,7 +317,7 @@ pub(super) async fn retrying_a_debounced_job_includes_its_burst_and_their_depend
     run(&t, &a, 9).await;
 }
 
-pub(super) async fn retried_replaced_job_gets_the_newer_result(t: Subject) {
+pub(super) async fn retrying_a_replaced_job_gives_it_the_result_of_its_replacement(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     edit(&t, &a, [1, 2], None).await;
     insert(&t.store, &a, vec![unclaimed(after(9, &[(1, true)]), "a")]).await;
@@ -356,7 +366,9 @@ pub(super) async fn a_debounced_job_that_waits_for_a_limit_is_replaced(t: Subjec
     assert_eq!(recorded(&t, [2, 3]).await, [result(4), result(4)]);
 }
 
-pub(super) async fn a_debounced_job_gets_no_steps_from_the_one_it_replaces(t: Subject) {
+pub(super) async fn debounced_job_does_not_inherit_the_stored_steps_of_the_job_it_replaces(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     edit(&t, &a, [1], None).await;
     wait(&t, 10);

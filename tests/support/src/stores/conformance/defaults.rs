@@ -59,14 +59,16 @@ async fn assert_one_of_each(t: &Subject, a: &Owner) {
     assert_eq!(brief(&claim_due(&t.store, a, 9).await), [(id(1), 1, 1), (id(3), 1, 1)]);
 }
 
-pub(super) async fn a_job_inherits_the_options_that_it_does_not_name(t: Subject) {
+pub(super) async fn job_inherits_unset_options_from_its_handler(t: Subject) {
     let a = register_with(&t, "a", "mail", 9).await;
     set_paused(&t, "mail", true).await;
     enqueue(&t, one_of_each()).await;
     assert_one_of_each(&t, &a).await;
 }
 
-pub(super) async fn first_registration_applies_defaults_to_earlier_jobs(t: Subject) {
+pub(super) async fn first_registration_of_a_handler_applies_its_defaults_to_jobs_enqueued_earlier(
+    t: Subject,
+) {
     set_paused(&t, "mail", true).await;
     enqueue(&t, one_of_each()).await;
     let queues = ask(&t.store, ListQueues).await.unwrap();
@@ -79,7 +81,7 @@ pub(super) async fn first_registration_applies_defaults_to_earlier_jobs(t: Subje
     assert_one_of_each(&t, &a).await;
 }
 
-pub(super) async fn large_backlog_inherits_a_paused_queue_before_any_claim(t: Subject) {
+pub(super) async fn no_job_of_a_large_backlog_is_claimed_if_it_inherits_a_paused_queue(t: Subject) {
     set_paused(&t, "mail", true).await;
     // PostgreSQL needs three batches for this many jobs.
     enqueue(&t, (0..2_100).map(|n| (spec(n), true, true))).await;
@@ -92,7 +94,7 @@ pub(super) async fn large_backlog_inherits_a_paused_queue_before_any_claim(t: Su
     assert_eq!(waiting, [("mail", 2_100)]);
 }
 
-pub(super) async fn the_newest_live_registration_sets_the_defaults(t: Subject) {
+pub(super) async fn handler_defaults_come_from_the_live_node_that_registered_last(t: Subject) {
     let inherited = async |n| {
         enqueue(&t, [(spec(n), true, true)]).await;
         options(&t, n).await

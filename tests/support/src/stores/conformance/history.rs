@@ -17,7 +17,9 @@ use crate::stores::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) async fn an_attempt_has_the_times_that_its_node_has_observed(t: Subject) {
+pub(super) async fn attempt_record_has_the_start_time_and_duration_that_its_node_measured(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=5).map(|n| claimed(n, &a)).collect()).await;
     t.clock.advance(SECOND);
@@ -44,7 +46,9 @@ pub(super) async fn an_attempt_has_the_times_that_its_node_has_observed(t: Subje
     assert_eq!(all, expected);
 }
 
-pub(super) async fn a_sweep_lists_old_jobs_and_never_splits_a_millisecond(t: Subject) {
+pub(super) async fn listing_for_pruning_keeps_jobs_that_finished_in_the_same_millisecond_together(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, (1..=4).map(|n| claim(n, 1)).collect()).await;
@@ -90,7 +94,9 @@ pub(super) async fn concurrent_additions_to_the_history_each_count_once(t: Subje
     }
 }
 
-pub(super) async fn pruning_later_deletes_a_job_that_it_had_to_spare(t: Subject) {
+pub(super) async fn job_that_pruning_kept_for_a_dependant_is_deleted_once_it_is_no_longer_needed(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let (max, last) = (PRUNE_MAX, PRUNE_MAX as u64 + 3);
     insert(&t.store, &a, vec![claimed(2, &a)]).await;

@@ -23,7 +23,7 @@ pub(super) async fn an_insert_sent_again_writes_nothing(t: Subject) {
     assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [true], "the first claim stands");
 }
 
-pub(super) async fn one_duplicate_does_not_stop_the_others(t: Subject) {
+pub(super) async fn duplicate_job_in_an_insert_does_not_prevent_storing_the_other_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![unclaimed(spec(2), "a")]).await;
     let mut other = spec(2);
@@ -43,7 +43,7 @@ pub(super) async fn one_duplicate_does_not_stop_the_others(t: Subject) {
     assert_eq!(claimed[0].spec.arguments, spec(2).arguments, "the first one is kept");
 }
 
-pub(super) async fn unique_key_admits_one_unfinished_job(t: Subject) {
+pub(super) async fn only_one_unfinished_job_can_have_a_given_unique_key(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let elsewhere = JobSpec { handler: handler("archive"), ..unique(4, "k") };
     let jobs = vec![
@@ -85,7 +85,7 @@ pub(super) async fn unique_key_admits_one_unfinished_job(t: Subject) {
     assert_eq!(old, [Inserted::Duplicate], "its id has an outcome, and another has the key");
 }
 
-pub(super) async fn unique_key_is_freed_by_every_outcome(t: Subject) {
+pub(super) async fn unique_key_is_freed_when_its_job_finishes_with_any_outcome(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let ends = [
         Disposition::Succeeded("1".into()),
@@ -121,7 +121,7 @@ pub(super) async fn unique_keys_are_scoped_to_their_tenant(t: Subject) {
     assert_eq!(ask(&t.store, retry).await, Ok(vec![id(1)]), "only its own tenant has taken a key");
 }
 
-pub(super) async fn a_job_is_inserted_claimed_only_when_asked_and_due(t: Subject) {
+pub(super) async fn insert_claims_a_job_only_if_that_is_requested_and_the_job_is_due(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let mut later = claimed(2, &a);
     later.spec = JobSpec { due: Due::At { unix_ms: START_MS + 1 }, ..spec(2) }.into();
@@ -142,7 +142,7 @@ pub(super) async fn a_job_is_inserted_claimed_only_when_asked_and_due(t: Subject
     assert_eq!(state(&t.store, 4).await, JobState::Queued);
 }
 
-pub(super) async fn accepting_needs_no_lease_but_claiming_does(t: Subject) {
+pub(super) async fn inserting_a_job_needs_no_lease_but_claiming_it_does(t: Subject) {
     let unregistered = owner("a", 1);
     assert_eq!(
         insert(&t.store, &unregistered, vec![unclaimed(spec(1), "a")]).await,
@@ -187,7 +187,9 @@ pub(super) async fn a_job_past_its_expiry_holds_no_unique_key(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(11), 1, 1), (id(12), 1, 1)]);
 }
 
-pub(super) async fn a_job_that_is_inserted_past_its_expiry_holds_no_key(t: Subject) {
+pub(super) async fn job_that_is_already_expired_when_inserted_holds_no_unique_or_serial_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let late = |n| {
         let mut job = unique_until(n, "k", at(0));
@@ -205,7 +207,9 @@ pub(super) async fn a_job_that_is_inserted_past_its_expiry_holds_no_key(t: Subje
     assert_eq!(recorded(&t, [2, 3, 4]).await, outcomes.map(Some));
 }
 
-pub(super) async fn expired_key_holder_does_not_block_a_retry(t: Subject) {
+pub(super) async fn expired_job_does_not_block_the_retry_of_a_job_with_the_same_unique_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let retry = async || ask(&t.store, RetryJobs { jobs: vec![id(1)] }).await.unwrap();
     insert(&t.store, &a, vec![unclaimed(unique(1, "k"), "a")]).await;

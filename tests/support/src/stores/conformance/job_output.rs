@@ -23,7 +23,9 @@ async fn page(t: &Subject, wanted: ChunkSelection) -> Vec<u64> {
     chunks.iter().map(|it| it.next).collect()
 }
 
-pub(super) async fn only_the_running_owner_appends_output_and_only_once(t: Subject) {
+pub(super) async fn appending_output_is_idempotent_and_requires_the_claim_of_the_running_attempt(
+    t: Subject,
+) {
     let a = begin(&t, [spec(1), spec(2)]).await;
     insert(&t.store, &a, vec![claimed(3, &a)]).await;
     let claims = [claim(9, 1), claim(1, 1), claim(2, 2), claim(3, 1)];
@@ -76,7 +78,9 @@ pub(super) async fn output_is_paged_trimmed_and_deleted_with_its_job(t: Subject)
     assert!(page(&t, ChunkSelection::Last).await.is_empty());
 }
 
-pub(super) async fn revisions_detect_every_change_among_many_idle_jobs(t: Subject) {
+pub(super) async fn polling_job_revisions_detects_each_changed_job_among_many_idle_ones(
+    t: Subject,
+) {
     const JOBS: u64 = 300;
     let later = |job: JobSpec| JobSpec { due: Due::After { ms: 3_600_000 }, ..job };
     let a = begin(&t, [1, 2, 3].map(spec)).await;

@@ -24,7 +24,9 @@ pub(super) async fn lease_is_reaped_only_if_it_was_not_renewed(t: Subject) {
     assert_eq!(ask(&t.store, reap(&a, 1)).await, Ok(None), "once");
 }
 
-pub(super) async fn reaping_requeues_and_fences(t: Subject) {
+pub(super) async fn reaping_a_lease_requeues_its_jobs_and_rejects_further_writes_from_its_node(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=4).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(5, &b)]).await;
@@ -63,7 +65,9 @@ pub(super) async fn reaping_requeues_and_fences(t: Subject) {
     assert_eq!(rows[2].recorded, Some(Recorded::Succeeded("4".into())));
 }
 
-pub(super) async fn a_third_crash_ends_the_job_that_was_running(t: Subject) {
+pub(super) async fn job_becomes_dead_after_its_node_has_crashed_three_times_while_running_it(
+    t: Subject,
+) {
     let [mut a] = register(&t.store, ["a"]).await;
     let mut job = claimed(1, &a);
     job.spec = JobSpec { max_attempts: 4, ..spec(1) }.into();
@@ -107,7 +111,7 @@ pub(super) async fn a_third_crash_ends_the_job_that_was_running(t: Subject) {
     );
 }
 
-pub(super) async fn buffered_jobs_are_never_charged(t: Subject) {
+pub(super) async fn crashes_never_cost_a_claimed_but_unstarted_job_an_attempt(t: Subject) {
     let [mut a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     for _ in 0..5 {
@@ -164,7 +168,9 @@ pub(super) async fn each_registration_has_a_greater_generation(t: Subject) {
     assert_eq!(ask(&t.store, LeaseOf { node: node("a") }).await, Ok(Some(lease)));
 }
 
-pub(super) async fn registering_reaps_the_older_generation(t: Subject) {
+pub(super) async fn registering_a_node_again_reaps_the_lease_of_its_previous_generation(
+    t: Subject,
+) {
     let [a1] = register(&t.store, ["a"]).await;
     insert(&t.store, &a1, vec![claimed(1, &a1), claimed(2, &a1)]).await;
     start(&t.store, &a1, vec![claim(2, 1)]).await;
@@ -249,7 +255,9 @@ pub(super) async fn leases_are_listed_until_they_end(t: Subject) {
     assert_eq!(ask(&t.store, LeaseOf { node: node("unknown") }).await, Ok(None));
 }
 
-pub(super) async fn retiring_requeues_without_a_charge(t: Subject) {
+pub(super) async fn giving_up_a_lease_requeues_its_jobs_without_costing_them_an_attempt(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a), claimed(2, &a)]).await;
     start(&t.store, &a, vec![claim(2, 1)]).await;
@@ -265,7 +273,7 @@ pub(super) async fn retiring_requeues_without_a_charge(t: Subject) {
     assert_eq!(row.last_error, None);
 }
 
-pub(super) async fn untracked_claims_are_listed_and_readopted(t: Subject) {
+pub(super) async fn node_can_list_and_recover_claims_that_it_has_lost_track_of(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     insert(&t.store, &b, vec![claimed(4, &b)]).await;

@@ -14,7 +14,9 @@ use super::fixtures::*;
 use super::flow_fixtures::*;
 use crate::stores::*;
 
-pub(super) async fn early_signals_are_kept_in_order_and_repeats_are_delivered_once(t: Subject) {
+pub(super) async fn signals_sent_before_the_flow_waits_are_delivered_in_order_without_duplicates(
+    t: Subject,
+) {
     running(&t).await;
     for n in [7, 3, 7] {
         assert_eq!(send(&t, "paid", n).await, Posted::Stored(id(1)));
@@ -29,7 +31,7 @@ pub(super) async fn early_signals_are_kept_in_order_and_repeats_are_delivered_on
     assert_eq!(receive("third").await, Saved::Waiting(None));
 }
 
-pub(super) async fn a_signal_wakes_its_job_whether_it_arrives_before_or_after_the_snooze(
+pub(super) async fn signal_wakes_its_flow_whether_it_arrives_before_or_after_the_flow_suspends(
     t: Subject,
 ) {
     let a = running(&t).await;
@@ -49,7 +51,9 @@ pub(super) async fn a_signal_wakes_its_job_whether_it_arrives_before_or_after_th
     assert_eq!(pending(&t).await, ["signal a 1", "signal a 2", "signal b 3"]);
 }
 
-pub(super) async fn wait_consumes_only_the_earliest_source_within_its_deadline(t: Subject) {
+pub(super) async fn wait_on_several_signals_consumes_only_the_first_that_arrived_before_its_timeout(
+    t: Subject,
+) {
     running(&t).await;
     let both = |name, ms| poll(&t, claim(1, 1), name, &["signal a", "signal b"], Some(ms));
     assert_eq!(both("short", 9).await, Saved::Waiting(Some(9)));
@@ -72,7 +76,9 @@ pub(super) async fn wait_consumes_only_the_earliest_source_within_its_deadline(t
     assert_eq!(pending(&t).await, ["signal b 3"]);
 }
 
-pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Subject) {
+pub(super) async fn signal_is_refused_if_the_job_is_unknown_or_finished_or_its_mailbox_is_full(
+    t: Subject,
+) {
     assert_eq!(send(&t, "a", 0).await, Posted::Unknown);
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![unclaimed(unique(1, "k"), "a")]).await;
@@ -103,7 +109,7 @@ pub(super) async fn signals_are_refused_by_unknown_full_and_finished_jobs(t: Sub
     assert!(pending(&t).await.is_empty());
 }
 
-pub(super) async fn the_last_child_wakes_its_parent_and_deleted_children_do_not_start_again(
+pub(super) async fn parent_wakes_after_its_last_child_finishes_without_restarting_deleted_children(
     t: Subject,
 ) {
     let a = running(&t).await;
@@ -171,7 +177,7 @@ pub(super) async fn compensations_run_in_reverse_after_the_children_have_stopped
     assert_eq!(*claim_due(&t.store, &a, 9).await[0].spec, first);
 }
 
-pub(super) async fn compensations_wait_for_the_running_descendants_of_every_generation(t: Subject) {
+pub(super) async fn compensations_wait_for_running_descendants_at_any_depth(t: Subject) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await;
     for n in 1..4 {
@@ -189,7 +195,7 @@ pub(super) async fn compensations_wait_for_the_running_descendants_of_every_gene
     assert_eq!(run(&t, &a).await, [id(9)]);
 }
 
-pub(super) async fn dead_job_unwinds_only_if_it_has_compensations(t: Subject) {
+pub(super) async fn dead_flow_cancels_its_children_only_if_it_has_compensations(t: Subject) {
     let a = running(&t).await;
     let fragile = JobSpec { max_attempts: 1, ..spec(3) };
     insert(&t.store, &a, vec![unclaimed(spec(2), "a"), unclaimed(fragile, "a")]).await;
@@ -204,7 +210,7 @@ pub(super) async fn dead_job_unwinds_only_if_it_has_compensations(t: Subject) {
     assert_eq!(ask(&t.store, RetryJobs { jobs: vec![id(2), id(3)] }).await, Ok(vec![id(2)]));
 }
 
-pub(super) async fn bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of_an_undone_job(
+pub(super) async fn bulk_actions_cannot_time_out_a_wait_or_retry_the_child_of_a_compensated_flow(
     t: Subject,
 ) {
     let a = running(&t).await;
@@ -224,7 +230,9 @@ pub(super) async fn bulk_actions_neither_time_out_a_wait_nor_revive_the_child_of
     assert_eq!(refusals().await, [(id(3), RetryRefusal::Compensated)]);
 }
 
-pub(super) async fn a_cancelled_parent_that_dies_first_still_cancels_its_children(t: Subject) {
+pub(super) async fn cancelled_parent_cancels_its_children_even_if_its_attempt_then_fails(
+    t: Subject,
+) {
     running(&t).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
     cancel(&t, [1]).await;
@@ -275,7 +283,9 @@ pub(super) async fn undelivered_signal_can_be_sent_again(t: Subject) {
     assert_eq!(pending(&t).await, ["signal a 2"]);
 }
 
-pub(super) async fn signals_start_one_job_if_their_key_has_no_holder(t: Subject) {
+pub(super) async fn concurrent_signals_start_exactly_one_job_if_no_job_has_their_unique_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let send = |n, job| {
         t.store.call(PostSignal { start: Some(unclaimed(unique(job, "k"), "a")), ..keyed(n) })
@@ -335,7 +345,7 @@ pub(super) async fn child_errors_are_truncated_and_exempt_from_the_size_limit(t:
     }
 }
 
-pub(super) async fn a_job_past_its_expiry_gets_no_signal_by_its_key(t: Subject) {
+pub(super) async fn signal_addressed_by_unique_key_does_not_reach_an_expired_job(t: Subject) {
     register(&t.store, ["a"]).await;
     // The last signal has the same id as the one sent to job 2, which expired without reading it.
     for (n, number) in [(1, 1), (2, 2), (3, 2)] {

@@ -108,7 +108,9 @@ pub(super) async fn missing_prerequisite_blocks_a_retry_unless_it_had_succeeded(
 
 /// After the retry, job 5 must no longer be first in serial key "y". Otherwise there would be a
 /// cycle: 3 depends on 2, 2 is behind 5 in key "y", 5 depends on 4, and 4 is behind 3 in key "x".
-pub(super) async fn retry_cannot_form_a_cycle_through_serial_keys(t: Subject) {
+pub(super) async fn manual_retry_cannot_create_a_wait_cycle_between_prerequisites_and_serial_keys(
+    t: Subject,
+) {
     let jobs = [
         of_key("x", spec(1)),
         of_key("y", spec(2)),

@@ -84,7 +84,9 @@ async fn complete(t: &Subject, jobs: &[ClaimedJob]) {
     assert!(finish(&t.store, jobs.iter().map(end).collect()).await.iter().all(|is_done| *is_done));
 }
 
-pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other_job(t: Subject) {
+pub(super) async fn concurrency_limit_applies_across_all_nodes_without_delaying_unrelated_jobs(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(at_once(2))).await;
@@ -103,7 +105,9 @@ pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other
     }
 }
 
-pub(super) async fn batch_exceeding_its_key_limit_starts_by_priority_and_age(t: Subject) {
+pub(super) async fn jobs_inserted_together_get_the_permits_of_their_limit_key_by_priority_then_age(
+    t: Subject,
+) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "*", Some(at_once(2))).await;
     // Every eighth claim starts from the lowest priority, so run eight rounds to include such a
@@ -118,7 +122,9 @@ pub(super) async fn batch_exceeding_its_key_limit_starts_by_priority_and_age(t: 
     }
 }
 
-pub(super) async fn each_name_has_the_limit_of_its_most_specific_pattern(t: Subject) {
+pub(super) async fn limit_key_gets_the_limit_of_the_most_specific_pattern_that_matches_it(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let rules =
         [("*", at_once(1)), ("p/*", at_once(2)), ("p/x", at_once(3)), ("p/y", Limit::new())];
@@ -163,7 +169,7 @@ pub(super) async fn a_default_limit_never_replaces_one_set_at_run_time(t: Subjec
     assert_eq!(ask(&t.store, ListLimits::EXACT).await, Ok(vec![]));
 }
 
-pub(super) async fn permit_is_freed_whenever_a_node_loses_the_job(t: Subject) {
+pub(super) async fn permit_is_freed_whenever_its_job_is_no_longer_claimed_or_running(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;
     store(&t, (1..=5).map(keyed)).await;
@@ -185,7 +191,9 @@ pub(super) async fn permit_is_freed_whenever_a_node_loses_the_job(t: Subject) {
     assert_eq!(retry.last_error.as_deref(), Some("io"), "a retry that waits keeps its error");
 }
 
-pub(super) async fn a_rate_admits_its_burst_and_then_one_job_per_token(t: Subject) {
+pub(super) async fn rate_limit_admits_an_initial_burst_and_then_jobs_at_the_configured_rate(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let ms = Duration::from_millis;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
@@ -222,7 +230,7 @@ pub(super) async fn a_changed_limit_applies_to_the_next_claim(t: Subject) {
     assert_eq!(take(&t, &a).await, [6, 7, 8, 9]);
 }
 
-pub(super) async fn a_lowered_rate_is_not_refilled(t: Subject) {
+pub(super) async fn lowering_a_rate_limit_does_not_refill_its_token_bucket(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(Limit::new().rate(4, 60 * SECOND))).await;
@@ -239,7 +247,9 @@ pub(super) async fn a_lowered_rate_is_not_refilled(t: Subject) {
     }
 }
 
-pub(super) async fn a_new_limit_revokes_the_claims_that_have_not_started(t: Subject) {
+pub(super) async fn setting_a_new_limit_revokes_the_claims_of_matching_jobs_that_have_not_started(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         store(&t, (1..=3).map(|n| job(base + n)).chain([spec(base + 4)])).await;
@@ -252,7 +262,7 @@ pub(super) async fn a_new_limit_revokes_the_claims_that_have_not_started(t: Subj
     }
 }
 
-pub(super) async fn undone_start_refunds_its_token_minus_the_time_held(t: Subject) {
+pub(super) async fn undoing_a_start_refunds_at_most_one_rate_limit_token(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(Limit::new().rate(1, 60 * SECOND))).await;
@@ -275,7 +285,7 @@ pub(super) async fn undone_start_refunds_its_token_minus_the_time_held(t: Subjec
     }
 }
 
-pub(super) async fn refunded_token_goes_to_a_waiting_job(t: Subject) {
+pub(super) async fn refunded_rate_limit_token_goes_to_a_waiting_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
         set_limit(&t, target.clone(), Some(Limit::new().rate(1, 3_600 * SECOND))).await;
@@ -311,7 +321,9 @@ async fn finish_and_claim(
     claimed.unwrap()
 }
 
-pub(super) async fn free_permit_goes_to_the_first_job_across_nodes(t: Subject) {
+pub(super) async fn free_permit_goes_to_the_next_job_in_line_even_if_only_another_node_can_run_it(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let b = register_for(&t.store, "b", set(&["urgent"])).await;
     for (base, (target, job)) in [0, 100, 200].into_iter().zip(scopes()) {
@@ -344,7 +356,9 @@ pub(super) async fn free_permit_goes_to_the_first_job_across_nodes(t: Subject) {
     }
 }
 
-pub(super) async fn one_request_ends_a_serial_job_and_starts_the_next(t: Subject) {
+pub(super) async fn one_request_can_finish_a_job_and_start_the_next_job_of_its_serial_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let serial =
         |n| JobSpec { terms: Terms { serial: Some("s".into()), ..Terms::default() }, ..spec(n) };
@@ -356,7 +370,9 @@ pub(super) async fn one_request_ends_a_serial_job_and_starts_the_next(t: Subject
     }
 }
 
-pub(super) async fn each_job_of_a_large_insert_counts_under_its_limits(t: Subject) {
+pub(super) async fn insert_claims_no_job_if_all_its_jobs_together_would_use_over_half_of_a_limit(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let gated = Inserted::Gated { token: FencingToken(1), is_started: false };
     for (base, (target, job)) in (0..).step_by(1_000).zip(scopes()) {
@@ -370,7 +386,7 @@ pub(super) async fn each_job_of_a_large_insert_counts_under_its_limits(t: Subjec
     }
 }
 
-pub(super) async fn insert_takes_permits_and_tokens_only_while_half_stay_free(t: Subject) {
+pub(super) async fn insert_claims_a_limited_job_only_if_half_of_the_limit_remains_free(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let limits = [at_once(7), at_once(99).rate(7, 3_600 * SECOND)];
     let cases = scopes().into_iter().flat_map(|scope| limits.map(|limit| (scope.clone(), limit)));
@@ -405,7 +421,9 @@ pub(super) async fn insert_takes_permits_and_tokens_only_while_half_stay_free(t:
     }
 }
 
-pub(super) async fn jobs_that_wait_for_a_limit_keep_their_order_and_can_end(t: Subject) {
+pub(super) async fn jobs_waiting_for_a_limit_stay_in_order_and_can_expire_or_be_cancelled(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;
     let claimed = |job| NewJob { claim: true, ..unclaimed(job, "a") };
@@ -427,7 +445,9 @@ pub(super) async fn jobs_that_wait_for_a_limit_keep_their_order_and_can_end(t: S
     assert_eq!(take(&t, &a).await, [3]);
 }
 
-pub(super) async fn a_paused_queue_does_not_block_the_rest_of_a_limit_key(t: Subject) {
+pub(super) async fn jobs_in_a_paused_queue_do_not_block_other_jobs_with_the_same_limit_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;
     store(&t, (1..=9).map(|n| with_key(in_queue(n, "mail"), "k"))).await;
@@ -439,7 +459,9 @@ pub(super) async fn a_paused_queue_does_not_block_the_rest_of_a_limit_key(t: Sub
     assert_eq!(take(&t, &a).await, [10]);
 }
 
-pub(super) async fn a_tenant_at_its_limit_does_not_block_the_rest_of_a_limit_key(t: Subject) {
+pub(super) async fn tenant_at_its_limit_does_not_block_other_tenants_that_use_the_same_limit_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, "k", Some(at_once(1))).await;
     set_limit(&t, LimitTarget::tenant("x"), Some(at_once(1))).await;
@@ -467,7 +489,7 @@ pub(super) async fn tenants_share_a_limit_round_robin(t: Subject) {
     assert_eq!(of_y, 5);
 }
 
-pub(super) async fn tenant_limits_are_fully_used_with_many_limit_keys(t: Subject) {
+pub(super) async fn every_tenant_gets_its_permit_even_if_many_limit_keys_also_apply(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t, LimitTarget::tenant("*"), Some(at_once(1))).await;
     set_limit(&t, "*", Some(at_once(2))).await;
@@ -492,7 +514,9 @@ pub(super) async fn many_queues_at_their_limits_delay_no_other_queue(t: Subject)
     assert_eq!(numbers(&run(&t, &b, 1).await), [200]);
 }
 
-pub(super) async fn a_queue_at_its_cap_does_not_block_the_rest_of_a_limit_key(t: Subject) {
+pub(super) async fn queue_at_its_cap_does_not_block_other_queues_that_use_the_same_limit_key(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     // Use up the lanes that queues get for themselves, so that PostgreSQL puts all further queues
     // into a shared lane.
@@ -505,7 +529,9 @@ pub(super) async fn a_queue_at_its_cap_does_not_block_the_rest_of_a_limit_key(t:
     assert_eq!(take_except(&t, &a, ClaimFilter { queues, ..ClaimFilter::default() }).await, [12]);
 }
 
-pub(super) async fn reserved_jobs_blocked_by_a_limit_are_replaced_by_others(t: Subject) {
+pub(super) async fn claim_of_jobs_reserved_for_a_peer_skips_past_those_that_a_limit_blocks(
+    t: Subject,
+) {
     let [_, b] = register(&t.store, ["a", "b"]).await;
     let jobs = (1..=3).map(keyed).chain((4..=9).map(spec));
     store(&t, jobs.map(|job| JobSpec { key: Some("document".into()), ..job })).await;

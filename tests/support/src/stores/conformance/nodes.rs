@@ -66,7 +66,7 @@ pub(super) async fn a_node_is_listed_with_its_latest_report(t: Subject) {
     assert_eq!(list(&t, |node| node.version.unwrap()).await, ["1.2.3", "9.0.0"]);
 }
 
-pub(super) async fn a_report_ends_with_its_lease(t: Subject) {
+pub(super) async fn node_report_is_no_longer_listed_once_the_lease_of_its_node_ends(t: Subject) {
     let [a, b, c] = register(&t.store, ["a", "b", "c"]).await;
     for owner in [&a, &b, &c] {
         write(&t, owner, report().to_json()).await;
@@ -101,7 +101,7 @@ pub(super) async fn a_silent_node_becomes_unreachable_and_its_rates_decay(t: Sub
     }
 }
 
-pub(super) async fn a_drain_request_reaches_only_the_current_lease(t: Subject) {
+pub(super) async fn drain_request_applies_only_to_the_current_generation_of_a_node(t: Subject) {
     use NodeState::{Alive, Draining};
     let drain = async |name| ask(&t.store, RequestDrain { node: node(name) }).await.unwrap();
     let is_asked = async |owner: &Owner| {
@@ -122,7 +122,7 @@ pub(super) async fn a_drain_request_reaches_only_the_current_lease(t: Subject) {
     assert!(!drain("b").await);
 }
 
-pub(super) async fn a_lease_that_ends_without_a_shutdown_is_listed_as_crashed(t: Subject) {
+pub(super) async fn node_whose_lease_ends_without_a_shutdown_is_listed_as_crashed(t: Subject) {
     let crashed = async || ask(&t.store, ListCrashed).await.unwrap();
     let names = ["alive", "killed", "lapsed", "panicked", "stopped", "stopping"];
     let [alive, killed, lapsed, panicked, stopped, stopping] = register(&t.store, names).await;

@@ -29,7 +29,7 @@ async fn read(t: &Subject, known: Option<i64>, keys: &[&str]) -> (i64, Vec<(Stri
     (read.edition, rows)
 }
 
-pub(super) async fn schedule_is_swapped_only_at_its_expected_version(t: Subject) {
+pub(super) async fn schedule_is_written_only_if_it_still_has_the_expected_version(t: Subject) {
     let swapped = async |swap| ask(&t.store, swap).await.unwrap() == Swapped::Yes;
     let removal = |expected| SwapSchedule { record: None, ..swap("k", expected, 9) };
     assert!(!swapped(swap("k", Some(1), 2)).await);
@@ -46,7 +46,9 @@ pub(super) async fn schedule_is_swapped_only_at_its_expected_version(t: Subject)
     assert_eq!(read(&t, Some(-3), &[]).await, (9, vec![]));
 }
 
-pub(super) async fn schedules_are_read_again_only_after_an_edit_or_by_key(t: Subject) {
+pub(super) async fn read_returns_only_the_requested_schedules_unless_any_schedule_was_edited(
+    t: Subject,
+) {
     for request in [swap("k", None, 1), swap("meshwork 'x'", None, 2), tick(1, 3, 1)] {
         assert_eq!(ask(&t.store, request).await, Ok(Swapped::Yes));
     }
@@ -56,7 +58,9 @@ pub(super) async fn schedules_are_read_again_only_after_an_edit_or_by_key(t: Sub
     assert_eq!(read(&t, Some(1), &["k"]).await, (2, all));
 }
 
-pub(super) async fn only_the_winning_swap_inserts_its_jobs(t: Subject) {
+pub(super) async fn only_one_of_several_concurrent_writes_to_a_schedule_inserts_its_jobs(
+    t: Subject,
+) {
     assert_eq!(ask(&t.store, swap("k", None, 1)).await, Ok(Swapped::Yes));
     let rivals = (1..=3).map(|n| ask(&t.store, tick(1, 10 + n as i64, n)));
     assert_eq!(join_all(rivals).await, [Ok(Swapped::Yes), Ok(Swapped::No), Ok(Swapped::No)]);
@@ -68,7 +72,9 @@ pub(super) async fn only_the_winning_swap_inserts_its_jobs(t: Subject) {
     assert_eq!(claim_due(&t.store, &a, 9).await.len(), 1);
 }
 
-pub(super) async fn swap_writes_nothing_if_the_unique_key_is_held(t: Subject) {
+pub(super) async fn schedule_write_changes_nothing_if_the_unique_key_of_its_job_is_taken(
+    t: Subject,
+) {
     let unique = |expected, version, n| {
         let mut job = spec(n);
         job.terms.unique = Some("u".into());

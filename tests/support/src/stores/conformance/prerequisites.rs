@@ -11,7 +11,9 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn fast_wall_clock_does_not_delay_dependants(t: Subject) {
+pub(super) async fn dependants_are_not_delayed_if_the_clock_is_ahead_when_their_prerequisite_ends(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let dues = [Due::AtOnce, Due::After { ms: 5 }, at(5), at(7_200_000)];
     let waiting =
@@ -92,7 +94,9 @@ pub(super) async fn every_outcome_of_a_job_unblocks_its_dependants(t: Subject) {
     next(6).await;
 }
 
-pub(super) async fn dependants_beyond_one_transaction_are_all_unblocked(t: Subject) {
+pub(super) async fn all_dependants_are_unblocked_even_if_that_takes_several_transactions(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let waiting = SETTLE_MAX as u64 + 9;
     let mut jobs = vec![claimed(0, &a)];
@@ -131,7 +135,9 @@ pub(super) async fn failed_prerequisite_cancels_dependants_transitively(t: Subje
     assert_eq!(free, [id(5), id(6)], "a callback, and the next of the serial key");
 }
 
-pub(super) async fn finished_prerequisites_apply_at_insert_and_unknown_ones_fail(t: Subject) {
+pub(super) async fn insert_immediately_resolves_prerequisites_that_are_finished_or_unknown(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=2).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;
@@ -158,7 +164,9 @@ pub(super) async fn finished_prerequisites_apply_at_insert_and_unknown_ones_fail
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(9), 1, 1)]);
 }
 
-pub(super) async fn a_stored_prerequisite_counts_although_the_request_repeats_it_later(t: Subject) {
+pub(super) async fn job_waits_for_a_stored_prerequisite_even_if_the_same_insert_repeats_it_later(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     let jobs = [
@@ -180,7 +188,9 @@ pub(super) async fn a_stored_prerequisite_counts_although_the_request_repeats_it
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [2, 3].map(|n| (id(n), 1, 1)));
 }
 
-pub(super) async fn dependant_does_not_wait_for_a_retried_prerequisite(t: Subject) {
+pub(super) async fn dependant_does_not_wait_again_for_a_finished_prerequisite_that_is_retried(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let retry = async |n| ask(&t.store, RetryJobs { jobs: vec![id(n)] }).await.unwrap();
     let waits = unclaimed(after(3, &[(1, false), (2, false)]), "a");
@@ -196,7 +206,9 @@ pub(super) async fn dependant_does_not_wait_for_a_retried_prerequisite(t: Subjec
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(3), 1, 1)]);
 }
 
-pub(super) async fn prerequisites_are_retained_and_read_in_order(t: Subject) {
+pub(super) async fn prerequisites_stay_readable_in_order_until_their_dependant_has_finished(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     let waits = after(4, &[(3, false), (99, false), (1, true), (2, false)]);

@@ -78,7 +78,7 @@ pub(super) async fn due_backlog_in_other_lanes_does_not_delay_a_job(t: Subject) 
     assert_eq!(brief(&claim_due(&t.store, &a, 1).await), [(id(2 * backlog), 1, 1)]);
 }
 
-pub(super) async fn a_queue_is_used_once_it_has_had_a_job(t: Subject) {
+pub(super) async fn queue_is_reported_as_used_once_it_has_had_a_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let was_used = async |queue: &str| {
         ask(&t.store, WasQueueUsed { queue: queue.parse().unwrap() }).await.unwrap()
@@ -105,7 +105,9 @@ pub(super) async fn jobs_that_name_no_queue_are_in_the_default_one(t: Subject) {
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 1, 1)]);
 }
 
-pub(super) async fn unique_keys_filters_and_registrations_span_a_handlers_queues(t: Subject) {
+pub(super) async fn unique_keys_filters_and_registrations_apply_to_all_queues_of_a_handler(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let mut first = in_queue(1, "x");
     first.terms.unique = Some("k".into());

@@ -66,7 +66,7 @@ pub(super) async fn requests_ignore_unknown_jobs(t: Subject) {
     );
 }
 
-pub(super) async fn close_answers_earlier_requests_and_rejects_later_ones(t: Subject) {
+pub(super) async fn closing_the_store_answers_earlier_requests_and_rejects_later_ones(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let insert = t.store.call(Insert { owner: a.clone(), jobs: vec![claimed(1, &a)] });
     let (inserted, ()) = futures_util::future::join(insert, t.store.close()).await;
@@ -157,7 +157,7 @@ pub(super) async fn listing_applies_its_filter(t: Subject) {
     assert_eq!(told, [(id(9), Some("ada"), -3)]);
 }
 
-pub(super) async fn summary_reports_state_and_times(t: Subject) {
+pub(super) async fn job_summary_reports_the_state_and_timestamps_of_the_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let later = unclaimed(JobSpec { due: Due::After { ms: 500 }, ..spec(1) }, "a");
     insert(&t.store, &a, vec![later, claimed(2, &a), claimed(3, &a)]).await;

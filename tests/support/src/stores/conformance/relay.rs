@@ -15,7 +15,9 @@ async fn swap(t: &Subject, name: &str, first: i64, sizes: &[usize]) -> String {
     taken.collect::<Vec<_>>().join(", ")
 }
 
-pub(super) async fn parcels_are_taken_once_in_batches_or_returned(t: Subject) {
+pub(super) async fn parcel_is_delivered_once_or_returned_to_its_sender_if_not_collected_in_time(
+    t: Subject,
+) {
     assert_eq!(swap(&t, "c", 0, &[7]).await, "");
     assert_eq!(swap(&t, "a", 0, &[1, SWAP_BYTES, 2]).await, "");
     assert_eq!(swap(&t, "b", 0, &[]).await, format!("ab 1, ab {SWAP_BYTES}"));

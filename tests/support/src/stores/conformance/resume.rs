@@ -24,7 +24,7 @@ async fn run_now(t: &Subject) {
     ask(&t.store, RunNow { jobs: vec![id(1)], only_halted: false }).await.unwrap();
 }
 
-pub(super) async fn a_step_claims_its_children_unless_something_holds_them_back(t: Subject) {
+pub(super) async fn saving_a_step_also_claims_its_child_jobs_unless_they_have_to_wait(t: Subject) {
     let a = running(&t).await;
     let save = async |name: &str, by: &Owner, jobs: Vec<NewJob>| {
         let step = SaveStep::new(claim(1, 1), name, StepValue::Result("0".into()));
@@ -62,7 +62,9 @@ pub(super) async fn a_step_claims_its_children_unless_something_holds_them_back(
     assert!(renew(&t.store, &a).await.unwrap().contains(&claim(5, 1)));
 }
 
-pub(super) async fn a_quiet_wait_wakes_its_job_once_without_another_poll(t: Subject) {
+pub(super) async fn wait_that_the_latest_attempt_did_not_poll_again_still_wakes_its_flow_once(
+    t: Subject,
+) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2), spec(3)]).await;
     run(&t, &a).await;
@@ -142,7 +144,9 @@ pub(super) async fn incremental_reads_reconstruct_the_whole_flow(t: Subject) {
     }
 }
 
-pub(super) async fn events_are_listed_in_their_order_by_the_wall_clock(t: Subject) {
+pub(super) async fn arrivals_and_deadlines_of_a_flow_are_listed_in_order_with_wall_clock_times(
+    t: Subject,
+) {
     let sources = ["signal a", "signal b", "children done", "children open", "children none"];
     let read = ReadEvents {
         job: id(1),

@@ -17,7 +17,9 @@ use crate::stores::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-pub(super) async fn concurrent_declarations_all_count_until_their_nodes_have_left(t: Subject) {
+pub(super) async fn retention_settings_of_every_node_apply_until_some_time_after_it_has_left(
+    t: Subject,
+) {
     let [_, b, _] = register(&t.store, ["a", "b", "c"]).await;
     let declare = async |(name, age): (&str, Option<Duration>)| {
         let settings = NodeRetention::new([("dead".into(), age)].into(), &[]);
@@ -35,7 +37,7 @@ pub(super) async fn concurrent_declarations_all_count_until_their_nodes_have_lef
     }
 }
 
-pub(super) async fn pruning_spares_the_jobs_that_are_kept_forever(t: Subject) {
+pub(super) async fn manual_pruning_skips_jobs_that_a_retention_rule_keeps_forever(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     // Create a full page of jobs to keep, and then a full page of jobs that finish at the current
     // time.
@@ -69,7 +71,7 @@ pub(super) async fn pruning_spares_the_jobs_that_are_kept_forever(t: Subject) {
     }
 }
 
-pub(super) async fn departed_node_is_deleted_once_unreferenced(t: Subject) {
+pub(super) async fn record_of_a_departed_node_is_deleted_once_no_job_refers_to_it(t: Subject) {
     let gone = register(&t.store, ["affinity", "owner", "error", "unused"]).await;
     let [_, ran, failed, _] = &gone;
     let running = |n| vec![NewJob { claim: true, start: true, ..unclaimed(spec(n), "affinity") }];

@@ -35,7 +35,9 @@ async fn rewind(t: &Subject, n: u64, run: u32, from: &str) -> Rewound {
     ask(&t.store, Rewind { job: id(n), run, from: from.into() }).await.unwrap()
 }
 
-pub(super) async fn continuing_keeps_keys_and_signals_and_drops_the_rest(t: Subject) {
+pub(super) async fn continuing_a_flow_keeps_its_serial_key_and_signals_but_discards_its_steps(
+    t: Subject,
+) {
     assert_eq!(flow(&t).await, StoredFlow::default());
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
     ask(&t.store, SaveStep { version: Some(7), ..step(claim(1, 1), "v") }).await.unwrap();
@@ -67,7 +69,9 @@ pub(super) async fn continuing_keeps_keys_and_signals_and_drops_the_rest(t: Subj
     assert_eq!(state(&t.store, 3).await, JobState::Scheduled);
 }
 
-pub(super) async fn continuing_remembers_only_the_newest_received_signals(t: Subject) {
+pub(super) async fn continued_flow_detects_duplicates_of_only_its_most_recently_received_signals(
+    t: Subject,
+) {
     running(&t).await;
     let numbers: Vec<u64> = (0..=UNREAD_SIGNALS_MAX as u64).collect();
     for numbers in [&numbers[..1], &numbers[1..]] {
@@ -84,7 +88,7 @@ pub(super) async fn continuing_remembers_only_the_newest_received_signals(t: Sub
     assert_eq!(pending(&t).await, ["signal a 0"]);
 }
 
-pub(super) async fn a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_continues(
+pub(super) async fn cancelled_flow_can_store_a_last_step_but_cannot_receive_signals_or_continue(
     t: Subject,
 ) {
     running(&t).await;
@@ -104,7 +108,9 @@ pub(super) async fn a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_
     ));
 }
 
-pub(super) async fn rewinding_restores_the_signals_of_discarded_and_forgotten_waits(t: Subject) {
+pub(super) async fn rewinding_a_flow_restores_the_signals_that_its_discarded_waits_had_consumed(
+    t: Subject,
+) {
     let a = running(&t).await;
     let odd = r#"{"b": "\u0000","values":[1.0]}"#;
     for (n, payload) in (0..).zip(["0", odd, "2", "3"]) {
@@ -132,7 +138,9 @@ pub(super) async fn rewinding_restores_the_signals_of_discarded_and_forgotten_wa
     }
 }
 
-pub(super) async fn step_inherits_the_signal_of_a_wait_it_deletes_until_the_run_ends(t: Subject) {
+pub(super) async fn rewinding_a_step_that_deleted_a_wait_restores_its_signal_unless_the_flow_continued(
+    t: Subject,
+) {
     let a = running(&t).await;
     let forget = async |token: u64, name: &str, forgotten: &str| {
         let note = SaveStep { forgets: vec![forgotten.into()], ..step(claim(1, token), name) };
@@ -189,7 +197,7 @@ pub(super) async fn rewinding_discards_later_children_and_keeps_compensations(t:
     assert_eq!(state(&t.store, 4).await, JobState::Scheduled);
 }
 
-pub(super) async fn a_refused_rewind_changes_nothing_and_an_accepted_one_voids_the_claim(
+pub(super) async fn rewind_changes_nothing_if_refused_and_revokes_the_claim_on_the_flow_if_accepted(
     t: Subject,
 ) {
     let a = begin(&t, [unique(1, "k"), spec(2), spec(3), spec(4)]).await;
@@ -226,7 +234,9 @@ pub(super) async fn a_refused_rewind_changes_nothing_and_an_accepted_one_voids_t
     assert_eq!((brief(&claimed), claimed[0].has_steps), (vec![(id(4), 4, 1)], true));
 }
 
-pub(super) async fn run_now_ends_only_the_next_sleeps_and_resuming_ends_none(t: Subject) {
+pub(super) async fn running_a_flow_early_ends_its_next_sleeps_but_resuming_a_halted_flow_ends_none(
+    t: Subject,
+) {
     let a = running(&t).await;
     for (name, ms) in [("over", 0), ("late", 900), ("next", 50), ("also", 50)] {
         ask(&t.store, SaveStep::new(claim(1, 1), name, StepValue::SleepMs(ms))).await.unwrap();
@@ -278,7 +288,9 @@ pub(super) async fn rewinding_is_refused_until_a_discarded_child_is_compensated(
     assert_eq!(rewind(&t, 1, 1, "c").await, Rewound::Done);
 }
 
-pub(super) async fn run_now_looks_past_abandoned_sleeps(t: Subject) {
+pub(super) async fn running_a_flow_early_ends_its_current_sleep_despite_an_earlier_abandoned_sleep(
+    t: Subject,
+) {
     begin(&t, (1..=4).map(spec)).await;
     // Each job is due in 1,000 s. For the last job, that due time does not come from any of its
     // sleeps.

@@ -80,7 +80,7 @@ pub(super) async fn job_scheduled_for_a_fixed_time_follows_the_wall_clock(t: Sub
     assert_eq!(due_in(&t).await, Some(Duration::from_secs(60)));
 }
 
-pub(super) async fn failed_jobs_are_tried_again_at_their_time(t: Subject) {
+pub(super) async fn failed_job_is_retried_once_its_backoff_has_elapsed(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
@@ -114,7 +114,9 @@ pub(super) async fn failed_jobs_are_tried_again_at_their_time(t: Subject) {
     assert_eq!((row.attempts, &row.last_error), (2, &None));
 }
 
-pub(super) async fn a_retry_is_reassigned_only_under_the_token_of_its_run(t: Subject) {
+pub(super) async fn reassigning_a_retry_to_another_node_requires_the_current_fencing_token(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=2).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(1, 1), claim(2, 1)]).await;

@@ -125,7 +125,7 @@ async fn scans_within(
     scans
 }
 
-pub(super) async fn a_search_finds_each_job_under_one_status(t: Subject) {
+pub(super) async fn search_lists_each_job_under_exactly_one_status(t: Subject) {
     use JobStatus::*;
     let [a] = register(&t.store, ["a"]).await;
     let snooze = Disposition::Snoozed { delay: Duration::from_secs(9), reason: "later".into() };
@@ -266,7 +266,7 @@ pub(super) async fn search_text_is_literal_and_ignores_case(t: Subject) {
     finds(&t, &query(|it| it.arguments = Some("zoë".into())), &[10]).await;
 }
 
-pub(super) async fn search_pages_miss_and_repeat_nothing(t: Subject) {
+pub(super) async fn paging_through_a_search_returns_every_match_exactly_once(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     // Many jobs share a due time, and there are more lanes than one scan looks into.
     let job = |n: u64| {
@@ -296,7 +296,9 @@ pub(super) async fn search_pages_miss_and_repeat_nothing(t: Subject) {
     }
 }
 
-pub(super) async fn a_scan_reads_a_bounded_part_of_the_right_index(t: Subject) {
+pub(super) async fn search_scans_only_the_requested_status_within_its_row_and_byte_limits(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     add(&t, &a, [in_queue(1, "mail"), delayed(2, 1)]).await;
     add_run(&t, &a, [(spec(3), Disposition::Dead("no".into()))]).await;
@@ -316,7 +318,7 @@ pub(super) async fn a_scan_reads_a_bounded_part_of_the_right_index(t: Subject) {
     assert_eq!(by_bytes, [vec![], vec![], vec![], vec![id(1)]]);
 }
 
-pub(super) async fn dead_jobs_are_grouped_by_handler_and_masked_error(t: Subject) {
+pub(super) async fn dead_jobs_are_grouped_by_handler_and_by_error_text_with_ids_masked(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let dead = |job, error: &str| (job, Disposition::Dead(error.into()));
     add_run(&t, &a, [dead(spec(1), "order 17 was not found"), dead(spec(2), "refused")]).await;
@@ -342,7 +344,9 @@ pub(super) async fn dead_jobs_are_grouped_by_handler_and_masked_error(t: Subject
     finds(&t, &query(|it| it.error = Some(found.groups[0].search.clone())), &[1, 3]).await;
 }
 
-pub(super) async fn options_have_the_stored_prerequisites_in_their_order(t: Subject) {
+pub(super) async fn options_of_a_job_list_its_remaining_prerequisites_in_their_original_order(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     let last = LISTED_PREREQUISITES_MAX as u64 + 1;
     let job = after(last, &Vec::from_iter((0..last).rev().map(|n| (n, n % 2 == 0))));
@@ -411,7 +415,7 @@ pub(super) async fn a_search_finds_flows_by_version(t: Subject) {
     }
 }
 
-pub(super) async fn a_search_finds_the_jobs_of_an_interval(t: Subject) {
+pub(super) async fn search_finds_jobs_by_the_time_range_in_which_an_event_occurred(t: Subject) {
     const MINUTE: u64 = 60_000;
     let [a] = register(&t.store, ["a"]).await;
     for minute in 0..4 {

@@ -10,7 +10,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn an_insert_starts_only_the_job_at_the_front_of_a_serial_key(t: Subject) {
+pub(super) async fn insert_starts_a_job_only_if_it_is_first_in_its_serial_key(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let new = |n, key| NewJob { claim: true, start: true, ..unclaimed(serial(n, key), "a") };
     let (started, behind) = (Inserted::Started(FencingToken(1)), Inserted::Unclaimed);
@@ -70,7 +70,9 @@ pub(super) async fn jobs_of_a_serial_key_are_claimed_one_after_another_in_their_
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(3), 1, 1)]);
 }
 
-pub(super) async fn every_outcome_of_a_job_advances_its_serial_key(t: Subject) {
+pub(super) async fn next_job_of_a_serial_key_can_run_after_any_outcome_of_the_previous_job(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     let in_5_ms = Terms { expires: Some(Due::After { ms: 5 }), ..serial(0, "k").terms };
     let mut jobs: Vec<_> = (1..=8).map(|n| serial(n, "k")).collect();

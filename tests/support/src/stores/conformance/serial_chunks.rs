@@ -64,7 +64,9 @@ pub(super) async fn serial_chunk_commit_is_atomic_and_idempotent(t: Subject) {
     );
 }
 
-pub(super) async fn keyed_state_changes_only_if_its_version_matches(t: Subject) {
+pub(super) async fn state_of_a_serial_key_changes_only_if_the_writer_knows_its_current_version(
+    t: Subject,
+) {
     let mut stored = 0;
     for (known, new) in
         [(0, 0), (0, 1), (0, 2), (0, 0), (1, 1), (2, 0), (1, 3), (1, 1), (3, 0), (3, 4)]
@@ -86,7 +88,7 @@ pub(super) async fn keyed_state_changes_only_if_its_version_matches(t: Subject) 
     }
 }
 
-pub(super) async fn concurrent_serial_chunks_each_get_their_own_outcome(t: Subject) {
+pub(super) async fn concurrent_commits_of_serial_chunks_succeed_or_fail_independently(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let job = |n: u64| serial(n, &(n % 10).to_string());
     let key = |n| StateKey::of(&job(n)).unwrap();
@@ -134,7 +136,9 @@ pub(super) async fn concurrent_serial_chunks_each_get_their_own_outcome(t: Subje
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [11, 14, 15].map(|n| (id(n), 1, 1)));
 }
 
-pub(super) async fn a_claim_sees_the_serial_jobs_that_were_inserted_just_before_it(t: Subject) {
+pub(super) async fn claim_finds_jobs_with_serial_keys_that_were_inserted_just_before_it(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for keys in [2, 20] {
         let job = |n| unclaimed(serial(n, &format!("{keys}/{}", n % keys)), "a");

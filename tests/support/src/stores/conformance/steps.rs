@@ -29,7 +29,9 @@ fn step(name: &str, attempt: u32, after_ms: u64, result: &str) -> StepRecord {
     StepRecord::new(name.into(), attempt, START_MS + after_ms, Some(result.into()), None)
 }
 
-pub(super) async fn only_the_running_owner_stores_a_step_and_only_once(t: Subject) {
+pub(super) async fn saving_a_step_is_idempotent_and_requires_the_claim_of_the_running_attempt(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     assert!(!save(&t, claim(1, 1), "early", "0").await, "it has not started");
@@ -73,7 +75,9 @@ pub(super) async fn claims_and_transfers_report_whether_a_job_has_steps(t: Subje
     assert!(ask(&t.store, steal).await.unwrap().remove(0).job.unwrap().has_steps);
 }
 
-pub(super) async fn a_sleep_keeps_its_first_deadline_on_the_monotonic_clock(t: Subject) {
+pub(super) async fn sleep_keeps_its_original_deadline_if_it_is_saved_again_or_the_wall_clock_jumps(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
     let sleep = async |name: &str, ms| {

@@ -35,7 +35,7 @@ async fn items(t: &Subject) -> Vec<(AttentionKind, Urgency, Option<JobId>)> {
     census(t).await.attention.iter().map(|it| (it.kind, it.severity, it.job)).collect()
 }
 
-pub(super) async fn a_job_that_keeps_failing_is_found_among_sleeping_ones(t: Subject) {
+pub(super) async fn census_finds_a_job_that_keeps_failing_among_many_delayed_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     put(&t, (10..60).map(|n| delayed(n, HOUR_MS))).await;
     for (n, urgency) in [(1, Urgency::Warning), (2, Urgency::Critical)] {
@@ -59,7 +59,9 @@ pub(super) async fn a_job_that_keeps_failing_is_found_among_sleeping_ones(t: Sub
     assert_eq!(items(&t).await, []);
 }
 
-pub(super) async fn key_is_reported_as_blocked_only_if_its_front_job_is_stalled(t: Subject) {
+pub(super) async fn serial_key_is_reported_as_blocked_only_if_its_first_job_will_not_run_soon(
+    t: Subject,
+) {
     register(&t.store, ["a"]).await;
     let late = |job: JobSpec, ms: u64| JobSpec { due: Due::After { ms }, ..job };
     put(
@@ -81,7 +83,9 @@ pub(super) async fn key_is_reported_as_blocked_only_if_its_front_job_is_stalled(
     assert_eq!(items(&t).await, []);
 }
 
-pub(super) async fn a_singleton_without_a_node_is_reported_until_it_is_dismissed(t: Subject) {
+pub(super) async fn singleton_that_runs_on_no_node_is_reported_until_an_operator_dismisses_it(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for (name, on) in [("crashed", Some("gone")), ("released", None), ("running", Some("a"))] {
         let holder =

@@ -9,7 +9,9 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-pub(super) async fn a_transfer_moves_an_unstarted_claim_under_a_new_token(t: Subject) {
+pub(super) async fn transfer_moves_an_unstarted_job_to_the_thief_with_a_new_fencing_token(
+    t: Subject,
+) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, (1..=3).map(|n| claimed(n, &a)).collect()).await;
     start(&t.store, &a, vec![claim(2, 1)]).await;
@@ -39,7 +41,7 @@ pub(super) async fn transfer_requires_the_current_owner_and_token(t: Subject) {
     assert_eq!(start(&t.store, &a, vec![claim(1, 1)]).await, [true], "nothing was changed");
 }
 
-pub(super) async fn a_late_transfer_after_a_retake_fails(t: Subject) {
+pub(super) async fn transfer_to_a_thief_fails_after_the_victim_has_taken_the_job_back(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     let retake = Retake { owner: a.clone(), claims: vec![claim(1, 1), claim(5, 1)] };
@@ -49,7 +51,7 @@ pub(super) async fn a_late_transfer_after_a_retake_fails(t: Subject) {
     assert_eq!(start(&t.store, &a, vec![claim(1, 1), claim(1, 2)]).await, [false, true]);
 }
 
-pub(super) async fn a_retake_after_a_transfer_hits_no_row(t: Subject) {
+pub(super) async fn victim_cannot_take_a_job_back_after_it_was_transferred_to_a_thief(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     let moved = ask(&t.store, transfer(&a, &b, vec![claim(1, 1)])).await.unwrap();

@@ -14,7 +14,9 @@ use super::fixtures::*;
 use super::flow_fixtures::*;
 use crate::stores::*;
 
-pub(super) async fn descendants_below_finished_deleted_and_pruned_children_are_undone(t: Subject) {
+pub(super) async fn unwinding_reaches_the_descendants_of_finished_deleted_and_pruned_children(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for (root, deleted) in [(10, &[][..]), (20, &[1, 2]), (30, &[2, 1]), (40, &[2]), (50, &[])] {
         insert(&t.store, &a, vec![NewJob { start: true, ..claimed(root, &a) }]).await;
@@ -44,7 +46,9 @@ pub(super) async fn descendants_below_finished_deleted_and_pruned_children_are_u
     }
 }
 
-pub(super) async fn unwinding_spares_detached_families_and_reused_rows(t: Subject) {
+pub(super) async fn unwinding_skips_detached_children_and_jobs_that_reuse_the_row_of_a_deleted_child(
+    t: Subject,
+) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(9)]).await;
     tie(&t, claim(1, 1), "d", ChildKind::Detached, vec![spec(2)]).await;
@@ -61,7 +65,7 @@ pub(super) async fn unwinding_spares_detached_families_and_reused_rows(t: Subjec
     assert_eq!(run(&t, &a).await, [3, 5, 9].map(id));
 }
 
-pub(super) async fn the_child_of_a_cancelled_job_without_compensations_can_be_retried(t: Subject) {
+pub(super) async fn child_can_be_retried_if_its_cancelled_parent_had_no_compensations(t: Subject) {
     let a = running(&t).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(2)]).await;
     let end = || finish(&t.store, vec![ended(1, Disposition::Cancelled)]);
@@ -71,7 +75,9 @@ pub(super) async fn the_child_of_a_cancelled_job_without_compensations_can_be_re
     assert_eq!(run(&t, &a).await, [id(2)]);
 }
 
-pub(super) async fn compensations_wait_for_those_of_descendants(t: Subject) {
+pub(super) async fn compensations_of_a_flow_run_after_the_compensations_of_its_descendants(
+    t: Subject,
+) {
     let [a] = register(&t.store, ["a"]).await;
     for (n, child) in [(10, "running"), (20, "waiting"), (30, "dead"), (40, "deleted")] {
         insert(&t.store, &a, vec![NewJob { start: true, ..claimed(n, &a) }]).await;
@@ -99,7 +105,9 @@ pub(super) async fn compensations_wait_for_those_of_descendants(t: Subject) {
     }
 }
 
-pub(super) async fn compensations_of_any_key_finish_before_the_next_job_of_their_flow(t: Subject) {
+pub(super) async fn all_compensations_of_a_flow_finish_before_the_next_job_of_its_serial_key(
+    t: Subject,
+) {
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
     for undo in [serial(14, "s"), spec(13), serial(12, "other"), serial(11, "s")] {
         tie(&t, claim(1, 1), &undo.id.to_string(), ChildKind::Undo, vec![undo]).await;
@@ -111,7 +119,9 @@ pub(super) async fn compensations_of_any_key_finish_before_the_next_job_of_their
     run_in_order(&t, &a, &[11, 12, 13, 14, 2]).await;
 }
 
-pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_key(t: Subject) {
+pub(super) async fn cancelling_one_compensation_keeps_the_others_in_order_and_the_serial_key_held(
+    t: Subject,
+) {
     let a = begin(&t, [serial(1, "s")]).await;
     for n in [14, 13, 12, 11] {
         tie(&t, claim(1, 1), &n.to_string(), ChildKind::Undo, vec![spec(n)]).await;
@@ -128,7 +138,9 @@ pub(super) async fn cancelling_a_waiting_compensation_keeps_the_order_and_the_ke
     run_in_order(&t, &a, &[13, 2]).await;
 }
 
-pub(super) async fn flows_whose_compensations_have_each_others_keys_do_not_deadlock(t: Subject) {
+pub(super) async fn two_flows_do_not_deadlock_if_each_compensates_under_the_serial_key_of_the_other(
+    t: Subject,
+) {
     let a = begin(&t, [serial(1, "x"), serial(2, "y"), serial(3, "x"), serial(4, "y")]).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![serial(11, "y")]).await;
     tie(&t, claim(2, 1), "u", ChildKind::Undo, vec![serial(12, "x")]).await;
@@ -142,7 +154,9 @@ pub(super) async fn flows_whose_compensations_have_each_others_keys_do_not_deadl
     assert_eq!(run(&t, &a).await, [id(3), id(4)]);
 }
 
-pub(super) async fn compensation_overtakes_only_blocked_jobs_of_another_key(t: Subject) {
+pub(super) async fn compensation_under_another_serial_key_overtakes_only_jobs_that_are_blocked(
+    t: Subject,
+) {
     let mut blocked = after(5, &[(2, true)]);
     blocked.terms.serial = Some("y".into());
     let a =
@@ -153,7 +167,9 @@ pub(super) async fn compensation_overtakes_only_blocked_jobs_of_another_key(t: S
     run_in_order(&t, &a, &[4, 11, 2, 5]).await;
 }
 
-pub(super) async fn the_child_of_a_compensation_can_use_the_held_key(t: Subject) {
+pub(super) async fn child_of_a_compensation_can_run_under_the_serial_key_that_its_flow_holds(
+    t: Subject,
+) {
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(11)]).await;
     die(&t, 1).await;
@@ -165,7 +181,7 @@ pub(super) async fn the_child_of_a_compensation_can_use_the_held_key(t: Subject)
     run_in_order(&t, &a, &[2]).await;
 }
 
-pub(super) async fn a_key_waits_for_the_compensations_of_children_but_not_after_success(
+pub(super) async fn flow_holds_its_serial_key_until_its_children_are_compensated_unless_it_succeeds(
     t: Subject,
 ) {
     let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
@@ -182,7 +198,7 @@ pub(super) async fn a_key_waits_for_the_compensations_of_children_but_not_after_
     run_in_order(&t, &a, &[14, 3]).await;
 }
 
-pub(super) async fn a_key_waits_for_a_child_that_unwinds_before_or_after_its_parent_ends(
+pub(super) async fn flow_holds_its_serial_key_for_a_child_that_fails_before_or_after_the_flow_ends(
     t: Subject,
 ) {
     let a = begin(&t, [1, 2, 3].map(|n| serial(n, "s"))).await;
@@ -203,7 +219,9 @@ pub(super) async fn a_key_waits_for_a_child_that_unwinds_before_or_after_its_par
     run_in_order(&t, &a, &[15, 3]).await;
 }
 
-pub(super) async fn retried_descendants_of_a_compensation_can_use_the_held_key(t: Subject) {
+pub(super) async fn retried_descendant_of_a_compensation_can_run_under_the_held_serial_key(
+    t: Subject,
+) {
     let a = begin(&t, [serial(1, "s"), serial(2, "s")]).await;
     tie(&t, claim(1, 1), "u", ChildKind::Undo, vec![spec(11)]).await;
     die(&t, 1).await;
@@ -218,7 +236,9 @@ pub(super) async fn retried_descendants_of_a_compensation_can_use_the_held_key(t
     assert_eq!(run(&t, &a).await, [id(12), id(13)]);
 }
 
-pub(super) async fn a_key_waits_for_a_child_that_dies_in_the_same_request(t: Subject) {
+pub(super) async fn flow_holds_its_serial_key_to_compensate_a_child_that_fails_in_the_same_request(
+    t: Subject,
+) {
     let a = begin(&t, [1, 2].map(|n| serial(n, "s"))).await;
     tie(&t, claim(1, 1), "c", ChildKind::Attached, vec![spec(3)]).await;
     run(&t, &a).await;

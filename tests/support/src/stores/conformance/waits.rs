@@ -15,7 +15,7 @@ async fn waits(t: &Subject, n: u64) -> Vec<WaitReason> {
     waits.pop().map(|(_, waits)| waits).unwrap_or_default()
 }
 
-pub(super) async fn a_job_lists_everything_that_it_waits_for(t: Subject) {
+pub(super) async fn store_lists_every_reason_why_a_job_is_waiting(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let queue = "mail".parse().ok();
     let terms =

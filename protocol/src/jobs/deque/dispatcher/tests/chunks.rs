@@ -74,7 +74,7 @@ fn neither_an_insert_nor_a_claim_starts_a_job_that_waits_for_a_chunk() {
 }
 
 #[test]
-fn a_chunk_takes_one_slot_of_its_node_and_queue_and_none_while_it_fills() {
+fn chunk_uses_no_slot_while_it_fills_and_one_slot_while_it_runs() {
     let queue = Sharing { queues: [(None, 1)].into(), ..Sharing::default() };
     for (slots, sharing) in [(1, Sharing::default()), (4, queue)] {
         let mut it = batching(slots, 100, sharing);
@@ -95,7 +95,7 @@ fn a_chunk_takes_one_slot_of_its_node_and_queue_and_none_while_it_fills() {
 }
 
 #[test]
-fn rates_and_concurrency_limits_count_jobs() {
+fn rate_and_concurrency_limits_count_each_job_of_a_chunk() {
     for sharing in [concurrency(2), tenants(TenantOptions::new().concurrency(2))] {
         let mut it = batching(4, 100, sharing);
         assert_eq!(feed(&mut it, 0, (1..=6).map(job)), "[1, 2]");
@@ -109,7 +109,7 @@ fn rates_and_concurrency_limits_count_jobs() {
 }
 
 #[test]
-fn chunk_with_zero_wait_takes_compatible_queued_jobs() {
+fn chunk_with_a_max_wait_of_zero_still_takes_matching_jobs_from_the_deque() {
     let mut it = batching(9, 0, Sharing::default());
     let once = JobSpec { terms: Terms { at_most_once: true, ..Terms::default() }, ..spec(3) };
     let suspect = ClaimedJob { is_suspect: true, ..job(4) };
@@ -125,7 +125,7 @@ fn higher_priorities_overtake_a_due_chunk_but_do_not_starve_it() {
 }
 
 #[test]
-fn chunk_holds_permits_no_longer_than_a_queued_job() {
+fn chunk_stops_filling_early_if_one_of_its_jobs_holds_a_permit() {
     for (permit, ms) in [(Permit::Scarce, 250), (Permit::Spare, 1_000), (Permit::None, 9_000)] {
         let mut it = batching(1, 9_000, Sharing::default());
         assert_eq!(feed(&mut it, 0, [job(1), ClaimedJob { permit, ..job(2) }]), "");
@@ -134,7 +134,7 @@ fn chunk_holds_permits_no_longer_than_a_queued_job() {
 }
 
 #[test]
-fn reclaimed_job_is_buffered_once_with_its_newest_claim() {
+fn job_that_is_claimed_again_stays_in_its_chunk_once_with_the_newest_claim() {
     let mut it = batching(1, 100, concurrency(2));
     for token in [1, 3, 2] {
         assert_eq!(feed(&mut it, 0, [claimed(spec(1), token)]), "");
@@ -143,7 +143,7 @@ fn reclaimed_job_is_buffered_once_with_its_newest_claim() {
 }
 
 #[test]
-fn a_lost_lease_or_an_obstacle_empties_a_chunk_and_frees_its_limits() {
+fn jobs_removed_from_a_filling_chunk_no_longer_count_against_limits() {
     let mut it = batching(1, 100, concurrency(3));
     feed(&mut it, 0, [1, 2].map(job));
     it.handle(at_ms(0), Input::LeaseLost);
@@ -169,7 +169,7 @@ fn oldest_chunk_starts_early_when_the_buffer_is_full() {
 }
 
 #[test]
-fn chunks_that_together_reach_the_limit_of_their_tenant_are_due() {
+fn chunks_start_early_if_together_they_reach_the_concurrency_limit_of_their_tenant() {
     let rule = ChunkRule { max_jobs: 3, max_wait: Duration::from_secs(9) };
     let it = batching(4, 0, tenants(TenantOptions::new().concurrency(2)));
     let mut it = it.with_chunks(["digest", "plain"].map(|name| (handler(name), rule)).into());
@@ -177,14 +177,14 @@ fn chunks_that_together_reach_the_limit_of_their_tenant_are_due() {
 }
 
 #[test]
-fn a_job_with_an_expiry_makes_its_chunk_due() {
+fn chunk_starts_without_waiting_if_one_of_its_jobs_can_expire() {
     let mut it = batching(1, 9_000, Sharing::default());
     let terms = Terms { expires: Some(Due::After { ms: 500 }), ..Terms::default() };
     assert_eq!(feed(&mut it, 0, [job(1), claimed(JobSpec { terms, ..spec(2) }, 1)]), "[1, 2]");
 }
 
 #[test]
-fn due_chunk_without_a_slot_releases_its_permits() {
+fn chunk_that_waits_too_long_for_a_slot_releases_its_jobs_that_hold_permits() {
     for (permit, wait_ms, ms) in [(Permit::Scarce, 100, 350), (Permit::Spare, 9_000, 2_000)] {
         let mut it = batching(1, wait_ms, Sharing::default());
         assert_eq!(feed(&mut it, 0, [job(1), ClaimedJob { permit, ..job(2) }]), "");

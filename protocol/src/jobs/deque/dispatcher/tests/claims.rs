@@ -93,7 +93,7 @@ fn with_queued_jobs() -> Dispatcher {
 }
 
 #[test]
-fn a_claim_is_a_quarter_of_the_deque_shared_with_the_peers() {
+fn claim_size_is_a_quarter_of_the_deque_divided_by_the_number_of_nodes() {
     let sizes = [0, 1, 2, 3, 4, 7, 15, 16, usize::MAX].map(|peers| share(64, peers));
     assert_eq!(sizes, [16, 8, 5, 4, 3, 2, 1, 1, 1]);
     assert_eq!([0, 1, 3, 4, 10, 1_000].map(|capacity| share(capacity, 0)), [1, 1, 1, 1, 2, 250]);
@@ -111,7 +111,7 @@ fn poll_jitter_differs_by_node_and_is_under_half_a_period() {
 }
 
 #[test]
-fn claims_share_the_store_with_all_present_members_until_it_is_empty() {
+fn claim_size_follows_the_number_of_live_members() {
     let mut it = claiming(PollConfig::default());
     assert_eq!(found(&mut it, 1, 16), ["claim 16"]);
     know_peers(&mut it, 2);
@@ -122,7 +122,7 @@ fn claims_share_the_store_with_all_present_members_until_it_is_empty() {
 }
 
 #[test]
-fn claims_are_sized_by_throughput_between_a_full_claim_and_a_short_one() {
+fn claims_are_sized_by_throughput_for_as_long_as_they_come_back_full() {
     let mut it = drained();
     know_peers(&mut it, 15);
     let pace = ExecutorPace { claim: 20, ..it.pace };
@@ -229,7 +229,7 @@ fn the_longest_poll_interval_does_not_overflow() {
 }
 
 #[test]
-fn an_answer_without_a_claim_is_ignored() {
+fn claim_reply_is_ignored_if_no_claim_is_in_flight() {
     let mut it = drained();
     assert_eq!((found(&mut it, 0, 5), it.counters().local_pops), (vec![], 0));
     assert_eq!((input(&mut it, 0, Input::Claimed(None)), next_ms(&it)), (vec![], 1_041));
@@ -248,7 +248,7 @@ fn jobs_claimed_by_an_old_generation_return_to_the_store() {
 }
 
 #[test]
-fn the_next_generation_claims_without_backoff() {
+fn new_generation_claims_at_once_despite_an_earlier_failed_claim() {
     let mut it = claiming(PollConfig::default());
     input(&mut it, 1, Input::Claimed(None));
     assert_eq!((input(&mut it, 2, Input::Generation(Generation(1))), next_ms(&it)), (vec![], 251));
@@ -256,7 +256,7 @@ fn the_next_generation_claims_without_backoff() {
 }
 
 #[test]
-fn filled_deque_keeps_claiming_while_higher_priorities_arrive() {
+fn node_with_queued_jobs_keeps_claiming_while_it_finds_jobs_of_higher_priority() {
     let mut it = with_queued_jobs();
     assert_eq!(nudged(&mut it, 1, 7, 0), ["claim 1"]);
     nudged(&mut it, 1, 5, 0);
@@ -268,7 +268,7 @@ fn filled_deque_keeps_claiming_while_higher_priorities_arrive() {
 }
 
 #[test]
-fn a_node_with_a_filled_deque_looks_for_higher_priorities() {
+fn node_with_queued_jobs_polls_the_store_for_jobs_of_higher_priority() {
     let mut it = with_queued_jobs();
     assert_eq!((next_ms(&it), wait(&mut it, 1_041)), (1_041, vec!["look".into()]));
     assert_eq!(due_checked(&mut it, 1_042, Some(5_000), Some(0)), NONE);
@@ -281,7 +281,7 @@ fn a_node_with_a_filled_deque_looks_for_higher_priorities() {
 }
 
 #[test]
-fn nudge_causes_a_due_check_only_if_its_claim_is_empty() {
+fn nudged_node_queries_the_next_due_time_only_if_its_claim_finds_no_job() {
     for got in [0, 1] {
         let mut it = drained();
         due_checked(&mut it, 1, None, None);
@@ -291,7 +291,7 @@ fn nudge_causes_a_due_check_only_if_its_claim_is_empty() {
 }
 
 #[test]
-fn a_notice_for_a_peer_is_forwarded() {
+fn store_notice_that_is_meant_for_a_peer_is_forwarded_as_a_nudge() {
     let mut it = drained();
     let notice = |to| Input::Notice(Notice::For(node(to), Nudge::now(2)));
     assert_eq!(input(&mut it, 1, notice("worker-2")), ["nudge worker-2"]);

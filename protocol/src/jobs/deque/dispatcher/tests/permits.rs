@@ -31,7 +31,7 @@ fn claiming(credits: usize) -> Dispatcher {
 }
 
 #[test]
-fn job_without_a_slot_releases_its_permit_and_claims_pause() {
+fn job_with_a_permit_returns_to_the_store_if_it_waits_too_long_for_a_slot() {
     for (permit, wait) in [(Permit::Scarce, SCARCE_WAIT_MAX), (Permit::Spare, SPARE_WAIT_MAX)] {
         let mut it = claiming(0);
         answer(&mut it, at_ms(0), [holding(1, permit)]);
@@ -45,7 +45,7 @@ fn job_without_a_slot_releases_its_permit_and_claims_pause() {
 }
 
 #[test]
-fn one_request_ends_a_job_and_starts_its_successor() {
+fn one_store_request_finishes_a_job_and_starts_the_job_that_waited_for_it() {
     let serial = Terms { serial: Some("key".into()), ..Terms::default() };
     for first in [holding(1, Permit::Scarce), claimed(JobSpec { terms: serial, ..spec(1) }, 1)] {
         let mut it = claiming(1);
@@ -59,7 +59,7 @@ fn one_request_ends_a_job_and_starts_its_successor() {
 }
 
 #[test]
-fn completions_wait_for_the_claim_in_flight_and_travel_with_the_next() {
+fn completions_that_arrive_during_a_claim_are_sent_with_the_next_claim() {
     let mut it = claiming(1);
     (0..2).for_each(|_| report(&mut it, at_ms(1), handover()));
     assert_eq!(trace(&mut it), [""; 0]);
@@ -80,7 +80,7 @@ fn completions_do_not_wait_for_a_claim_during_a_shutdown() {
 }
 
 #[test]
-fn rival_is_nudged_then_overtaken_if_its_permit_stays_unused() {
+fn node_stops_leaving_a_permit_to_a_peer_that_does_not_use_it_despite_nudges() {
     let (mut it, mut now) = (claiming(4), at_ms(0));
     let lane = HandlerQueue { handler: handler("archive"), queue: None };
     for check in 1..=RIVAL_CHECKS {
@@ -98,7 +98,7 @@ fn rival_is_nudged_then_overtaken_if_its_permit_stays_unused() {
 }
 
 #[test]
-fn rival_checks_accumulate_per_job_across_other_claims() {
+fn node_stops_yielding_a_permit_only_after_repeatedly_yielding_it_to_the_same_job() {
     let lane = HandlerQueue { handler: handler("archive"), queue: None };
     for is_same_job in [true, false] {
         let (mut it, mut now, mut overtaken) = (claiming(4), at_ms(0), None);
@@ -121,7 +121,7 @@ fn rival_checks_accumulate_per_job_across_other_claims() {
 }
 
 #[test]
-fn a_claim_looks_for_no_rivals_if_all_members_serve_the_same_lanes() {
+fn claim_leaves_no_permits_to_other_lanes_if_all_members_serve_the_same_lanes() {
     let mut it = dispatcher(8);
     it.handle(at_ms(0), Input::Nudged(Nudge::now(0)));
     assert_eq!(claim_conditions(&mut it).yields_except, None);

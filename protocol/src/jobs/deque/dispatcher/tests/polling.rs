@@ -129,7 +129,7 @@ fn every(step: usize, first: u64, last: u64) -> Vec<u64> {
 }
 
 #[test]
-fn the_first_member_polls_and_the_next_takes_over_when_it_dies() {
+fn second_member_takes_over_the_polling_when_the_first_dies() {
     assert_eq!(Node::new(0).run_to(20_000).claims, every(1_000, 1_000, 20_000));
     let mut second = Node::new(1);
     let seen = second.run_to(20_500);
@@ -147,7 +147,7 @@ fn the_next_member_polls_while_the_first_is_suspected() {
 }
 
 #[test]
-fn a_backlog_wakes_the_group_at_once_and_then_once_per_interval() {
+fn node_that_finds_a_backlog_wakes_its_peers_at_once_and_then_once_per_interval() {
     let mut node = Node::new(0);
     node.stored = 1_000;
     let mut wakes = node.run_to(1_000).wakes;
@@ -159,7 +159,7 @@ fn a_backlog_wakes_the_group_at_once_and_then_once_per_interval() {
 }
 
 #[test]
-fn a_full_share_wakes_the_group_only_if_the_next_claim_is_full_too() {
+fn small_full_claim_wakes_the_peers_only_if_the_next_claim_is_full_too() {
     for (stored, wakes) in [(7, vec![]), (8, vec![1_000, 1_000])] {
         let mut node = Node::new(0);
         node.credit(8);
@@ -169,7 +169,7 @@ fn a_full_share_wakes_the_group_only_if_the_next_claim_is_full_too() {
 }
 
 #[test]
-fn a_woken_node_does_not_pass_the_wake_on() {
+fn node_that_was_woken_by_a_peer_does_not_wake_other_peers() {
     for has_room in [false, true] {
         let mut node = Node::new(1);
         if has_room {
@@ -185,7 +185,7 @@ fn a_woken_node_does_not_pass_the_wake_on() {
 }
 
 #[test]
-fn full_node_wakes_its_group_and_throttling_only_delays_the_wake() {
+fn throttling_delays_the_wake_ups_that_a_full_node_sends_but_does_not_drop_them() {
     let mut node = Node::new(1);
     node.fill();
     for _ in 0..3 {
@@ -198,7 +198,7 @@ fn full_node_wakes_its_group_and_throttling_only_delays_the_wake() {
 }
 
 #[test]
-fn a_poller_without_room_or_with_exclusions_wakes_the_group() {
+fn polling_node_wakes_its_peers_if_it_is_full_or_skips_some_jobs() {
     let mut full = Node::new(0);
     full.fill();
     full.stored = 1;
@@ -210,7 +210,7 @@ fn a_poller_without_room_or_with_exclusions_wakes_the_group() {
 }
 
 #[test]
-fn an_announcement_makes_one_member_poll_quickly_without_other_traffic() {
+fn announcement_makes_one_member_poll_quickly_while_the_others_stay_silent() {
     for (named, ticket, picked) in [(None, 4, 1), (Some("worker-2"), 4, 2), (Some("other"), 9, 0)] {
         for n in 0..3 {
             let mut node = Node::new(n);
@@ -222,7 +222,7 @@ fn an_announcement_makes_one_member_poll_quickly_without_other_traffic() {
 }
 
 #[test]
-fn a_window_ends_when_another_member_is_picked() {
+fn member_stops_fast_polling_when_an_announcement_picks_another_member() {
     let mut node = Node::new(1);
     node.announce(None, 1);
     node.run_to(100);
@@ -231,7 +231,7 @@ fn a_window_ends_when_another_member_is_picked() {
 }
 
 #[test]
-fn a_picked_member_without_room_wakes_the_group_throughout_its_window() {
+fn full_member_that_is_picked_for_fast_polling_keeps_waking_its_peers_instead() {
     let mut node = Node::new(1);
     node.fill();
     node.announce(None, 1);
@@ -241,7 +241,7 @@ fn a_picked_member_without_room_wakes_the_group_throughout_its_window() {
 }
 
 #[test]
-fn poller_without_notifications_polls_often_and_speeds_up_after_a_job() {
+fn polling_node_polls_faster_while_the_store_sends_no_notifications() {
     let [mut poller, mut other] = [0, 1].map(Node::new);
     for node in [&mut poller, &mut other] {
         node.handle(Input::Notice(Notice::Listening(false)));

@@ -29,7 +29,7 @@ fn status(policy: &Policy, selector: &str) -> (Option<Duration>, usize) {
 }
 
 #[test]
-fn omitting_a_rule_never_changes_it() {
+fn node_whose_settings_omit_a_retention_rule_leaves_the_stored_rule_unchanged() {
     for (selector, age) in [("dead", None), ("dead", HOUR), (AUDIT, None), (AUDIT, HOUR)] {
         for node in ["a", "b"] {
             let mut policy = Policy::default();
@@ -70,7 +70,7 @@ fn the_longer_period_wins_until_its_node_has_been_gone_for_a_while() {
 }
 
 #[test]
-fn an_operators_period_overrides_settings_until_it_is_removed() {
+fn period_set_by_an_operator_overrides_node_settings_until_it_is_removed() {
     let mut policy = Policy::default();
     assert_eq!([policy.set(AUDIT, HOUR), policy.set(AUDIT, HOUR)], [Ok(true), Ok(false)]);
     declare(&mut policy, "a", &[(AUDIT, None)]);
@@ -85,7 +85,7 @@ fn an_operators_period_overrides_settings_until_it_is_removed() {
 }
 
 #[test]
-fn record_is_bounded_and_rejected_if_damaged() {
+fn stored_retention_policy_is_bounded_in_size_and_rejected_if_damaged() {
     let mut policy = Policy::default();
     for n in 0..20 {
         observe(&mut policy, &[], n * KEPT_MS);
@@ -99,7 +99,7 @@ fn record_is_bounded_and_rejected_if_damaged() {
 }
 
 #[test]
-fn omitted_queue_period_defaults_only_if_none_is_stored() {
+fn period_omitted_from_queue_settings_gets_the_default_only_if_no_period_is_stored() {
     let default = Retention::new().dead;
     let mut assigned = Retention::new();
     assigned.dead = YEAR;
