@@ -93,7 +93,7 @@ pub struct PostgresOptions {
     /// The maximum number of handlers that can hold a transaction at once. Further handlers wait.
     /// Defaults to 8.
     ///
-    /// In addition to these connections, a node uses three for the store.
+    /// In addition to these connections, a node uses up to four for the store.
     pub connections: usize,
     /// Whether to create a missing schema and migrate an older one. Defaults to `true`.
     ///
