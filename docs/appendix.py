@@ -1,6 +1,7 @@
 """An mdbook preprocessor that appends the files which the manual links to outside its folder.
 
-Those links work in a checkout, but would lead nowhere in the built book.
+Those links work in a checkout, but would lead nowhere in the built book. The design notes are not
+part of the book, so a link to one becomes its path in the repository.
 """
 
 import json
@@ -14,8 +15,9 @@ from typing import Any
 DOCS = Path(__file__).resolve().parent
 ROOT = DOCS.parent
 SUMMARY = DOCS / "SUMMARY.md"
+DESIGN_NOTES = DOCS / "internals"
 # Code is matched too, so that a link inside it is left alone.
-LINK = re.compile(r"```.*?```|`[^`\n]*`|\]\((?P<path>[^)#:\s]+)(?=[)#])", re.DOTALL)
+LINK = re.compile(r"```.*?```|`[^`\n]*`|\[(?P<text>[^][]*)\]\((?P<path>[^)#:\s]+)(?P<anchor>#[^)]*)?\)", re.DOTALL)
 
 
 def page_of(file: Path) -> Path:
@@ -34,9 +36,13 @@ def relink(text: str, file: Path, linked: list[Path]) -> str:
         if not match["path"]:
             return match[0]
         target = (file.parent / match["path"]).resolve()
+        anchor = match["anchor"] or ""
+        if target.is_relative_to(DESIGN_NOTES):
+            return f"{match['text']} (`{target.relative_to(ROOT).as_posix()}{anchor}`)"
         if not target.is_relative_to(DOCS) and target not in linked:
             linked.append(target)
-        return "](" + Path(os.path.relpath(page_of(target), page_of(file).parent)).as_posix()
+        path = Path(os.path.relpath(page_of(target), page_of(file).parent)).as_posix()
+        return f"[{match['text']}]({path}{anchor})"
 
     return LINK.sub(replace, text)
 

@@ -43,9 +43,15 @@ fn each_link_between_pages_leads_to_a_file_and_a_heading() {
 
 #[test]
 fn each_page_is_in_the_table_of_contents() {
-    let contents = include_str!("../../docs/SUMMARY.md");
-    for (path, _) in manual().iter().filter(|(path, _)| path != "docs/SUMMARY.md") {
-        assert!(contents.contains(&path.replacen("docs/", "](", 1)), "SUMMARY.md lacks {path}");
+    for (path, _) in manual() {
+        let (folder, index) = if path.starts_with("docs/internals/") {
+            ("docs/internals/", "docs/internals/README.md")
+        } else {
+            ("docs/", "docs/SUMMARY.md")
+        };
+        let contents = std::fs::read_to_string(workspace().join(index)).unwrap();
+        let is_listed = contents.contains(&path.replacen(folder, "](", 1));
+        assert!(is_listed || path == index, "{index} lacks {path}");
     }
 }
 
