@@ -12,7 +12,7 @@ const ANCESTRY: &str = "
         s.tenant, CASE WHEN s.state IN ({UNFINISHED}) THEN s.serial_key END,
         array_remove(ARRAY(
             SELECT m.payload::jsonb ->> 'serial_key' FROM meshwork.mail m
-            WHERE m.job = s.id AND m.source LIKE 'undo %' AND meshwork.is_pending(m) ORDER BY m.seq
+            WHERE m.job = s.id AND {IS_COMPENSATION(m.source)} AND meshwork.is_pending(m) ORDER BY m.seq
         ), NULL),
         EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id AND m.is_attached),
         s.state = {CANCELLED} OR s.cancelled AND s.state IN ({CLAIMED}, {DEAD}), s.undone IS TRUE AND s.state = {CLAIMED}

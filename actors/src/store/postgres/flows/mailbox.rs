@@ -8,11 +8,11 @@ use crate::store::postgres::read::Read;
 use crate::store::postgres::rows::{RowError, unsigned, uuid};
 
 const MAILBOX: &str = "
-    SELECT m.source, m.id, m.at_ms, m.is_pending, m.is_pending AND m.source LIKE 'signal %' AND EXISTS (
+    SELECT m.source, m.id, m.at_ms, m.is_pending, m.is_pending AND {IS_SIGNAL(m.source)} AND EXISTS (
         SELECT FROM meshwork.job_states s WHERE s.id = $1 AND s.state + 0 IN ({FINISHED})
     ) FROM (
         SELECT DISTINCT ON (source, id) source, id, at_ms, seq, meshwork.is_pending(m) FROM meshwork.mail m
-        WHERE job = $1 AND source NOT LIKE '{ADOPTED}%' ORDER BY source, id, is_read DESC, seq
+        WHERE job = $1 AND {NOT_ADOPTED(source)} ORDER BY source, id, is_read DESC, seq
     ) m ORDER BY m.is_pending DESC, m.seq LIMIT {LISTED_MAIL_MAX}";
 
 impl Read for ReadMailbox {

@@ -106,11 +106,11 @@ macro_rules! scan {
                         AND ($19 IS NULL OR lower(s.arguments COLLATE \"C\") ~ $19)
                         AND ($23 IS NULL OR NOT EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id AND t.at_ms > $23
                             AND t.at_ms <= (SELECT meshwork.unix_ms()) OFFSET 0))
-                        AND ($24 IS NULL OR s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM c) + $24)
+                        AND ($24 IS NULL OR {IS_HALTED(s, (SELECT steady_ms FROM c) + $24)})
                         AND ($25 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $25 AND (s.run > coalesce(s.fresh_run, 1)
                             OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id OFFSET 0)))
                         AND ($26 IS NULL OR s.unique_key = $26) AND ($27 IS NULL OR s.metadata::json ->> $27 = $28)
-                        AND ($29 IS NULL OR s.state = {SCHEDULED} AND s.error ^@ ANY (string_to_array($29, chr(10))))
+                        AND ($29 IS NULL OR {IS_SUSPENDED(s, $29)})
                         AND ($30 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
                             AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $30) > 0 OFFSET 0))
                         AND ($31 IS NULL OR $33 AND s.state = {SUCCEEDED} AND s.finished_ms >= $31 AND s.finished_ms < $32

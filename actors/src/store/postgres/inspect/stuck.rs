@@ -13,8 +13,8 @@ use crate::store::postgres::rows::{RowError, job_id, millis};
 const STUCK: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,
-        CASE WHEN strpos(s.error, $1) > 0 THEN s.error END, s.state = {DEAD},
-        s.state = {FAILED} AND NOT s.is_behind AND s.due_ms > (SELECT steady_ms FROM c) + $7
+        CASE WHEN {IS_UNREADABLE(s.error, $1)} THEN s.error END, s.state = {DEAD},
+        NOT s.is_behind AND {IS_HALTED(s, (SELECT steady_ms FROM c) + $7)}
     FROM (
         (SELECT s.*, false AS is_behind FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
         UNION ALL SELECT f.*, false FROM c CROSS JOIN (

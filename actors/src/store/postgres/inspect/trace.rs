@@ -27,11 +27,11 @@ const TIMES: &str = "
 const CHILD_ENTRIES: &str = "
     SELECT m.source, m.id, m.at_ms, m.ready_ms - c.steady_ms + c.unix_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL,
         (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer)::bigint, m.outcome,
-        (s.state = {FAILED} AND s.due_ms > c.steady_ms + $2) IS TRUE
+        ({IS_HALTED(s, c.steady_ms + $2)}) IS TRUE
     FROM meshwork.clock() c CROSS JOIN (
         SELECT DISTINCT ON (source, id) source, id, seq, at_ms, ready_ms, is_read, is_attached, child,
-            CASE WHEN source LIKE 'children %' THEN substr(payload, 1, 3) END AS outcome
-        FROM meshwork.mail WHERE job = $1 AND source NOT LIKE '{ADOPTED}%' ORDER BY source, id, is_read DESC, seq
+            CASE WHEN {IS_CHILD(source)} THEN substr(payload, 1, 3) END AS outcome
+        FROM meshwork.mail WHERE job = $1 AND {NOT_ADOPTED(source)} ORDER BY source, id, is_read DESC, seq
     ) m LEFT JOIN LATERAL (
         SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
     ) s ON true ORDER BY m.seq LIMIT $3";
@@ -49,7 +49,7 @@ const BUSY: &str = "
 
 const COMPENSATED: &str = "
     SELECT s.id FROM (SELECT id, has_steps FROM meshwork.job_states WHERE id BETWEEN $1 AND $2 ORDER BY id LIMIT $4) s
-    WHERE s.has_steps AND EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND m.source LIKE 'undo %' AND m.id = $3::text OFFSET 0)
+    WHERE s.has_steps AND EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND {IS_COMPENSATION(m.source)} AND m.id = $3::text OFFSET 0)
     LIMIT 1";
 
 fn optional(row: &Row, at: usize) -> Result<Option<u64>, RowError> {

@@ -10,7 +10,7 @@ use meshwork_protocol::jobs::bounds;
 use meshwork_protocol::jobs::placement::PREREQUISITES_MAX;
 use meshwork_protocol::metadata::METADATA_BYTES_MAX;
 use meshwork_protocol::store::flows::mailbox::{
-    CHILD_ERROR_CHARS_MIN, CHILD_ERRORS_CHARS, LISTED_MAIL_MAX, MailSource,
+    CHILD_ERROR_CHARS_MIN, CHILD_ERRORS_CHARS, LISTED_MAIL_MAX,
 };
 use meshwork_protocol::store::flows::signals::{
     CHECKED_SIGNALS_MAX, SIGNAL_BYTES_MAX, UNREAD_SIGNALS_MAX,
@@ -25,6 +25,7 @@ use meshwork_protocol::store::nodes::relay::{
 use meshwork_protocol::store::{self, actors, limits};
 use meshwork_protocol::{self};
 
+use super::encodings;
 use crate::store::postgres::bounds::{
     LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT,
 };
@@ -91,11 +92,6 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // The node `sql`, which is the affinity of jobs that were enqueued for no particular node.
         "ANY_NODE" => &1,
 
-        // The `origin` of an actor's timer job, and of the message that replaces that job when the
-        // timer fires.
-        "TIMER" => &"(timer)",
-        "FIRED" => &"(fired)",
-
         // How far a floor (the lower bound of a search for jobs) is kept behind the current time.
         // If a transaction commits within this time of inserting a job, the job is not below any
         // floor.
@@ -126,7 +122,6 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // session's query text is omitted, because it may contain secrets.
         "SESSION_OF_LOCK" => &include_str!("upgrade/session_of_lock.sql"),
 
-        "ADOPTED" => &MailSource::ADOPTED,
         "ANNOUNCE_EVERY_MS" => &const { bounds::ANNOUNCE_EVERY.as_millis() },
         "ARGUMENT_BYTES_MAX" => &meshwork_protocol::bounds::ARGUMENT_BYTES_MAX,
         "INSERTS_MAX" => &bounds::INSERTS_MAX,
@@ -166,15 +161,20 @@ fn value(name: &str) -> Option<&'static dyn Display> {
     })
 }
 
-/// Replaces each constant in `sql` with its value. Other text in braces stays as it is.
+/// Replaces each constant and each name from [`encodings`] in `sql`. Other text in braces stays as
+/// it is.
 pub(super) fn expand(sql: &str) -> String {
     let mut pieces = sql.split('{');
     let mut expanded = String::with_capacity(sql.len());
     expanded.extend(pieces.next());
     for piece in pieces {
-        let _ = match piece.split_once('}').and_then(|(name, rest)| Some((value(name)?, rest))) {
-            Some((value, rest)) => write!(expanded, "{value}{rest}"),
-            None => write!(expanded, "{{{piece}"),
+        let (name, rest) = piece.split_once('}').unwrap_or_default();
+        let _ = if let Some(value) = value(name) {
+            write!(expanded, "{value}{rest}")
+        } else if let Some(fragment) = encodings::expand(name) {
+            write!(expanded, "{fragment}{rest}")
+        } else {
+            write!(expanded, "{{{piece}")
         };
     }
     expanded

@@ -17,6 +17,7 @@
 //! break older nodes raises `store.oldest`, which makes them stop.
 
 mod constants;
+mod encodings;
 
 use super::options::SCHEMA_DEFAULT;
 

@@ -53,7 +53,7 @@ BEGIN
             responses := responses || CASE sent.outcome WHEN 'unknown' THEN '"unknown"' ELSE json_build_object(sent.outcome, sent.job)::text END;
             IF sent.outcome = 'stored' THEN
                 receivers := receivers || sent.job;
-                sources := sources || ('signal ' || it.signal);
+                sources := sources || ({SIGNAL_PREFIX} || it.signal);
             END IF;
         END IF;
     END LOOP;

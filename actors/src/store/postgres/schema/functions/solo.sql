@@ -53,7 +53,7 @@ BEGIN
     has_more := FOUND;
     IF NOT has_more AND (is_flow OR parent IS NULL) THEN
         has_more := EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = it)
-            OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it AND m.source LIKE 'undo %');
+            OR EXISTS (SELECT FROM meshwork.mail m WHERE m.job = it AND {IS_COMPENSATION(m.source)});
     END IF;
     IF has_more THEN
         PERFORM meshwork.settle(ARRAY[it], {SETTLE_MAX}, NULL);
@@ -147,7 +147,7 @@ BEGIN
     ELSIF is_marked IS NOT TRUE OR is_serial THEN
         PERFORM meshwork.mark_flow(flow, true, is_serial);
     END IF;
-    INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached) VALUES (flow, me.unix_ms, 'children ' || step, new_id, new_id, attaches);
+    INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached) VALUES (flow, me.unix_ms, {CHILD_PREFIX} || step, new_id, new_id, attaches);
     INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result) VALUES (flow, flow_token, me.unix_ms, its_attempt, step, value);
     RETURN meshwork.claimed_child(starts, me.token_floor);
 END $$;
@@ -161,7 +161,7 @@ DECLARE
 BEGIN
     PERFORM FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch);
     IF (CASE WHEN FOUND THEN (meshwork.post_signal(job, NULL, NULL, NULL, name, signal_id, payload, false)).outcome END) = 'stored' THEN
-        is_local := meshwork.deliver(job, 'signal ' || name);
+        is_local := meshwork.deliver(job, {SIGNAL_PREFIX} || name);
         RETURN format('{"stored":"%s"}', job);
     END IF;
     RETURN NULL;

@@ -29,7 +29,7 @@ BEGIN
         WITH new AS MATERIALIZED (
             SELECT j.tenant, j.key, j.id, s.* FROM meshwork.jobs j
             CROSS JOIN LATERAL (SELECT s.due_by, s.due_ms, s.serial_key FROM meshwork.job_states s WHERE s.id = j.id OFFSET 0) s
-            WHERE j.id = ANY (jobs) AND j.origin = '{TIMER}' AND j.key IS NOT NULL
+            WHERE j.id = ANY (jobs) AND {IS_TIMER(j.origin)} AND j.key IS NOT NULL
         ),
         indexed AS (
             INSERT INTO meshwork.timers (tenant, key, job, due_by, due_ms)
@@ -116,6 +116,6 @@ END $$;
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.jobs'::regclass AND tgname = 'forget_timer') THEN
         CREATE TRIGGER forget_timer AFTER DELETE ON meshwork.jobs
-            FOR EACH ROW WHEN (OLD.origin = '{TIMER}') EXECUTE FUNCTION meshwork.forget_timer();
+            FOR EACH ROW WHEN ({IS_TIMER(OLD.origin)}) EXECUTE FUNCTION meshwork.forget_timer();
     END IF;
 END $$;

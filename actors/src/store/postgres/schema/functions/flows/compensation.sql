@@ -16,7 +16,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION meshwork.has_compensations(flow uuid, only_registered boolean) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM meshwork.mail m WHERE m.job = flow AND m.source LIKE 'undo %' AND (m.ready_ms IS NULL OR NOT only_registered));
+    RETURN EXISTS (SELECT FROM meshwork.mail m WHERE m.job = flow AND {IS_COMPENSATION(m.source)} AND (m.ready_ms IS NULL OR NOT only_registered));
 END $$;
 
 -- Whether a job has ended in a way that unwinds its family, and that has yet to be done.
@@ -85,7 +85,7 @@ BEGIN
     SELECT false, s.limit_scopes, s.limits_version, c.unix_ms, c.steady_ms
     INTO me.is_live, me.limit_scopes, me.limits_version, me.unix_ms, me.steady_ms FROM meshwork.store s, meshwork.clock() c;
     WITH taken AS (
-        UPDATE meshwork.mail m SET ready_ms = me.steady_ms WHERE m.job = parent AND m.source LIKE 'undo %' AND m.ready_ms IS NULL
+        UPDATE meshwork.mail m SET ready_ms = me.steady_ms WHERE m.job = parent AND {IS_COMPENSATION(m.source)} AND m.ready_ms IS NULL
         RETURNING m.seq, m.id::uuid, m.payload::jsonb || jsonb_build_object('enqueued_ms', me.unix_ms) AS job
     )
     SELECT json_agg(u.job - 'arguments' || jsonb_build_object('waits_for', cardinality(u.after) + (has_waits OR u.nth > 1)::integer) ORDER BY u.nth) AS jobs,
@@ -103,7 +103,7 @@ BEGIN
     WITH marked AS (
         UPDATE meshwork.job_states s SET awaited = true, undoes = true,
             waits_for = s.waits_for + (chain.jobs IS NULL AND s.due_by & {BLOCKED} = {BLOCKED})::integer
-        FROM (SELECT m.id, row_number() OVER (ORDER BY m.seq DESC) AS nth FROM meshwork.mail m WHERE m.job = parent AND m.source LIKE 'undo %') u
+        FROM (SELECT m.id, row_number() OVER (ORDER BY m.seq DESC) AS nth FROM meshwork.mail m WHERE m.job = parent AND {IS_COMPENSATION(m.source)}) u
         WHERE s.id = ANY (ARRAY[u.id::uuid]) AND s.state + 0 IN ({UNFINISHED}) RETURNING s.id, u.nth
     )
     INSERT INTO meshwork.undo_waits (flow, job, nth)

@@ -88,14 +88,14 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF it.tie = 'undo' THEN
         -- A step can run again after a rewind.
-        DELETE FROM meshwork.mail m WHERE m.job = it.job AND m.source = 'undo ' || it.name
+        DELETE FROM meshwork.mail m WHERE m.job = it.job AND m.source = {COMPENSATION_PREFIX} || it.name
             AND m.payload::jsonb @> jsonb_build_object('handler', it.jobs -> 0 -> 'handler', 'arguments', it.arguments[1]);
         INSERT INTO meshwork.mail (job, at_ms, source, id, payload)
-        VALUES (it.job, me.unix_ms, 'undo ' || it.name, it.jobs -> 0 ->> 'id', it.jobs::jsonb -> 0 || jsonb_build_object('arguments', it.arguments[1]));
+        VALUES (it.job, me.unix_ms, {COMPENSATION_PREFIX} || it.name, it.jobs -> 0 ->> 'id', it.jobs::jsonb -> 0 || jsonb_build_object('arguments', it.arguments[1]));
         RETURN;
     END IF;
     INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached)
-    SELECT it.job, me.unix_ms, 'children ' || it.name, u.id, u.id, it.tie = 'attached' FROM json_to_recordset(it.jobs) u(id uuid);
+    SELECT it.job, me.unix_ms, {CHILD_PREFIX} || it.name, u.id, u.id, it.tie = 'attached' FROM json_to_recordset(it.jobs) u(id uuid);
     IF me.is_live THEN
         saved := meshwork.claim_children(me, it);
     ELSE
@@ -155,7 +155,7 @@ BEGIN
             SELECT s.state = {SUCCEEDED} AND s.has_steps AND s.serial_key IS NULL AND (s.cancelled OR s.undone OR s.undoes) IS NOT TRUE
                 AND NOT EXISTS (SELECT FROM meshwork.prerequisites p WHERE p.other = s.id OFFSET 0)
                 AND NOT EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id OFFSET 0)
-                AND NOT EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND m.source LIKE 'undo %' OFFSET 0)
+                AND NOT EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND {IS_COMPENSATION(m.source)} OFFSET 0)
             FROM meshwork.job_states s WHERE s.id = u.id
         ) IS NOT TRUE);
     END IF;
@@ -181,7 +181,7 @@ BEGIN
     ELSIF it.state IN ({FINISHED}) THEN
         PERFORM meshwork.deliver(r.parent, r.of_source) FROM meshwork.report_end(it) r;
         IF it.has_steps AND it.state = {SUCCEEDED} THEN
-            DELETE FROM meshwork.mail m WHERE m.job = member AND m.source LIKE 'undo %';
+            DELETE FROM meshwork.mail m WHERE m.job = member AND {IS_COMPENSATION(m.source)};
         END IF;
         IF it.has_steps AND meshwork.must_unwind(it) THEN
             SELECT * INTO followed, is_partial FROM meshwork.unwind(it);
@@ -234,7 +234,7 @@ END $$;
 -- Makes the entries of retried children pending again, and the children of undoers undoers. Returns further jobs to settle.
 CREATE OR REPLACE FUNCTION meshwork.reopen_entries(jobs uuid[]) RETURNS uuid[] LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (jobs) AND m.child IS NOT NULL AND m.source NOT LIKE '{ADOPTED}%';
+    UPDATE meshwork.mail m SET ready_ms = NULL, payload = NULL WHERE m.child = ANY (jobs) AND m.child IS NOT NULL AND {NOT_ADOPTED(m.source)};
     RETURN meshwork.admit_undoers(ARRAY(
         SELECT m.child FROM meshwork.mail m WHERE m.child = ANY (jobs) AND m.child IS NOT NULL
             AND EXISTS (SELECT FROM meshwork.undoers u WHERE u.job = m.job OFFSET 0)
@@ -261,7 +261,7 @@ BEGIN
     END IF;
     -- The id can be used again. An ancestor needs it only to wait for the job's compensations.
     IF entry.job IS NOT NULL AND NOT EXISTS (SELECT FROM meshwork.undo_waits w WHERE w.flow = OLD.id) THEN
-        IF entry.source LIKE '{ADOPTED}%' THEN
+        IF {IS_ADOPTED(entry.source)} THEN
             DELETE FROM meshwork.mail m WHERE m.child = OLD.id;
         ELSE
             UPDATE meshwork.mail m SET child = NULL, is_attached = false WHERE m.child = OLD.id;
@@ -271,7 +271,7 @@ BEGIN
     WHILE EXISTS (SELECT FROM meshwork.mail m WHERE m.job = OLD.id AND m.is_attached) LOOP
         entries := ARRAY(SELECT m.ctid FROM meshwork.mail m WHERE m.job = OLD.id AND m.is_attached FOR UPDATE);
         -- A child that the same statement has deleted keeps its mailbox until its own trigger runs.
-        UPDATE meshwork.mail m SET job = entry.job, source = regexp_replace(entry.source, '^children', '{ADOPTED}'), payload = NULL, ready_ms = 0
+        UPDATE meshwork.mail m SET job = entry.job, source = {ADOPTED_SOURCE(entry.source)}, payload = NULL, ready_ms = 0
         WHERE entry.is_attached AND entry.job <> OLD.id AND m.ctid = ANY (entries) AND EXISTS (
             SELECT FROM meshwork.job_states s WHERE s.id = m.child UNION ALL SELECT FROM meshwork.undo_waits w WHERE w.flow = m.child
             UNION ALL SELECT FROM meshwork.mail o WHERE o.job = m.child

@@ -6,7 +6,7 @@
 
 -- The planner inlines these three, which match the indexes `pending_mail`, `signal_ids` and `open_waits`.
 CREATE OR REPLACE FUNCTION meshwork.is_pending(m meshwork.mail) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN m.source LIKE 'signal %' THEN NOT m.is_read ELSE m.ready_ms IS NULL END
+    SELECT CASE WHEN {IS_SIGNAL(m.source)} THEN NOT m.is_read ELSE m.ready_ms IS NULL END
 $$;
 
 CREATE OR REPLACE FUNCTION meshwork.is_signal(m meshwork.mail, job uuid, source text, id text) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
@@ -68,7 +68,7 @@ DECLARE
     first record;
 BEGIN
     FOREACH of_source IN ARRAY string_to_array(awaits, chr(10)) LOOP
-        IF of_source LIKE 'signal %' THEN
+        IF {IS_SIGNAL(of_source)} THEN
             -- Concurrent senders may have stored a signal twice. An unchecked one may repeat a signal that another job has received.
             SELECT coalesce(m.ready_ms, meshwork.steady_ms(m.at_ms)) AS ready_ms, m.id, m.payload, octet_length(m.payload)::bigint AS bytes, 1 AS count
             INTO next FROM meshwork.mail m
@@ -187,7 +187,7 @@ BEGIN
     ELSIF it.is_marked IS NOT TRUE THEN
         UPDATE meshwork.job_states s SET has_steps = true, awaited = true WHERE s.id = of_job;
     END IF;
-    IF of_source NOT LIKE 'signal %' AND meshwork.has_pending(of_job, of_source) THEN
+    IF {NOT_SIGNAL(of_source)} AND meshwork.has_pending(of_job, of_source) THEN
         RETURN false;
     END IF;
     IF it.has_quiet_waits THEN
@@ -212,11 +212,11 @@ BEGIN
     RETURN QUERY SELECT e.is_step, e.name, greatest(e.ms - c.steady_ms + c.unix_ms, 0) FROM (
         SELECT false AS is_step, u.name, a.ms, a.nth FROM unnest(sources) u(name) CROSS JOIN LATERAL (
             SELECT (array_agg(m.ready_ms ORDER BY m.seq))[1] AS ms, min(m.seq) AS nth FROM meshwork.mail m
-            WHERE u.name LIKE 'signal %' AND meshwork.is_pending(m) AND m.job::text || m.source = flow::text || u.name
+            WHERE {IS_SIGNAL(u.name)} AND meshwork.is_pending(m) AND m.job::text || m.source = flow::text || u.name
                 AND NOT EXISTS (SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, flow, u.name, m.id) AND r.is_read OFFSET 0)
             GROUP BY m.id
             UNION ALL SELECT max(m.ready_ms), max(m.seq) FROM meshwork.mail m
-            WHERE u.name NOT LIKE 'signal %' AND NOT meshwork.has_pending(flow, u.name) AND m.job = flow AND m.source = u.name HAVING count(*) > 0
+            WHERE {NOT_SIGNAL(u.name)} AND NOT meshwork.has_pending(flow, u.name) AND m.job = flow AND m.source = u.name HAVING count(*) > 0
         ) a
         UNION ALL SELECT true, u.name, d.wake_ms, u.nth FROM unnest(steps) WITH ORDINALITY u(name, nth) CROSS JOIN LATERAL (
             SELECT w.wake_ms FROM meshwork.steps w WHERE w.job = flow AND w.name = u.name AND w.wake_ms <= c.steady_ms OFFSET 0

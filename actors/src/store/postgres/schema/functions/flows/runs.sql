@@ -45,7 +45,7 @@ BEGIN
     -- A round may have waited for the deletion of a child, which can add entries. A second copy of a received signal must
     -- not outlast the first.
     LOOP
-        DELETE FROM meshwork.mail m WHERE m.job = it.flow AND (m.source NOT LIKE 'signal %' OR NOT m.is_read AND EXISTS (
+        DELETE FROM meshwork.mail m WHERE m.job = it.flow AND ({NOT_SIGNAL(m.source)} OR NOT m.is_read AND EXISTS (
             SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, m.job, m.source, m.id) AND r.is_read OFFSET 0
         ));
         EXIT WHEN NOT FOUND;
@@ -69,7 +69,7 @@ BEGIN
                 FROM meshwork.mail m WHERE m.job = flow AND m.is_read AND m.read_by IS NULL GROUP BY m.source, m.id
             ) m JOIN (
                 SELECT w.seq, split_part(w.result, '"', 4) AS source, row_number() OVER (PARTITION BY split_part(w.result, '"', 4) ORDER BY w.seq) AS nth
-                FROM meshwork.steps w WHERE w.job = flow AND w.result LIKE '{"source":"signal %","values":[%]}'
+                FROM meshwork.steps w WHERE w.job = flow AND {IS_SIGNAL_ARRIVAL(w.result)}
                     AND w.seq NOT IN (SELECT m.read_by FROM meshwork.mail m WHERE m.job = flow AND m.read_by IS NOT NULL)
             ) w USING (source, nth)
         )
@@ -79,7 +79,7 @@ END $$;
 
 -- Returns the payload of the signal that a wait with this result has received, if any.
 CREATE OR REPLACE FUNCTION meshwork.received_payload(result text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN starts_with(result, '{"source":"signal ')
+    SELECT CASE WHEN {STARTS_AS_SIGNAL_ARRIVAL(result)}
         THEN left(substr(result, strpos(result, '"values":[') + length('"values":[')), -length(']}')) END
 $$;
 
@@ -105,7 +105,7 @@ END $$;
 -- Returns the sources of the children of a step and all later ones.
 CREATE OR REPLACE FUNCTION meshwork.sources_from(flow uuid, first_step text) RETURNS text[] LANGUAGE sql STABLE AS $$
     SELECT ARRAY(
-        SELECT unnest(ARRAY['children ', '{ADOPTED} ']) || w.name FROM meshwork.steps w
+        SELECT unnest(ARRAY[{CHILD_PREFIX}, {ADOPTED_PREFIX}]) || w.name FROM meshwork.steps w
         WHERE w.job = flow AND w.seq >= (SELECT f.seq FROM meshwork.steps f WHERE f.job = flow AND f.name = first_step)
     )
 $$;
@@ -151,7 +151,7 @@ BEGIN
         SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached
     ), true)).followed;
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
-    UPDATE meshwork.mail m SET source = '{ADOPTED}', payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
+    UPDATE meshwork.mail m SET source = {DISCARDED_SOURCE}, payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
 
     UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1, needs_4 = true WHERE s.id = flow;
     PERFORM meshwork.reschedule(flow, 1) WHERE NOT is_revived;

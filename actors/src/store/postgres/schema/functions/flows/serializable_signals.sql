@@ -45,7 +45,7 @@ BEGIN
     IF job IS NOT NULL THEN
         PERFORM set_config('meshwork.unchecked_signals', (sent + 1)::text, true);
         INSERT INTO meshwork.mail (job, source, id, payload, address, is_from_sql, at_ms) VALUES (
-            job, 'signal ' || name, id, payload, handler || ' ' || tenant || ' ' || name || ' ' || id || chr(10) || unique_key, true, meshwork.unix_ms()
+            job, {SIGNAL_PREFIX} || name, id, payload, handler || ' ' || tenant || ' ' || name || ' ' || id || chr(10) || unique_key, true, meshwork.unix_ms()
         );
     END IF;
     RETURN job;
@@ -66,7 +66,7 @@ BEGIN
         PERFORM meshwork.supersede_signal(it.address, OLD.job);
     END IF;
     SELECT nullif(count(*) >= {UNREAD_SIGNALS_MAX} / 2, false) INTO crowded FROM meshwork.mail m
-    WHERE meshwork.is_pending(m) AND m.job::text || m.source BETWEEN OLD.job::text || 'signal ' AND OLD.job::text || 'signal!';
+    WHERE meshwork.is_pending(m) AND {IS_SIGNAL_OF(m, OLD.job::text)};
     UPDATE meshwork.job_states s SET is_crowded = crowded WHERE s.id = (
         SELECT l.id FROM meshwork.job_states l WHERE l.id = OLD.job AND l.is_crowded IS DISTINCT FROM crowded FOR NO KEY UPDATE SKIP LOCKED
     );

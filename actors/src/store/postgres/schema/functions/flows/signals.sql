@@ -19,7 +19,7 @@ CREATE OR REPLACE FUNCTION meshwork.post_signal(
 ) LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
-    source CONSTANT text := 'signal ' || name;
+    source CONSTANT text := {SIGNAL_PREFIX} || name;
     sent_to text;
     earlier uuid;
     is_repeat boolean;
@@ -47,7 +47,7 @@ BEGIN
         WHEN s.state IN ({FINISHED}) THEN 'finished'
         WHEN (
             SELECT count(*) FROM meshwork.mail m
-            WHERE meshwork.is_pending(m) AND m.job::text || m.source BETWEEN job::text || 'signal ' AND job::text || 'signal!'
+            WHERE meshwork.is_pending(m) AND {IS_SIGNAL_OF(m, job::text)}
         ) >= {UNREAD_SIGNALS_MAX} THEN 'full' END
     INTO outcome FROM meshwork.job_states s WHERE s.id = job;
     -- A holder can finish between the two statements.

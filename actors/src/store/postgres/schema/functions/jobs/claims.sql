@@ -148,7 +148,7 @@ RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT NOT s.suspect AND NOT j.at_most_once AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
         AND (s.unique_key IS NULL AND s.serial_key IS NULL OR request @> '{"starts_serial": true}')
         AND (request -> 'gathered' ? j.handler AND s.serial_key IS NULL) IS NOT TRUE
-        AND (j.origin <> '{TIMER}' OR s.serial_key IS NOT NULL)
+        AND ({NOT_TIMER(j.origin)} OR s.serial_key IS NOT NULL)
 $$;
 
 -- The progress of a claim.

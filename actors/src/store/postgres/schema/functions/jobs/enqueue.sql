@@ -258,7 +258,7 @@ BEGIN
                 coalesce(u.id = ANY (done), false)
             FROM unnest(named) WITH ORDINALITY u(id, nth);
     END IF;
-    IF enqueue.origin = '{TIMER}' THEN
+    IF {IS_TIMER(enqueue.origin)} THEN
         PERFORM meshwork.index_timers(ARRAY[job]);
     END IF;
     IF waits OR lane = 0 THEN

@@ -136,8 +136,8 @@ BEGIN
         WHERE (SELECT cardinality(nths) FROM inserted) = cardinality(all_arguments) OR u.ordinality IN (SELECT nth FROM states)
     )
     SELECT i.nths, i.outcomes, i.tokens INTO it.made, it.outcomes, it.tokens FROM inserted i;
-    IF strpos(new_jobs::text, '"{TIMER}"') > 0 THEN
-        PERFORM meshwork.index_timers(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid, origin text) WHERE u.origin = '{TIMER}'));
+    IF {MAY_HAVE_TIMERS(new_jobs::text)} THEN
+        PERFORM meshwork.index_timers(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid, origin text) WHERE {IS_TIMER(u.origin)}));
     END IF;
 END $$;
 

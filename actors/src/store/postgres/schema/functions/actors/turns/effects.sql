@@ -75,7 +75,7 @@ BEGIN
         )
         SELECT r.turn, r.job FROM receivers r WHERE (
             SELECT count(*) FROM meshwork.mail m
-            WHERE meshwork.is_pending(m) AND m.job::text || m.source BETWEEN r.job || 'signal ' AND r.job || 'signal!'
+            WHERE meshwork.is_pending(m) AND {IS_SIGNAL_OF(m, r.job)}
         ) >= {UNREAD_SIGNALS_MAX} ORDER BY r.nth DESC
     LOOP
         verdicts[it.turn] := it.job;
@@ -154,11 +154,11 @@ BEGIN
         IF sent.outcome = 'full' THEN
             -- The mailbox had room before the turn.
             INSERT INTO meshwork.mail (job, source, id, payload, address, at_ms, ready_ms)
-            VALUES (sent.job, 'signal ' || it.signal, it.id, it.payload, it.address, me.unix_ms, me.steady_ms);
+            VALUES (sent.job, {SIGNAL_PREFIX} || it.signal, it.id, it.payload, it.address, me.unix_ms, me.steady_ms);
             PERFORM meshwork.supersede_signal(it.address, sent.job);
         END IF;
         IF sent.outcome IN ('stored', 'full') THEN
-            PERFORM meshwork.deliver(sent.job, 'signal ' || it.signal);
+            PERFORM meshwork.deliver(sent.job, {SIGNAL_PREFIX} || it.signal);
         ELSE
             undelivered := undelivered || ARRAY[it.turn, it.nth];
         END IF;

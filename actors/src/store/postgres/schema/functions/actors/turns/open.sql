@@ -37,7 +37,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.precedes_timer(
     s meshwork.job_states, j meshwork.jobs, me meshwork.caller, timer_ms bigint, timer_seq bigint
 ) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT j.origin = '{FIRED}' OR s.error IS NOT NULL
+    SELECT {IS_FIRED(j.origin)} OR s.error IS NOT NULL
         OR s.state = {CLAIMED} AND (s.owner = me.node AND j.pinned AND j.key = s.serial_key) IS NOT TRUE
         OR (meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), s.seq) < (timer_ms, timer_seq)
 $$;

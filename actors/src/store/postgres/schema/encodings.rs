@@ -1,0 +1,71 @@
+//! The named predicates and values for states that are stored inside other columns.
+//!
+//! A statement writes them as `{NAME(argument, ..)}`, or as `{NAME}` if they have no argument. They
+//! expand to plain text instead of function calls, so that the planner can match them with partial
+//! indexes. No parentheses are added: use the `NOT_` form to negate a predicate.
+
+use meshwork_protocol::job::JobState;
+
+const SCHEDULED: u8 = JobState::Scheduled.number();
+const FAILED: u8 = JobState::Failed.number();
+
+/// Returns the SQL for `call`, which is the text between the braces. An argument must not contain a
+/// comma or a brace.
+pub(super) fn expand(call: &str) -> Option<String> {
+    let (name, arguments): (_, Vec<_>) = match call.split_once('(') {
+        Some((name, list)) => (name, list.strip_suffix(')')?.split(',').map(str::trim).collect()),
+        None => (call, Vec::new()),
+    };
+    Some(match (name, &arguments[..]) {
+        // `row` is a row of `job_states`. `horizon_ms` is the current time plus `Halted::HORIZON`.
+        ("IS_HALTED", [row, horizon_ms]) => {
+            format!("{row}.state = {FAILED} AND {row}.due_ms > {horizon_ms}")
+        }
+        // `prefixes` has one `Suspension::prefix` per line.
+        ("IS_SUSPENDED", [row, prefixes]) => format!(
+            "{row}.state = {SCHEDULED} AND {row}.error ^@ ANY (string_to_array({prefixes}, chr(10)))"
+        ),
+        // `phrase` is `Unreadable::PHRASE`.
+        ("IS_UNREADABLE", [error, phrase]) => format!("strpos({error}, {phrase}) > 0"),
+
+        // An actor's timer job, and the message that replaces that job when the timer fires.
+        ("IS_TIMER", [origin]) => format!("{origin} = '(timer)'"),
+        ("NOT_TIMER", [origin]) => format!("{origin} <> '(timer)'"),
+        ("IS_FIRED", [origin]) => format!("{origin} = '(fired)'"),
+        // A cheap test on the JSON text of new jobs, which can have false positives.
+        ("MAY_HAVE_TIMERS", [json]) => format!(r#"strpos({json}, '"(timer)"') > 0"#),
+        // Only released migrations use the bare origin.
+        ("TIMER", []) => "(timer)".into(),
+
+        // The kinds of mail.
+        ("IS_SIGNAL", [source]) => format!("{source} LIKE 'signal %'"),
+        ("NOT_SIGNAL", [source]) => format!("{source} NOT LIKE 'signal %'"),
+        ("IS_CHILD", [source]) => format!("{source} LIKE 'children %'"),
+        ("IS_COMPENSATION", [source]) => format!("{source} LIKE 'undo %'"),
+        ("IS_ADOPTED", [source]) => format!("{source} LIKE 'adopted%'"),
+        ("NOT_ADOPTED", [source]) => format!("{source} NOT LIKE 'adopted%'"),
+        // Matches all signals of `job` as one range of the index `pending_mail`.
+        ("IS_SIGNAL_OF", [mail, job]) => format!(
+            "{mail}.job::text || {mail}.source BETWEEN {job} || 'signal ' AND {job} || 'signal!'"
+        ),
+
+        // A source is one of these prefixes, followed by the name of a signal or step.
+        ("SIGNAL_PREFIX", []) => "'signal '".into(),
+        ("CHILD_PREFIX", []) => "'children '".into(),
+        ("COMPENSATION_PREFIX", []) => "'undo '".into(),
+        ("ADOPTED_PREFIX", []) => "'adopted '".into(),
+        // The counterparts of `MailSource::discarded` and `MailSource::adopted`.
+        ("DISCARDED_SOURCE", []) => "'adopted'".into(),
+        ("ADOPTED_SOURCE", [source]) => format!("regexp_replace({source}, '^children', 'adopted')"),
+
+        // Tests whether a step's result is that of a wait that received a signal. The first form
+        // checks the whole shape of the result, and the second only its start.
+        ("IS_SIGNAL_ARRIVAL", [result]) => {
+            format!(r#"{result} LIKE '{{"source":"signal %","values":[%]}}'"#)
+        }
+        ("STARTS_AS_SIGNAL_ARRIVAL", [result]) => {
+            format!(r#"starts_with({result}, '{{"source":"signal ')"#)
+        }
+        _ => return None,
+    })
+}
