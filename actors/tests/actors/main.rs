@@ -9,6 +9,7 @@ mod passes;
 mod store_app_tables;
 mod store_flows;
 mod store_inbox;
+mod store_schema;
 mod store_shared_file;
 mod store_space;
 mod store_sqlite;

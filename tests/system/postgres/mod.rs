@@ -5,6 +5,7 @@ mod client;
 mod connections;
 mod copies;
 mod costs;
+mod current_schema;
 mod debounce;
 mod defaults;
 mod doctor;
