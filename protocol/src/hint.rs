@@ -7,14 +7,14 @@ use std::fmt;
 
 use crate::bounds::FINISHED_IDS_MAX;
 use crate::id::{JobId, NodeId};
+use crate::nudge::Nudge;
 
 /// A best-effort notification. A list of job ids in a hint has at most [`FINISHED_IDS_MAX`]
 /// entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hint {
-    /// The store has jobs for the receiver. Contains their highest priority, and the milliseconds
-    /// until they are due.
-    Nudge(i16, u32),
+    /// The store has jobs for the receiver.
+    Nudge(Nudge),
     /// A job that the receiver runs was cancelled.
     Cancelled,
     /// The sender wants to be notified when these jobs finish.
@@ -35,7 +35,7 @@ impl Hint {
         match kind {
             "nudge" => {
                 let (priority, due_in_ms) = rest.split_once(' ')?;
-                Some(Self::Nudge(priority.parse().ok()?, due_in_ms.parse().ok()?))
+                Some(Self::Nudge(Nudge::from((priority.parse().ok()?, due_in_ms.parse().ok()?))))
             }
             "cancelled" => Some(Self::Cancelled),
             "watch" => jobs().map(Self::Watch),
@@ -49,7 +49,7 @@ impl Hint {
 impl fmt::Display for Hint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, jobs) = match self {
-            Self::Nudge(priority, due_in_ms) => return write!(f, "nudge {priority} {due_in_ms}"),
+            Self::Nudge(nudge) => { let (priority, due_in_ms) = <(i16, u32)>::from(*nudge); return write!(f, "nudge {priority} {due_in_ms}"); }
             Self::Cancelled => return f.write_str("cancelled"),
             Self::Parcels => return f.write_str("parcels"),
             Self::Watch(jobs) => ("watch", jobs),

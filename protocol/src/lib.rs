@@ -42,6 +42,7 @@ pub mod machine;
 pub mod member;
 pub mod membership;
 pub mod metadata;
+pub mod nudge;
 pub mod obstacle;
 pub mod options;
 pub mod output;

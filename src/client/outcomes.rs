@@ -15,7 +15,7 @@ use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::jobs::bounds::LOOKUP_JOBS_MAX;
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::jobs::outcomes::{AwaitReply, Effect, Input, Outcomes, WaiterId};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::relay::notifier::Notifier;

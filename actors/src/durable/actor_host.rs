@@ -32,7 +32,7 @@ use futures_util::future::AbortHandle;
 use meshwork_protocol::durable::host::{Effect, Input, Response};
 use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::{HandlerName, NodeId};
-use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::parcel::ParcelService;

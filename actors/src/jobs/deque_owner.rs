@@ -43,7 +43,7 @@ use meshwork_protocol::jobs::deque::{
     DequeCounters, Dispatcher, Effect, Input, InsertAnswer, InsertBatch, PendingInserts,
 };
 use meshwork_protocol::jobs::host_event::HostEvent;
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::jobs::placement::EnqueueRefusal;
 use meshwork_protocol::jobs::roles::PeerProfile;
 use meshwork_protocol::load::LoadReport;

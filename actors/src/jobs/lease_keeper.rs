@@ -363,7 +363,7 @@ impl Carrier for LeaseKeeper {
             Effect::Nudge(node, nudge) if node == identity.node => {
                 self.recipients.nudged.do_send(Nudged(nudge));
             }
-            Effect::Nudge(node, nudge) => self.recipients.hints.send(&node, nudge.to_peer()),
+            Effect::Nudge(node, nudge) => self.recipients.hints.send(&node, nudge.into()),
             Effect::Links(links) => {
                 tracing::debug!(
                     ?links,

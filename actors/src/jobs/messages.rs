@@ -19,7 +19,7 @@ use meshwork_protocol::jobs::bounds::AWAITS_MAX;
 use meshwork_protocol::jobs::deque::JobSource;
 use meshwork_protocol::jobs::executor::{ExecutorReport, FinishReceipt, Input, Serial};
 use meshwork_protocol::jobs::host_event::HostEvent;
-use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::obstacle::Exclusion;
 use meshwork_protocol::progress::Progress;

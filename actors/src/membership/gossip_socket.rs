@@ -22,7 +22,6 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, stream};
 use meshwork_protocol::bounds::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX};
 use meshwork_protocol::id::Generation;
-use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::links::LinkObservation;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::transport::datagrams::Datagrams;
@@ -159,8 +158,7 @@ impl GossipSocket {
 
     fn route(&self, from: SocketAddr, datagram: Datagram) {
         let sent = match datagram.body {
-            DatagramBody::Nudge { priority, due_in_ms } => {
-                let nudge = Nudge::of_peer(priority, due_in_ms);
+            DatagramBody::Nudge(nudge) => {
                 self.recipients.nudged.try_send(Nudged(nudge)).is_ok()
             }
             DatagramBody::SurplusHint { stealable } => {

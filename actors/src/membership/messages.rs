@@ -10,7 +10,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
-use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::links::{LinkObservation, Links};
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};

@@ -6,7 +6,8 @@
 
 use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
-use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreError, StoreTime};
 use tokio::sync::mpsc;
 

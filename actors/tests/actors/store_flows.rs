@@ -10,7 +10,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, JobState};
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource};
 use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::jobs::retry::RetryRefusal;

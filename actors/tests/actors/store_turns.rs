@@ -8,7 +8,7 @@ use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
 use meshwork_protocol::job::Prerequisite;
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn, NextWork};
 use meshwork_test_support::stores::turn_requests::*;
 use meshwork_test_support::stores::*;

@@ -57,7 +57,7 @@ use self::shards::Shards;
 use super::audit::Audit;
 use super::bounds::{RECORD_AGAIN, STARTED_AHEAD_WAIT};
 use super::credit::CreditLine;
-use super::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::fair::BlockedKinds;
 use crate::id::{Generation, HandlerName, JobId, NodeId};

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use super::nudge::{Notice, Nudge};
+use super::notice::Notice;
+use crate::nudge::Nudge;
 use super::roles::Roles;
 use crate::handlers::HandlerSet;
 use crate::id::NodeId;

@@ -12,7 +12,7 @@ pub mod idle;
 mod inserts;
 pub mod lease;
 pub mod member_handlers;
-pub mod nudge;
+pub mod notice;
 pub mod outcomes;
 pub mod placement;
 pub mod polling;

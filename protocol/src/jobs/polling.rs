@@ -32,7 +32,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::wakes::WakeLimiter;
 use super::bounds::ANNOUNCE_EVERY;
-use super::nudge::{Notice, Nudge};
+use super::notice::Notice;
+use crate::nudge::Nudge;
 use super::roles::Roles;
 use crate::backoff::backoff;
 use crate::id::NodeId;

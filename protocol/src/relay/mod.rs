@@ -230,8 +230,8 @@ impl Machine for StoreRoute {
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Hint(to, hint) => self.hint(to, hint),
-            Input::Body(to, DatagramBody::Nudge { priority, due_in_ms }) => {
-                self.hint(Some(to), Hint::Nudge(priority, due_in_ms));
+            Input::Body(to, DatagramBody::Nudge(nudge)) => {
+                self.hint(Some(to), Hint::Nudge(nudge));
             }
             Input::Body(to, DatagramBody::Cancelled) if self.is_listening => {
                 self.hint(Some(to), Hint::Cancelled);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::bounds::FINISHED_IDS_MAX;
 use crate::hint::Hint;
 use crate::id::NodeId;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::store::nodes::relay::SendHints;
 use crate::time::Instant;
 
@@ -81,12 +81,12 @@ impl Notifier {
 fn merge(queued: &mut Hint, new: &Hint) -> bool {
     // Merge only nudges of the same kind, because a receiver treats `Nudge::WAKE`, nudges for due
     // jobs and nudges for future jobs differently.
-    let kind = |priority: i16, ms: u32| (Nudge::of_peer(priority, ms) == Nudge::WAKE, ms == 0);
+    let kind = |nudge: Nudge| (nudge == Nudge::WAKE, nudge.due_in.is_zero());
     match (queued, new) {
-        (Hint::Nudge(priority, ms), &Hint::Nudge(other, other_ms)) => {
-            let is_alike = kind(*priority, *ms) == kind(other, other_ms);
+        (Hint::Nudge(nudge), &Hint::Nudge(other)) => {
+            let is_alike = kind(*nudge) == kind(other);
             if is_alike {
-                (*priority, *ms) = (other.max(*priority), other_ms.min(*ms));
+                *nudge = nudge.and(other);
             }
             is_alike
         }

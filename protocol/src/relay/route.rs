@@ -13,7 +13,7 @@ pub fn is_relayed(links: &Links, node: &NodeId, body: &DatagramBody) -> bool {
         DatagramBody::SurplusHint { .. } | DatagramBody::Finished { .. } => false,
         // Relay a nudge only to a node that is known to be live, because a job's affinity can name
         // a node that is gone.
-        DatagramBody::Nudge { .. } => links.is_unlinked(node),
+        DatagramBody::Nudge(_) => links.is_unlinked(node),
         _ => true,
     }
 }
@@ -21,7 +21,7 @@ pub fn is_relayed(links: &Links, node: &NodeId, body: &DatagramBody) -> bool {
 /// Returns the datagram that has the same effect as `hint`.
 pub fn as_body(hint: Hint) -> Option<DatagramBody> {
     match hint {
-        Hint::Nudge(priority, due_in_ms) => Some(DatagramBody::Nudge { priority, due_in_ms }),
+        Hint::Nudge(nudge) => Some(DatagramBody::Nudge(nudge)),
         Hint::Cancelled => Some(DatagramBody::Cancelled),
         Hint::Finished(jobs) => Some(DatagramBody::Finished { jobs }),
         Hint::Watch(_) | Hint::Parcels => None,

@@ -20,6 +20,7 @@ use crate::bounds::{
 use crate::id::{Generation, JobId, KeyId, NodeId};
 use crate::links::LinkReport;
 use crate::load::LoadReport;
+use crate::nudge::Nudge;
 use crate::member::Member;
 use crate::survey::Survey;
 use crate::wire::codec::{self, DecodeError};
@@ -109,12 +110,7 @@ pub enum DatagramBody {
     /// Announces that the sender is leaving the mesh. Its record is among the updates.
     Leave,
     /// The store has jobs for the receiver.
-    Nudge {
-        /// The highest priority of these jobs.
-        priority: i16,
-        /// Time until the first of them is due, in milliseconds; rounded up.
-        due_in_ms: u32,
-    },
+    Nudge(Nudge),
     /// The sender had no jobs at the receiver's last steal request, but has some now.
     SurplusHint {
         /// The number of jobs that can be stolen.
@@ -134,6 +130,10 @@ pub enum DatagramBody {
     Survey(Survey),
     /// A report about the link to the receiver. Older nodes drop it.
     Unlinked(LinkReport),
+}
+
+impl From<Nudge> for DatagramBody {
+ fn from(nudge: Nudge) -> Self { Self::Nudge(nudge.rounded()) }
 }
 
 /// The reason why an incoming datagram was rejected.

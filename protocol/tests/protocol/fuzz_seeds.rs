@@ -69,7 +69,7 @@ fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
             ),
             ("ack_relay", DatagramBody::AckRelay { seq: 7, target: sender() }),
             ("updates", DatagramBody::Updates),
-            ("nudge", DatagramBody::Nudge { priority: -1, due_in_ms: 70_000 }),
+            ("nudge", DatagramBody::Nudge((-1, 70_000).into())),
         ];
         return bodies
             .map(|(name, body)| {

@@ -132,7 +132,7 @@ fn body() -> impl Strategy<Value = DatagramBody> {
         Just(DatagramBody::Leave),
         Just(DatagramBody::Updates),
         (any::<i16>(), small())
-            .prop_map(|(priority, due_in_ms)| DatagramBody::Nudge { priority, due_in_ms }),
+            .prop_map(|encoded| DatagramBody::Nudge(encoded.into())),
         small().prop_map(|stealable| DatagramBody::SurplusHint { stealable }),
         prop::collection::vec(job_id(), 0..=FINISHED_IDS_MAX)
             .prop_map(|jobs| DatagramBody::Finished { jobs }),

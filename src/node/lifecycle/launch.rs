@@ -28,7 +28,7 @@ use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::jobs::lease::LeaseHolder;
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::jobs::retention::Pruner;

@@ -54,7 +54,7 @@ pub fn bodies(to: &NodeId) -> Vec<DatagramBody> {
         DatagramBody::PingReq { seq: 7, target: sender("c").node, addr: member("c").gossip },
         DatagramBody::AckRelay { seq: 7, target: sender("c") },
         DatagramBody::Leave,
-        DatagramBody::Nudge { priority: 1, due_in_ms: 0 },
+        DatagramBody::Nudge((1, 0).into()),
         DatagramBody::SurplusHint { stealable: 9 },
         DatagramBody::Finished { jobs: vec![JobId::from_bytes([1; 16])] },
         DatagramBody::Cancelled,

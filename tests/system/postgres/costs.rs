@@ -8,7 +8,8 @@ use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
-use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::actors::turns::{CloseOutcome, CloseTurn};
 use meshwork_protocol::store::bounds::PRUNE_MAX;

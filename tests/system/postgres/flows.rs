@@ -10,7 +10,7 @@ use futures_util::future::{join, join_all};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Terms};
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, ReadMailbox};
 use meshwork_protocol::store::flows::runs::{Continue, Continued, Rewind, Rewound};

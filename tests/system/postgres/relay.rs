@@ -14,7 +14,7 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{PostgresOptions, PostgresStore};
 use meshwork_protocol::hint::{Hint, client_name};
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::nodes::relay::SendHints;
 use meshwork_test_support::postgres::{PoolMode, Pooler};
 use meshwork_test_support::stores::SERVER;

@@ -8,7 +8,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::{self, PostgresOptions};
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::{Due, JobSpec, JobState};
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};

@@ -8,7 +8,8 @@ use actix_rt::time::Instant;
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
-use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use tokio::sync::mpsc;
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, sleep_until};
 use meshwork_protocol::backoff::backoff;
-use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::{StoreError, StoreResult};
 use tokio::time::timeout_at;
 use tokio_postgres::Error;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, Owner};
-use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::store::jobs::claims::ClaimRotation;
 use meshwork_protocol::store::limits::gates::Rules;
 use meshwork_protocol::store::{CrashRule, HandlerQueue, StoreError, StoreTime};

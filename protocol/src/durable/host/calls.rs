@@ -13,7 +13,7 @@ use crate::durable::bounds::{PEER_BACKOFF, REPEATS_SUSPECTED_FOR, VERDICTS_MAX};
 use crate::durable::frame::{HostFrame, Reply, WireMessage};
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::jobs::placement::check_job;
 use crate::queue::HandlerQueue;
 use crate::store::actors::state::StateKey;

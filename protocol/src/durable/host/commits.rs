@@ -18,7 +18,7 @@ use crate::durable::turn::{MessageFailure, TurnEffects, TurnOutcome};
 use crate::id::NodeId;
 use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit, fired_origin};
 use crate::jobs::executor::replace_text;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::store::actors::turns::{CloseOutcome, CloseTurn};
 use crate::store::flows::signals::UNREAD_SIGNALS_MAX;
 use crate::store::{AttemptDetails, FinishedAttempt, NewJob, StoreResult};

@@ -8,7 +8,7 @@ use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::host_event::HostEvent;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::sorted::SortedMap;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{CloseOutcome, CloseTurns, OpenTurns, OpenedTurn};

@@ -15,7 +15,7 @@ use crate::durable::bounds::TURN_MESSAGES_MAX;
 use crate::durable::turn::{TurnOutcome, TurnTask};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
 use crate::jobs::bounds::{EXCLUSIVE_RUN_MAX, EXCLUSIVE_RUNS_TOTAL_MAX};
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::{NextWork, OpenTurn, OpenedTurn};
 use crate::store::bounds::BATCH_UNITS_MAX;

@@ -58,7 +58,8 @@ use crate::jobs::audit::Audit;
 use crate::jobs::bounds::{AFFINITY_WAIT, DEQUE_CAPACITY_MAX, OFFER_EXPIRY};
 use crate::jobs::credit::ExecutorPace;
 use crate::jobs::executor::{self, CompletionBatch};
-use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::notice::Notice;
+use crate::nudge::Nudge;
 use crate::jobs::placement::{JobPlacement, KnownHandlers};
 use crate::jobs::polling::{ClaimPoller, ClaimTrigger, PollConfig};
 use crate::jobs::roles::{PeerProfile, Roles};
@@ -433,7 +434,7 @@ impl Dispatcher {
             self.nudge_host(nudge);
         } else if self.nudges.cause(now, &node, nudge) {
             self.schedule_fallback_claim(now, &node, nudge);
-            self.effects.push_back(Effect::Send(node, nudge.to_peer()));
+            self.effects.push_back(Effect::Send(node, nudge.into()));
         }
     }
 
@@ -618,7 +619,7 @@ impl Machine for Dispatcher {
             self.effects.push_back(Effect::Retake { offer, request });
         }
         for (node, nudge) in self.nudges.handle_timeout(now) {
-            self.effects.push_back(Effect::Send(node, nudge.to_peer()));
+            self.effects.push_back(Effect::Send(node, nudge.into()));
         }
         self.query_handlers(now);
         if self.hint_keyed_at.take_if(|at| *at <= now).is_some() {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::id::NodeId;
 use crate::jobs::bounds::NUDGE_PAUSE;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 

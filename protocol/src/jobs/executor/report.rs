@@ -7,7 +7,7 @@ use crate::fair::BlockedKinds;
 use crate::id::{Generation, JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::credit::ExecutorPace;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::store::jobs::attempts::AttemptDetails;
 use crate::store::{Finish, FinishedAttempt};
 

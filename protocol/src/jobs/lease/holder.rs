@@ -17,7 +17,7 @@ use crate::bounds::LEASE_EXPIRY_DELAY;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::jobs::audit::Audit;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::links::{LinkObservation, LinkReport, Links};
 use crate::machine::Machine;
 use crate::member::MemberState;

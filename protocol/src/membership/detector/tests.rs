@@ -701,7 +701,7 @@ fn load_reports_are_forwarded_until_stale() {
     let peers: Vec<Member> = (0..3).map(|i| member(&format!("m{i}"), 10 + i)).collect();
     let mut detector = detector(&peers);
     detector.handle(ms(0), Input::Load(Load { version: 9, ..Load::default() }));
-    let mut news = from(&peers[0], DatagramBody::Nudge { priority: 0, due_in_ms: 0 });
+    let mut news = from(&peers[0], DatagramBody::Nudge((0, 0).into()));
     news.loads = ["m0", "m1", "nobody"]
         .map(|name| LoadReport {
             node: id(name),
@@ -758,7 +758,7 @@ fn any_body() -> impl Strategy<Value = DatagramBody> {
         },
         5 => DatagramBody::Leave,
         6 => DatagramBody::SurplusHint { stealable: seq },
-        _ => DatagramBody::Nudge { priority: 0, due_in_ms: 0 },
+        _ => DatagramBody::Nudge((0, 0).into()),
     })
 }
 

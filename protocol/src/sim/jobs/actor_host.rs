@@ -8,7 +8,7 @@ use super::ledger::{Ledger, Version};
 use super::{JobKind, Jobs, Message, NodePart, Output, Refused, SimStoreCall, ToActors, ToDeque};
 use crate::durable::host::{Effect, Event, Input};
 use crate::durable::{Host, HostConfig, HostFrame, Reply};
-use crate::jobs::nudge::Notice;
+use crate::jobs::notice::Notice;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::{deque, lease, outcomes, steal};
 use crate::machine::Machine;

@@ -71,7 +71,7 @@ impl Jobs {
                     self.post(NodePart::Leases, Message::Deque(nudged));
                 }
                 Effect::Nudge(node, nudge) => {
-                    self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
+                    self.outputs.push_back(Output::Hint(node, nudge.into()));
                 }
                 Effect::Links(links) => {
                     self.outcomes.set_watching(!links.is_complete());

@@ -11,7 +11,7 @@ use crate::job::JobSpec;
 use crate::jobs::audit::Audit;
 use crate::jobs::deque::{self, InsertBatch};
 use crate::jobs::executor::{self, FinishReceipt, Serial};
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::jobs::{lease, outcomes, steal};
 use crate::links::LinkObservation;
 use crate::load::Load;
@@ -364,9 +364,8 @@ impl SimStoreCall {
 /// Converts a hint datagram into a message for a part. Returns `None` for membership datagrams.
 pub(in crate::sim) fn of_datagram(datagram: &Datagram) -> Option<Message> {
     Some(match &datagram.body {
-        DatagramBody::Nudge { priority, due_in_ms } => {
-            let nudge = Nudge::of_peer(*priority, *due_in_ms);
-            Message::Deque(ToDeque::Input(deque::Input::Nudged(nudge)))
+        DatagramBody::Nudge(nudge) => {
+            Message::Deque(ToDeque::Input(deque::Input::Nudged(*nudge)))
         }
         DatagramBody::SurplusHint { stealable } => {
             let (from, stealable) = (datagram.from.node.clone(), *stealable);

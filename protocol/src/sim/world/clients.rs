@@ -9,7 +9,8 @@ use crate::flow::notes::rewind_point;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, Terms};
 use crate::jobs::deque::{self, PendingInserts};
-use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::notice::Notice;
+use crate::nudge::Nudge;
 use crate::jobs::outcomes::{AwaitReply, Input, WaiterId};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{

@@ -3,7 +3,8 @@
 use super::{Swap, World};
 use crate::id::JobId;
 use crate::jobs::deque::PendingInserts;
-use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::notice::Notice;
+use crate::nudge::Nudge;
 use crate::schedule::messages::{Input, ScheduleCall};
 use crate::schedule::{ScheduleDefinition, ScheduleRecord, record};
 use crate::sim::host::HostIx;

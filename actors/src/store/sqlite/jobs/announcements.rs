@@ -6,7 +6,8 @@
 //! [`ANNOUNCE_EVERY`](meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY). Unlike a claim, that read
 //! takes no write lock.
 
-use meshwork_protocol::jobs::nudge::{Notice, Nudge};
+use meshwork_protocol::jobs::notice::Notice;
+use meshwork_protocol::nudge::Nudge;
 
 use crate::store::sqlite::columns::unsigned;
 use crate::store::sqlite::connection::Connection;

@@ -21,7 +21,7 @@ use crate::id::{NodeId, Owner};
 use crate::job::{ClaimedJob, Permit};
 use crate::jobs::bounds::DEQUE_CAPACITY_MAX;
 use crate::jobs::executor;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::jobs::polling::{ClaimTrigger, Fill};
 use crate::obstacle::ExcludedJobs;
 use crate::queue::HandlerQueue;

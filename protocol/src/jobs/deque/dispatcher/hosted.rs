@@ -7,7 +7,8 @@ use super::{Dispatcher, Effect, Input, InsertPlan};
 use crate::id::{HandlerName, Tenant};
 use crate::jobs::executor::ExecutorReport;
 use crate::jobs::host_event::{HostEvent, MeshView};
-use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::notice::Notice;
+use crate::nudge::Nudge;
 use crate::sorted::{SortedMap, SortedSet};
 
 impl Dispatcher {

@@ -7,7 +7,7 @@ use super::{Dispatcher, InsertPlan};
 use crate::id::{FencingToken, Generation, NodeId, Tenant};
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
 use crate::jobs::deque::order::DequeEntry;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::jobs::placement::EnqueueRefusal;
 use crate::obstacle::Obstacle;
 use crate::sorted::SortedMap;

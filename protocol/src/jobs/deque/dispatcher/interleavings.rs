@@ -19,7 +19,8 @@ use crate::jobs::deque::permits;
 use crate::jobs::executor::{
     self, Assignment, CompletionBatch, DepartedJob, ExecutorReport, Serial,
 };
-use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::notice::Notice;
+use crate::nudge::Nudge;
 use crate::jobs::polling::PollConfig;
 use crate::jobs::roles::PeerProfile;
 use crate::machine::Machine;

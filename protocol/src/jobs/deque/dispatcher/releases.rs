@@ -9,7 +9,7 @@ use crate::job::{ClaimedJob, JobSpec};
 use crate::jobs::deque::chunk_buffer::ChunkBuffer;
 use crate::jobs::deque::order::{Deque, DequeEntry};
 use crate::jobs::deque::permits;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::jobs::quarantine;
 use crate::obstacle::{Exclusion, Obstacle};
 use crate::sorted::{OrderBy, SortedMap};

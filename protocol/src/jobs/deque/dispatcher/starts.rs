@@ -5,7 +5,7 @@ use crate::job::{ClaimedJob, JobSpec, Permit};
 use crate::jobs::bounds::WORK_AHEAD;
 use crate::jobs::deque::order::DequeEntry;
 use crate::jobs::executor::{self, Assignment, CompletionBatch, DepartedJob, ExecutorReport};
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::time::Instant;
 
 impl Dispatcher {

@@ -133,7 +133,7 @@ fn describe(effect: &Effect) -> String {
         Effect::Send(to, DatagramBody::SurplusHint { stealable }) => {
             format!("hint {to} {stealable}")
         }
-        Effect::Send(_, body) if *body == Nudge::WAKE.to_peer() => "wake".into(),
+        Effect::Send(_, body) if *body == Nudge::WAKE.into() => "wake".into(),
         Effect::Send(to, _) => format!("nudge {to}"),
         other => format!("{other:?}"),
     }
@@ -203,7 +203,7 @@ fn runs(effects: &[Effect]) -> Vec<u64> {
 }
 
 fn nudge(to: &str) -> Effect {
-    Effect::Send(node(to), Nudge::now(0).to_peer())
+    Effect::Send(node(to), Nudge::now(0).into())
 }
 
 fn offered(plan: &OfferPlan) -> Vec<u64> {
@@ -302,7 +302,7 @@ fn insert_nudges_each_peer_that_owns_some_of_its_jobs_only_once() {
     inserted(&mut it, at_ms(7), plans, outcomes);
     let mut found = effects(&mut it);
     let nudges: Vec<_> = found.drain(1..4).collect();
-    let later = Nudge { priority: 0, due_in: Duration::from_secs(8) }.to_peer();
+    let later = Nudge { priority: 0, due_in: Duration::from_secs(8) }.into();
     assert_eq!(nudges, [nudge("b"), nudge("c"), Effect::Send(node("d"), later)]);
     assert_eq!(found.iter().map(describe).collect::<Vec<_>>(), ["run 1", "claim 1"]);
     assert_eq!((it.reserved(), it.queued(), it.budget.credits()), (0, 0, 0));
@@ -547,7 +547,7 @@ fn closed_node_forwards_a_nudge_for_a_job_but_not_a_general_wake_up() {
     it.handle(at_ms(0), Input::Nudged(Nudge::WAKE));
     assert_eq!(effects(&mut it), []);
     it.handle(at_ms(0), Input::Nudged(Nudge::now(0)));
-    assert_eq!(effects(&mut it), [Effect::Send(node("b"), Nudge::WAKE.to_peer())]);
+    assert_eq!(effects(&mut it), [Effect::Send(node("b"), Nudge::WAKE.into())]);
 }
 
 #[test]
@@ -688,7 +688,7 @@ fn jobs_that_no_node_can_run_trigger_only_one_query_for_unserved_handlers() {
     it.handle_timeout(at_ms(2_501));
     assert_eq!(effects(&mut it), [Effect::ReadHandlers(set.digest())]);
     it.handle(at_ms(2_502), Input::Handlers(set.digest(), Some(set)));
-    let looks = Effect::Send(node("b"), Nudge::WAKE.to_peer());
+    let looks = Effect::Send(node("b"), Nudge::WAKE.into());
     assert_eq!(effects(&mut it), [looks], "for what came while nobody was known to run it");
     it.handle_timeout(at_ms(2_504));
     let plans = planned(&mut it, 0, &[archive(5)]);
@@ -726,7 +726,7 @@ fn nudge_for_a_delayed_job_carries_its_due_time() {
     let plans = planned(&mut it, 1_000, &[due_at(1, 1_200), due_at(2, 1_050), to_b]);
     inserted(&mut it, at_ms(0), plans, [Inserted::Unclaimed; 3]);
     let after = |ms| Nudge { priority: 0, due_in: Duration::from_millis(ms) };
-    assert_eq!(effects(&mut it), [Effect::Send(node("b"), after(400).to_peer())]);
+    assert_eq!(effects(&mut it), [Effect::Send(node("b"), after(400).into())]);
     it.handle_timeout(at_ms(49));
     assert_eq!((trace(&mut it).len(), it.poll_timeout()), (0, Some(at_ms(50))));
     it.handle_timeout(at_ms(50));

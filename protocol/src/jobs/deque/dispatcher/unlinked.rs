@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::{Dispatcher, Effect};
 use crate::id::NodeId;
 use crate::job::JobSpec;
-use crate::jobs::nudge::Nudge;
+use crate::nudge::Nudge;
 use crate::time::Instant;
 
 /// The amount of work that a node queues if it has unlinked peers, which cannot steal from it. A
@@ -93,6 +93,6 @@ impl Dispatcher {
         let group = self.roles.group();
         let others = self.unlinked.iter().filter(|node| group.binary_search(node).is_err());
         let peers = group.iter().chain(others);
-        self.effects.extend(peers.map(|node| Effect::Send(node.clone(), nudge.to_peer())));
+        self.effects.extend(peers.map(|node| Effect::Send(node.clone(), nudge.into())));
     }
 }

@@ -86,7 +86,7 @@ fn node_stops_leaving_a_permit_to_a_peer_that_does_not_use_it_despite_nudges() {
     for check in 1..=RIVAL_CHECKS {
         let rivals = [(lane.clone(), Rival { priority: 5, seq: 1 })].into();
         it.handle(now, Input::Claimed(Some(Claimed { rivals, ..Claimed::default() })));
-        assert_eq!(effects(&mut it)[0], Effect::Send(node("b"), Nudge::now(5).to_peer()));
+        assert_eq!(effects(&mut it)[0], Effect::Send(node("b"), Nudge::now(5).into()));
         now = now + RIVAL_CHECK;
         it.handle_timeout(now);
         let overtaken = (check == RIVAL_CHECKS).then(|| lane.clone());

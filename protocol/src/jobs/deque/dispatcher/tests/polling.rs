@@ -111,7 +111,7 @@ impl Node {
                 }
                 Effect::Send(to, body) => {
                     assert!(to.as_str().starts_with("worker"));
-                    assert_eq!(body, Nudge::WAKE.to_peer());
+                    assert_eq!(body, Nudge::WAKE.into());
                     self.seen.wakes.push(self.now_ms);
                 }
                 Effect::FindWork { space } => {
