@@ -49,7 +49,10 @@ impl Hint {
 impl fmt::Display for Hint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, jobs) = match self {
-            Self::Nudge(nudge) => { let (priority, due_in_ms) = <(i16, u32)>::from(*nudge); return write!(f, "nudge {priority} {due_in_ms}"); }
+            Self::Nudge(nudge) => {
+                let (priority, due_in_ms) = <(i16, u32)>::from(*nudge);
+                return write!(f, "nudge {priority} {due_in_ms}");
+            }
             Self::Cancelled => return f.write_str("cancelled"),
             Self::Parcels => return f.write_str("parcels"),
             Self::Watch(jobs) => ("watch", jobs),

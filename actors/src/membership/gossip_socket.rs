@@ -158,9 +158,7 @@ impl GossipSocket {
 
     fn route(&self, from: SocketAddr, datagram: Datagram) {
         let sent = match datagram.body {
-            DatagramBody::Nudge(nudge) => {
-                self.recipients.nudged.try_send(Nudged(nudge)).is_ok()
-            }
+            DatagramBody::Nudge(nudge) => self.recipients.nudged.try_send(Nudged(nudge)).is_ok(),
             DatagramBody::SurplusHint { stealable } => {
                 let hint = SurplusHinted { from: datagram.from.node, stealable };
                 self.recipients.hinted.try_send(hint).is_ok()

@@ -10,13 +10,13 @@ use std::time::Duration;
 use actix::prelude::*;
 use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
-use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::links::{LinkObservation, Links};
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::membership::{
     ChangedRecords, MembershipEvent, MembershipSnapshot, ProbeVerdict, ReceivedGossip,
 };
+use meshwork_protocol::nudge::Nudge;
 use meshwork_protocol::survey::Survey;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;

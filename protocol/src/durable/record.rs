@@ -126,7 +126,7 @@ impl Timers {
         self.0.values().any(|timer| ids.contains(&timer.message()))
     }
 
-    /// Keeps the timers whose jobs the store [has listed](crate::store::actors::turns::Opened::timers).
+    /// Keeps the timers whose jobs the store [has listed](crate::store::actors::turns::OpenedTurn::timers).
     pub fn keep_live(&mut self, jobs: &[JobId]) {
         if jobs.len() < LISTED_TIMERS_MAX {
             let live: SortedSet<_> =

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::notice::Notice;
-use crate::nudge::Nudge;
 use super::roles::Roles;
 use crate::handlers::HandlerSet;
 use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
+use crate::nudge::Nudge;
 use crate::peers::Peers;
 use crate::router::Router;
 use crate::sorted::SortedMap;

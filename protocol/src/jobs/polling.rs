@@ -33,11 +33,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::wakes::WakeLimiter;
 use super::bounds::ANNOUNCE_EVERY;
 use super::notice::Notice;
-use crate::nudge::Nudge;
 use super::roles::Roles;
 use crate::backoff::backoff;
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Permit};
+use crate::nudge::Nudge;
 use crate::store::Upcoming;
 use crate::time::Instant;
 

@@ -130,7 +130,14 @@ fn hints_of_the_same_kind_merge_into_one_that_survives_encoding_as_text() {
     }
     let sent = it.take(at_ms(0)).unwrap().hints;
     let parsed: Vec<_> = sent.iter().filter_map(|it| Hint::parse(&it.1.to_string())).collect();
-    assert_eq!(parsed[..3], [Hint::Nudge((3, 0).into()), Hint::Nudge((i16::MIN, 0).into()), Hint::Nudge((2, 50).into())]);
+    assert_eq!(
+        parsed[..3],
+        [
+            Hint::Nudge((3, 0).into()),
+            Hint::Nudge((i16::MIN, 0).into()),
+            Hint::Nudge((2, 50).into())
+        ]
+    );
     assert_eq!(parsed[3..], [Hint::Cancelled, Hint::Finished(jobs)]);
     for invalid in ["", "nudge 1", "nudge 1 -1", "watch", "finished x", "ping"] {
         assert_eq!(Hint::parse(invalid), None, "{invalid}");

@@ -20,8 +20,8 @@ use crate::bounds::{
 use crate::id::{Generation, JobId, KeyId, NodeId};
 use crate::links::LinkReport;
 use crate::load::LoadReport;
-use crate::nudge::Nudge;
 use crate::member::Member;
+use crate::nudge::Nudge;
 use crate::survey::Survey;
 use crate::wire::codec::{self, DecodeError};
 use crate::wire::version::{VersionGap, WireVersion};
@@ -133,7 +133,9 @@ pub enum DatagramBody {
 }
 
 impl From<Nudge> for DatagramBody {
- fn from(nudge: Nudge) -> Self { Self::Nudge(nudge.rounded()) }
+    fn from(nudge: Nudge) -> Self {
+        Self::Nudge(nudge.rounded())
+    }
 }
 
 /// The reason why an incoming datagram was rejected.

@@ -131,8 +131,7 @@ fn body() -> impl Strategy<Value = DatagramBody> {
         (small(), sender()).prop_map(|(seq, target)| DatagramBody::AckRelay { seq, target }),
         Just(DatagramBody::Leave),
         Just(DatagramBody::Updates),
-        (any::<i16>(), small())
-            .prop_map(|encoded| DatagramBody::Nudge(encoded.into())),
+        (any::<i16>(), small()).prop_map(|encoded| DatagramBody::Nudge(encoded.into())),
         small().prop_map(|stealable| DatagramBody::SurplusHint { stealable }),
         prop::collection::vec(job_id(), 0..=FINISHED_IDS_MAX)
             .prop_map(|jobs| DatagramBody::Finished { jobs }),

@@ -67,11 +67,11 @@ impl Mesh {
     ///
     /// This also resumes a [halted](crate::JobSummary::is_halted) flow, which keeps its attempt count.
     ///
-    /// The job waits again for its unfinished [prerequisites](Enqueue::after). Jobs that were
+    /// The job waits again for its unfinished [prerequisites](crate::Enqueue::after). Jobs that were
     /// cancelled because of it stay cancelled until they are retried too.
     ///
     /// Returns `false` if the job is in another state or is not in the store. It also returns
-    /// `false` if another job has taken its [unique key](Enqueue::unique), or if a prerequisite
+    /// `false` if another job has taken its [unique key](crate::Enqueue::unique), or if a prerequisite
     /// that must succeed is dead, cancelled or missing. The same holds if the job would have to
     /// wait for a prerequisite, and would meanwhile block newer jobs with the same serial key.
     ///

@@ -116,7 +116,7 @@ pub enum Effect {
     Cancel(u64),
     /// Drop the task with this number. It needs no answer.
     Abort(u64),
-    /// Try to decode an actor's record, and send the answer to `peer` as a [`Frame::Inspected`].
+    /// Try to decode an actor's record, and send the answer to `peer` as a [`HostFrame::Inspected`].
     Inspect {
         /// The node that asks.
         peer: NodeId,

@@ -11,11 +11,11 @@ use crate::job::JobSpec;
 use crate::jobs::audit::Audit;
 use crate::jobs::deque::{self, InsertBatch};
 use crate::jobs::executor::{self, FinishReceipt, Serial};
-use crate::nudge::Nudge;
 use crate::jobs::{lease, outcomes, steal};
 use crate::links::LinkObservation;
 use crate::load::Load;
 use crate::membership::MembershipEvent;
+use crate::nudge::Nudge;
 use crate::schedule;
 use crate::store::actors::turns::CloseTurn;
 use crate::store::flows::resume::{FlowEventTimes, ReadEvents};
@@ -364,9 +364,7 @@ impl SimStoreCall {
 /// Converts a hint datagram into a message for a part. Returns `None` for membership datagrams.
 pub(in crate::sim) fn of_datagram(datagram: &Datagram) -> Option<Message> {
     Some(match &datagram.body {
-        DatagramBody::Nudge(nudge) => {
-            Message::Deque(ToDeque::Input(deque::Input::Nudged(*nudge)))
-        }
+        DatagramBody::Nudge(nudge) => Message::Deque(ToDeque::Input(deque::Input::Nudged(*nudge))),
         DatagramBody::SurplusHint { stealable } => {
             let (from, stealable) = (datagram.from.node.clone(), *stealable);
             Message::Stealer(ToStealer::Input(steal::Input::Hint { from, stealable }))

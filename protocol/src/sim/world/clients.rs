@@ -10,8 +10,8 @@ use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, Terms};
 use crate::jobs::deque::{self, PendingInserts};
 use crate::jobs::notice::Notice;
-use crate::nudge::Nudge;
 use crate::jobs::outcomes::{AwaitReply, Input, WaiterId};
+use crate::nudge::Nudge;
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{
     LedgerMessage, LedgerOp, Message, NodePart, Refused, SimStoreCall, ToActors, ToDeque,

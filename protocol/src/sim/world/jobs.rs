@@ -9,8 +9,8 @@ use crate::jobs::credit::STARTED_AHEAD_WAIT_MAX;
 use crate::jobs::deque::ServiceChange;
 use crate::jobs::lease;
 use crate::jobs::notice::Notice;
-use crate::nudge::Nudge;
 use crate::jobs::quarantine::QuarantineChange;
+use crate::nudge::Nudge;
 use crate::relay::route::is_relayed;
 use crate::sim::host::{HostExit, HostIx};
 use crate::sim::jobs::{

@@ -107,7 +107,7 @@ pub enum Continued {
 
 /// Discards a step and all that were stored after it, and makes the flow due at once in a new run.
 ///
-/// A dead or cancelled flow is requeued as by a [`Replay`](crate::store::Replay). An unfinished
+/// A dead or cancelled flow is requeued as by a [`Replay`](crate::store::RetryJobs). An unfinished
 /// flow loses its unstarted claim and its error, and its counts of attempts, crashes and lease
 /// expiries are reset. The flow keeps its arguments and version.
 ///

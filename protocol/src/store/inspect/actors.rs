@@ -89,7 +89,7 @@ impl ReadActors {
 pub struct ActorRow {
     /// The committed state.
     pub state: State,
-    /// The same timers as [`Opened::timers`](crate::store::actors::turns::Opened::timers).
+    /// The same timers as [`Opened::timers`](crate::store::actors::turns::OpenedTurn::timers).
     pub timers: Vec<TimerRow>,
     /// The number of unfinished jobs with the actor's serial key.
     pub messages: usize,
@@ -114,6 +114,6 @@ pub struct TimerRow {
     pub job: JobId,
     /// The job's handler.
     pub handler: HandlerName,
-    /// The timer's [due time](crate::store::actors::turns::Timer::due), converted to the wall clock.
+    /// The timer's [due time](crate::store::actors::turns::StoredTimer::due), converted to the wall clock.
     pub due_ms: u64,
 }

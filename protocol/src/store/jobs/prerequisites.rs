@@ -6,7 +6,7 @@
 //! job is cancelled, and this can cascade to its own dependants.
 //!
 //! A dependant does not wait again when a finished prerequisite is
-//! [manually retried](crate::store::Replay), unless the dependant is retried too. A job that is not in the
+//! [manually retried](crate::store::RetryJobs), unless the dependant is retried too. A job that is not in the
 //! store counts as finished without success.
 //!
 //! Invariant: jobs never wait for each other in a cycle. A job waits either for an older job, by the

@@ -204,7 +204,7 @@ UPDATE job_states SET tenant = (SELECT j.tenant FROM jobs j WHERE j.seq = job_st
 
 /// Adds the options in a job's `Terms`, such as its expiry, queue and prerequisites. Also adds the
 /// `cause` column, which distinguishes outcomes that share a state. It holds the number of a
-/// [`Cause`](meshwork_protocol::job::Cause), or 0.
+/// [`Cause`](meshwork_protocol::job::FinalCause), or 0.
 const VERSION_6: &str = "
 ALTER TABLE jobs ADD COLUMN at_most_once INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE jobs ADD COLUMN expires_at_ms INTEGER;

@@ -20,11 +20,11 @@ use crate::jobs::executor::{
     self, Assignment, CompletionBatch, DepartedJob, ExecutorReport, Serial,
 };
 use crate::jobs::notice::Notice;
-use crate::nudge::Nudge;
 use crate::jobs::polling::PollConfig;
 use crate::jobs::roles::PeerProfile;
 use crate::machine::Machine;
 use crate::membership::hash_ring::HashRing;
+use crate::nudge::Nudge;
 use crate::obstacle::{Exclusion, Obstacle};
 use crate::queue::HandlerQueue;
 use crate::store::jobs::affinity::{Claimed, Rival};
