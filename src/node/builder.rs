@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use actix_rt::System;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
-use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::runtime::overseer::StopReason;
 
 use crate::node::config::Config;

@@ -36,11 +36,11 @@ pub enum Input {
     Reload(Vec<ScheduleDefinition>),
     /// Starts a sweep (one pass over the due and edited schedules), unless one is in progress.
     Sweep,
-    /// The response to [`Call::Read`].
+    /// The response to [`ScheduleCall::Read`].
     Read(StoreResult<Schedules>),
-    /// The response to [`Call::Leases`].
+    /// The response to [`ScheduleCall::Leases`].
     Leases(StoreResult<Vec<LeaseRow>>),
-    /// The response to [`Call::Swap`].
+    /// The response to [`ScheduleCall::Swap`].
     Swapped(StoreResult<Swapped>),
 }
 

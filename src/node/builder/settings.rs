@@ -15,8 +15,6 @@ use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::version::WireVersion;
 
 use super::MeshBuilder;
-use crate::handler::asynchronous::JobHandler;
-use crate::handler::blocking::BlockingHandler;
 use crate::links::Links;
 #[cfg(feature = "settings")]
 use crate::node::config::sources::{self, SettingError};

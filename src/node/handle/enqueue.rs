@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use actix::prelude::*;
 use meshwork_actors::jobs::batch::{Batch, Tickets};
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::messages::{Await, AwaitWithin, OutcomeError};

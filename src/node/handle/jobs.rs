@@ -1,6 +1,5 @@
 //! The methods of [`Mesh`] that read, cancel and retry jobs, and pause their queues.
 
-use actix::prelude::*;
 use futures_util::Stream;
 use meshwork_actors::admin::QueueError;
 use meshwork_actors::jobs::enqueue::{Job, Ticket};

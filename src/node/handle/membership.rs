@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::prelude::*;
 use futures_util::Stream;
 use meshwork_actors::jobs::messages::PauseStealer;
 use meshwork_actors::membership::member_table::MemberTable;

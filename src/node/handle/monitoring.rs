@@ -1,6 +1,5 @@
 //! The methods of [`Mesh`] that report the node's load, metrics and health.
 
-use actix::prelude::*;
 use meshwork_actors::jobs::messages::ReadDepths;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;

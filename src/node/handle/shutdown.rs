@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use actix::prelude::*;
 use meshwork_actors::runtime::overseer::StopReason;
 
 use super::mesh::{Inner, Mesh};

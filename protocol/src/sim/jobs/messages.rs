@@ -15,7 +15,6 @@ use crate::jobs::{lease, outcomes, steal};
 use crate::links::LinkObservation;
 use crate::load::Load;
 use crate::membership::MembershipEvent;
-use crate::nudge::Nudge;
 use crate::schedule;
 use crate::store::actors::turns::CloseTurn;
 use crate::store::flows::resume::{FlowEventTimes, ReadEvents};

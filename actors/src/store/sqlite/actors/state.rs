@@ -4,7 +4,6 @@ use meshwork_protocol::store::actors::state::{State, StateKey};
 use rusqlite::OptionalExtension;
 
 use crate::store::sqlite::database::Tx;
-use crate::store::sqlite::operation::Operation;
 
 const READ: &str = "
     SELECT version, iif(version = ?3, NULL, record) FROM meshwork_states WHERE tenant = ?1 AND key = ?2";

@@ -17,7 +17,6 @@ use rusqlite::OptionalExtension;
 use super::lookup::state;
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
-use crate::store::sqlite::operation::Operation;
 
 const ANY: &str = sql!("
     SELECT 1 FROM job_states INDEXED BY meshwork_bursts WHERE burst IS NOT NULL AND state IN " UNFINISHED);

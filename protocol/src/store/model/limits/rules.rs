@@ -6,7 +6,7 @@ use crate::job::JobState;
 use crate::sorted::SortedMap;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::limits::gates::{GateRows, GatedJobs, Names};
+use crate::store::limits::gates::Names;
 use crate::store::limits::rules::{LimitScope, LimitStatus, ListLimits, SetLimit};
 use crate::store::model::tables::jobs::TableRow;
 use crate::store::model::{Apply, JobTable};
