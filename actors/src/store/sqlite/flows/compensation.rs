@@ -1,14 +1,21 @@
-//! Cancels the descendants of flows, and unblocks compensations in order.
-//! [`meshwork_protocol::store::flows::compensation`] has the rules.
+//! SQLite's rows for the rules of [compensation](meshwork_protocol::store::flows::compensation).
 
-use meshwork_protocol::id::JobId;
-use meshwork_protocol::sorted::SortedSet;
+use meshwork_protocol::id::{JobId, NodeId};
+use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::sorted::SortedMap;
+use meshwork_protocol::store::NewJob;
+use meshwork_protocol::store::clock::StoreTime;
+use meshwork_protocol::store::flows::compensation::{CompensationRows, Descendant, UndoWait};
 use rusqlite::{OptionalExtension, Row};
 
 use super::holds;
+use super::mailbox::{insert, remove_entry};
+use crate::request::json::JobJson;
 use crate::store::sqlite::columns::{name, number};
 use crate::store::sqlite::database::Tx;
+use crate::store::sqlite::jobs::lookup::state;
 use crate::store::sqlite::jobs::prerequisites::unblock;
+use crate::store::sqlite::operation::infallible;
 
 const CHILDREN: &str = "SELECT child, id FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND is_attached";
 const STORED_CHILDREN: &str = "
@@ -18,13 +25,11 @@ const CANCEL: &str = sql!("
     UPDATE job_states SET cancelled = 1, state = iif(state = " RUNNING ", state, " CANCELLED "),
         owner = iif(state = " RUNNING ", owner, NULL), finished_ms = iif(state = " RUNNING ", NULL, ?2),
         error = iif(state = " SCHEDULED ", NULL, error)
-    WHERE seq = ?1 AND finished_ms IS NULL RETURNING state = " RUNNING);
+    WHERE seq = ?1 AND finished_ms IS NULL RETURNING state");
 const IS_BUSY: &str = sql!("
     SELECT 1 FROM job_states WHERE seq = ?1 AND state = " RUNNING " UNION ALL
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
     SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL");
-/// Finds a row if a job is still unwinding. The second query also covers a job that has failed in
-/// the same request, and may not have enqueued its compensations yet.
 const IS_UNWINDING: &str = sql!("
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
     SELECT 1 FROM job_states s CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = s.seq
@@ -49,158 +54,163 @@ const ADD_UNDOER: &str = "
     INSERT OR IGNORE INTO meshwork_undoers (seq, tenant, serial_key) SELECT seq, tenant, serial_key FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND finished_ms IS NULL RETURNING seq";
 const REMOVE_UNDOER: &str = "DELETE FROM meshwork_undoers WHERE seq = ?1";
-
-/// An attached descendant: its seq, or `None` if it was deleted, and its id.
-pub(crate) type Descendant = (Option<i64>, JobId);
+const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";
+const DROP_COMPENSATIONS: &str =
+    "DELETE FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *'";
+/// Marks the pending compensations of flow `?1` as enqueued, and returns them. Each payload is a
+/// JSON array of the compensation's origin, its affinity and the text of its JSON form.
+const TAKE_COMPENSATIONS: &str = "
+    UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET ready_ms = ?2
+    WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
+const NOTE_DEAD_COMPENSATION: &str = "
+    INSERT OR IGNORE INTO meshwork_dead_undos (seq) SELECT ?1 FROM meshwork_undo_waits WHERE job = ?2 AND nth > 0";
 
 /// Reads a descendant from the columns `child` and `id` of a mailbox entry.
-pub(crate) fn member(row: &Row<'_>) -> rusqlite::Result<Descendant> {
+pub(crate) fn member(row: &Row<'_>) -> rusqlite::Result<Descendant<i64>> {
     Ok((row.get(0)?, name(row, 1, str::parse)?))
 }
 
-pub(crate) fn attached_children(tx: &Tx<'_>, parent: i64) -> rusqlite::Result<Vec<Descendant>> {
-    tx.connection.prepare_cached(CHILDREN)?.query_map([parent], member)?.collect()
-}
-
-/// Returns `children` and their attached descendants.
-pub(crate) fn members(
-    tx: &Tx<'_>,
-    mut children: Vec<Descendant>,
-) -> rusqlite::Result<SortedSet<Descendant>> {
-    let mut members = SortedSet::new();
-    while let Some(member) = children.pop() {
-        if let (true, Some(seq)) = (members.insert(member), member.0) {
-            children.extend(attached_children(tx, seq)?);
-        }
-    }
-    Ok(members)
-}
-
 /// Returns `true` if a descendant runs, or has compensations to enqueue or to wait for.
-pub(crate) fn is_busy(tx: &Tx<'_>, (seq, id): &Descendant) -> rusqlite::Result<bool> {
+pub(crate) fn is_busy(tx: &Tx<'_>, (seq, id): &Descendant<i64>) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(IS_BUSY)?.exists((seq, id.as_bytes()))
-}
-
-/// Makes a flow keep its hold until its descendants have finished unwinding. This is for a flow
-/// that is not being unwound itself.
-pub(crate) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<()> {
-    if !holds::has_hold(tx, flow)? {
-        return Ok(());
-    }
-    for (member, id) in members(tx, attached_children(tx, seq)?)? {
-        if tx.connection.prepare_cached(IS_UNWINDING)?.exists((member, id.as_bytes()))? {
-            tx.connection
-                .prepare_cached(AWAIT_DESCENDANT)?
-                .execute((flow.as_bytes(), id.as_bytes()))?;
-        }
-    }
-    Ok(())
-}
-
-/// Jobs that have been cancelled together. The lists are oldest first.
-#[derive(Default)]
-pub(crate) struct CancelledFamily {
-    members: SortedSet<Descendant>,
-    pub(crate) running: Vec<JobId>,
-    /// The members that the cancellation has finished. The caller has to settle them.
-    pub(crate) ended: Vec<i64>,
-}
-
-impl CancelledFamily {
-    /// Cancels `children` and their attached descendants.
-    pub(crate) fn cancel(
-        tx: &Tx<'_>,
-        children: Vec<Descendant>,
-        is_undone: bool,
-    ) -> rusqlite::Result<Self> {
-        let mut family = Self { members: members(tx, children)?, ..Self::default() };
-        let mut cancel = tx.connection.prepare_cached(CANCEL)?;
-        for (seq, id) in family.members.iter().filter_map(|&(seq, id)| Some((seq?, id))) {
-            if is_undone {
-                tx.connection.prepare_cached(MARK_UNDONE)?.execute([seq])?;
-            }
-            match cancel.query_row((seq, number(tx.now.unix_ms)), |row| row.get(0)).optional()? {
-                Some(true) => family.running.push(id),
-                Some(false) => {
-                    family.ended.push(seq);
-                    holds::follow(tx, seq)?;
-                }
-                None => {}
-            }
-        }
-        Ok(family)
-    }
-
-    /// Makes the unwinding of `flow` wait for those of its cancelled descendants that are still
-    /// running or unwinding.
-    pub(crate) fn add_waits(
-        &self,
-        tx: &Tx<'_>,
-        flow: JobId,
-        has_compensations: bool,
-    ) -> rusqlite::Result<()> {
-        if !has_compensations && !holds::has_hold(tx, flow)? {
-            return Ok(());
-        }
-        for member @ (_, id) in &self.members {
-            if is_busy(tx, member)? {
-                let wait = (flow.as_bytes(), id.as_bytes());
-                tx.connection.prepare_cached(AWAIT_DESCENDANT)?.execute(wait)?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Adds a compensation to the jobs that its unwinding flow waits for. The compensation is blocked
-/// unless it is the first of those jobs.
-pub(crate) fn queue_compensation(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqlite::Result<()> {
-    for sql in [BLOCK, AWAIT_COMPENSATION] {
-        tx.connection.prepare_cached(sql)?.execute((flow.as_bytes(), job.as_bytes()))?;
-    }
-    Ok(())
-}
-
-/// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
-/// releases its hold and advances the flows that wait for it.
-pub(crate) fn advance(tx: &Tx<'_>, seq: i64, job: JobId) -> rusqlite::Result<()> {
-    tx.connection.prepare_cached(REMOVE_UNDOER)?.execute([seq])?;
-    let (mut first, mut flows) =
-        (tx.connection.prepare_cached(FIRST_WAIT)?, SortedSet::from([job]));
-    while let Some(flow) = flows.pop_first() {
-        match first.query_row([flow.as_bytes()], |row| row.try_into()).optional()? {
-            Some((job, true)) => admit_undoer(tx, JobId::from_bytes(job))?,
-            Some((_, false)) => {}
-            None => {
-                holds::release(tx, flow)?;
-                let mut end = tx.connection.prepare_cached(END_WAITS)?;
-                for waiting in end.query_map([flow.as_bytes()], |row| row.get(0))? {
-                    flows.insert(JobId::from_bytes(waiting?));
-                }
-            }
-        }
-    }
-    Ok(())
 }
 
 pub(crate) fn is_undoer(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(IS_UNDOER)?.exists([seq])
 }
 
-/// Marks an unfinished job and its unfinished descendants as undoers: jobs that run as part of a
-/// compensation.
-pub(crate) fn admit_undoer(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<()> {
-    let (mut add, mut jobs) =
-        (tx.connection.prepare_cached(ADD_UNDOER)?, SortedSet::from([(None, job)]));
-    while let Some((_, job)) = jobs.pop_first() {
-        let Some(seq) = add.query_row([job.as_bytes()], |row| row.get(0)).optional()? else {
-            continue;
-        };
-        unblock(tx, seq)?;
-        holds::follow(tx, seq)?;
-        for child in tx.connection.prepare_cached(STORED_CHILDREN)?.query_map([seq], member)? {
-            jobs.insert(child?);
+/// Reads a compensation from the columns `seq` and `payload` of its mailbox entry.
+fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
+    let (origin, affinity, json): (NodeId, NodeId, String) = name(row, 1, serde_json::from_str)?;
+    let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
+    let spec = request.into_detached_job(&origin, 0).into();
+    Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
+}
+
+/// Removes an earlier copy of the compensation `new`, which the same step registered before the
+/// flow was rewound.
+pub(crate) fn drop_same_compensation(
+    tx: &Tx<'_>,
+    parent: i64,
+    source: &str,
+    new: &JobSpec,
+) -> rusqlite::Result<()> {
+    let mut read = tx.connection.prepare_cached(OF_SOURCE)?;
+    let earlier: Vec<_> =
+        read.query_map((parent, source), compensation)?.collect::<Result<_, _>>()?;
+    for (entry, NewJob { spec, .. }) in earlier {
+        if (&spec.handler, &spec.arguments) == (&new.handler, &new.arguments) {
+            remove_entry(tx, entry)?;
         }
     }
     Ok(())
+}
+
+/// A transaction that undoes families.
+pub(crate) struct CompensationTx<'a>(pub(super) &'a Tx<'a>);
+
+impl CompensationRows for CompensationTx<'_> {
+    type Seq = i64;
+    type Error = rusqlite::Error;
+
+    fn now(&self) -> StoreTime {
+        self.0.now
+    }
+
+    fn attached_children(&self, seq: i64) -> rusqlite::Result<Vec<Descendant<i64>>> {
+        self.0.connection.prepare_cached(CHILDREN)?.query_map([seq], member)?.collect()
+    }
+
+    fn stored_children(&self, seq: i64) -> rusqlite::Result<Vec<Descendant<i64>>> {
+        self.0.connection.prepare_cached(STORED_CHILDREN)?.query_map([seq], member)?.collect()
+    }
+
+    fn is_busy(&self, job: Descendant<i64>) -> rusqlite::Result<bool> {
+        is_busy(self.0, &job)
+    }
+
+    fn is_unwinding(&self, (seq, id): Descendant<i64>) -> rusqlite::Result<bool> {
+        self.0.connection.prepare_cached(IS_UNWINDING)?.exists((seq, id.as_bytes()))
+    }
+
+    fn mark_undone(&mut self, seq: i64) -> rusqlite::Result<()> {
+        self.0.connection.prepare_cached(MARK_UNDONE)?.execute([seq]).map(drop)
+    }
+
+    fn cancel(&mut self, seq: i64) -> rusqlite::Result<Option<JobState>> {
+        let mut cancel = self.0.connection.prepare_cached(CANCEL)?;
+        let params = (seq, number(self.0.now.unix_ms));
+        let new_state = cancel.query_row(params, |row| state(row, 0)).optional()?;
+        if new_state == Some(JobState::Cancelled) {
+            holds::follow(self.0, seq)?;
+        }
+        Ok(new_state)
+    }
+
+    fn drop_compensations(&mut self, seq: i64) -> rusqlite::Result<()> {
+        self.0.connection.prepare_cached(DROP_COMPENSATIONS)?.execute([seq]).map(drop)
+    }
+
+    fn take_compensations(&mut self, seq: i64) -> rusqlite::Result<Vec<NewJob>> {
+        let mut take = self.0.connection.prepare_cached(TAKE_COMPENSATIONS)?;
+        let taken = take.query_map((seq, number(self.0.now.monotonic_ms)), compensation)?;
+        let by_entry: SortedMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
+        Ok(by_entry.into_values().collect())
+    }
+
+    fn enqueue(&mut self, flow: JobId, jobs: Vec<NewJob>) -> rusqlite::Result<()> {
+        insert(self.0, jobs.clone())?;
+        for job in jobs {
+            let wait = (flow.as_bytes(), job.spec.id.as_bytes());
+            self.0.connection.prepare_cached(BLOCK)?.execute(wait)?;
+            self.0.connection.prepare_cached(AWAIT_COMPENSATION)?.execute(wait)?;
+        }
+        Ok(())
+    }
+
+    fn note_dead_compensation(&mut self, seq: i64, job: JobId) -> rusqlite::Result<()> {
+        let mut note = self.0.connection.prepare_cached(NOTE_DEAD_COMPENSATION)?;
+        note.execute((seq, job.as_bytes())).map(drop)
+    }
+
+    fn first_wait(&self, flow: JobId) -> rusqlite::Result<Option<UndoWait>> {
+        let mut read = self.0.connection.prepare_cached(FIRST_WAIT)?;
+        Ok(match read.query_row([flow.as_bytes()], |row| row.try_into()).optional()? {
+            Some((job, true)) => Some(UndoWait::Compensation(JobId::from_bytes(job))),
+            Some((_, false)) => Some(UndoWait::Descendant),
+            None => None,
+        })
+    }
+
+    fn await_descendant(&mut self, flow: JobId, job: JobId) -> rusqlite::Result<()> {
+        let wait = (flow.as_bytes(), job.as_bytes());
+        self.0.connection.prepare_cached(AWAIT_DESCENDANT)?.execute(wait).map(drop)
+    }
+
+    fn end_waits_for(&mut self, job: JobId) -> rusqlite::Result<Vec<JobId>> {
+        let mut end = self.0.connection.prepare_cached(END_WAITS)?;
+        end.query_map([job.as_bytes()], |row| row.get(0).map(JobId::from_bytes))?.collect()
+    }
+
+    fn has_hold(&self, flow: JobId) -> rusqlite::Result<bool> {
+        holds::has_hold(self.0, flow)
+    }
+
+    fn release_hold(&mut self, flow: JobId) -> rusqlite::Result<()> {
+        holds::release(self.0, flow)
+    }
+
+    fn add_undoer(&mut self, job: JobId) -> rusqlite::Result<Option<i64>> {
+        let mut add = self.0.connection.prepare_cached(ADD_UNDOER)?;
+        let added = add.query_row([job.as_bytes()], |row| row.get(0)).optional()?;
+        if let Some(seq) = added {
+            unblock(self.0, seq)?;
+            holds::follow(self.0, seq)?;
+        }
+        Ok(added)
+    }
+
+    fn remove_undoer(&mut self, seq: i64) -> rusqlite::Result<()> {
+        self.0.connection.prepare_cached(REMOVE_UNDOER)?.execute([seq]).map(drop)
+    }
 }

@@ -1,22 +1,19 @@
 //! Starts children, reports their outcomes, and handles the children and compensations of a
 //! finished parent.
 
-use meshwork_protocol::id::{JobId, NodeId};
-use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::sorted::{OrderBy, SortedMap};
-use meshwork_protocol::store::flows::family::{Ancestry, CloseAction, ReadAncestry, chain};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::sorted::OrderBy;
+use meshwork_protocol::store::flows::compensation::{admit_undoer, close_job};
+use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, outcome_json};
-use meshwork_protocol::store::{Insert, Inserted, NewJob, SaveStep};
-use rusqlite::{OptionalExtension, Row};
+use meshwork_protocol::store::{Inserted, NewJob, SaveStep};
+use rusqlite::OptionalExtension;
 
-use super::compensation::{
-    CancelledFamily, admit_undoer, advance, attached_children, await_unwindings, is_undoer,
-    queue_compensation,
-};
+use super::compensation::{CompensationTx, drop_same_compensation, is_undoer};
 use super::holds;
-use super::mailbox::{arrived, remove_entry};
-use crate::request::json::{JobJson, write_spec};
-use crate::store::sqlite::columns::{name, number};
+use super::mailbox::arrived;
+use crate::request::json::write_spec;
+use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::lookup;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, infallible};
@@ -44,8 +41,6 @@ pub(crate) const FINISHED: &str = "
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL";
 pub(crate) const REPORT: &str = "
     UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job, source";
-const NOTE_DEAD_COMPENSATION: &str = "
-    INSERT OR IGNORE INTO meshwork_dead_undos (seq) SELECT ?1 FROM meshwork_undo_waits WHERE job = ?2 AND nth > 0";
 const REOPEN: &str =
     "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
@@ -61,14 +56,6 @@ const HAND_OVER: [&str; 3] = [
         AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(id, '-', '')))",
     "UPDATE meshwork_mail SET child = NULL WHERE child = ?1",
 ];
-const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";
-const DROP_COMPENSATIONS: &str =
-    "DELETE FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *'";
-/// Marks the pending compensations of flow `?1` as enqueued, and returns them. Each payload is a
-/// JSON array of the compensation's origin, its affinity and the text of its JSON form.
-const TAKE_COMPENSATIONS: &str = "
-    UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET ready_ms = ?2
-    WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
 
 /// Adds the jobs of a new step to the mailbox of `parent`, and inserts them if they are children.
 pub(crate) fn add_child_entries(
@@ -80,7 +67,9 @@ pub(crate) fn add_child_entries(
     if step.child_kind != ChildKind::Undo {
         children = insert_children(tx, step)?;
         if is_undoer(tx, parent)? {
-            step.jobs.iter().try_for_each(|job| admit_undoer(tx, job.spec.id))?;
+            step.jobs
+                .iter()
+                .try_for_each(|job| admit_undoer(&mut CompensationTx(tx), job.spec.id))?;
         }
     }
     let (MailSource(source), at_ms) =
@@ -110,13 +99,6 @@ fn insert_children(tx: &Tx<'_>, step: &SaveStep) -> rusqlite::Result<Vec<Inserte
         tx.wake_nodes(priority)?;
     }
     Ok(children)
-}
-
-/// Inserts jobs on behalf of the store itself rather than a node, and notifies this node.
-pub(crate) fn insert(tx: &Tx<'_>, jobs: Vec<NewJob>) -> rusqlite::Result<()> {
-    let Some(priority) = jobs.iter().map(|job| job.spec.priority).max() else { return Ok(()) };
-    tx.released(priority);
-    infallible(Insert::by_store(jobs).execute(tx)?).map(drop)
 }
 
 /// Returns `true` if any child or compensation is unfinished, or any serial key is held.
@@ -160,61 +142,7 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
     if let Some((parent, source)) = entry.optional()? {
         arrived(tx, parent, &MailSource(source))?;
     }
-    let cancelled = match CloseAction::of(job.state, is_abandoned) {
-        CloseAction::Unwind => unwind(tx, seq, job.id)?,
-        CloseAction::Leave => {
-            tx.connection.prepare_cached(DROP_COMPENSATIONS)?.execute([seq])?;
-            await_unwindings(tx, seq, job.id)?;
-            Vec::new()
-        }
-    };
-    if job.state == JobState::Dead {
-        tx.connection.prepare_cached(NOTE_DEAD_COMPENSATION)?.execute((seq, job.id.as_bytes()))?;
-    }
-    advance(tx, seq, job.id)?;
-    Ok(cancelled)
-}
-
-/// Enqueues the compensations of a flow and cancels its descendants. Returns the descendants that
-/// finish immediately.
-fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
-    let mut take = tx.connection.prepare_cached(TAKE_COMPENSATIONS)?;
-    let taken = take.query_map((seq, number(tx.now.monotonic_ms)), compensation)?;
-    let compensations: SortedMap<i64, NewJob> = taken.collect::<rusqlite::Result<_>>()?;
-    let has_compensations = !compensations.is_empty();
-    let family = CancelledFamily::cancel(tx, attached_children(tx, seq)?, has_compensations)?;
-    family.add_waits(tx, flow, has_compensations)?;
-    let jobs = chain(compensations.into_values().collect(), &family.running, tx.now.unix_ms);
-    insert(tx, jobs.clone())?;
-    jobs.iter().try_for_each(|job| queue_compensation(tx, flow, job.spec.id))?;
-    Ok(family.ended)
-}
-
-/// Reads a compensation from the columns `seq` and `payload` of its mailbox entry.
-fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
-    let (origin, affinity, json): (NodeId, NodeId, String) = name(row, 1, serde_json::from_str)?;
-    let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
-    let spec = request.into_detached_job(&origin, 0).into();
-    Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
-}
-
-/// Removes an earlier copy of the compensation `new`, which the same step registered before the
-/// flow was rewound.
-fn drop_same_compensation(
-    tx: &Tx<'_>,
-    parent: i64,
-    source: &str,
-    new: &JobSpec,
-) -> rusqlite::Result<()> {
-    let mut read = tx.connection.prepare_cached(OF_SOURCE)?;
-    let earlier: Vec<_> =
-        read.query_map((parent, source), compensation)?.collect::<Result<_, _>>()?;
-    for (entry, NewJob { spec, .. }) in earlier {
-        if (&spec.handler, &spec.arguments) == (&new.handler, &new.arguments) {
-            remove_entry(tx, entry)?;
-        }
-    }
-    Ok(())
+    close_job(&mut CompensationTx(tx), seq, job.id, job.state, is_abandoned)
 }
 
 /// Makes a requeued child's entry in its parent's mailbox pending again. If the parent is an undoer
@@ -222,7 +150,7 @@ fn drop_same_compensation(
 pub(crate) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Result<()> {
     let parent = tx.connection.prepare_cached(REOPEN)?.query_row([child], |row| row.get(0));
     match parent.optional()? {
-        Some(parent) if is_undoer(tx, parent)? => admit_undoer(tx, id),
+        Some(parent) if is_undoer(tx, parent)? => admit_undoer(&mut CompensationTx(tx), id),
         _ => Ok(()),
     }
 }

@@ -7,12 +7,13 @@ use meshwork_protocol::store::flows::mailbox::{
     Arrival, LISTED_MAIL_MAX, MailRecord, MailSource, ReadMailbox, answer_values, first_ready,
 };
 use meshwork_protocol::store::flows::signals::Receiver;
+use meshwork_protocol::store::{Insert, NewJob};
 use rusqlite::{OptionalExtension, Row};
 
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::duplicates::or_holder;
-use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
+use crate::store::sqlite::operation::{Operation, OperationResult, Precedence, infallible};
 
 const BY_ID: &str = "
     SELECT s.seq, j.id, s.finished_ms IS NOT NULL
@@ -130,6 +131,13 @@ pub(crate) fn find(tx: &Tx<'_>, job: &Receiver) -> rusqlite::Result<Option<(i64,
             tx.connection.prepare_cached(BY_KEY)?.query_row(key, columns).optional()
         }
     }
+}
+
+/// Inserts jobs on behalf of the store itself rather than a node, and notifies this node.
+pub(crate) fn insert(tx: &Tx<'_>, jobs: Vec<NewJob>) -> rusqlite::Result<()> {
+    let Some(priority) = jobs.iter().map(|job| job.spec.priority).max() else { return Ok(()) };
+    tx.released(priority);
+    infallible(Insert::by_store(jobs).execute(tx)?).map(drop)
 }
 
 pub(crate) fn remove_entry(tx: &Tx<'_>, entry: i64) -> rusqlite::Result<()> {

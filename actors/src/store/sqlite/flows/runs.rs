@@ -2,6 +2,7 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::flows::compensation::{cancel_family, first_busy};
 use meshwork_protocol::store::flows::mailbox::{Arrival, ChildKind, MailSource};
 use meshwork_protocol::store::flows::resume::ResumeFlow;
 use meshwork_protocol::store::flows::runs::{
@@ -12,7 +13,7 @@ use meshwork_protocol::store::jobs::retry::RetryRefusal;
 use meshwork_protocol::store::{CheckRetry, RetryJobs};
 use rusqlite::OptionalExtension;
 
-use super::compensation::{CancelledFamily, is_busy, member, members};
+use super::compensation::{CompensationTx, member};
 use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::jobs::lookup::state;
@@ -174,11 +175,7 @@ impl Operation for Rewind {
 fn busy_descendant(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<Option<JobId>> {
     let mut read = tx.connection.prepare_cached(LATER_CHILDREN)?;
     let children = read.query_map((flow, first), member)?.collect::<Result<_, _>>()?;
-    let mut busy = Vec::new();
-    for member in members(tx, children)? {
-        busy.extend(is_busy(tx, &member)?.then_some(member.1));
-    }
-    Ok(busy.into_iter().min())
+    first_busy(&CompensationTx(tx), children)
 }
 
 /// Deletes the steps from `first` on and restores the signals that they had received. Cancels their
@@ -200,5 +197,5 @@ fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
             attached.push(child?);
         }
     }
-    rows_may_have_ended(tx, CancelledFamily::cancel(tx, attached, true)?.ended)
+    rows_may_have_ended(tx, cancel_family(&mut CompensationTx(tx), attached, true)?.finished)
 }

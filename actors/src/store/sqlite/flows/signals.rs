@@ -9,8 +9,7 @@ use meshwork_protocol::store::flows::signals::{
 use meshwork_protocol::store::jobs::insert::insert_units;
 use rusqlite::OptionalExtension;
 
-use super::family::insert;
-use super::mailbox::{arrived, find, remove_entry};
+use super::mailbox::{arrived, find, insert, remove_entry};
 use crate::store::sqlite::columns::number;
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};

@@ -1,26 +1,24 @@
-//! [Undoes](crate::store::flows::compensation) families in the in-memory table.
+//! The in-memory table's rows for the rules of [compensation](crate::store::flows::compensation).
+
+use std::convert::Infallible;
 
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::clock::StoreTime;
-use crate::store::flows::family::chain;
+use crate::store::flows::compensation::{CompensationRows, Descendant, UndoWait};
 use crate::store::jobs::insert::{Insert, NewJob};
 use crate::store::model::JobTable;
 use crate::store::model::tables::mailbox::MailEntry;
 
 impl JobTable {
-    /// Returns `children` and their attached descendants, deleted or not, by seq.
-    pub(crate) fn family(&self, mut children: Vec<(u64, JobId)>) -> SortedMap<u64, JobId> {
-        let mut family = SortedMap::new();
-        while let Some((seq, id)) = children.pop() {
-            if family.insert(seq, id).is_none()
-                && let Some(row) = self.rows.get(&seq)
-            {
-                children.extend(row.mail.iter().filter_map(MailEntry::attached));
-            }
-        }
-        family
+    pub(super) fn compensation_rows(&mut self, now: StoreTime) -> TableCompensation<'_> {
+        TableCompensation { table: self, now }
+    }
+
+    /// Returns the child of a mailbox entry, if it is attached.
+    pub(super) fn attached_child(&self, entry: &MailEntry) -> Option<Descendant<u64>> {
+        let (seq, id) = entry.attached()?;
+        Some((self.rows.contains_key(&seq).then_some(seq), id))
     }
 
     /// Returns `true` if a descendant runs, or has compensations to enqueue or to wait for.
@@ -29,64 +27,6 @@ impl JobTable {
             || self.rows.get(&seq).is_some_and(|row| {
                 row.state == JobState::Running || row.mail.registered().next().is_some()
             })
-    }
-
-    /// Makes a flow keep its hold until its descendants have finished unwinding. This is for a flow
-    /// that is not being unwound itself.
-    pub(crate) fn await_unwindings(&mut self, seq: u64, flow: JobId) {
-        if !self.unwindings.has_hold(&flow) {
-            return;
-        }
-        let children = self.rows[&seq].mail.iter().filter_map(MailEntry::attached).collect();
-        for (member, id) in self.family(children) {
-            // A descendant that failed in the same request may not have unwound yet.
-            let state = self.rows.get(&member).map(|row| row.state);
-            let has_failed = matches!(state, Some(JobState::Dead | JobState::Cancelled));
-            if self.unwindings.has_waits(&id) || has_failed && self.is_busy(member, &id) {
-                self.unwindings.await_descendant(flow, id);
-            }
-        }
-    }
-
-    /// Cancels and returns the [family](Self::family) of `children`.
-    pub(crate) fn cancel_family(
-        &mut self,
-        now: StoreTime,
-        children: Vec<(u64, JobId)>,
-        is_undone: bool,
-    ) -> SortedMap<u64, JobId> {
-        let family = self.family(children);
-        for (seq, id) in &family {
-            let Some(row) = self.rows.get_mut(seq) else { continue };
-            row.is_undone |= is_undone && row.state != JobState::Succeeded;
-            self.cancel(now, id);
-        }
-        family
-    }
-
-    /// Cancels the descendants of a finished flow, and enqueues its `compensations`.
-    pub(crate) fn unwind(&mut self, now: StoreTime, seq: u64, compensations: Vec<NewJob>) {
-        let (row, has_compensations) = (&self.rows[&seq], !compensations.is_empty());
-        let (flow, children) =
-            (row.spec.id, row.mail.iter().filter_map(MailEntry::attached).collect());
-        let family = self.cancel_family(now, children, has_compensations);
-        if !has_compensations && !self.unwindings.has_hold(&flow) {
-            return;
-        }
-        let mut running = Vec::new();
-        for (member, id) in family {
-            let is_running = self.rows.get(&member).is_some_and(|it| !it.state.is_final());
-            running.extend(is_running.then_some(id));
-            if self.is_busy(member, &id) {
-                self.unwindings.await_descendant(flow, id);
-            }
-        }
-        let insert = Insert::by_store(chain(compensations, &running, now.unix_ms));
-        self.insert_all(now, &insert);
-        for NewJob { spec, .. } in &insert.jobs {
-            self.queue_compensation(flow, spec.id);
-            self.edges.released = self.edges.released.max(Some(spec.priority));
-        }
     }
 
     /// Adds a compensation to the jobs that its unwinding flow waits for. The compensation is
@@ -103,47 +43,138 @@ impl JobTable {
         }
         self.unwindings.await_compensation(flow, job);
     }
+}
 
-    /// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
-    /// releases its hold and advances the flows that wait for it.
-    pub(crate) fn advance(&mut self, now: StoreTime, job: JobId) {
-        if self.unwindings.is_queued_compensation(&job)
-            && let Some(&seq) = self.seqs.get(&job)
-            && self.rows[&seq].state == JobState::Dead
-        {
-            self.unwindings.died.insert(seq);
-        }
-        let mut flows = SortedSet::from([job]);
-        while let Some(flow) = flows.pop_first() {
-            if let Some(compensation) = self.unwindings.next_compensation(&flow) {
-                self.admit_undoer(now, &compensation);
-            } else if !self.unwindings.has_waits(&flow) {
-                if let Some(key) = self.unwindings.release(&flow) {
-                    self.follow(&key);
-                    self.nudge_for(self.serial.get(&key).and_then(|it| Some(it.first()?.1)));
-                }
-                flows.extend(self.unwindings.end_waits_for(flow));
-            }
-        }
+/// The table during one request.
+pub(super) struct TableCompensation<'a> {
+    table: &'a mut JobTable,
+    now: StoreTime,
+}
+
+impl CompensationRows for TableCompensation<'_> {
+    type Seq = u64;
+    type Error = Infallible;
+
+    fn now(&self) -> StoreTime {
+        self.now
     }
 
-    /// Marks an unfinished job and its unfinished descendants as undoers: jobs that run as part of
-    /// a compensation.
-    pub(crate) fn admit_undoer(&mut self, now: StoreTime, job: &JobId) {
-        let mut jobs: SortedSet<u64> = self.seqs.get(job).copied().into_iter().collect();
-        while let Some(seq) = jobs.pop_first() {
-            let row = self.rows.get(&seq).filter(|row| !row.state.is_final());
-            let Some(row) = row.filter(|_| !self.unwindings.is_undoer(seq)) else { continue };
-            jobs.extend(row.mail.iter().filter_map(MailEntry::child));
-            let key = row.serial_key();
-            self.unwindings.add_undoer(seq, key.clone());
-            if row.is_after {
-                self.edges.reopen(seq, &[]);
-                self.release(now, seq);
-            }
-            if let Some(key) = key {
-                self.follow(&key);
-            }
+    fn attached_children(&self, seq: u64) -> Result<Vec<Descendant<u64>>, Infallible> {
+        let entries = self.table.rows[&seq].mail.iter();
+        Ok(entries.filter_map(|entry| self.table.attached_child(entry)).collect())
+    }
+
+    fn stored_children(&self, seq: u64) -> Result<Vec<Descendant<u64>>, Infallible> {
+        let rows = &self.table.rows;
+        let children = rows[&seq].mail.iter().filter_map(MailEntry::child);
+        Ok(children.filter_map(|child| Some((Some(child), rows.get(&child)?.spec.id))).collect())
+    }
+
+    fn is_busy(&self, (seq, id): Descendant<u64>) -> Result<bool, Infallible> {
+        Ok(match seq {
+            Some(seq) => self.table.is_busy(seq, &id),
+            None => self.table.unwindings.has_waits(&id),
+        })
+    }
+
+    fn is_unwinding(&self, job @ (seq, id): Descendant<u64>) -> Result<bool, Infallible> {
+        let state = seq.map(|seq| self.table.rows[&seq].state);
+        let has_failed = matches!(state, Some(JobState::Dead | JobState::Cancelled));
+        Ok(self.table.unwindings.has_waits(&id) || has_failed && self.is_busy(job)?)
+    }
+
+    fn mark_undone(&mut self, seq: u64) -> Result<(), Infallible> {
+        if let Some(row) = self.table.rows.get_mut(&seq) {
+            row.is_undone |= row.state != JobState::Succeeded;
         }
+        Ok(())
+    }
+
+    fn cancel(&mut self, seq: u64) -> Result<Option<JobState>, Infallible> {
+        let id = self.table.rows[&seq].spec.id;
+        Ok(self.table.cancel(self.now, &id).map(|_| self.table.rows[&seq].state))
+    }
+
+    fn drop_compensations(&mut self, seq: u64) -> Result<(), Infallible> {
+        let numbers: Vec<_> = self.table.mail(seq).registered().map(|(nth, _)| nth).collect();
+        numbers.into_iter().for_each(|nth| self.table.remove_entry(seq, nth));
+        Ok(())
+    }
+
+    fn take_compensations(&mut self, seq: u64) -> Result<Vec<NewJob>, Infallible> {
+        let mail = self.table.mail(seq);
+        let (numbers, jobs): (Vec<_>, _) =
+            mail.registered().map(|(nth, job)| (nth, job.clone())).unzip();
+        for nth in numbers {
+            mail.change(nth, |it| it.ready_ms = Some(self.now.monotonic_ms));
+        }
+        Ok(jobs)
+    }
+
+    fn enqueue(&mut self, flow: JobId, jobs: Vec<NewJob>) -> Result<(), Infallible> {
+        let insert = Insert::by_store(jobs);
+        self.table.insert_all(self.now, &insert);
+        for NewJob { spec, .. } in &insert.jobs {
+            self.table.queue_compensation(flow, spec.id);
+            self.table.edges.released = self.table.edges.released.max(Some(spec.priority));
+        }
+        Ok(())
+    }
+
+    fn note_dead_compensation(&mut self, seq: u64, job: JobId) -> Result<(), Infallible> {
+        if self.table.unwindings.is_queued_compensation(&job) {
+            self.table.unwindings.died.insert(seq);
+        }
+        Ok(())
+    }
+
+    fn first_wait(&self, flow: JobId) -> Result<Option<UndoWait>, Infallible> {
+        Ok(self.table.unwindings.first_wait(&flow))
+    }
+
+    fn await_descendant(&mut self, flow: JobId, job: JobId) -> Result<(), Infallible> {
+        self.table.unwindings.await_descendant(flow, job);
+        Ok(())
+    }
+
+    fn end_waits_for(&mut self, job: JobId) -> Result<Vec<JobId>, Infallible> {
+        Ok(self.table.unwindings.end_waits_for(job))
+    }
+
+    fn has_hold(&self, flow: JobId) -> Result<bool, Infallible> {
+        Ok(self.table.unwindings.has_hold(&flow))
+    }
+
+    fn release_hold(&mut self, flow: JobId) -> Result<(), Infallible> {
+        let table = &mut *self.table;
+        if let Some(key) = table.unwindings.release(&flow) {
+            table.follow(&key);
+            table.nudge_for(table.serial.get(&key).and_then(|it| Some(it.first()?.1)));
+        }
+        Ok(())
+    }
+
+    fn add_undoer(&mut self, job: JobId) -> Result<Option<u64>, Infallible> {
+        let table = &mut *self.table;
+        let Some(&seq) = table.seqs.get(&job) else { return Ok(None) };
+        let row = &table.rows[&seq];
+        if row.state.is_final() || table.unwindings.is_undoer(seq) {
+            return Ok(None);
+        }
+        let key = row.serial_key();
+        table.unwindings.add_undoer(seq, key.clone());
+        if row.is_after {
+            table.edges.reopen(seq, &[]);
+            table.release(self.now, seq);
+        }
+        if let Some(key) = key {
+            table.follow(&key);
+        }
+        Ok(Some(seq))
+    }
+
+    fn remove_undoer(&mut self, seq: u64) -> Result<(), Infallible> {
+        self.table.unwindings.remove_undoer(seq);
+        Ok(())
     }
 }

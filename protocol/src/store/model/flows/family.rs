@@ -4,7 +4,8 @@
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::flows::family::{Ancestry, CloseAction, ReadAncestry};
+use crate::store::flows::compensation::{admit_undoer, close_job};
+use crate::store::flows::family::{Ancestry, ReadAncestry};
 use crate::store::flows::mailbox::{ChildKind, MailSource, outcome_json};
 use crate::store::flows::steps::SaveStep;
 use crate::store::jobs::insert::{Inserted, NewJob};
@@ -44,7 +45,7 @@ impl JobTable {
             self.change(child, |child| child.parent = Some((seq, nth)));
             self.nudge_for(outcome.claim().is_none().then_some(child));
             if self.unwindings.is_undoer(seq) {
-                self.admit_undoer(now, &id);
+                let Ok(()) = admit_undoer(&mut self.compensation_rows(now), id);
             }
         }
         Ok(inserted)
@@ -92,7 +93,7 @@ impl JobTable {
             self.mail(parent).change(nth, |it| (it.ready_ms, it.payload) = (None, None));
             if self.unwindings.is_undoer(parent) {
                 let job = self.rows[&child].spec.id;
-                self.admit_undoer(now, &job);
+                let Ok(()) = admit_undoer(&mut self.compensation_rows(now), job);
             }
         }
     }
@@ -142,24 +143,11 @@ impl JobTable {
     }
 
     fn apply_close_action(&mut self, now: StoreTime, seq: u64) {
-        self.unwindings.remove_undoer(seq);
         let row = &self.rows[&seq];
-        let job = row.spec.id;
-        let (numbers, compensations): (Vec<_>, _) =
-            row.mail.registered().map(|(nth, job)| (nth, job.clone())).unzip();
-        match CloseAction::of(row.state, row.is_cancelled || row.mail.has_compensations()) {
-            CloseAction::Leave => {
-                numbers.into_iter().for_each(|nth| self.remove_entry(seq, nth));
-                self.await_unwindings(seq, job);
-            }
-            CloseAction::Unwind => {
-                for nth in numbers {
-                    self.mail(seq).change(nth, |it| it.ready_ms = Some(now.monotonic_ms));
-                }
-                self.unwind(now, seq, compensations);
-            }
-        }
-        self.advance(now, job);
+        let (job, state) = (row.spec.id, row.state);
+        let is_abandoned = row.is_cancelled || row.mail.has_compensations();
+        // The descendants that this finishes are added to `unsettled_mail` as their rows change.
+        let Ok(_) = close_job(&mut self.compensation_rows(now), seq, job, state, is_abandoned);
     }
 }
 

@@ -6,6 +6,7 @@ use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
+use crate::store::flows::compensation::{cancel_family, first_busy};
 use crate::store::flows::resume::ResumeFlow;
 use crate::store::flows::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
 use crate::store::flows::signals::UNREAD_SIGNALS_MAX;
@@ -28,12 +29,13 @@ impl TableRow {
 impl JobTable {
     /// Returns the lowest id among the descendants that are still running or unwinding, and that
     /// stem from step `from` or a later step.
-    fn busy_descendant(&self, seq: u64, from: &str) -> Option<JobId> {
+    fn busy_descendant(&mut self, now: StoreTime, seq: u64, from: &str) -> Option<JobId> {
         let TableRow { steps, mail, .. } = &*self.rows[&seq];
         let steps = steps.iter().skip_while(|step| *step.name != *from);
         let entries = steps.flat_map(|step| mail.started_by(&step.name));
-        let family = self.family(entries.filter_map(|nth| mail.get(nth)?.attached()).collect());
-        family.into_iter().filter(|(seq, id)| self.is_busy(*seq, id)).map(|(_, id)| id).min()
+        let children = entries.filter_map(|nth| self.attached_child(mail.get(nth)?)).collect();
+        let Ok(busy) = first_busy(&self.compensation_rows(now), children);
+        busy
     }
 
     /// Restores the signals that discarded steps had received. Cancels their attached children and
@@ -42,7 +44,8 @@ impl JobTable {
         let mut attached = Vec::new();
         for step in steps {
             for nth in self.mail(seq).started_by(&step.name) {
-                if let Some(child) = self.mail(seq).get(nth).and_then(MailEntry::attached) {
+                let entry = self.rows[&seq].mail.get(nth);
+                if let Some(child) = entry.and_then(|it| self.attached_child(it)) {
                     attached.push(child);
                     self.mail(seq).change(nth, MailEntry::adopt);
                 } else {
@@ -53,7 +56,7 @@ impl JobTable {
                 self.mail(seq).set_unread(nth, Some(payload));
             }
         }
-        self.cancel_family(now, attached, true);
+        let Ok(_) = cancel_family(&mut self.compensation_rows(now), attached, true);
     }
 }
 
@@ -101,7 +104,7 @@ impl Apply<Rewind> for JobTable {
             return Ok(Rewound::Refused(RetryRefusal::Replaced(newer)));
         }
         let refusal = self.apply(now, &CheckRetry { jobs: vec![m.job] })?.pop().map(|it| it.1);
-        let busy = || self.busy_descendant(seq, &m.from).map(RetryRefusal::DescendantBusy);
+        let busy = || self.busy_descendant(now, seq, &m.from).map(RetryRefusal::DescendantBusy);
         if let Some(refusal) = refusal.or_else(busy) {
             return Ok(Rewound::Refused(refusal));
         }

@@ -5,6 +5,7 @@ use super::jobs::SerialKey;
 use super::sets::remove_from;
 use crate::id::JobId;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::flows::compensation::UndoWait;
 
 /// The position that all descendants share in the list of jobs that an unwinding flow waits for.
 /// Its compensations follow, from position 1.
@@ -73,10 +74,9 @@ impl Unwindings {
         self.waits.contains_key(flow)
     }
 
-    /// Returns the next compensation of `flow`, unless the flow still waits for a descendant.
-    pub(crate) fn next_compensation(&self, flow: &JobId) -> Option<JobId> {
+    pub(crate) fn first_wait(&self, flow: &JobId) -> Option<UndoWait> {
         let (nth, job) = *self.waits.get(flow)?.first()?;
-        (nth != DESCENDANT).then_some(job)
+        Some(if nth == DESCENDANT { UndoWait::Descendant } else { UndoWait::Compensation(job) })
     }
 
     /// Returns `true` if `job` is a compensation, which stays blocked until it is next in its
