@@ -1,4 +1,4 @@
-//! The requests that send signals, and read the unread ones.
+//! The requests that send signals and read the unread ones, and the rule that accepts a signal.
 
 use std::fmt;
 use std::sync::Arc;
@@ -95,6 +95,94 @@ pub enum Posted {
     Finished(JobId),
     /// This job has [too many](UNREAD_SIGNALS_MAX) unread signals.
     Full(JobId),
+}
+
+/// The stored job that a [`Receiver`] addresses.
+#[derive(Clone, Copy, Debug)]
+pub struct ReceiverRow<Seq> {
+    /// The job's position in the order of insertion.
+    pub seq: Seq,
+    /// The job's id.
+    pub job: JobId,
+    /// Whether the job has finished.
+    pub has_finished: bool,
+}
+
+/// A stored signal with the same [address](PostSignal::address) as a new one.
+#[derive(Clone, Copy, Debug)]
+pub struct EarlierSignal<Entry> {
+    /// The signal's mailbox entry.
+    pub entry: Entry,
+    /// The job whose mailbox has the entry.
+    pub job: JobId,
+    /// Whether that job has received the signal.
+    pub is_read: bool,
+}
+
+/// The reads and writes of a transaction that posts a signal.
+pub trait SignalRows {
+    /// A job's position in the order of insertion.
+    type Seq: Copy;
+    /// The key of a mailbox entry.
+    type Entry;
+    /// An error of the store.
+    type Error;
+
+    /// Finds the job that `to` addresses.
+    fn receiver(&self, to: &Receiver) -> Result<Option<ReceiverRow<Self::Seq>>, Self::Error>;
+    /// Finds the signal with this address, in any mailbox.
+    fn earlier(&self, address: &str) -> Result<Option<EarlierSignal<Self::Entry>>, Self::Error>;
+    /// Returns whether a job has received `signal`, or `None` if its mailbox has no such signal.
+    fn is_read(&self, seq: Self::Seq, signal: &PostSignal) -> Result<Option<bool>, Self::Error>;
+    /// Counts a job's unread signals.
+    fn count_unread(&self, seq: Self::Seq) -> Result<usize, Self::Error>;
+
+    /// Inserts the job that `to` will address, and nudges the node.
+    fn insert_receiver(&mut self, to: &Receiver, job: NewJob) -> Result<(), Self::Error>;
+    /// Adds a signal to a job's mailbox, and wakes or notifies the job.
+    fn add(&mut self, seq: Self::Seq, signal: &PostSignal) -> Result<(), Self::Error>;
+    /// Deletes a mailbox entry.
+    fn remove(&mut self, entry: Self::Entry) -> Result<(), Self::Error>;
+}
+
+/// Posts a signal, unless it is a repeat or its receiver already has `unread_max` unread signals.
+///
+/// # Errors
+/// Returns any error from the store.
+pub fn post<R: SignalRows>(
+    rows: &mut R,
+    signal: &PostSignal,
+    unread_max: usize,
+) -> Result<Posted, R::Error> {
+    let earlier = signal.address().map_or(Ok(None), |address| rows.earlier(&address))?;
+    let mut receiver = rows.receiver(&signal.to)?;
+    if let Some(earlier) = &earlier
+        && (earlier.is_read || receiver.is_some_and(|it| it.job == earlier.job))
+    {
+        return Ok(Posted::Stored(earlier.job));
+    }
+    if let (Some(job), None) = (&signal.start, receiver) {
+        rows.insert_receiver(&signal.to, NewJob { claim: false, ..job.clone() })?;
+        receiver = rows.receiver(&signal.to)?;
+    }
+    let Some(ReceiverRow { seq, job, has_finished }) = receiver else {
+        return Ok(signal.without_receiver());
+    };
+    // An undelivered signal that is sent again counts as a new signal.
+    let is_repeat = rows.is_read(seq, signal)?.is_some_and(|is_read| is_read || !has_finished);
+    if !is_repeat {
+        if has_finished {
+            return Ok(Posted::Finished(job));
+        }
+        if rows.count_unread(seq)? >= unread_max {
+            return Ok(Posted::Full(job));
+        }
+        rows.add(seq, signal)?;
+    }
+    if let Some(undelivered) = earlier {
+        rows.remove(undelivered.entry)?;
+    }
+    Ok(Posted::Stored(job))
 }
 
 /// Reads up to [`CHECKED_SIGNALS_MAX`](CHECKED_SIGNALS_MAX) unread signals, which stay unread.

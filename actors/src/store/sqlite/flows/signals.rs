@@ -4,7 +4,8 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::flows::signals::{
-    CHECKED_SIGNALS_MAX, PeekSignals, PostSignal, Posted, Receiver, UNREAD_SIGNALS_MAX,
+    CHECKED_SIGNALS_MAX, EarlierSignal, PeekSignals, PostSignal, Posted, Receiver, ReceiverRow,
+    SignalRows, UNREAD_SIGNALS_MAX, post,
 };
 use meshwork_protocol::store::jobs::insert::insert_units;
 use rusqlite::OptionalExtension;
@@ -54,28 +55,7 @@ pub(crate) fn post_signal(
     signal: &PostSignal,
     unread_max: usize,
 ) -> rusqlite::Result<Posted> {
-    let mut sent = tx.connection.prepare_cached(SENT)?;
-    let earlier: Option<(i64, JobId, bool)> = sent
-        .query_row([signal.address()], |row| {
-            Ok((row.get(0)?, JobId::from_bytes(row.get(1)?), row.get(2)?))
-        })
-        .optional()?;
-    let mut receiver = live_receiver(tx, &signal.to)?;
-    if let Some((_, job, is_read)) = earlier
-        && (is_read || receiver.is_some_and(|it| it.1 == job))
-    {
-        return Ok(Posted::Stored(job));
-    }
-    if let (Some(job), None) = (&signal.start, receiver) {
-        insert(tx, vec![NewJob { claim: false, ..job.clone() }])?;
-        receiver = live_receiver(tx, &signal.to)?;
-    }
-    let Some(receiver) = receiver else { return Ok(signal.without_receiver()) };
-    let posted = post(tx, signal, receiver, unread_max)?;
-    if let (Posted::Stored(_), Some((entry, ..))) = (posted, earlier) {
-        remove_entry(tx, entry)?;
-    }
-    Ok(posted)
+    post(&mut SignalTx(tx), signal, unread_max)
 }
 
 pub(crate) fn count_unread(tx: &Tx<'_>, job: i64) -> rusqlite::Result<usize> {
@@ -83,39 +63,57 @@ pub(crate) fn count_unread(tx: &Tx<'_>, job: i64) -> rusqlite::Result<usize> {
     count.query_row([job], |row| row.get(0)).map(|unread: u32| unread as usize)
 }
 
-/// Like [`find`], but a lookup by unique key ignores a job that is past its expiry.
-fn live_receiver(tx: &Tx<'_>, to: &Receiver) -> rusqlite::Result<Option<(i64, JobId, bool)>> {
-    let found = find(tx, to)?;
-    let (Some((seq, ..)), Receiver::Holder { .. }) = (found, to) else { return Ok(found) };
-    let holder = (seq, number(tx.present.unix_ms), number(tx.present.monotonic_ms));
-    let is_expired = tx.connection.prepare_cached(IS_EXPIRED)?.exists(holder)?;
-    Ok(found.filter(|_| !is_expired))
-}
+/// A transaction that posts a signal.
+struct SignalTx<'a>(&'a Tx<'a>);
 
-fn post(
-    tx: &Tx<'_>,
-    signal: &PostSignal,
-    (seq, job, has_finished): (i64, JobId, bool),
-    unread_max: usize,
-) -> rusqlite::Result<Posted> {
-    let source = MailSource::signal(&signal.signal);
-    let mut read = tx.connection.prepare_cached(IS_READ)?;
-    let is_read = read.query_row((seq, &source.0, &signal.id), |row| row.get(0)).optional()?;
-    if is_read.is_some_and(|is_read: bool| is_read || !has_finished) {
-        return Ok(Posted::Stored(job));
+impl SignalRows for SignalTx<'_> {
+    type Seq = i64;
+    type Entry = i64;
+    type Error = rusqlite::Error;
+
+    fn receiver(&self, to: &Receiver) -> rusqlite::Result<Option<ReceiverRow<i64>>> {
+        let Some((seq, job, has_finished)) = find(self.0, to)? else { return Ok(None) };
+        let holder = (seq, number(self.0.present.unix_ms), number(self.0.present.monotonic_ms));
+        let has_lost_key = matches!(to, Receiver::Holder { .. })
+            && self.0.connection.prepare_cached(IS_EXPIRED)?.exists(holder)?;
+        Ok((!has_lost_key).then_some(ReceiverRow { seq, job, has_finished }))
     }
-    if has_finished {
-        return Ok(Posted::Finished(job));
+
+    fn earlier(&self, address: &str) -> rusqlite::Result<Option<EarlierSignal<i64>>> {
+        let found = self.0.connection.prepare_cached(SENT)?.query_row([address], |row| {
+            let job = JobId::from_bytes(row.get(1)?);
+            Ok(EarlierSignal { entry: row.get(0)?, job, is_read: row.get(2)? })
+        });
+        found.optional()
     }
-    if count_unread(tx, seq)? >= unread_max {
-        return Ok(Posted::Full(job));
+
+    fn is_read(&self, seq: i64, signal: &PostSignal) -> rusqlite::Result<Option<bool>> {
+        let source = MailSource::signal(&signal.signal);
+        let mut read = self.0.connection.prepare_cached(IS_READ)?;
+        read.query_row((seq, &source.0, &signal.id), |row| row.get(0)).optional()
     }
-    let (at_ms, ready_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
-    let entry = (seq, &source.0, &signal.id, at_ms, ready_ms, &signal.payload, signal.address());
-    tx.connection.prepare_cached(POST)?.execute(entry)?;
-    tx.connection.prepare_cached(MARK)?.execute([seq])?;
-    arrived(tx, seq, &source)?;
-    Ok(Posted::Stored(job))
+
+    fn count_unread(&self, seq: i64) -> rusqlite::Result<usize> {
+        count_unread(self.0, seq)
+    }
+
+    fn insert_receiver(&mut self, _: &Receiver, job: NewJob) -> rusqlite::Result<()> {
+        insert(self.0, vec![job])
+    }
+
+    fn add(&mut self, seq: i64, signal: &PostSignal) -> rusqlite::Result<()> {
+        let (tx, source) = (self.0, MailSource::signal(&signal.signal));
+        let (at_ms, ready_ms) = (number(tx.now.unix_ms), number(tx.now.monotonic_ms));
+        let entry =
+            (seq, &source.0, &signal.id, at_ms, ready_ms, &signal.payload, signal.address());
+        tx.connection.prepare_cached(POST)?.execute(entry)?;
+        tx.connection.prepare_cached(MARK)?.execute([seq])?;
+        arrived(tx, seq, &source)
+    }
+
+    fn remove(&mut self, entry: i64) -> rusqlite::Result<()> {
+        remove_entry(self.0, entry)
+    }
 }
 
 const NEWEST_UNREAD: &str = "

@@ -1,10 +1,11 @@
 //! Executes the requests that send signals, and read the unread ones.
 
 use crate::store::clock::StoreTime;
-use crate::store::error::StoreResult;
+use crate::store::error::{StoreError, StoreResult};
 use crate::store::flows::mailbox::MailSource;
 use crate::store::flows::signals::{
-    CHECKED_SIGNALS_MAX, PeekSignals, PostSignal, Posted, Receiver, UNREAD_SIGNALS_MAX,
+    CHECKED_SIGNALS_MAX, EarlierSignal, PeekSignals, PostSignal, Posted, Receiver, ReceiverRow,
+    SignalRows, UNREAD_SIGNALS_MAX, post,
 };
 use crate::store::jobs::insert::{Insert, NewJob};
 use crate::store::model::tables::mailbox::{MailContent, MailEntry};
@@ -37,44 +38,6 @@ impl JobTable {
         }
     }
 
-    /// Like [`receiver`](Self::receiver), but a lookup by unique key ignores a job that is past its
-    /// expiry.
-    fn live_receiver(&self, now: StoreTime, to: &Receiver) -> Option<u64> {
-        let is_by_id = matches!(to, Receiver::Job { .. });
-        self.receiver(to)
-            .filter(|seq| is_by_id || self.rows[seq].expires().is_none_or(|it| now.until(it) > 0))
-    }
-
-    fn post(&mut self, now: StoreTime, seq: u64, m: &PostSignal, unread_max: usize) -> Posted {
-        let (row, source) = (&self.rows[&seq], MailSource::signal(&m.signal));
-        let job = row.spec.id;
-        if row.mail.signal(&source, &m.id).is_some_and(|it| !row.is_undelivered(it)) {
-            return Posted::Stored(job);
-        }
-        if row.state.is_final() {
-            return Posted::Finished(job);
-        }
-        if row.mail.unread_signals() >= unread_max {
-            return Posted::Full(job);
-        }
-        let nth = self.mail(seq).push(MailEntry {
-            source: source.clone(),
-            at_ms: now.unix_ms,
-            ready_ms: Some(now.monotonic_ms),
-            payload: Some(m.payload.clone()),
-            content: MailContent::Signal { id: m.id.clone(), is_read: false },
-        });
-        if self.keyed_signals.len() == self.keyed_signals.capacity() {
-            self.keyed_signals.retain(|_, (seq, nth)| {
-                self.rows.get(seq).is_some_and(|row| row.mail.get(*nth).is_some())
-            });
-            self.keyed_signals.reserve(self.keyed_signals.len());
-        }
-        self.keyed_signals.extend(m.address().map(|it| (it, (seq, nth))));
-        self.arrived(now, seq, &source);
-        Posted::Stored(job)
-    }
-
     /// Posts a signal, unless its receiver already has `unread_max` unread signals.
     pub(crate) fn post_signal(
         &mut self,
@@ -82,25 +45,78 @@ impl JobTable {
         m: &PostSignal,
         unread_max: usize,
     ) -> StoreResult<Posted> {
-        let earlier = m.address().and_then(|it| self.keyed_signals.get(&it).copied());
-        let receiver = self.live_receiver(now, &m.to);
-        if let Some((seq, nth)) = earlier
-            && let Some(row) = self.rows.get(&seq)
-            && row.mail.get(nth).is_some_and(|it| it.is_read() || receiver == Some(seq))
-        {
-            return Ok(Posted::Stored(row.spec.id));
+        post(&mut TableSignals { table: self, now }, m, unread_max)
+    }
+}
+
+/// The table during one request.
+struct TableSignals<'a> {
+    table: &'a mut JobTable,
+    now: StoreTime,
+}
+
+impl SignalRows for TableSignals<'_> {
+    type Seq = u64;
+    /// The job's seq, and the entry's number in its mailbox.
+    type Entry = (u64, u64);
+    type Error = StoreError;
+
+    fn receiver(&self, to: &Receiver) -> StoreResult<Option<ReceiverRow<u64>>> {
+        let Some(seq) = self.table.receiver(to) else { return Ok(None) };
+        let row = &self.table.rows[&seq];
+        let has_lost_key = matches!(to, Receiver::Holder { .. })
+            && row.expires().is_some_and(|it| self.now.until(it) == 0);
+        let found = ReceiverRow { seq, job: row.spec.id, has_finished: row.state.is_final() };
+        Ok((!has_lost_key).then_some(found))
+    }
+
+    fn earlier(&self, address: &str) -> StoreResult<Option<EarlierSignal<Self::Entry>>> {
+        Ok(self.table.keyed_signals.get(address).and_then(|&(seq, nth)| {
+            let row = self.table.rows.get(&seq)?;
+            let is_read = row.mail.get(nth)?.is_read();
+            Some(EarlierSignal { entry: (seq, nth), job: row.spec.id, is_read })
+        }))
+    }
+
+    fn is_read(&self, seq: u64, m: &PostSignal) -> StoreResult<Option<bool>> {
+        let source = MailSource::signal(&m.signal);
+        Ok(self.table.rows[&seq].mail.signal(&source, &m.id).map(MailEntry::is_read))
+    }
+
+    fn count_unread(&self, seq: u64) -> StoreResult<usize> {
+        Ok(self.table.rows[&seq].mail.unread_signals())
+    }
+
+    fn insert_receiver(&mut self, to: &Receiver, job: NewJob) -> StoreResult<()> {
+        self.table.apply(self.now, &Insert::by_store(vec![job]))?;
+        self.table.nudge_for(self.table.receiver(to));
+        Ok(())
+    }
+
+    fn add(&mut self, seq: u64, m: &PostSignal) -> StoreResult<()> {
+        let (table, now, source) = (&mut *self.table, self.now, MailSource::signal(&m.signal));
+        let nth = table.mail(seq).push(MailEntry {
+            source: source.clone(),
+            at_ms: now.unix_ms,
+            ready_ms: Some(now.monotonic_ms),
+            payload: Some(m.payload.clone()),
+            content: MailContent::Signal { id: m.id.clone(), is_read: false },
+        });
+        if table.keyed_signals.len() == table.keyed_signals.capacity() {
+            table.keyed_signals.retain(|_, (seq, nth)| {
+                table.rows.get(seq).is_some_and(|row| row.mail.get(*nth).is_some())
+            });
+            table.keyed_signals.reserve(table.keyed_signals.len());
         }
-        if let Some(job) = m.start.as_ref().filter(|_| receiver.is_none()) {
-            self.apply(now, &Insert::by_store(vec![NewJob { claim: false, ..job.clone() }]))?;
-            self.nudge_for(self.receiver(&m.to));
-        }
-        let Some(seq) = self.live_receiver(now, &m.to) else { return Ok(m.without_receiver()) };
-        let posted = self.post(now, seq, m, unread_max);
-        if let (Posted::Stored(_), Some((seq, nth))) = (posted, earlier)
-            && let Some(row) = self.rows.get_mut(&seq)
-        {
+        table.keyed_signals.extend(m.address().map(|it| (it, (seq, nth))));
+        table.arrived(now, seq, &source);
+        Ok(())
+    }
+
+    fn remove(&mut self, (seq, nth): Self::Entry) -> StoreResult<()> {
+        if let Some(row) = self.table.rows.get_mut(&seq) {
             row.mail.remove(nth);
         }
-        Ok(posted)
+        Ok(())
     }
 }
