@@ -9,7 +9,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::backoff::{backoff, with_jitter};
 use crate::defaults::Inherits;
+use crate::encoding::phrases::{ARGUMENTS_UNDECODABLE, HANDLER_TIMED_OUT_AFTER, PANICKED};
+use crate::encoding::{Halted, TimerOrigin};
 use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, QueueName, Tenant};
+pub use crate::job_state::JobState;
 use crate::metadata::Metadata;
 use crate::trace::TraceContext;
 
@@ -20,11 +23,6 @@ pub const ERROR_BYTES_MAX: usize = 4 << 10;
 /// The maximum size of a job's result, in bytes of JSON.
 pub const RESULT_BYTES_MAX: usize = 1 << 20;
 
-/// The retry delay that marks a job as *halted*: the job stays in the state `Failed` until an
-/// operator acts. Nodes of every release understand this value, and adding it to a time overflows
-/// no clock.
-pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
-
 /// The snooze reason that represents [`AttemptEnd::Continued`].
 pub const CONTINUING: &str = "continuing in a new run";
 
@@ -33,20 +31,6 @@ const SCHEDULE_ORIGIN: &str = "(schedule)";
 /// Returns the placeholder node name that is stored as the `origin` of jobs that schedules enqueue.
 pub fn schedule_origin() -> NodeId {
     NodeId::new(SCHEDULE_ORIGIN).expect("visible text")
-}
-
-pub(crate) const TIMER_ORIGIN: &str = "(timer)";
-
-/// Returns the placeholder node name that is stored as the `origin` of the
-/// [timers](crate::store::actors::turns::requests) of durable actors.
-pub fn timer_origin() -> NodeId {
-    NodeId::new(TIMER_ORIGIN).expect("visible text")
-}
-
-/// Returns the placeholder node name that is stored as the `origin` of the message that a timer
-/// produces when it fires.
-pub fn fired_origin() -> NodeId {
-    NodeId::new("(fired)").expect("visible text")
 }
 
 /// The immutable description of a job, fixed when the job is accepted.
@@ -99,7 +83,7 @@ impl JobSpec {
 
     /// Returns `true` if the job is a durable actor's timer that has not fired.
     pub fn is_timer(&self) -> bool {
-        self.origin.as_str() == TIMER_ORIGIN && self.terms.serial.is_none()
+        TimerOrigin::Timer.matches(&self.origin) && self.terms.serial.is_none()
     }
 
     /// If a schedule enqueued the job, returns the time of the tick or manual trigger that caused
@@ -356,7 +340,7 @@ impl ClaimedJob {
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
-            Disposition::GivenUp { delay, error } if delay != HALT_DELAY => {
+            Disposition::GivenUp { delay, error } if delay != Halted::DELAY => {
                 self.spec.cut_off(error, delay)
             }
             Disposition::Snoozed { reason, .. } if self.spec.terms.at_most_once => {
@@ -419,104 +403,6 @@ pub struct Claim {
     pub job: JobId,
     /// The token under which the claim is held.
     pub token: FencingToken,
-}
-
-/// The state of a job in the store.
-///
-/// [`Succeeded`](Self::Succeeded), [`Dead`](Self::Dead) and [`Cancelled`](Self::Cancelled) are
-/// final. **[`Failed`](Self::Failed) is not final: it means that the job will be retried.** A job
-/// that has failed permanently is `Dead`, which a caller awaiting it sees as `Outcome::Failed`.
-///
-/// The discriminants are the numbers stored in the database, and never change their meaning.
-///
-/// # Examples
-///
-/// ```
-/// # use meshwork_protocol::job::JobState;
-/// assert!(!JobState::Failed.is_final()); // waiting for a retry
-/// assert!(JobState::Dead.is_final());
-/// assert_eq!(JobState::Dead.name(), "dead");
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[repr(u8)]
-#[non_exhaustive]
-pub enum JobState {
-    /// The job is waiting for its due time, for an earlier job with the same [serial
-    /// key](Terms::serial), or for its [prerequisites](Terms::after). A job that its handler has
-    /// snoozed is also scheduled.
-    Scheduled = 0,
-    /// The job is due, and no node has claimed it yet.
-    Queued = 1,
-    /// A node has claimed the job. It is in that node's local run queue, or on its way there.
-    Claimed = 2,
-    /// A node has started an attempt.
-    Running = 3,
-    /// The handler returned a result. This state is final.
-    Succeeded = 4,
-    /// An attempt failed, and the job will be retried after a backoff.
-    ///
-    /// This state is not final, unlike `Outcome::Failed`, which corresponds to
-    /// [`Dead`](Self::Dead).
-    #[doc(alias = "retryable")]
-    Failed = 5,
-    /// The job failed permanently and is not retried unless an operator requests it. This state is
-    /// final.
-    #[doc(alias = "dead_letter")]
-    Dead = 6,
-    /// The job was cancelled before or while it ran, expired before it started, or depended on a
-    /// job that did not succeed. This state is final.
-    Cancelled = 7,
-}
-
-impl JobState {
-    /// All states, ordered by their numbers.
-    pub const ALL: [Self; 8] = [
-        Self::Scheduled,
-        Self::Queued,
-        Self::Claimed,
-        Self::Running,
-        Self::Succeeded,
-        Self::Failed,
-        Self::Dead,
-        Self::Cancelled,
-    ];
-
-    /// Returns the state that is stored as `n`, or `None` if there is no such state.
-    pub fn from_number(n: u8) -> Option<Self> {
-        Self::ALL.get(usize::from(n)).copied()
-    }
-
-    /// Returns the number that represents this state in the store.
-    pub const fn number(self) -> u8 {
-        self as u8
-    }
-
-    /// Returns `true` for `Succeeded`, `Dead` and `Cancelled`, the states in which a job has
-    /// finished.
-    pub const fn is_final(self) -> bool {
-        matches!(self, Self::Succeeded | Self::Dead | Self::Cancelled)
-    }
-
-    /// Returns the lowercase name of the state, as shown in command output and JSON.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Scheduled => "scheduled",
-            Self::Queued => "queued",
-            Self::Claimed => "claimed",
-            Self::Running => "running",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Dead => "dead",
-            Self::Cancelled => "cancelled",
-        }
-    }
-}
-
-impl fmt::Display for JobState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
 }
 
 /// The way in which an attempt ended.
@@ -723,16 +609,16 @@ impl RetryPolicy {
             AttemptEnd::Permanent(error) => return Disposition::Dead(truncate_error(error)),
             AttemptEnd::BadArguments(error) => {
                 return Disposition::Dead(truncate_error(format!(
-                    "failed to decode the arguments: {error}"
+                    "{ARGUMENTS_UNDECODABLE}{error}"
                 )));
             }
             AttemptEnd::Panicked(error) => {
-                return Disposition::Dead(truncate_error(format!("handler panicked: {error}")));
+                return Disposition::Dead(truncate_error(format!("handler {PANICKED}{error}")));
             }
             AttemptEnd::Renewed(end) => return self.decide(job, 1, max_attempts, *end),
             AttemptEnd::Cancelled => return Disposition::Cancelled,
             AttemptEnd::Halted(error) => {
-                return Disposition::GivenUp { delay: HALT_DELAY, error: truncate_error(error) };
+                return Disposition::GivenUp { delay: Halted::DELAY, error: truncate_error(error) };
             }
             AttemptEnd::Continued => {
                 return Disposition::Snoozed { delay: Duration::ZERO, reason: CONTINUING.into() };
@@ -744,7 +630,7 @@ impl RetryPolicy {
                 return Disposition::GivenUp { delay, error: truncate_error(error) };
             }
             AttemptEnd::TimedOut { limit, after } => {
-                (format!("handler timed out after {limit:?}"), after)
+                (format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}"), after)
             }
             AttemptEnd::Retry { error, after } => (error, after),
         };

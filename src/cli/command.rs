@@ -14,6 +14,7 @@ use actix_rt::time::{sleep, timeout};
 use futures_util::FutureExt;
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, ShutdownReport, commands};
+use meshwork_protocol::encoding::phrases::{COMMAND_STOPPED, HANDLER_TIMED_OUT_AFTER};
 use meshwork_protocol::job::RESULT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -145,13 +146,13 @@ async fn attempt(
     match supervise(&mut group, write, read, limit, &drain, &cx).await? {
         CommandEnd::Exited(status) => outcome(status, result, &complaint),
         CommandEnd::TimedOut => {
-            let error = format!("handler timed out after {limit:?}");
+            let error = format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}");
             Err(JobError::retry(with_stderr(error, &complaint)))
         }
         // A script may answer SIGTERM with status 0 although its work is unfinished.
         CommandEnd::Drained => Err(commands::node_error(
             Duration::ZERO,
-            with_stderr("the command was stopped because its node shut down".into(), &complaint),
+            with_stderr(format!("{COMMAND_STOPPED}because its node shut down"), &complaint),
         )),
     }
 }

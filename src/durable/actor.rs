@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
 use meshwork_actors::request::signal::SendSignal;
-use meshwork_protocol::durable::{TimerEntry, Timers, address, message_of_timer, timer_origin};
+use meshwork_protocol::durable::{TimerEntry, Timers, address, message_of_timer};
+use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::flow::bounds::STEP_NAME_BYTES_MAX;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
@@ -366,7 +367,7 @@ impl<A: DurableActor> DurableContext<A> {
             Enqueue::new(message).key(self.address()).pinned().run_after(Duration::from_millis(ms)),
         )?;
         let timer = Arc::make_mut(&mut self.jobs.last_mut().expect("it has been sent").spec);
-        timer.origin = timer_origin();
+        timer.origin = TimerOrigin::Timer.node();
         Ok(message_of_timer(timer.id))
     }
 

@@ -7,6 +7,7 @@ use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_protocol::durable::inspect::{ActorError, ActorVersion};
 use meshwork_protocol::durable::{Decoded, address};
+use meshwork_protocol::encoding::phrases::CANNOT_BE_DECODED;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
@@ -52,7 +53,7 @@ pub enum CallError {
 #[non_exhaustive]
 pub enum StateError {
     /// The state does not match this type and format. The value is the reason.
-    #[error("the actor's state cannot be decoded: {0}")]
+    #[error("the actor's state {CANNOT_BE_DECODED}{0}")]
     NotDecoded(String),
     /// The store failed.
     #[error(transparent)]

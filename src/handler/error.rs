@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
+use meshwork_protocol::encoding::phrases::HANDLER_TIMED_OUT_AFTER;
 use meshwork_protocol::flow::Origin;
 use meshwork_protocol::flow::notes::{FailureKind, StepFailure};
 use meshwork_protocol::job::{AttemptEnd, CONTINUING};
@@ -223,7 +224,7 @@ impl JobError {
             | AttemptEnd::BadArguments(error)
             | AttemptEnd::Panicked(error) => Self::permanent(error),
             AttemptEnd::TimedOut { limit, .. } => {
-                Self::retry(format!("handler timed out after {limit:?}"))
+                Self::retry(format!("{HANDLER_TIMED_OUT_AFTER}{limit:?}"))
             }
             _ => Self::permanent("the job was cancelled"),
         })

@@ -33,6 +33,7 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::runner::{Attempt, Extensions};
+use meshwork_protocol::encoding::phrases::AS_JSON;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::{AttemptEnd, RESULT_BYTES_MAX};
@@ -515,7 +516,7 @@ fn encode(output: &impl serde::Serialize) -> AttemptEnd {
             json.len()
         )),
         Err(e) => {
-            AttemptEnd::Permanent(format!("failed to serialize the job's result as JSON: {e}"))
+            AttemptEnd::Permanent(format!("failed to serialize the job's result{AS_JSON}{e}"))
         }
     }
 }

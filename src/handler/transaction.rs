@@ -9,6 +9,7 @@ use futures_util::FutureExt;
 use meshwork_actors::jobs::attempt::timed;
 use meshwork_actors::jobs::runner::Attempt;
 use meshwork_actors::store::postgres::{JobTransaction, Transactions};
+use meshwork_protocol::encoding::phrases::COMMIT_FAILED;
 use meshwork_protocol::job::AttemptEnd;
 use tokio_postgres::Client;
 
@@ -104,7 +105,7 @@ async fn run_in(
         (AttemptEnd::Succeeded(result), Some(transaction)) => {
             match transaction.commit(&result).await {
                 Ok(()) => AttemptEnd::Recorded(result),
-                Err(error) => retry(format!("failed to commit the transaction: {error}")),
+                Err(error) => retry(format!("{COMMIT_FAILED}{error}")),
             }
         }
         // Do not commit while a clone of the transaction is still alive. The clone's later

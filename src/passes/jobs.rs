@@ -23,6 +23,7 @@ use meshwork_actors::passes::client::{CallError, PassClient, is_registered};
 use meshwork_actors::passes::memory::progress::PassProgress;
 use meshwork_actors::passes::worker::registry::{PassCall, PassRegistry, RegisterError};
 use meshwork_actors::runtime::traces;
+use meshwork_protocol::encoding::phrases::{AS_JOB_RESULT, AS_JSON};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use meshwork_protocol::passes::ClosureId;
@@ -237,7 +238,7 @@ impl RegisterJob for PassRegistry {
                     Ok(output) => match serde_json::to_string(&output) {
                         Ok(json) => AttemptEnd::Succeeded(Arc::from(json)),
                         Err(error) => AttemptEnd::Permanent(format!(
-                            "failed to serialize the job's result as JSON: {error}"
+                            "failed to serialize the job's result{AS_JSON}{error}"
                         )),
                     },
                 },
@@ -330,7 +331,7 @@ fn ended(outcome: PassOutcome<'_>, limit: Option<Duration>) -> AttemptEnd {
         PassOutcome::Returned(bytes) => match serde_json::from_slice::<WorkerReply>(&bytes) {
             Ok(ended) => ended.into(),
             Err(error) => AttemptEnd::Permanent(format!(
-                "failed to decode the worker's reply as a job result: {error}"
+                "failed to decode the worker's reply {AS_JOB_RESULT}{error}"
             )),
         },
         PassOutcome::Panicked(text) => AttemptEnd::Panicked(text.into_owned()),

@@ -14,9 +14,9 @@ use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::jobs::runner::TestClock;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{Disposition, JobState};
-use meshwork_protocol::store::bounds::HALT_DELAY;
 use meshwork_protocol::store::inspect::bounds::LIST_MAX;
 use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::{JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register};
@@ -110,7 +110,7 @@ impl Drained {
         match end {
             Disposition::Succeeded(_) => self.succeeded += 1,
             Disposition::RetryAfter { error, .. } => self.retried.push(error),
-            Disposition::GivenUp { error, delay: HALT_DELAY } => self.halted.push(error),
+            Disposition::GivenUp { error, delay: Halted::DELAY } => self.halted.push(error),
             Disposition::Snoozed { reason, .. } | Disposition::GivenUp { error: reason, .. } => {
                 self.snoozed.push(reason);
             }

@@ -5,8 +5,8 @@ use meshwork_protocol::durable::inspect::{
     ActorCursor, ActorDetails, ActorError, ActorListing, ActorMailbox, ActorPage, ActorQuery,
     ActorTypes, ActorVersion, TypeSearch, checked_key, replacement,
 };
+use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::{JobId, Tenant};
-use meshwork_protocol::job::fired_origin;
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::inspect::actors::{ActorRow, ReadActors};
 use meshwork_protocol::store::jobs::serial_chunks::{
@@ -116,7 +116,10 @@ impl Admin<'_> {
         swapped.map_err(|found| ActorError::Conflict { expected, found })?;
         let mut jobs: Vec<_> = timers.iter().map(|timer| timer.job).collect();
         if let Some(first) = first
-            && self.record(first).await?.is_some_and(|it| it.spec.origin == fired_origin())
+            && self
+                .record(first)
+                .await?
+                .is_some_and(|it| TimerOrigin::Fired.matches(&it.spec.origin))
         {
             jobs.push(first);
         }

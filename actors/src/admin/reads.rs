@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Not;
 
 use meshwork_protocol::classify;
+use meshwork_protocol::encoding::MailKind;
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
@@ -148,7 +149,7 @@ impl Admin<'_> {
     }
 
     async fn child_handlers(self, mailbox: &[MailRecord]) -> StoreResult<ChildHandlers> {
-        let children = mailbox.iter().filter(|it| it.source.0.starts_with("children "));
+        let children = mailbox.iter().filter(|it| it.source.kind() == Some(MailKind::Child));
         let sources: HashMap<_, _> =
             children.filter_map(|it| Some((it.id.parse::<JobId>().ok()?, &it.source))).collect();
         let mut handlers = ChildHandlers::new();

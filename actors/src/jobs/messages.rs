@@ -12,6 +12,7 @@ use std::time::Duration;
 use actix::WeakRecipient;
 use actix::prelude::*;
 use futures_util::future::AbortRegistration;
+use meshwork_protocol::encoding::phrases::AS_OUTPUT_TYPE;
 use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::audit::Audit;
@@ -301,7 +302,7 @@ pub enum OutcomeError {
     NoSuchJob(JobId),
     /// The job has finished, but its result cannot be deserialized as the job type's output.
     /// Contains the reason.
-    #[error("the job's result cannot be deserialized as the output type of this job: {0}")]
+    #[error("the job's result cannot be deserialized {AS_OUTPUT_TYPE}{0}")]
     NotDecoded(String),
     /// The node has stopped, or the client is closed. Request the outcome from another node or
     /// client.

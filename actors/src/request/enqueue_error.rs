@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::bounds::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
+use meshwork_protocol::encoding::phrases::AS_JSON;
 #[cfg(doc)]
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::id::{HandlerName, NameError, Tenant};
@@ -66,7 +67,7 @@ pub enum EnqueueError {
     )]
     ArgumentsTooLarge(usize),
     /// The arguments cannot be serialized as JSON. Contains the serializer's error message.
-    #[error("the arguments cannot be serialized as JSON: {0}")]
+    #[error("the arguments cannot be serialized{AS_JSON}{0}")]
     NotJson(String),
     /// `max_attempts` is 0, but a job needs at least one attempt.
     #[error("max_attempts is 0, must be at least 1")]

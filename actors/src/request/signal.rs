@@ -1,6 +1,7 @@
 //! The [`Signal`] trait, the request that sends a signal, and its JSON and SQL forms.
 
 use meshwork_protocol::bounds::KEY_BYTES_MAX;
+use meshwork_protocol::encoding::phrases::AS_JSON;
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NameError, SignalName, Tenant};
 use meshwork_protocol::store::flows::signals::{
@@ -334,5 +335,5 @@ impl SignalStatement {
 }
 
 fn not_json(error: &serde_json::Error) -> SignalError {
-    SignalError::Invalid(format!("the signal cannot be serialized as JSON: {error}"))
+    SignalError::Invalid(format!("the signal cannot be serialized{AS_JSON}{error}"))
 }

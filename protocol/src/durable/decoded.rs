@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::bounds::{PROBED_FIELDS_MAX, STATE_BYTES_MAX};
 use super::fields::{self, ShelvedFields, StateField};
 use super::record::{StoredActor, Timers};
+use crate::encoding::phrases::CANNOT_ROUND_TRIP;
 use crate::sorted::SortedSet;
 
 /// How long shelved fields are kept. These are stored fields that were set aside because no node's
@@ -147,7 +148,7 @@ impl Decoded {
         new_timers: Option<Timers>,
         unix_ms: u64,
     ) -> Result<Self, String> {
-        let not_json = |error| format!("cannot be written as JSON and read back: {error}");
+        let not_json = |error| format!("{CANNOT_ROUND_TRIP}{error}");
         let json = codec.encode(&*state).map_err(not_json)?;
         if json.get() == self.json.get() && new_timers.is_none() {
             return Ok(Self { state: Some(state), ..self });

@@ -30,9 +30,8 @@ pub use self::decoded::{Codec, Decoded};
 pub use self::frame::{HostFrame, Reply};
 pub use self::host::{Host, HostConfig};
 pub use self::record::{
-    HANDED_OVER, StoredActor, TimerEntry, Timers, UNREADABLE, address, message_of_timer, type_of,
+    HANDED_OVER, StoredActor, TimerEntry, Timers, address, message_of_timer, type_of,
 };
 pub use self::shards::shard_of;
 pub use self::singleton::Holder;
 pub use self::turn::{Action, MessageFailure, Turn, TurnData, TurnEffects, TurnOutcome, TurnTask};
-pub use crate::job::timer_origin;

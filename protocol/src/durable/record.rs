@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::fields::ShelvedFields;
+use crate::encoding::TimerOrigin;
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec};
 use crate::sorted::{SortedMap, SortedSet};
@@ -25,9 +26,6 @@ const CRASHED_TIMER_DELAY_MAX: Duration = Duration::from_secs(86_400);
 /// The prefix of the error text for a message that is handed over to a node with matching code. A
 /// handover is not a failure.
 pub const HANDED_OVER: &str = "left to node ";
-
-/// Part of the error text for a message that waits because no node can read its actor's state.
-pub const UNREADABLE: &str = "cannot be read, so its messages wait for a node that can";
 
 /// Returns the serial key of the messages to the actor of type `name` with this `key`.
 pub fn address(name: &str, key: &str) -> String {
@@ -190,7 +188,7 @@ fn next_job(message: &JobSpec, ms: u64, node: &NodeId) -> NewJob {
     let random = message.id.child("next");
     let id =
         JobId::from_parts(message.enqueued_ms, std::array::from_fn(|at| random.as_bytes()[6 + at]));
-    let origin = crate::job::timer_origin();
+    let origin = TimerOrigin::Timer.node();
     let mut spec = JobSpec { id, due: Due::After { ms }, origin, ..message.clone() };
     spec.terms.serial = None;
     NewJob { spec: spec.into(), affinity: node.clone(), claim: false, start: false }

@@ -12,8 +12,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::decoded::{Codec, Decoded};
 use super::record::Timers;
+use crate::encoding::TimerOrigin;
 use crate::id::{JobId, Owner};
-use crate::job::{AttemptEnd, ClaimedJob, fired_origin, timer_origin};
+use crate::job::{AttemptEnd, ClaimedJob};
 use crate::store::NewJob;
 use crate::store::actors::state::StateKey;
 use crate::store::actors::turns::MessageOutcome;
@@ -176,10 +177,10 @@ impl Turn {
         let spec = &self.message().0.spec;
         // Version 0.1.2 fires a timer without checking that the record still lists it, so such a
         // message is checked here.
-        let is_unchecked = spec.origin == timer_origin();
+        let is_unchecked = TimerOrigin::Timer.matches(&spec.origin);
         // Firing a timer writes a record, so a missing record means that the actor was deleted
         // afterwards.
-        let is_orphan = self.task.record.is_none() && spec.origin == fired_origin();
+        let is_orphan = self.task.record.is_none() && TimerOrigin::Fired.matches(&spec.origin);
         if is_orphan || (is_unchecked && !data.timers.has(spec.id)) {
             let answer = MessageOutcome { result: "null".into(), ran: Duration::ZERO };
             return self.handled(now, Ok(answer), data);

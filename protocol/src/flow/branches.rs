@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::bounds::{HIDDEN_GRACE, RESIDENCY, WAIT_POLL_EVERY};
 use super::missed::{EventTimesQuery, Expected, MissedEvents, Moment};
+use crate::encoding::Suspension;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::MailSource;
 use crate::time::Instant;
@@ -468,11 +469,12 @@ impl Branches {
         let sources = self.waiting().flat_map(|(_, it)| &it.sources);
         let sources: Vec<String> = sources.map(ToString::to_string).collect();
         Some(match &sources[..] {
-            [] => (format!("sleeping in the step `{name}`"), left),
+            [] => (Suspension::sleeping_in(name), left),
             [first, others @ ..] if others.len() >= 8 => {
-                (format!("waiting for {first} or {} other events", others.len()), left)
+                let events = format!("{first} or {} other events", others.len());
+                (Suspension::waiting_for(&events), left)
             }
-            sources => (format!("waiting for {}", sources.join(" or ")), left),
+            sources => (Suspension::waiting_for(&sources.join(" or ")), left),
         })
     }
 }

@@ -17,6 +17,7 @@ use super::missed::{EventTimesQuery, Expected};
 use super::notes::{Note, NoteHistory, StepFailure, StoredFailure, UnsentNotes, is_notes};
 use super::observed_failures::{FailureCause, ObservedFailure, ObservedFailures};
 use super::undecodable::is_deadline;
+use crate::encoding::MailKind;
 use crate::job::Claim;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::mailbox::{Arrival, CHILDREN_MAX, MailSource};
@@ -591,7 +592,7 @@ impl Journal {
 
 /// Iterates over the unsuccessful children's outcomes in a step's result.
 fn failed_outcomes(result: &str) -> impl Iterator<Item = &str> {
-    let answer = Some(result).filter(|it| it.starts_with(r#"{"source":"children "#));
+    let answer = Some(result).filter(|it| MailKind::Child.answered(it));
     let arrival = answer.and_then(|json| serde_json::from_str::<Arrival<'_>>(json).ok());
     let values = arrival.into_iter().flat_map(|it| it.values).map(serde_json::value::RawValue::get);
     values.filter(|value| !value.starts_with(r#"{"succeeded""#))

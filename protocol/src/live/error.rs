@@ -1,6 +1,7 @@
 //! The error of publishing and subscribing.
 
 use super::bounds::{BACKLOG_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, TENANT_SHARES};
+use crate::encoding::phrases::{AS_JSON, CANNOT_BE_DECODED};
 use crate::store::StoreError;
 
 /// The maximum number of subscribers to one subject in one process. It is bounded because each
@@ -32,10 +33,10 @@ pub enum LiveError {
     )]
     TooLarge(usize),
     /// The message cannot be serialized. The value is the reason.
-    #[error("the message cannot be serialized as JSON: {0}")]
+    #[error("the message cannot be serialized{AS_JSON}{0}")]
     NotJson(String),
     /// The actor's state does not match this type and format. The value is the reason.
-    #[error("the actor's state cannot be decoded: {0}")]
+    #[error("the actor's state {CANNOT_BE_DECODED}{0}")]
     NotDecoded(String),
     /// The node's queue has no room for more messages of this tenant.
     #[error(

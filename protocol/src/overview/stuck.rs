@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::count::{CensusBudget, CensusFindings};
 use super::stalls::STUCK_AFTER_MS;
-use crate::durable::{UNREADABLE, type_of};
+use crate::durable::type_of;
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
 use crate::sorted::{OrderBy, SortedMap, SortedSet};
@@ -58,7 +58,6 @@ pub fn requests(budget: CensusBudget, lanes: &[Lane]) -> Vec<FindStuck> {
     let lanes: Vec<_> = lanes.iter().filter(|it| it.has_queued || it.has_later).cloned().collect();
     let depth = (rows / 2 / lanes.len().max(1)).max(STUCK_DEPTH_MIN);
     let request = |nth: usize| FindStuck {
-        text: UNREADABLE,
         behind_for: Duration::from_millis(STUCK_AFTER_MS - BLOCKER_SEEN_MS),
         lanes: lanes.chunks(LANES_MAX).nth(nth).unwrap_or_default().to_vec(),
         depth,

@@ -7,6 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::rules::{DataKind, REDACTED, Redaction};
+use crate::encoding::MailKind;
 use crate::id::HandlerName;
 use crate::job::Recorded;
 use crate::metadata::Metadata;
@@ -180,7 +181,7 @@ impl Redactor<'_> {
 
     /// Redacts the result of a step that waited for children. Returns `None` for any other step.
     fn outcomes(&mut self, json: &str, children: &ChildHandlers) -> Option<Arc<str>> {
-        let json = Some(json).filter(|it| it.starts_with(r#"{"source":"children "#))?;
+        let json = Some(json).filter(|it| MailKind::Child.answered(it))?;
         let Arrival { source, values } = serde_json::from_str(json).ok()?;
         let owners: SortedSet<_> = match children.get(&source) {
             Some(all) if all.len() == values.len() => {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::bounds::JOBS_AHEAD_MAX;
-pub use crate::job::HALT_DELAY;
 
 /// The maximum number of jobs that one claim takes, however many are requested. This is sixteen
 /// times the default capacity of the deque.
@@ -21,9 +20,6 @@ pub const EXPIRE_MAX: usize = CLAIM_MAX;
 /// The maximum number of dependency updates in one transaction, which takes some tens of
 /// milliseconds. Later claims and lease renewals process the rest.
 pub const SETTLE_MAX: usize = 512;
-
-/// A failed job counts as halted if its due time is further in the future than this.
-pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;

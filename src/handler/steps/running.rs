@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use meshwork_protocol::encoding::phrases::{AS_JSON, CANNOT_BE_DECODED_AS, CANNOT_BE_READ_BACK};
 use meshwork_protocol::flow::bounds::WAIT_POLL_EVERY;
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, FlowStop, StepError, StepKind, StepLookup};
@@ -212,7 +213,7 @@ impl<'a> ActiveStep<'a> {
             Err(error) => error,
         };
         let error = format!(
-            "the stored result of the step `{}` cannot be decoded as {}: {error}; make the type \
+            "the stored result of the step `{}` {CANNOT_BE_DECODED_AS}{}: {error}; make the type \
              accept the stored result and retry the job, or rewind the job to this step",
             self.name,
             type_name::<T>()
@@ -269,12 +270,12 @@ impl<'a> ActiveStep<'a> {
     {
         let name = self.name;
         let json = serde_json::to_string(value).map_err(|e| {
-            format!("failed to serialize the result of the step `{name}` as JSON: {e}")
+            format!("failed to serialize the result of the step `{name}`{AS_JSON}{e}")
         })?;
         flow(self.cx).journal.reserve(name, json.len()).map_err(|e| e.to_string())?;
         let value = read_back(value, &json).map_err(|e| {
             format!(
-                "the result of the step `{name}` cannot be read back from its own JSON: {e}; \
+                "the result of the step `{name}` {CANNOT_BE_READ_BACK}{e}; \
                  return a value that JSON can represent"
             )
         })?;

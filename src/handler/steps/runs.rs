@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Job, UntypedEnqueue};
+use meshwork_protocol::encoding::phrases::CANNOT_BE_READ_BACK;
 use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{DEADLINE_STEP, FlowStop, StepKind};
 use meshwork_protocol::time::micros;
@@ -51,9 +52,8 @@ impl JobContext {
         let refuse = |problem: &str| refusal(self, format!("the flow cannot continue: {problem}"));
         let arguments =
             UntypedEnqueue::new(J::NAME, next).map_err(|e| refuse(&e.to_string()))?.arguments;
-        read_back(next, &arguments).map_err(|e| {
-            refuse(&format!("the next job cannot be read back from its own JSON: {e}"))
-        })?;
+        read_back(next, &arguments)
+            .map_err(|e| refuse(&format!("the next job {CANNOT_BE_READ_BACK}{e}")))?;
         StepStore::of_job(self)?;
         let (terms, own) = (&self.0.job.spec.terms, self.0.steps.handler.get());
         let problems = [

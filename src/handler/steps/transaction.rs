@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meshwork_actors::store::postgres::{CommitError, Transactions, step_parameter};
+use meshwork_protocol::encoding::phrases::STEP_COMMIT_FAILED;
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::store::{ReadSteps, StepValue};
 use serde::Serialize;
@@ -98,7 +99,7 @@ impl JobContext {
         let ((json, value), transaction) = running.run(transact).await?;
         if let Err(CommitError { message, is_refusal }) = transaction.commit_step(name, &json).await
         {
-            let error = format!("failed to commit the step `{name}`: {message}");
+            let error = format!("{STEP_COMMIT_FAILED}`{name}`: {message}");
             if is_refusal {
                 return Err(running.fail(JobError::retry(error)));
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use meshwork_actors::jobs::steps::DecodeCheck;
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
+use meshwork_protocol::encoding::phrases::CANNOT_BE_DECODED;
 use meshwork_protocol::flow::polls::WAIT_SNOOZE;
 use meshwork_protocol::flow::{Fault, StepKind};
 use meshwork_protocol::id::SignalName;
@@ -450,7 +451,7 @@ impl JobContext {
             }
             Err(error) => source.map_or(String::new(), |it| format!("{it}: ")) + &error,
         };
-        let error = format!("the wait `{name}` cannot be decoded: {error}");
+        let error = format!("the wait `{name}` {CANNOT_BE_DECODED}{error}");
         if source.and_then(MailSource::signal_name).is_none() {
             let error = format!("{error}; correct the handler, and retry the job");
             return step.fault(Fault::Undecodable, error).await;

@@ -4,8 +4,8 @@
 use meshwork::Client;
 use meshwork::flows::RewindError;
 use meshwork::prelude::*;
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::job::Disposition;
-use meshwork_protocol::store::bounds::HALT_DELAY;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::{FinishedAttempt, SaveStep, StepValue};
 use meshwork_test_support::cli::shell_dir::ShellDir;
@@ -37,7 +37,7 @@ async fn store_flows(client: &Client) {
         let disposition = match n {
             13 => Disposition::Dead("stale".into()),
             14 => Disposition::Succeeded("1".into()),
-            _ => Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() },
+            _ => Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() },
         };
         finish(store, vec![FinishedAttempt { claim, disposition }]).await;
     }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use meshwork_protocol::encoding::phrases::PANICKED;
 use meshwork_protocol::passes::frame::{FrameError, ReplyStatus};
 use meshwork_protocol::passes::slot::PASS_ATTEMPTS_MAX;
 use meshwork_protocol::passes::{ClosureId, PassId, Priority};
@@ -207,7 +208,7 @@ pub enum PassError {
     #[error("the closure failed: {0}")]
     Failed(String),
     /// The closure panicked with this message.
-    #[error("the closure panicked: {0}")]
+    #[error("the closure {PANICKED}{0}")]
     Panicked(String),
     /// The worker running the pass died on every allowed attempt.
     #[error(

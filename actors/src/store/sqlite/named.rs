@@ -2,7 +2,7 @@
 //! literals, because partial indexes do not match bound parameters.
 
 /// Concatenates string literals and names such as `QUEUED`, replacing each name with its stored
-/// number.
+/// number. A predicate takes its operands as literals, as in `{IS_SIGNAL("m.source")}`.
 macro_rules! sql {
     (@ SCHEDULED) => { 0 };
     (@ QUEUED) => { 1 };
@@ -22,6 +22,25 @@ macro_rules! sql {
     (@ MONOTONIC) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
+    // The states of `meshwork_protocol::encoding`. `$horizon_ms` is the current time plus
+    // `Halted::HORIZON`, and `$phrase` is `Unreadable::PHRASE`.
+    (@ {IS_HALTED($state:literal, $due_ms:literal, $horizon_ms:literal)}) => {
+        concat!($state, " = ", sql!(@ FAILED), " AND ", $due_ms, " > ", $horizon_ms)
+    };
+    (@ {IS_UNREADABLE($error:literal, $phrase:literal)}) => { concat!("instr(", $error, ", ", $phrase, ")") };
+    (@ {IS_TIMER($origin:literal)}) => { concat!($origin, " = '(timer)'") };
+    (@ {IS_SIGNAL($source:literal)}) => { concat!($source, " GLOB 'signal *'") };
+    (@ {NOT_SIGNAL($source:literal)}) => { concat!($source, " NOT GLOB 'signal *'") };
+    (@ {IS_CHILD($source:literal)}) => { concat!($source, " GLOB 'children *'") };
+    (@ {IS_COMPENSATION($source:literal)}) => { concat!($source, " GLOB 'undo *'") };
+    (@ {IS_ADOPTED($source:literal)}) => { concat!($source, " GLOB 'adopted*'") };
+    (@ {NOT_ADOPTED($source:literal)}) => { concat!($source, " NOT GLOB 'adopted*'") };
+    // A mailbox source is a prefix, followed by the name of a step.
+    (@ CHILD_PREFIX) => { "'children '" };
+    (@ ADOPTED_PREFIX) => { "'adopted '" };
+    // The counterparts of `MailSource::discarded` and `MailSource::adopted`.
+    (@ DISCARDED_SOURCE) => { "'adopted'" };
+    (@ {ADOPTED_SOURCE($source:literal)}) => { concat!("'adopted' || substr(", $source, ", instr(", $source, ", ' '))") };
     (@ $text:literal) => { $text };
     (@ $other:tt) => { compile_error!(concat!("add `", stringify!($other), "` to `sql!` in named.rs")) };
     ($($part:tt)+) => { concat!($(sql!(@ $part)),+) };

@@ -15,8 +15,9 @@ use crate::durable::bounds::MESSAGE_WAIT;
 use crate::durable::frame::{HostFrame, Reply};
 use crate::durable::record::{StoredActor, message_of_timer};
 use crate::durable::turn::{MessageFailure, TurnEffects, TurnOutcome};
+use crate::encoding::TimerOrigin;
 use crate::id::NodeId;
-use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit, fired_origin};
+use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit};
 use crate::jobs::executor::replace_text;
 use crate::nudge::Nudge;
 use crate::store::actors::turns::{CloseOutcome, CloseTurn};
@@ -142,8 +143,13 @@ impl Host {
         let known = &actor.known;
         let mut turn = CloseTurn::new(actor.key.clone(), known.state.version);
         let (id, enqueued_ms) = (message_of_timer(timer.id), self.unix_ms);
-        let mut message =
-            JobSpec { id, due: Due::AtOnce, origin: fired_origin(), enqueued_ms, ..timer.clone() };
+        let mut message = JobSpec {
+            id,
+            due: Due::AtOnce,
+            origin: TimerOrigin::Fired.node(),
+            enqueued_ms,
+            ..timer.clone()
+        };
         message.terms.serial = Some(actor.key.key.clone());
         let affinity = self.place(&message, &self.owner.node);
         match known.state.record.as_deref().map(serde_json::from_str::<StoredActor>).transpose() {

@@ -15,7 +15,8 @@ use super::actor::{Actor, ActorCall, ActorPhase};
 use super::effect::{Effect, Event};
 use crate::durable::bounds::UNREADABLE_STATE_DELAY;
 use crate::durable::frame::HostFrame;
-use crate::durable::record::{HANDED_OVER, UNREADABLE};
+use crate::durable::record::HANDED_OVER;
+use crate::encoding::Unreadable;
 use crate::id::NodeId;
 use crate::job::{Disposition, JobSpec, truncate_error};
 use crate::queue::{HandlerQueue, queue_name};
@@ -78,8 +79,7 @@ impl Host {
             (None, None, _) => {}
             (None, Some(_), false) => self.store_turn_calls(actor),
             (None, Some(error), true) => {
-                let error =
-                    truncate_error(format!("the state of `{address}` {UNREADABLE}: {error}"));
+                let error = truncate_error(Unreadable::error(&address, &error));
                 let waits = Disposition::GivenUp { delay: UNREADABLE_STATE_DELAY, error };
                 self.effects.push_back(Effect::Event(Event::Unreadable(actor.key.clone())));
                 self.finish(actor, waits, AttemptDetails::default(), self.successor(&job));

@@ -7,6 +7,7 @@ use super::views::ActorVersion;
 use crate::bounds::KEY_BYTES_MAX;
 use crate::durable::bounds::STATE_BYTES_MAX;
 use crate::durable::record::StoredActor;
+use crate::encoding::phrases::CANNOT_ROUND_TRIP;
 use crate::id::Tenant;
 use crate::store::StoreError;
 use crate::store::actors::state::{State, StateKey};
@@ -35,7 +36,7 @@ pub enum ActorError {
     )]
     TooLarge(usize),
     /// The new state does not survive being stored as JSON. The value is the reason.
-    #[error("the state cannot be written as JSON and read back: {0}")]
+    #[error("the state {CANNOT_ROUND_TRIP}{0}")]
     NotJson(String),
     /// No format number was given, and the actor has no stored state whose format could be kept.
     #[error(

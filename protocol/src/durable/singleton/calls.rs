@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::record::Holder;
 use super::wire::{Reply, Request};
+use crate::encoding::phrases::{ITS_REPLY_IS_INVALID, SINGLETON_MESSAGE_INVALID};
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::sorted::{SortedMap, SortedSet};
@@ -67,13 +68,13 @@ pub enum SingletonError {
     )]
     UnknownMessage(String),
     /// The message is too large, or cannot be encoded or decoded. The value is the reason.
-    #[error("the message for the singleton is invalid: {0}")]
+    #[error("{SINGLETON_MESSAGE_INVALID}{0}")]
     InvalidMessage(String),
     /// The caller is a durable actor, whose effects must be part of its commit.
     #[error("a durable actor cannot call a singleton; send a job that makes the call")]
     InActor,
     /// The reply is too large, or cannot be encoded or decoded. The value is the reason.
-    #[error("the singleton has handled the message, but its reply is invalid: {0}")]
+    #[error("the singleton has handled the message, but {ITS_REPLY_IS_INVALID}{0}")]
     InvalidReply(String),
     /// The singleton stopped or panicked before it replied.
     #[error("the singleton stopped or panicked before it replied; it may have handled the message")]

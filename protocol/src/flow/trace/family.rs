@@ -3,6 +3,7 @@
 use serde_json::value::RawValue;
 
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, TracedValue};
+use crate::encoding::MailKind;
 use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
 use crate::sorted::{OrderBy, SortedMap};
@@ -102,7 +103,7 @@ impl<'a> FamilyBars<'a> {
     pub fn page(&self, step: Option<&str>, only: Option<BarStatus>, offset: usize) -> ChildPage {
         let mut children: Vec<(usize, &ChildEntry)> = Vec::new();
         for (source, entries) in &self.entries {
-            let name = source.0.strip_prefix("children ");
+            let name = source.name_if(MailKind::Child);
             if name.is_some() && (step.is_none() || step == name) {
                 children.extend(entries.iter().copied().enumerate());
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::bars::{Bar, BarKind, BarStatus, Rewinding, StopPoint, Trace, TracedValue};
 use super::family::{FamilyBars, arrival};
+use crate::encoding::MailKind;
 use crate::flow::failed_step::FailedStep;
 use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{LocatedStep, UNFINISHED, located};
@@ -76,8 +77,9 @@ impl Recording<'_> {
         bars.extend(self.errors.iter().map(|it| (it.at_ms, self.attempt(it))));
         bars.order_by_key(|(at_ms, _)| *at_ms);
         let compensations = self.mailbox.iter().rev().filter_map(compensation);
-        let is_registered =
-            |it: &&ChildEntry| it.source.0.starts_with("undo ") && it.ready_ms.is_none();
+        let is_registered = |it: &&ChildEntry| {
+            it.source.kind() == Some(MailKind::Compensation) && it.ready_ms.is_none()
+        };
         Trace {
             bars: bars.into_iter().map(|(_, bar)| bar).chain(compensations).collect(),
             stop: self.stop(&steps),
@@ -284,7 +286,7 @@ impl Recording<'_> {
 
 /// Returns the bar of a compensation that has been enqueued, if `entry` is one.
 fn compensation(entry: &ChildEntry) -> Option<Bar> {
-    let name = entry.source.0.strip_prefix("undo ")?;
+    let name = entry.source.name_if(MailKind::Compensation)?;
     let bar = Bar::moment(BarKind::Compensation, name, BarStatus::Deleted, entry.ready_ms?);
     Some(Bar { job: entry.id.parse().ok(), ..bar })
 }

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::encoding::TimerOrigin;
 use crate::id::{JobId, Tenant};
-use crate::job::{JobState, fired_origin};
+use crate::job::JobState;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
@@ -35,7 +36,10 @@ impl Invariant for SerialJobs {
             let Some(key) = &spec.terms.serial else { continue };
             let key = (spec.tenant.clone(), key.clone());
             let jobs = self.jobs.entry(key).or_default();
-            jobs.insert(if spec.origin == fired_origin() { 0 } else { jobs.len() }, spec.id);
+            jobs.insert(
+                if TimerOrigin::Fired.matches(&spec.origin) { 0 } else { jobs.len() },
+                spec.id,
+            );
         }
         for change in &applied.changes {
             // In an actor's turn, the messages after the first go straight to `Succeeded`, without

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::encoding::TimerOrigin;
 use crate::id::JobId;
-use crate::job::{Due, JobSpec, JobState, fired_origin};
+use crate::job::{Due, JobSpec, JobState};
 use crate::sim::Path;
 use crate::sim::store::{Applied, RowChange};
 use crate::sim::world::{Invariant, World};
@@ -67,7 +68,7 @@ impl Invariant for TimersInOrder {
                 return Err(format!("{job} fires {} ms early", due_ms - now_ms));
             }
             let is_in_line = state == Some(JobState::Succeeded)
-                && spec.origin != fired_origin()
+                && !TimerOrigin::Fired.matches(&spec.origin)
                 && !self.attempted.contains(job);
             // An earlier message of the same turn may have removed a timer, so check that it is
             // still in the store.

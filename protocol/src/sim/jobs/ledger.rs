@@ -7,7 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::durable::{Codec, TimerEntry, TurnData, message_of_timer, timer_origin};
+use crate::durable::{Codec, TimerEntry, TurnData, message_of_timer};
+use crate::encoding::TimerOrigin;
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec, Terms};
 use crate::store::NewJob;
@@ -129,7 +130,7 @@ impl Ledger {
             LedgerOp::Arm { name, ms, ticks } => {
                 let first = job.id.child("timer");
                 let (due, origin, message) =
-                    (Due::After { ms }, timer_origin(), message_of_timer(first));
+                    (Due::After { ms }, TimerOrigin::Timer.node(), message_of_timer(first));
                 send(JobSpec { due, origin, ..child("timer", LedgerOp::Tick(name, first), None) });
                 let repeating = TimerEntry::repeating(message, ms);
                 context.timers.0.insert(

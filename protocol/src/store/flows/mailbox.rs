@@ -25,6 +25,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::encoding::MailKind;
 use crate::id::{JobId, SignalName};
 use crate::job::Recorded;
 use crate::store::request::Request;
@@ -44,42 +45,54 @@ pub const CHILD_ERROR_CHARS_MIN: usize = 256;
 /// The result of a wait whose deadline has passed.
 pub const TIMED_OUT: &str = "null";
 
-/// A part of a mailbox, in its stored form: `signal NAME`, `children STEP` or `undo STEP`.
+/// A part of a mailbox, in its stored form: a [`MailKind`] and the name of a signal or step.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MailSource(pub String);
 
 impl MailSource {
-    /// The mailbox source that keeps the attached children of steps that a rewind has discarded.
-    /// The source `adopted STEP` keeps the descendants of that step's deleted children.
-    pub const ADOPTED: &str = "adopted";
+    /// Returns the source that keeps the attached children of steps that a rewind has discarded.
+    pub fn discarded() -> Self {
+        Self(MailKind::Adopted.word().into())
+    }
+
+    /// Returns the kind of this source's entries, or `None` if this release does not know it.
+    pub fn kind(&self) -> Option<MailKind> {
+        MailKind::decode(&self.0).map(|(kind, _)| kind)
+    }
+
+    /// Returns the name of the signal or step, if this source is of the given kind.
+    pub fn name_if(&self, kind: MailKind) -> Option<&str> {
+        MailKind::decode(&self.0).and_then(|(found, name)| (found == kind).then_some(name))
+    }
 
     /// Returns the mailbox source that takes over the children of a child in this source, when that
     /// child is deleted.
     #[must_use]
     pub fn adopted(&self) -> Self {
-        let step = self.0.strip_prefix("children ");
-        step.map_or_else(|| self.clone(), |step| Self(format!("{} {step}", Self::ADOPTED)))
+        let step = self.name_if(MailKind::Child);
+        step.map_or_else(|| self.clone(), |step| Self(MailKind::Adopted.encode(step)))
     }
 
-    /// Returns `true` for an [adopted](Self::ADOPTED) source, which no wait lists and [`ReadMailbox`] omits.
+    /// Returns `true` for an adopted source, which no wait lists and [`ReadMailbox`] omits.
     pub fn is_adopted(&self) -> bool {
-        self.0.starts_with(Self::ADOPTED)
+        self.kind() == Some(MailKind::Adopted)
     }
 
     /// Returns the source of the signals called `name`.
     pub fn signal(name: &SignalName) -> Self {
-        Self(format!("signal {name}"))
+        Self(MailKind::Signal.encode(name.as_str()))
     }
 
     /// Returns the source for the children or the compensation of `step`.
     pub fn of_step(step: &str, kind: ChildKind) -> Self {
-        Self(format!("{} {step}", if kind == ChildKind::Undo { "undo" } else { "children" }))
+        let kind = if kind == ChildKind::Undo { MailKind::Compensation } else { MailKind::Child };
+        Self(kind.encode(step))
     }
 
     /// Returns the signal's name, if this is a source of signals.
     pub fn signal_name(&self) -> Option<&str> {
-        self.0.strip_prefix("signal ")
+        self.name_if(MailKind::Signal)
     }
 
     /// Returns the hash (FNV-1a) that stands for this source in a notice.
@@ -96,10 +109,9 @@ impl MailSource {
 
 impl fmt::Display for MailSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.split_once(' ') {
-            Some(("signal", name)) => write!(f, "the signal `{name}`"),
-            Some(("children", step)) => write!(f, "the children of `{step}`"),
-            _ => write!(f, "the compensation of `{}`", self.0.trim_start_matches("undo ")),
+        match MailKind::decode(&self.0) {
+            Some((kind, name)) => f.write_str(&kind.describe(name)),
+            None => f.write_str(&self.0),
         }
     }
 }
@@ -262,10 +274,10 @@ impl MailRecord {
     /// Returns the entry's status as a word, such as "unread" or "finished". It depends on
     /// [`pending`](Self::pending) and on the kind of entry.
     pub fn status(&self) -> &'static str {
-        let (pending, done) = match self.source.0.split_once(' ') {
+        let (pending, done) = match self.source.kind() {
             _ if self.undelivered => return "undelivered",
-            Some(("signal", _)) => ("unread", "received"),
-            Some(("children", _)) => ("unfinished", "finished"),
+            Some(MailKind::Signal) => ("unread", "received"),
+            Some(MailKind::Child) => ("unfinished", "finished"),
             _ => ("registered", "enqueued"),
         };
         if self.pending { pending } else { done }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::status::{JobStatus, Readiness};
+use crate::encoding::Halted;
 use crate::handlers::HandlersDigest;
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobState;
-use crate::store::bounds::HALT_HORIZON;
 use crate::store::clock::StoreTime;
 use crate::store::limits::rules::SetLimit;
 use crate::store::request::Request;
@@ -202,7 +202,7 @@ impl CensusPart {
 
 /// Returns the time on the monotonic clock after which a job is in [`CensusPart::Distant`].
 pub fn distant_ms(now: StoreTime) -> u64 {
-    now.after(HALT_HORIZON.as_millis() as u64).ms
+    now.after(Halted::HORIZON.as_millis() as u64).ms
 }
 
 /// Interprets the columns `due_by` and `due_ms` of the SQL stores. Returns the job's readiness and

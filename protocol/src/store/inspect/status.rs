@@ -2,13 +2,12 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::jobs::JobSummary;
+use crate::encoding::Halted;
 use crate::job::JobState;
-use crate::store::bounds::HALT_HORIZON;
 
 /// What a job is doing, as shown in overviews and selected by searches.
 ///
@@ -58,18 +57,13 @@ pub enum Readiness {
     Blocked,
 }
 
-/// Returns `true` if a job in `state` that is due after `due_in` waits for an operator.
-pub fn is_halted(state: JobState, due_in: Duration) -> bool {
-    state == JobState::Failed && due_in > HALT_HORIZON
-}
-
 impl JobSummary {
     /// Returns `true` if the job is a flow that a mistake in its code or input has stopped.
     ///
     /// A halted flow is in the state `Failed`, and its `due_in` has no meaning. A retry resumes it, and
     /// a cancellation compensates it.
     pub fn is_halted(&self) -> bool {
-        self.due_in.is_some_and(|due_in| is_halted(self.state, due_in))
+        self.due_in.is_some_and(|due_in| Halted::matches(self.state, due_in))
     }
 }
 

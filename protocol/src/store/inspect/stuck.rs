@@ -15,8 +15,6 @@ use crate::store::request::Request;
 /// one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindStuck {
-    /// Only errors that contain this text are returned.
-    pub text: &'static str,
     /// A job that waits for its serial key is returned only if it has been due for this long.
     pub behind_for: Duration,
     /// The lanes whose waiting jobs are read.
@@ -56,7 +54,7 @@ pub struct StuckCandidate {
     pub stop: Option<StuckReason>,
     /// The job's tenant and serial key.
     pub key: Option<KeyPosition>,
-    /// The job's error, if it contains the [text](FindStuck::text).
+    /// The job's error, if it marks an [unreadable](crate::encoding::Unreadable) actor.
     pub error: Option<Arc<str>>,
 }
 

@@ -102,7 +102,7 @@ pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
 pub struct RunNow {
     /// The ids of the jobs.
     pub jobs: Vec<JobId>,
-    /// Whether only [halted](crate::store::inspect::status::is_halted) jobs are changed.
+    /// Whether only [halted](crate::encoding::Halted) jobs are changed.
     pub only_halted: bool,
 }
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::{JobId, Owner};
-use meshwork_protocol::job::{Claim, Due, JobSpec, timer_origin};
+use meshwork_protocol::job::{Claim, Due, JobSpec};
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;
 use proptest::bool::weighted;
@@ -38,7 +39,7 @@ pub(super) fn some_mail(ids: u64) -> impl Strategy<Value = JobSpec> {
         let mut job = if kind < 6 { timer(n, key, ms - 1) } else { message(n, key) };
         match kind {
             5 | 6 => job.due = at(5 * ms),
-            7 => job.origin = timer_origin(),
+            7 => job.origin = TimerOrigin::Timer.node(),
             8 => job.terms.queue = "q".parse().ok(),
             9 => job.terms.expires = Some(Due::After { ms }),
             _ => {}

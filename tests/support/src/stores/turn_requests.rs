@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::{Owner, Tenant};
-use meshwork_protocol::job::{Due, JobSpec, Terms, fired_origin, timer_origin};
+use meshwork_protocol::job::{Due, JobSpec, Terms};
 use meshwork_protocol::store::actors::state::{State, StateKey};
 use meshwork_protocol::store::actors::turns::*;
 
@@ -21,13 +22,13 @@ pub fn message(n: u64, key: &str) -> JobSpec {
 }
 
 pub fn timer(n: u64, key: &str, ms: u64) -> JobSpec {
-    let (origin, due) = (timer_origin(), Due::After { ms });
+    let (origin, due) = (TimerOrigin::Timer.node(), Due::After { ms });
     JobSpec { origin, due, terms: Terms::default(), ..message(n, key) }
 }
 
 /// Returns the message of a fired timer.
 pub fn fired(n: u64, key: &str) -> JobSpec {
-    JobSpec { origin: fired_origin(), ..message(n, key) }
+    JobSpec { origin: TimerOrigin::Fired.node(), ..message(n, key) }
 }
 
 /// Returns the result `n`, with a duration of `n` milliseconds.

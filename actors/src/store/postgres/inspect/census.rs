@@ -3,9 +3,9 @@
 //! Jobs are sampled by `jobs.seq`, because `job_states.seq` is a different sequence and has no index.
 
 use actix_rt::time::Instant;
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{HandlerName, QueueName};
-use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::inspect::census::*;
 use meshwork_protocol::store::{CountJobs, Counts, Request, SetLimit, StoreResult, StoreTime};
@@ -357,7 +357,7 @@ impl Read for ScanJobs {
         };
         let lanes = self.lanes.iter().filter_map(|lane| i32::try_from(lane.id).ok());
         let lanes: Vec<i32> = lanes.chain((!self.part.has_lanes()).then_some(0)).collect();
-        query!(sql, lanes, self.max as i64, self.by_tenant, HALT_HORIZON.as_millis() as i64)
+        query!(sql, lanes, self.max as i64, self.by_tenant, Halted::HORIZON.as_millis() as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<JobTally>, RowError> {

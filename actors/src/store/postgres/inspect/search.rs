@@ -17,12 +17,11 @@
 //! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
 //! | `$31` to `$35` | the interval of a `During`, and its three flags |
 
+use meshwork_protocol::encoding::{Halted, Suspension};
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, Needle, Scanned, SearchIndex, before_quotes_pattern, preview,
-    suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -308,7 +307,7 @@ fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
         due_ms: u64::try_from(due_ms).unwrap_or(0),
         failed_on: row.try_get::<_, Option<&str>>(rest + 3)?.map(NodeId::new).transpose()?,
         preview: row.try_get::<_, Option<&[u8]>>(rest + 4)?.map(preview),
-        waiting: suspension(JobState::Scheduled, row.try_get(rest + 5)?).map(String::from),
+        waiting: Suspension::reason(JobState::Scheduled, row.try_get(rest + 5)?).map(String::from),
     })
 }
 
@@ -358,12 +357,17 @@ fn query(scan: &Scan) -> Query<'static> {
         scan.has_previews,
         query.ignores_quotes.then(before_quotes_pattern),
         scan.steps_until_ms,
-        query.halted.then_some(HALT_HORIZON.as_millis() as i64),
+        query.halted.then_some(Halted::HORIZON.as_millis() as i64),
         query.version.map(i64::from),
         query.unique.as_deref().map(|key| text(key).into_owned()),
         query.metadata.as_ref().map(|(key, _)| text(key).into_owned()),
         query.metadata.as_ref().map(|(_, value)| text(value).into_owned()),
-        wait.as_ref().map(|it| it.reasons.join("\n")),
+        wait.as_ref().map(|it| it
+            .reasons
+            .iter()
+            .map(|it| it.prefix())
+            .collect::<Vec<_>>()
+            .join("\n")),
         wait.and_then(|it| it.source),
         during.map(|it| saturated(it.ms.start)),
         during.map(|it| saturated(it.ms.end)),

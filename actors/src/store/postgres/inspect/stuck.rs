@@ -1,6 +1,6 @@
 //! Executes [`FindStuck`].
 
-use meshwork_protocol::store::bounds::HALT_HORIZON;
+use meshwork_protocol::encoding::{Halted, Unreadable};
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use tokio_postgres::Row;
 
@@ -66,13 +66,13 @@ impl Read for FindStuck {
             [self.depth, self.held_max, self.failed_max].map(|it| it as i64);
         query!(
             STUCK,
-            self.text,
+            Unreadable::PHRASE,
             millis(self.behind_for),
             lanes,
             depth,
             held,
             failed,
-            millis(HALT_HORIZON),
+            millis(Halted::HORIZON),
             self.compensations_max as i64
         )
     }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sorted::{SortedMap, SortedSet};
-use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::inspect::bounds::TRACED_MAIL_MAX;
 use meshwork_protocol::store::inspect::trace::{
@@ -80,7 +80,7 @@ impl Read for ReadStepTimes {
 
 impl Read for ReadChildEntries {
     fn query(&self) -> Query<'_> {
-        query!(CHILD_ENTRIES, uuid(&self.job), millis(HALT_HORIZON), TRACED_MAIL_MAX as i64)
+        query!(CHILD_ENTRIES, uuid(&self.job), millis(Halted::HORIZON), TRACED_MAIL_MAX as i64)
     }
 
     fn response(&self, rows: &[Row]) -> Result<Vec<ChildEntry>, RowError> {

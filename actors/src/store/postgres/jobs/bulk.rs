@@ -6,9 +6,9 @@
 use std::collections::HashSet;
 
 use actix_rt::time::Instant;
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::jobs::bulk::SUSPENSION_LAG_MAX_MS;
 use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
 use tokio_postgres::Row;
@@ -77,7 +77,7 @@ impl Task for RunNow {
         settle_rest(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
-        let horizon_ms = if self.only_halted { millis(HALT_HORIZON) } else { 0 };
+        let horizon_ms = if self.only_halted { millis(Halted::HORIZON) } else { 0 };
         let run_now = async |conn: &PgConnection| {
             let queries = [
                 query!(AWAIT_SINGLE, &*ids),

@@ -1,4 +1,5 @@
 //! The named predicates and values for states that are stored inside other columns.
+//! [`meshwork_protocol::encoding`] has their Rust types.
 //!
 //! A statement writes them as `{NAME(argument, ..)}`, or as `{NAME}` if they have no argument. They
 //! expand to plain text instead of function calls, so that the planner can match them with partial

@@ -24,8 +24,8 @@ const POSTPONE: &str = sql!("
     UPDATE job_states SET state = " SCHEDULED ", owner = NULL, token = token + 1, error = NULL, due_by = ?3, due_ms = ?4
     WHERE seq = ?1 AND owner = ?2");
 const ANY: &str = "SELECT 1 FROM meshwork_timers";
-const AMONG: &str = "
-    SELECT j.tenant, j.key, j.seq FROM json_each(?1) e CROSS JOIN jobs j ON j.seq = e.value WHERE j.origin = '(timer)'";
+const AMONG: &str = sql!("
+    SELECT j.tenant, j.key, j.seq FROM json_each(?1) e CROSS JOIN jobs j ON j.seq = e.value WHERE " {IS_TIMER("j.origin")});
 const FORGET: &str = "DELETE FROM meshwork_timers WHERE tenant = ?1 AND key = ?2 AND seq = ?3";
 
 fn set(tx: &Tx<'_>, tenant: &str, key: &str, seq: i64, due: DueTime) -> rusqlite::Result<()> {

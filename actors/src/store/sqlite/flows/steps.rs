@@ -20,9 +20,9 @@ const RUNNING: &str = sql!("
 const MARK: &str = "
     UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version) WHERE seq = ?1";
 const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2 RETURNING received, iif(received, result, NULL)";
-const KEEP_SIGNALS: &str = "
+const KEEP_SIGNALS: &str = sql!("
     UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET kept_by = ?3, payload = coalesce(payload, ?5)
-    WHERE job = ?1 AND source GLOB 'signal *' AND (kept_by = ?2 OR seq = ?4)";
+    WHERE job = ?1 AND " {IS_SIGNAL("source")} " AND (kept_by = ?2 OR seq = ?4)");
 const SAVE: &str = "
     INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token, ran_ms, has_undo)
     VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)";

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use meshwork_protocol::encoding::Suspension;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
 use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::sorted::SortedSet;
@@ -12,7 +13,7 @@ use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::inspect::bounds::SCAN_ROWS_MAX;
 use meshwork_protocol::store::inspect::search::{
     Hit, Horizon, IndexPosition, JobLifecycle, ScanBody, ScanHead, Scanner, SearchIndex,
-    flow_version, preview, suspension,
+    flow_version, preview,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -171,7 +172,7 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
         due_ms: tx.now.wall_ms(DueTime { clock, ms: unsigned(row, 9)? }),
         failed_on: text(row, 16)?.map(|_| name(row, 16, NodeId::new)).transpose()?,
         preview: has_preview.then(|| preview(arguments)),
-        waiting: suspension(state(row, 4)?, text(row, 12)?).map(String::from),
+        waiting: Suspension::reason(state(row, 4)?, text(row, 12)?).map(String::from),
     })
 }
 

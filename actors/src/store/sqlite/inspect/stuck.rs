@@ -1,5 +1,6 @@
 //! Executes [`FindStuck`].
 
+use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::inspect::census::distant_ms;
 use meshwork_protocol::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
@@ -15,7 +16,7 @@ macro_rules! suspects {
     ([$($rows:tt)+] $($condition:tt)+) => {
         sql!("
             SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), handler, attempts, state = " FAILED ",
-                tenant, serial_key, iif(instr(error, ?1), error, NULL)
+                tenant, serial_key, iif(" {IS_UNREADABLE("error", "?1")} ", error, NULL)
             FROM (
                 SELECT seq, handler, attempts, state, due_ms, tenant, serial_key, error
                 FROM job_states INDEXED BY " $($rows)+ " LIMIT ?2
@@ -39,7 +40,7 @@ const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED "
     "state = " FAILED);
 const DEAD_COMPENSATIONS: &str = sql!("
     SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), s.handler, s.attempts, 0, s.tenant, s.serial_key,
-        iif(instr(s.error, ?1), s.error, NULL)
+        iif(" {IS_UNREADABLE("s.error", "?1")} ", s.error, NULL)
     FROM (SELECT seq FROM meshwork_dead_undos ORDER BY seq DESC LIMIT ?2) d
     CROSS JOIN job_states s ON s.seq = d.seq WHERE s.state = " DEAD);
 
@@ -73,7 +74,8 @@ impl Operation for FindStuck {
     const PRECEDENCE: Precedence = Precedence::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
-        let (text, depth, halted_ms) = (self.text, self.depth as i64, number(distant_ms(tx.now)));
+        let (text, depth, halted_ms) =
+            (Unreadable::PHRASE, self.depth as i64, number(distant_ms(tx.now)));
         let mut found = all(tx, IN_HELD, (text, self.held_max as i64), false)?;
         found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, halted_ms), false)?);
         let dead = all(tx, DEAD_COMPENSATIONS, (text, self.compensations_max as i64), false)?;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::sorted::SortedSet;
-use meshwork_protocol::store::bounds::HALT_HORIZON;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::flows::mailbox::MailSource;
 use meshwork_protocol::store::inspect::bounds::TRACED_MAIL_MAX;
@@ -24,10 +24,10 @@ const TIMES: &str = "
     SELECT name, ran_ms, answered_ms, wake_ms, has_undo IS 1 FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1)";
 const CHILD_ENTRIES: &str = sql!("
     SELECT m.source, m.id, m.at_ms, m.ready_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL, s.state,
-        iif(s.seq IS NULL AND m.source GLOB 'children *', substr(m.payload, 1, 3), NULL),
-        s.state IS " FAILED " AND s.due_ms > ?2
-    FROM meshwork_mail m INDEXED BY meshwork_mailboxes LEFT JOIN job_states s ON s.seq = m.child AND m.source GLOB 'children *'
-    WHERE m.job = (SELECT seq FROM jobs WHERE id = ?1) AND m.source NOT GLOB 'adopted*' ORDER BY m.seq LIMIT ?3");
+        iif(s.seq IS NULL AND " {IS_CHILD("m.source")} ", substr(m.payload, 1, 3), NULL),
+        (" {IS_HALTED("s.state", "s.due_ms", "?2")} ") IS 1
+    FROM meshwork_mail m INDEXED BY meshwork_mailboxes LEFT JOIN job_states s ON s.seq = m.child AND " {IS_CHILD("m.source")} "
+    WHERE m.job = (SELECT seq FROM jobs WHERE id = ?1) AND " {NOT_ADOPTED("m.source")} " ORDER BY m.seq LIMIT ?3");
 const DESCENDANTS: &str = "
     WITH RECURSIVE family (child, id, source) AS (
         SELECT child, id, source FROM meshwork_mail INDEXED BY meshwork_mailboxes
@@ -36,10 +36,10 @@ const DESCENDANTS: &str = "
         CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = f.child WHERE m.is_attached
         LIMIT ?2
     ) SELECT child, id, source FROM family";
-const COMPENSATED: &str = "
+const COMPENSATED: &str = sql!("
     SELECT j.id FROM (SELECT seq, id FROM jobs WHERE id BETWEEN ?1 AND ?2 LIMIT ?4) j
     CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = j.seq
-    WHERE m.source GLOB 'undo *' AND m.id = ?3";
+    WHERE " {IS_COMPENSATION("m.source")} " AND m.id = ?3");
 
 fn optional(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<u64>> {
     Ok(row.get::<_, Option<i64>>(at)?.map(i64::unsigned_abs))
@@ -76,7 +76,8 @@ impl Operation for ReadChildEntries {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<OperationResult<Self>> {
         let mut read = tx.connection.prepare_cached(CHILD_ENTRIES)?;
-        let halted_ms = number(tx.now.monotonic_ms).saturating_add(HALT_HORIZON.as_millis() as i64);
+        let halted_ms =
+            number(tx.now.monotonic_ms).saturating_add(Halted::HORIZON.as_millis() as i64);
         let entries =
             read.query_map((self.job.as_bytes(), halted_ms, TRACED_MAIL_MAX as i64), |row| {
                 Ok(ChildEntry {

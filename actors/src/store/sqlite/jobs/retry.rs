@@ -32,7 +32,7 @@ pub(crate) const CANDIDATE: &str = sql!("
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
         OR s.cause = " PREREQUISITE_FAILED " AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
-    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *')
+    s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND " {IS_COMPENSATION("m.source")} ")
         OR s.undone IS NOT NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (" DEAD ", " CANCELLED ")");
 pub(crate) const EDGES: &str = "

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::attempt::{Action, FlowAttempt, until};
 use super::emit;
 use super::script::{Script, ScriptBranch, ScriptEnding, ScriptOp, TIMEOUT_MS};
+use crate::encoding::MailKind;
 use crate::flow::notes::{FailureKind, StepFailure};
 use crate::flow::polls::WAIT_SNOOZE;
 use crate::flow::{Circumstances, Fault, FlowStop, Origin, StepKind, StepLookup};
@@ -81,7 +82,7 @@ impl ScriptStep<'_> {
     async fn run(self, op: &ScriptOp) -> Result<Arc<str>, AttemptEnd> {
         let job = &self.attempt.job;
         let source = match op {
-            ScriptOp::Receive { .. } => Some(MailSource("signal go".into())),
+            ScriptOp::Receive { .. } => Some(MailSource(MailKind::Signal.encode("go"))),
             ScriptOp::Await(step) => Some(MailSource::of_step(step, ChildKind::Attached)),
             _ => None,
         };

@@ -1,7 +1,8 @@
 //! The order of an actor's timers among its stored messages.
 
 use super::rows::{ClaimHolder, StoredMessage, StoredTimer};
-use crate::job::{JobSpec, fired_origin};
+use crate::encoding::TimerOrigin;
+use crate::job::JobSpec;
 use crate::store::clock::{DueTime, StoreTime};
 
 /// The monotonic time since which a job has been due, and its seq.
@@ -44,7 +45,7 @@ impl StoredTimer {
         may_be_moved
             && !front.has_error
             && self.precedes(now, front)
-            && spec.origin != fired_origin()
+            && !TimerOrigin::Fired.matches(&spec.origin)
     }
 }
 

@@ -4,7 +4,7 @@
 //! and its *timers*. The stored message that runs next is the *front* of the key. A turn handles
 //! the front as its *leader*, and the messages behind it as its *followers*.
 //!
-//! A timer is an unfinished job that has the [`timer_origin`], the actor's tenant, and the actor's
+//! A timer is an unfinished job that has [`TimerOrigin::Timer`], the actor's tenant, and the actor's
 //! address as its routing key. It has no serial key, so it blocks no message until it *fires*: one
 //! commit then replaces it by a message at the front of the actor's serial key. A claim never
 //! starts a timer.
@@ -13,7 +13,7 @@
 //! runs or retries is due from that moment, unless it was due earlier.
 //!
 //! No timer overtakes a [hold](crate::store::flows::compensation) on the actor's serial key. Nor
-//! does a timer overtake a front message that has the [`fired_origin`], has an error from an
+//! does a timer overtake a front message that has [`TimerOrigin::Fired`], has an error from an
 //! earlier attempt, is snoozed, or is claimed by another node or by the owner's job scheduler.
 //!
 //! `OpenTurns` and `CloseTurns` each carry the turns of many actors, at most one per actor. Each
@@ -26,11 +26,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::encoding::TimerOrigin;
 use crate::handlers::HandlerSet;
 use crate::id::{JobId, Owner};
-use crate::job::{Claim, ClaimedJob, JobSpec, TIMER_ORIGIN};
-#[cfg(doc)]
-use crate::job::{fired_origin, timer_origin};
+use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::flows::signals::PostSignal;
 use crate::store::jobs::insert::NewJob;
@@ -38,7 +37,7 @@ use crate::store::request::Request;
 
 /// Returns the address of the actor that `job` is a [timer](OpenedTurn::timers) of, if any.
 pub fn timer_address(job: &JobSpec) -> Option<&Arc<str>> {
-    job.key.as_ref().filter(|_| job.origin.as_str() == TIMER_ORIGIN)
+    job.key.as_ref().filter(|_| TimerOrigin::Timer.matches(&job.origin))
 }
 
 /// Reads the pending work of some actors, and claims their first messages.

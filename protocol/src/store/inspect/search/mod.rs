@@ -24,5 +24,5 @@ pub use self::query::{JobQuery, flow_version};
 pub use self::quotes::{before_quotes, before_quotes_pattern};
 pub use self::scan::{Scan, ScanBody, ScanHead, Scanned, Scanner};
 pub use self::text::Needle;
-pub use self::waiting::{WaitFilter, suspension};
+pub use self::waiting::WaitFilter;
 pub use self::walk::Walk;

@@ -1,44 +1,6 @@
-//! Finds the part of an error that may quote a job's data, so that a server can redact it. The
-//! phrases below must contain no regular expression metacharacters.
+//! Finds the part of an error that may quote a job's data, so that a server can redact it.
 
-/// The phrases after which an error may quote data. Matching on text is necessary because errors
-/// are stored as text, including by older nodes.
-const LEADS: [&str; 21] = [
-    // Phrases from serde's messages, which may be embedded in any other error, such as a handler's.
-    "invalid type: ",
-    "invalid value: ",
-    "unknown variant ",
-    "unknown field ",
-    // `unwrap`, assertions and slicing print the values that they reject.
-    "panicked: ",
-    // PostgreSQL quotes the values and rows that it rejects, and a trigger can raise any text at a commit.
-    "DETAIL: ",
-    "invalid input syntax for ",
-    "invalid input value for ",
-    "failed to commit the step ",
-    "failed to commit the transaction: ",
-    // The words before a message from a type's `Serialize` or `Deserialize`, which can be any text.
-    " as JSON: ",
-    "as the output type of this job: ",
-    "as a job result: ",
-    "the message for the singleton is invalid: ",
-    "its reply is invalid: ",
-    "failed to decode the arguments: ",
-    "cannot be decoded as ",
-    "cannot be decoded: ",
-    "cannot be read back from its own JSON: ",
-    "its messages wait for a node that can: ",
-    "cannot be written as JSON and read back: ",
-];
-
-/// The phrases that describe how a command exited. The command's stderr follows the next colon.
-const COMMAND_LEADS: [&str; 5] = [
-    "exit status: ",
-    "exit code: ",
-    "signal: ",
-    "handler timed out after ",
-    "the command was stopped ",
-];
+use crate::encoding::phrases::{COMMAND_LEADS, LEADS};
 
 /// Returns the start of `error`, up to where it may quote data. Returns `None` if it has no phrase
 /// that introduces such a quote.

@@ -10,11 +10,12 @@ use super::list::{JobPage, ListJobs, ListPlace};
 use super::query::JobQuery;
 use super::text::Needle;
 use super::waiting::WaitFilter;
+use crate::encoding::Halted;
 use crate::job::JobState;
 use crate::metadata::Metadata;
 use crate::store::clock::StoreTime;
 use crate::store::inspect::bounds::{LIST_MAX, LIST_SCAN_MAX};
-use crate::store::inspect::status::{JobStatus, Readiness, is_halted};
+use crate::store::inspect::status::{JobStatus, Readiness};
 use crate::store::request::Request;
 
 /// Reads the entries of an index after a position, and returns the jobs that match a query.
@@ -248,7 +249,7 @@ impl<'a> Scanner<'a> {
         self.bytes += job.error.map_or(0, str::len) as u64;
         job.seq <= scan.horizon.seq
             && scan.has_state(job.state)
-            && (!query.halted || is_halted(job.state, job.due_in))
+            && (!query.halted || Halted::matches(job.state, job.due_in))
             && scan.has_status(JobStatus::of(job.state, job.readiness))
             && self.wait.as_ref().is_none_or(|it| it.matches_reason(job.state, job.error))
             && query.handler.as_ref().is_none_or(|it| it.as_str() == job.handler)

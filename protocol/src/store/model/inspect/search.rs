@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::encoding::Suspension;
 use crate::id::{NodeId, QueueName};
 use crate::job::JobState;
 use crate::sorted::{OrderBy, SortedSet};
@@ -10,7 +11,7 @@ use crate::store::error::StoreResult;
 use crate::store::inspect::search::list::{JobPage, ListJobs};
 use crate::store::inspect::search::{
     Describe, FoundJob, Hit, Horizon, IndexPosition, JobLifecycle, ReadHorizon, Scan, ScanBody,
-    ScanHead, Scanned, Scanner, SearchIndex, flow_version, preview, suspension,
+    ScanHead, Scanned, Scanner, SearchIndex, flow_version, preview,
 };
 use crate::store::inspect::status::{JobStatus, Readiness};
 use crate::store::model::{Apply, JobTable, TableRow};
@@ -47,7 +48,7 @@ impl TableRow {
             due_ms: now.wall_ms(self.due),
             failed_on: self.errors.last().map(|(error, _)| error.node.clone()),
             preview: has_preview.then(|| preview(self.spec.arguments.as_bytes())),
-            waiting: suspension(self.state, self.error.as_deref()).map(String::from),
+            waiting: Suspension::reason(self.state, self.error.as_deref()).map(String::from),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Implements [`FindStuck`] for the in-memory table.
 
 use super::census::lane_id;
+use crate::encoding::Unreadable;
 use crate::job::JobState;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
@@ -14,7 +15,7 @@ use crate::store::model::{Apply, JobTable, TableRow};
 /// `n * TRIES_PER_FAILED` jobs.
 const TRIES_PER_FAILED: usize = 32;
 
-fn suspect(row: &TableRow, text: &str, is_behind: bool) -> StuckCandidate {
+fn suspect(row: &TableRow, is_behind: bool) -> StuckCandidate {
     let serial = row.spec.terms.serial.as_deref();
     StuckCandidate {
         job: row.spec.id,
@@ -24,7 +25,7 @@ fn suspect(row: &TableRow, text: &str, is_behind: bool) -> StuckCandidate {
         is_behind,
         stop: None,
         key: serial.map(|key| (row.spec.tenant.as_str().to_owned(), key.to_owned())),
-        error: row.error.as_deref().filter(|it| it.contains(text)).map(Into::into),
+        error: row.error.as_deref().filter(|it| Unreadable::matches(it)).map(Into::into),
     }
 }
 
@@ -42,7 +43,7 @@ impl Apply<FindStuck> for JobTable {
         seqs.extend(self.held.values().flatten().take(m.held_max));
         let stopped = |seq: &u64, state: JobState, stop: StuckReason| {
             let row = self.rows.get(seq).filter(|row| row.state == state)?;
-            Some(StuckCandidate { stop: Some(stop), ..suspect(row, m.text, false) })
+            Some(StuckCandidate { stop: Some(stop), ..suspect(row, false) })
         };
         let died = self.unwindings.died.iter().rev().take(m.compensations_max);
         found.extend(
@@ -75,13 +76,13 @@ impl Apply<FindStuck> for JobTable {
                 let due_for_ms = now.by(row.due.clock).saturating_sub(row.due.ms);
                 let is_next = row.is_behind && !row.is_after && row.spec.terms.serial.is_some();
                 if is_next && u128::from(due_for_ms) >= m.behind_for.as_millis() {
-                    found.push(suspect(row, m.text, true));
+                    found.push(suspect(row, true));
                 }
             }
         }
         let rows = seqs.iter().map(|seq| &*self.rows[seq]);
         let failed = rows.filter(|row| row.error.is_some() && row.state != JobState::Scheduled);
-        found.extend(failed.map(|row| suspect(row, m.text, false)));
+        found.extend(failed.map(|row| suspect(row, false)));
         Ok(found)
     }
 }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use crate::encoding::Halted;
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::inspect::status::{Readiness, is_halted};
+use crate::store::inspect::status::Readiness;
 use crate::store::jobs::bulk::{CancelUnstarted, Delete, RunNow};
 use crate::store::jobs::cancel::Cancel;
 use crate::store::model::{Apply, JobTable, TableRow};
@@ -16,7 +17,8 @@ impl JobTable {
         let is_early = |row: &TableRow| {
             matches!(row.state, JobState::Scheduled | JobState::Failed)
                 && row.readiness(now) == Readiness::Early
-                && (!only_halted || is_halted(row.state, Duration::from_millis(now.until(row.due))))
+                && (!only_halted
+                    || Halted::matches(row.state, Duration::from_millis(now.until(row.due))))
         };
         let priority = self.change_if(job, is_early, |row| {
             let snooze_ms = now.until(row.due);

@@ -54,7 +54,7 @@ impl MailEntry {
     /// Moves a child's entry to the mailbox source `adopted`, because a rewind has discarded the
     /// step that started the child.
     pub(crate) fn adopt(&mut self) {
-        (self.source, self.payload) = (MailSource(MailSource::ADOPTED.into()), None);
+        (self.source, self.payload) = (MailSource::discarded(), None);
     }
 }
 

@@ -3,7 +3,8 @@
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::durable::bounds::{STATE_BYTES_MAX, UNREADABLE_STATE_DELAY};
 use meshwork_protocol::durable::inspect::*;
-use meshwork_protocol::durable::{Holder, UNREADABLE, message_of_timer};
+use meshwork_protocol::durable::{Holder, message_of_timer};
+use meshwork_protocol::encoding::Unreadable;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Disposition, JobSpec};
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
@@ -224,7 +225,7 @@ pub(super) async fn unreadable_actor_is_reported_whether_its_message_is_waiting_
     fail(&t, 3).await;
     assert_eq!(census(&t).await.attention, []);
 
-    let (delay, error) = (UNREADABLE_STATE_DELAY, format!("the state of `a/k` {UNREADABLE}: why"));
+    let (delay, error) = (UNREADABLE_STATE_DELAY, Unreadable::error("a/k", "why"));
     let expected = format!(
         "No node can read the state of at least 1 actor of type a. Deploy a release that can, or \
          replace the state; see docs/RUNBOOK.md#unreadable-actor. In tenant default, {error}"

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use meshwork_protocol::encoding::TimerOrigin;
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::job::{Disposition, JobSpec, JobState, Recorded, timer_origin};
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Recorded};
 use meshwork_protocol::store::actors::bounds::{LISTED_TIMERS_MAX, TIMER_RECHECK};
 use meshwork_protocol::store::actors::turns::*;
 use meshwork_protocol::store::*;
@@ -176,7 +177,7 @@ pub(super) async fn turn_can_delete_only_the_timers_of_its_own_actor(t: Subject)
         timer(3, "l", 9),
         JobSpec { tenant: Tenant::new("other").unwrap(), ..timer(4, "k", 9) },
         JobSpec { origin: node("a"), ..timer(5, "k", 9) },
-        JobSpec { origin: timer_origin(), ..message(6, "k") },
+        JobSpec { origin: TimerOrigin::Timer.node(), ..message(6, "k") },
     ];
     put(&t, others).await;
     put(&t, [timer(2, "k", 9), timer(7, "k", 9), after(8, &[(7, true)])]).await;
@@ -215,7 +216,7 @@ pub(super) async fn timer_fired_by_an_older_version_stays_listed_until_its_messa
     t: Subject,
 ) {
     let [a] = register(&t.store, ["a"]).await;
-    let appended = JobSpec { origin: timer_origin(), ..message(2, "k") };
+    let appended = JobSpec { origin: TimerOrigin::Timer.node(), ..message(2, "k") };
     put(&t, [message(1, "k"), appended, message(3, "k")]).await;
     let opened = open(&t.store, &a, claiming("k")).await;
     assert_eq!(followers(&opened), [2, 3].map(id));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meshwork_actors::store::census::take_census;
-use meshwork_protocol::job::HALT_DELAY;
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::job::{Disposition, Due, JobSpec};
 use meshwork_protocol::overview::Workload;
 use meshwork_protocol::overview::count::{CensusBudget, CensusFindings};
@@ -273,7 +273,7 @@ pub(super) async fn only_one_node_at_a_time_can_claim_the_right_to_take_the_cens
 pub(super) async fn census_finds_a_halted_flow_among_many_delayed_jobs(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     add_run(&t, &a, [(spec(1), halt()), (spec(2), backoff(1_000))]).await;
-    store(&t, [delayed(3, HALT_DELAY.as_millis() as u64)]).await;
+    store(&t, [delayed(3, Halted::DELAY.as_millis() as u64)]).await;
     store(&t, (10..310).map(|n| delayed(n, 60_000))).await;
     assert_eq!(numbers(&census(&t, CensusBudget::default()).await.totals), [0, 301, 0, 2, 0]);
 

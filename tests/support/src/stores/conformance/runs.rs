@@ -1,7 +1,7 @@
 //! Continuing, rewinding, cancelling and resuming flows.
 
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::job::{Claim, Disposition, JobSpec, JobState};
-use meshwork_protocol::store::bounds::HALT_DELAY;
 use meshwork_protocol::store::flows::mailbox::ChildKind;
 use meshwork_protocol::store::flows::runs::{
     Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow,
@@ -241,7 +241,7 @@ pub(super) async fn running_a_flow_early_ends_its_next_sleeps_but_resuming_a_hal
     for (name, ms) in [("over", 0), ("late", 900), ("next", 50), ("also", 50)] {
         ask(&t.store, SaveStep::new(claim(1, 1), name, StepValue::SleepMs(ms))).await.unwrap();
     }
-    let halt = Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() };
+    let halt = Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() };
     finish(&t.store, vec![ended(1, halt)]).await;
     let run_now = |only_halted| ask(&t.store, RunNow { jobs: vec![id(1)], only_halted });
     assert_eq!(run_now(true).await, Ok(vec![id(1)]));

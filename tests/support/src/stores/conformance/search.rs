@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::{JobId, Owner};
-use meshwork_protocol::job::HALT_DELAY;
 use meshwork_protocol::job::{Claim, Disposition, Due, JobSpec, JobState};
 use meshwork_protocol::store::flows::runs::Continue;
 use meshwork_protocol::store::inspect::bounds::{
@@ -362,12 +362,12 @@ pub(super) async fn options_of_a_job_list_its_remaining_prerequisites_in_their_o
 }
 
 pub(super) fn halt() -> Disposition {
-    Disposition::GivenUp { delay: HALT_DELAY, error: "panicked".into() }
+    Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() }
 }
 
 pub(super) async fn halted_flows_are_found_and_resumed(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let snooze = Disposition::Snoozed { delay: HALT_DELAY, reason: "never".into() };
+    let snooze = Disposition::Snoozed { delay: Halted::DELAY, reason: "never".into() };
     let ends = [halt(), backoff(60_000), snooze, Disposition::Dead("no".into()), halt(), halt()];
     add_run(&t, &a, (1..).map(spec).zip(ends)).await;
     let (admin, halted) = (t.admin(), query(|it| it.halted = true));
