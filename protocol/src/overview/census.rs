@@ -188,11 +188,9 @@ impl Census {
     /// Returns `true` if this census should replace `held`, the census that the node currently has.
     ///
     /// An earlier census is ignored, because a slow node may have written it over a newer one. The
-    /// exception is if `held` is dated in the future, which means that the clock was set back. A
-    /// census from an older version is also ignored if it would drop the items about stuck work.
+    /// exception is if `held` is dated in the future, which means that the clock was set back.
     pub fn replaces(&self, held: &Self, now_ms: u64) -> bool {
-        (self.backlogs.is_some() || held.backlogs.is_none())
-            && (self.counted_ms >= held.counted_ms || held.counted_ms > now_ms)
+        self.counted_ms >= held.counted_ms || held.counted_ms > now_ms
     }
 }
 

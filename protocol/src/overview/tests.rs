@@ -528,10 +528,3 @@ fn serial_key_is_reported_as_blocked_only_if_its_first_job_stays_the_same() {
         assert_eq!(findings.attention.len(), items, "at {counted_ms}");
     }
 }
-
-#[test]
-fn census_from_an_older_version_does_not_replace_a_current_one() {
-    let own = Census::new(CensusFindings::default(), Duration::ZERO, &[]);
-    let older = Census { backlogs: None, ..own.clone() };
-    assert!(own.replaces(&older, NOW_MS) && !older.replaces(&own, NOW_MS));
-}

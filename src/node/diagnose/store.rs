@@ -202,9 +202,8 @@ async fn open_postgres(
         Err(ConnectError::Older { found: 0, .. }) => {
             Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        // Migrations after version 2 are purely additive, so older nodes need not be stopped for
-        // them.
-        Err(ConnectError::Older { found, .. }) => outdated(found.into(), found < 2),
+        // The current schema serves nodes of version 4, but no older ones.
+        Err(ConnectError::Older { found, .. }) => outdated(found.into(), found < 4),
         Err(error) => return Err(error.to_string()),
     });
     Ok(None)

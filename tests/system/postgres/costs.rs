@@ -269,7 +269,6 @@ async fn requests_do_not_scan_the_rows_of_departed_nodes() {
     ask(&t.store, Leases).await.unwrap();
     ask(&t.store, ListNodes).await.unwrap();
     ask(&t.store, ListCrashed).await.unwrap();
-    SERVER.ask(&t.database(), "SET enable_seqscan = off; SELECT meshwork.has_older_nodes()");
     let read =
         "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'nodes'";
     let read = read_statistic(&t, read).await;

@@ -1,5 +1,4 @@
-//! Tests flows with concurrent transactions, with nodes of schema version 3, and across the
-//! migration from that version.
+//! Tests flows with concurrent transactions, and across the migration from schema version 3.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,7 +12,7 @@ use meshwork_protocol::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, 
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::flows::mailbox::{ChildKind, MailSource, ReadMailbox};
-use meshwork_protocol::store::flows::runs::{Continue, Continued, Rewind, Rewound};
+use meshwork_protocol::store::flows::runs::{Rewind, Rewound};
 use meshwork_protocol::store::flows::signals::{PostSignal, Posted, Receiver};
 use meshwork_protocol::store::*;
 use meshwork_test_support::sized;
@@ -82,12 +81,6 @@ fn holder(n: u64) -> JobSpec {
     JobSpec { terms: Terms { unique: Some("k".into()), ..Terms::default() }, ..spec(n) }
 }
 
-/// Sends a request as a node of schema version 3 does.
-fn post(database: &str, function: &str, request: &Value) -> String {
-    let call = format!("meshwork.{function}(epoch, 1000, '[{request}]')");
-    SERVER.ask(database, &format!("SELECT ({call})[1] FROM meshwork.store"))
-}
-
 #[actix::test]
 async fn dead_flow_does_not_finish_unwinding_while_the_row_of_a_descendant_is_locked() {
     let t = Subject::postgres().await;
@@ -107,7 +100,7 @@ async fn dead_flow_does_not_finish_unwinding_while_the_row_of_a_descendant_is_lo
     assert_eq!(run(store, &a).await, [id(9)]);
     assert_eq!(state(store, 3).await, JobState::Cancelled);
     assert_eq!(ask(store, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
-    // Nodes of schema version 3 run this check before a manual retry.
+    // Nodes run this check before a manual retry.
     let refused =
         "SELECT id FROM meshwork.job_states WHERE awaited AND meshwork.is_compensated(id)";
     assert_eq!(SERVER.ask(&t.database(), refused), id(3).to_string());
@@ -241,53 +234,6 @@ async fn signal_committed_after_its_job_died_stays_only_with_the_next_job_of_its
     assert_eq!(SERVER.ask(&t.database(), "SELECT job FROM meshwork.mail"), id(2).to_string());
 }
 
-#[actix::test]
-async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread() {
-    let t = Subject::postgres().await;
-    let store = &t.store;
-    let a = running(store, (1..=5).map(spec)).await;
-    // Imitate a node of an older version, which registers a new generation without updating the
-    // newer columns.
-    register(store, ["old"]).await;
-    SERVER.ask(&t.database(), "UPDATE meshwork.nodes SET generation = 2 WHERE id = 'old'");
-    let old = owner("old", 2);
-
-    for (n, name, version) in
-        [(1, "s", Some(0)), (2, "s", Some(1)), (3, "\u{1}s", None), (4, "s", None)]
-    {
-        ask(store, SaveStep { version, ..step(claim(n, 1), name) }).await.unwrap();
-        snooze(store, claim(n, 1)).await;
-    }
-    let rewind = Rewind { job: id(4), run: 1, from: "s".into() };
-    assert_eq!(ask(store, rewind).await, Ok(Rewound::Done));
-    let next = Continue { claim: claim(5, 1), run: 1, arguments: "2".into() };
-    assert_eq!(ask(store, next).await, Ok(Continued::Done));
-    t.clock.advance(Duration::from_secs(86_400));
-    assert_eq!(run(store, &old).await, [id(1)]);
-    assert_eq!(ask(store, NextDue::of(node("old"))).await, Ok(Upcoming::default()));
-
-    let claims: Vec<_> = claim_due(store, &a, 9).await.iter().map(ClaimedJob::claim).collect();
-    let steal =
-        Transfer { from: a.clone(), to: old.clone(), claims: claims.clone(), fetch: vec![] };
-    assert!(ask(store, steal).await.unwrap().is_empty());
-    assert_eq!(ask(store, Release { owner: a, claims }).await, Ok(4));
-    assert_eq!(run(store, &old).await, []);
-    assert_eq!(ask(store, NextDue::of(node("old"))).await, Ok(Upcoming::default()));
-}
-
-#[actix::test]
-async fn older_nodes_get_compatible_replies_for_a_cancelled_job() {
-    let t = Subject::postgres().await;
-    running(&t.store, [spec(1)]).await;
-    ask(&t.store, Cancel { jobs: vec![id(1)] }).await.unwrap();
-    for function in ["post", "post_steps"] {
-        let step = json!({ "job": id(1), "token": 1, "name": function, "result": "1" });
-        assert_eq!(post(&t.database(), function, &step), r#""stored""#);
-    }
-    let wait = json!({ "job": id(1), "token": 1, "name": "w", "awaits": "signal s", "room": 9 });
-    assert_eq!(post(&t.database(), "post", &wait), r#"{"waiting" : null}"#);
-}
-
 /// A database of schema version 3, with helpers that force any job to run.
 struct Released(String);
 
@@ -312,7 +258,8 @@ impl Released {
     fn save(&self, n: u64, mut step: Value) {
         self.set(n, "state = 2, started = 1, token = 1");
         (step["job"], step["token"]) = (json!(id(n)), json!(1));
-        post(&self.0, "post", &step);
+        let post = format!("SELECT meshwork.post(epoch, 1000, '[{step}]') FROM meshwork.store");
+        SERVER.ask(&self.0, &post);
     }
 
     fn add_child(&self, parent: u64, add_child: &str, n: u64) {

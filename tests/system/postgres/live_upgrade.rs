@@ -264,9 +264,10 @@ async fn blocked_migration_names_the_blocking_session_and_succeeds_after_it_comm
 
 #[actix::test]
 async fn first_request_blocked_by_a_migration_gets_a_retryable_error() {
-    let name = released_database(&SERVER, 2);
+    let previous = MIGRATIONS.len() - 1;
+    let name = released_database(&SERVER, previous);
     let (node, observer) = (client("postgres", &name).await, client("postgres", &name).await);
-    let (migrator, script) = (client("postgres", &name).await, migration_sql("meshwork", 2));
+    let (migrator, script) = (client("postgres", &name).await, migration_sql("meshwork", previous));
     migrator.batch_execute(script.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
     let commit = async {
         until_any(&observer, &format!("{LOCK_WAITS} AND query LIKE '%upcoming%'")).await;

@@ -50,6 +50,31 @@ async fn lease_renewal_fails_after_an_incompatible_schema_upgrade() {
     assert!(matches!(&renewed, Err(StoreError::Gone(reason)) if reason.contains("newer")));
 }
 
+#[actix::test]
+async fn migration_is_refused_until_the_leases_of_nodes_before_schema_version_4_have_ended() {
+    let endings = [
+        (2, "reaped = true"),
+        (3, "renewed_ms = renewed_ms - 61000"),
+        (4, "generation_of_4 = generation"),
+    ];
+    for (version, ending) in endings {
+        let database = released_database(&SERVER, version);
+        let options = PostgresOptions::new(&SERVER.url(&database)).unwrap();
+        let versions = || SERVER.ask(&database, "SELECT version, oldest FROM meshwork.store");
+        let lease = "
+            INSERT INTO meshwork.nodes (id, generation, reaped, renewed_ms)
+            VALUES ('behind', 1, false, meshwork.server_ms())";
+        SERVER.ask(&database, lease);
+        let error = migrate(&options).await.unwrap_err().to_string();
+        assert!(error.contains("hold leases: behind; upgrade them to 0.1.3 first"), "{error}");
+        assert_eq!(versions(), format!("{version}|2"));
+
+        SERVER.ask(&database, &format!("UPDATE meshwork.nodes SET {ending} WHERE id = 'behind'"));
+        migrate(&options).await.unwrap();
+        assert_eq!(versions(), format!("{}|4", MIGRATIONS.len()));
+    }
+}
+
 /// Enqueues a job by SQL and one through the store, and runs both.
 async fn work(server: &Server, database: &str, schema: &str, url: &str) {
     let store = open(url).await;
@@ -141,7 +166,7 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
 async fn new_and_migrated_databases_are_identical() {
     let new = migrated_definitions(&database(&SERVER)).await;
     assert!(new.iter().any(|line| line.starts_with("CREATE FUNCTION meshwork.exchange(")));
-    for version in [1, 2, 3] {
+    for version in 1..MIGRATIONS.len() {
         let migrated = migrated_definitions(&released_database(&SERVER, version)).await;
         let difference = new.iter().zip(&migrated).find(|(new, migrated)| new != migrated);
         assert_eq!((difference, migrated.len()), (None, new.len()), "from version {version}");

@@ -1,5 +1,5 @@
-//! Tests the turns of actors with concurrent transactions, lost replies and nodes of schema version
-//! 3.
+//! Tests the turns of actors with concurrent transactions, lost replies and the timers of schema
+//! version 3.
 
 use std::sync::Arc;
 
@@ -244,8 +244,6 @@ async fn client_insert_notifies_per_actor_message_only_if_there_are_few_messages
     let later = JobSpec { due: Due::After { ms: 9_000 }, ..message(8, "k") };
     assert_eq!(heard(&guest, vec![later], "a").await, "announced");
     assert_eq!(heard(&guest, (10..30).map(|n| message(n, "k")).collect(), "a").await, "announced");
-    SERVER.ask(&database, "UPDATE meshwork.nodes SET generation_of_4 = NULL WHERE id = 'b'");
-    assert_eq!(heard(&guest, vec![message(9, "k")], "a").await, "k, announced");
 }
 
 /// Returns the statement with which a node of schema version 3 sets timer `n`. With `fires`, the
@@ -265,23 +263,23 @@ fn old_turn(n: u64, delay_ms: u64, fires: Option<u64>) -> String {
 }
 
 #[actix::test]
-async fn timer_set_by_an_older_node_stays_listed_until_its_message_finishes() {
-    let t = Subject::postgres().await;
-    let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
-    let rows = || SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.timers");
-    for n in [1, 3, 5] {
-        SERVER.ask(&t.database(), &old_turn(n, 0, None));
-        assert_eq!(open(store, &a, reading("k")).await.timers, [id(n)]);
-        claim_due(store, &a, 1).await;
-        assert_eq!(start(store, &a, vec![claim(n, 1)]).await, [true]);
-        SERVER.ask(&t.database(), &old_turn(n + 1, 0, Some(n)));
-        assert_eq!(open(store, &a, claiming("k")).await.timers, [id(n + 1)]);
-        assert_eq!(close(store, &a, leading(n + 1, 1, "k")).await, DONE);
-        assert_eq!(rows(), "1", "the rows of finished timers do not pile up");
-    }
-    assert_eq!(close(store, &a, counting(9, "k", 0)).await, DONE);
-    ask(store, Delete { jobs: vec![id(6)] }).await.unwrap();
-    assert_eq!(rows(), "0");
+async fn timer_fired_before_the_migration_stays_listed_until_its_message_finishes() {
+    let database = released_database(&SERVER, 3);
+    let start = "UPDATE meshwork.job_states SET state = 2, started = 1, token = 1";
+    let before = [
+        "UPDATE meshwork.store SET server = meshwork.server()",
+        &old_turn(1, 0, None),
+        &format!("{start} WHERE id = '{}'", id(1)),
+        &old_turn(2, 0, Some(1)),
+    ];
+    SERVER.ask(&database, &before.join(";"));
+    let store = &fixtures::open(&SERVER.url(&database)).await;
+    let [a] = register(store, ["a"]).await;
+    assert_eq!(open(store, &a, claiming("k")).await.timers, [id(2)]);
+    assert_eq!(close(store, &a, leading(2, 1, "k")).await, DONE);
+    assert_eq!(open(store, &a, reading("k")).await.timers, []);
+    ask(store, Delete { jobs: vec![id(2)] }).await.unwrap();
+    assert_eq!(SERVER.ask(&database, "SELECT count(*) FROM meshwork.timers WHERE key = 'k'"), "0");
 }
 
 #[actix::test]

@@ -56,9 +56,6 @@ struct StepRow<'a> {
     awaits: Option<String>,
     room: Option<usize>,
     renews_attempts: bool,
-    /// Asks the server to report in its reply if the job has been cancelled. This is opt-in,
-    /// because nodes of schema version 3 do not expect that reply.
-    stops: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -134,16 +131,12 @@ impl From<PendingRequest<SaveStep>> for Post {
             awaits,
             room,
             renews_attempts: *renews_attempts,
-            stops: true,
             version: *version,
             forgets: forgets.iter().map(|name| &**name).collect(),
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != ChildKind::Undo)),
         };
-        let is_ordinary = !renews_attempts
-            && forgets.is_empty()
-            && version.is_none()
-            && !name.starts_with(char::is_control);
+        let is_ordinary = !renews_attempts && forgets.is_empty() && version.is_none();
         let call = if is_ordinary && room.is_none() && tie.is_none() { POST_STEPS } else { POST };
         let solo =
             (is_ordinary && jobs.len() <= 1).then(|| Box::new(Solo::Step(asked.request.clone())));

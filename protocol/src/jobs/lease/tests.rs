@@ -163,8 +163,7 @@ mod observer {
     fn observer_waits_for_its_own_term_or_that_of_the_holder_whichever_is_longer() {
         for (term_s, due_ms) in [(1, 15_015), (15, 15_015), (60, 60_060)] {
             let term = Some(Duration::from_secs(term_s));
-            // The store lists the term of a node of an older release only once that node has
-            // published a report.
+            // A term also applies if the first listing of the lease lacked it.
             for first in [term, None] {
                 let mut observer = observer();
                 observer.handle_leases(at(0), [(owner("a", 1), 7, first)]);

@@ -132,7 +132,7 @@ pub struct LeaseRow {
     pub process: Option<String>,
     /// The digest of the node's handlers and queues.
     pub handlers: HandlersDigest,
-    /// The lease term. For a node of version 0.1.2, it is unknown until the node has reported.
+    /// The lease term. Leases that were registered before version 0.1.3 have none.
     pub term: Option<Duration>,
 }
 

@@ -356,8 +356,6 @@ pub(super) struct ClaimRow<'a> {
     /// Whether the oldest jobs come first, instead of those with this node's affinity.
     #[serde(skip_serializing_if = "Not::not")]
     by_age: bool,
-    /// Whether the claim may start jobs that have a serial or unique key.
-    starts_serial: bool,
     /// The batch handlers. The claim starts their jobs only if the jobs have a serial key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     gathered: Vec<&'a str>,
@@ -402,7 +400,6 @@ impl<'a> ClaimRow<'a> {
             skipped: except.tenants.iter().map(ToString::to_string).chain(kinds).collect(),
             skips_suspects: except.suspects,
             by_age: except.by_age,
-            starts_serial: true,
             gathered: except.chunked.iter().map(HandlerName::as_str).collect(),
             yields_except: except.yields_except.as_ref().map(|it| it.iter().map(lane).collect()),
             reserved_ms: except.reserve.map(|reserve| millis(reserve.age)),

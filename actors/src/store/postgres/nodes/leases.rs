@@ -32,23 +32,12 @@ use crate::store::postgres::rows::{RowError, job_id, millis, number, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession, RetryState};
 use crate::store::postgres::task::Task;
 
-/// Selects leases. A node of schema version 3 does not register its lease term, so the term is read
-/// from its report.
-macro_rules! leases {
-    ($filter:literal) => {
-        concat!(
-            r#"
-    SELECT id, generation, renewals, reaped, gossip, process, handlers, CASE WHEN generation_of_4 = generation THEN term_ms ELSE (
-        SELECT substring(r.report, '"lease_term_ms":([1-9][0-9]*)')::bigint FROM meshwork.node_reports r
-        WHERE r.node = n.seq AND r.generation = n.generation
-    ) END FROM meshwork.nodes n "#,
-            $filter
-        )
-    };
-}
-
-const LEASE: &str = leases!("WHERE id = $1 AND generation > 0");
-const LEASES: &str = leases!("WHERE NOT reaped ORDER BY id");
+const LEASE: &str = "
+    SELECT id, generation, renewals, reaped, gossip, process, handlers, term_ms FROM meshwork.nodes
+    WHERE id = $1 AND generation > 0";
+const LEASES: &str = "
+    SELECT id, generation, renewals, reaped, gossip, process, handlers, term_ms FROM meshwork.nodes
+    WHERE NOT reaped ORDER BY id";
 const LOCK_LEASE: &str = "SELECT meshwork.lock_lease($1, true)";
 /// Terminates the stalled exchanges of an expired lease. The server cannot commit an exchange until
 /// it has sent the reply, and a frozen node does not read the reply.
@@ -68,6 +57,7 @@ const NOTE_HANDLERS: &str = "
     ON CONFLICT DO NOTHING";
 const NOTE_QUEUES: &str = "
     INSERT INTO meshwork.set_queues (digest, queues) SELECT $1, $2 WHERE $2 IS NOT NULL ON CONFLICT DO NOTHING";
+/// Begins a lease. Nodes of schema version 4 use `term_ms` only if `generation_of_4` is current.
 const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
         process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),

@@ -5,7 +5,8 @@ LOCK TABLE meshwork.store;
 DO $$
 DECLARE
     -- The version was in the missing row.
-    found integer := CASE WHEN to_regclass('meshwork.undo_waits') IS NOT NULL THEN 4
+    found integer := CASE WHEN to_regprocedure('meshwork.has_older_nodes()') IS NOT NULL THEN 4
+        WHEN to_regclass('meshwork.undo_waits') IS NOT NULL THEN 5
         WHEN to_regtype('meshwork.insertion') IS NOT NULL AND to_regclass('meshwork.announced_ms') IS NOT NULL THEN 3
         WHEN to_regclass('meshwork.announced_ms') IS NOT NULL THEN 2 ELSE 1 END;
 BEGIN
@@ -23,6 +24,9 @@ BEGIN
         INSERT INTO meshwork.census DEFAULT VALUES ON CONFLICT DO NOTHING;
         -- The trigger notes any remaining rules in the new row.
         UPDATE meshwork.limits SET scope = scope;
+    END IF;
+    IF found >= 5 THEN
+        UPDATE meshwork.store SET oldest = 4;
     END IF;
 END $$;
 

@@ -37,7 +37,12 @@ DO $$ BEGIN
         DROP FUNCTION IF EXISTS meshwork.next_signal(uuid, text), meshwork.answer_to(meshwork.steps),
             meshwork.poll_wait(meshwork.steps, bigint, bigint), meshwork.wake(meshwork.job_states, bigint),
             meshwork.tie_jobs(uuid, text, text, json, text[], jsonb), meshwork.compensate(uuid, uuid[]),
-            meshwork.end_family(meshwork.job_states), meshwork.reserved_since(bigint, boolean);
+            meshwork.end_family(meshwork.job_states), meshwork.reserved_since(bigint, boolean),
+            meshwork.post_turns(bigint, integer, text);
+    END IF;
+    IF (SELECT version FROM meshwork.store) >= 4 THEN
+        DROP FUNCTION IF EXISTS meshwork.has_older_nodes(), meshwork.needs_4(text, bigint),
+            meshwork.nudge_node(integer, integer, boolean, smallint, bigint);
     END IF;
     -- The other functions of earlier versions that are gone, or whose signature has changed.
     DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer), meshwork.may_start(meshwork.job_states, meshwork.jobs),

@@ -23,14 +23,12 @@ CREATE TYPE meshwork.caller AS (
     unix_ms bigint,
     steady_ms bigint,
     limit_scopes integer,
-    limits_version bigint,
-    -- Whether the node is of schema version 4 or later.
-    knows_4 boolean
+    limits_version bigint
 );
 
 -- Whether the caller may claim a job. The planner inlines this.
 CREATE OR REPLACE FUNCTION meshwork.may_take(s meshwork.job_states, me meshwork.caller) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT meshwork.may_claim(s.queue, me.paused, me.queues) AND (s.needs_4 IS NULL OR me.knows_4)
+    SELECT meshwork.may_claim(s.queue, me.paused, me.queues)
 $$;
 
 -- Whether `identify` would succeed. The planner inlines this, which saves a statement.
@@ -58,8 +56,8 @@ BEGIN
     me.steady_ms := meshwork.steady_ms(me.unix_ms);
     IF name IS NOT NULL THEN
         SELECT n.seq, n.handlers, n.queues, ARRAY(SELECT p.queue FROM meshwork.paused p), n.generation = of_generation,
-            n.generation = of_generation AND NOT n.reaped AND n.epoch >= rewound, (n.generation_of_4 = n.generation) IS TRUE
-        INTO me.node, me.handlers, me.queues, me.paused, me.is_current, me.is_live, me.knows_4 FROM meshwork.nodes n WHERE n.id = name;
+            n.generation = of_generation AND NOT n.reaped AND n.epoch >= rewound
+        INTO me.node, me.handlers, me.queues, me.paused, me.is_current, me.is_live FROM meshwork.nodes n WHERE n.id = name;
         IF me.is_live IS NULL THEN
             me.is_current := false;
             me.is_live := false;

@@ -27,7 +27,7 @@ DECLARE
 BEGIN
     FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
         job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
-        stops boolean, forgets text[], flow uuid, run bigint, owner jsonb, since bigint, ran_ms bigint,
+        forgets text[], flow uuid, run bigint, owner jsonb, since bigint, ran_ms bigint,
         tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text,
         key text, known bigint, max integer, version bigint, record text, finished uuid[], results text[]
     ) LOOP
@@ -69,8 +69,7 @@ BEGIN
     END IF;
 END $$;
 
--- Does the work of `post` in one statement, if all requests are steps that only store a result or a sleep, and that
--- nodes of schema version 3 can read.
+-- Does the work of `post` in one statement, if all requests are steps that only store a result or a sleep.
 CREATE OR REPLACE FUNCTION meshwork.post_steps(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 DECLARE
@@ -80,7 +79,7 @@ DECLARE
 BEGIN
     WITH steps AS MATERIALIZED (
         SELECT u.*, s.* FROM ROWS FROM (json_to_recordset(requests::json) AS (
-            job uuid, token bigint, name text, result text, sleep_ms bigint, stops boolean, ran_ms bigint
+            job uuid, token bigint, name text, result text, sleep_ms bigint, ran_ms bigint
         )) WITH ORDINALITY u
         LEFT JOIN LATERAL (
             SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM meshwork.job_states s
@@ -93,49 +92,10 @@ BEGIN
         WHERE u.attempts IS NOT NULL AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = u.job AND o.name = u.name OFFSET 0)
         ON CONFLICT DO NOTHING
     )
-    SELECT array_agg(CASE WHEN attempts IS NULL THEN '"not_owner"' WHEN cancelled AND stops THEN '"last"' ELSE '"stored"' END ORDER BY ordinality),
+    SELECT array_agg(CASE WHEN attempts IS NULL THEN '"not_owner"' WHEN cancelled THEN '"last"' ELSE '"stored"' END ORDER BY ordinality),
         array_agg(job) FILTER (WHERE is_unmarked)
     INTO responses, unmarked FROM steps;
     IF unmarked IS NOT NULL THEN
         UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = ANY (unmarked);
-    END IF;
-END $$;
-
--- Commits turns that each handle one message, change a stored state and send nothing, in one statement. The response is
--- null if a turn has lost its claim or its state is stale. Nothing has changed then, and `post` finds the reason.
--- Only nodes of schema version 3 call this.
-CREATE OR REPLACE FUNCTION meshwork.post_turns(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
-{INDEX_PLANS} {LOOKUP_JOINS} AS $$
-DECLARE
-    me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
-    settings text := set_config('lock_timeout', lock_ms::text, true);
-    nths integer[];
-    nth integer;
-    jobs uuid[];
-BEGIN
-    WITH turns AS MATERIALIZED (
-        SELECT u.*, s.id FROM ROWS FROM (json_to_recordset(requests::json) AS (
-            token bigint, finished uuid[], results text[], tenant text, key text, known bigint, version bigint, record text
-        )) WITH ORDINALITY u CROSS JOIN LATERAL (
-            SELECT s.id FROM meshwork.job_states s
-            WHERE s.id = u.finished[1] AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE
-        ) s
-    ),
-    swapped AS (
-        UPDATE meshwork.states a SET version = u.version, record = u.record FROM turns u
-        WHERE a.ctid = (SELECT o.ctid FROM meshwork.states o WHERE o.tenant = u.tenant AND o.key = u.key) AND a.version = u.known
-        RETURNING u.ordinality, u.id, u.results[1] AS result
-    ),
-    changed AS (
-        UPDATE meshwork.job_states s SET state = {SUCCEEDED}, result = u.result, error = NULL, finished_ms = me.unix_ms
-        FROM swapped u WHERE s.id = ANY (ARRAY[u.id]) RETURNING u.ordinality, s.id
-    )
-    SELECT array_agg(ordinality), array_agg(id) INTO nths, jobs FROM changed;
-    responses := array_fill(NULL::text, ARRAY[json_array_length(requests::json)]);
-    IF jobs IS NOT NULL THEN
-        FOREACH nth IN ARRAY nths LOOP
-            responses[nth] := '{"done": {"skipped": []}}';
-        END LOOP;
-        responses := responses || meshwork.settle_posts(jobs);
     END IF;
 END $$;

@@ -22,26 +22,11 @@ $$;
 
 -- Adds those of the new `jobs` that are timers to the table.
 CREATE OR REPLACE FUNCTION meshwork.index_timers(jobs uuid[]) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    fired record;
 BEGIN
-    FOR fired IN
-        WITH new AS MATERIALIZED (
-            SELECT j.tenant, j.key, j.id, s.* FROM meshwork.jobs j
-            CROSS JOIN LATERAL (SELECT s.due_by, s.due_ms, s.serial_key FROM meshwork.job_states s WHERE s.id = j.id OFFSET 0) s
-            WHERE j.id = ANY (jobs) AND {IS_TIMER(j.origin)} AND j.key IS NOT NULL
-        ),
-        indexed AS (
-            INSERT INTO meshwork.timers (tenant, key, job, due_by, due_ms)
-            SELECT n.tenant, n.key, n.id, n.due_by & {CLOCK_BIT}, n.due_ms FROM new n ON CONFLICT DO NOTHING
-        )
-        SELECT n.tenant, n.key FROM new n WHERE n.serial_key IS NOT NULL
-    LOOP
-        -- A node of schema version 3 finishes timers instead of deleting them, and their rows would pile up.
-        DELETE FROM meshwork.timers t WHERE t.ctid = ANY (ARRAY(
-            SELECT o.ctid FROM meshwork.timers o WHERE o.tenant = fired.tenant AND o.key = fired.key ORDER BY o.job LIMIT 2 * {TIMERS_MAX}
-        )) AND (SELECT s.state FROM meshwork.job_states s WHERE s.id = t.job) = {SUCCEEDED};
-    END LOOP;
+    INSERT INTO meshwork.timers (tenant, key, job, due_by, due_ms)
+    SELECT j.tenant, j.key, j.id, s.due_by & {CLOCK_BIT}, s.due_ms FROM meshwork.jobs j
+    CROSS JOIN LATERAL (SELECT s.due_by, s.due_ms FROM meshwork.job_states s WHERE s.id = j.id OFFSET 0) s
+    WHERE j.id = ANY (jobs) AND {IS_TIMER(j.origin)} AND j.key IS NOT NULL ON CONFLICT DO NOTHING;
 END $$;
 
 -- Schedules timers again that the caller has claimed. The table keeps their places in the order.
@@ -65,7 +50,6 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.delete_timers(me meshwork.caller, timers uuid[], OUT cancelled_jobs uuid[]) LANGUAGE plpgsql AS $$
 DECLARE
     deleted uuid[];
-    were_claimed boolean;
     have_more_rows boolean;
 BEGIN
     WITH old AS (
@@ -73,20 +57,14 @@ BEGIN
             SELECT FROM meshwork.prerequisites p
             WHERE p.other = s.id AND (SELECT w.state FROM meshwork.job_states w WHERE w.id = p.job) IN ({UNFINISHED}) OFFSET 0
         ))
-        RETURNING s.id, s.token, s.awaited OR s.has_steps OR s.attempts > 0 OR s.error IS NOT NULL OR s.token > 1 AS has_more_rows
+        RETURNING s.id, s.awaited OR s.has_steps OR s.attempts > 0 OR s.error IS NOT NULL OR s.token > 1 AS has_more_rows
     )
-    SELECT coalesce(array_agg(id), '{}'), bool_or(token > 0), bool_or(has_more_rows) INTO deleted, were_claimed, have_more_rows FROM old;
+    SELECT coalesce(array_agg(id), '{}'), bool_or(has_more_rows) INTO deleted, have_more_rows FROM old;
     DELETE FROM meshwork.jobs j WHERE j.id = ANY (deleted);
     IF have_more_rows THEN
         DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (deleted);
         DELETE FROM meshwork.steps w WHERE w.job = ANY (deleted);
         UPDATE meshwork.prerequisites p SET other = NULL WHERE p.other = ANY (deleted);
-    END IF;
-    -- An older node may keep its claim of a timer as evidence of its commits, as `resume` explains.
-    IF were_claimed AND meshwork.has_older_nodes() THEN
-        UPDATE meshwork.store SET deleted_ms = meshwork.server_ms() WHERE id = (
-            SELECT s.id FROM meshwork.store s WHERE abs(meshwork.server_ms() - s.deleted_ms) > 1000 FOR NO KEY UPDATE SKIP LOCKED
-        );
     END IF;
     IF cardinality(deleted) < cardinality(timers) THEN
         WITH changed AS (
@@ -95,16 +73,6 @@ BEGIN
         )
         SELECT array_agg(id) INTO cancelled_jobs FROM changed;
     END IF;
-END $$;
-
--- Whether a node of schema version 3 has a lease, or had one in the last minute.
-CREATE OR REPLACE FUNCTION meshwork.has_older_nodes() RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM FROM (
-        SELECT * FROM meshwork.nodes WHERE NOT reaped
-        UNION ALL SELECT * FROM meshwork.nodes WHERE departed_ms > (SELECT meshwork.unix_ms() - 60000)
-    ) n WHERE n.generation > coalesce(n.generation_of_4, 0) LIMIT 1;
-    RETURN FOUND;
 END $$;
 
 CREATE OR REPLACE FUNCTION meshwork.forget_timer() RETURNS trigger LANGUAGE plpgsql SET enable_seqscan = off AS $$

@@ -13,7 +13,7 @@ DECLARE
     END);
 BEGIN
     IF cardinality(arguments) = 1 THEN
-        PERFORM meshwork.nudge_node(s.affinity, s.handler, NULL, s.priority, s.due_ms - me.steady_ms)
+        PERFORM meshwork.nudge_node(s.affinity, s.handler, s.priority, s.due_ms - me.steady_ms)
         FROM meshwork.job_states s WHERE s.id = (new_jobs -> 0 ->> 'id')::uuid;
     ELSE
         PERFORM meshwork.nudge(ARRAY(SELECT u.id FROM json_to_recordset(new_jobs) u(id uuid)), me.steady_ms);

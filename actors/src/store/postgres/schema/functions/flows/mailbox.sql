@@ -19,21 +19,21 @@ CREATE OR REPLACE FUNCTION meshwork.wait_key(w meshwork.steps) RETURNS text LANG
 $$;
 
 -- Notifies the node that a job is placed on, or all nodes if that one cannot run the job. Returns true.
-CREATE OR REPLACE FUNCTION meshwork.nudge_node(node integer, lane integer, needs_4 boolean, priority smallint, due_in_ms bigint)
+CREATE OR REPLACE FUNCTION meshwork.nudge_node(node integer, lane integer, priority smallint, due_in_ms bigint)
 RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     target text;
 BEGIN
     SELECT n.id INTO target FROM meshwork.nodes n
-    WHERE n.seq = node AND NOT n.reaped AND n.queues IS NULL AND (needs_4 IS NULL OR n.generation_of_4 = n.generation)
+    WHERE n.seq = node AND NOT n.reaped AND n.queues IS NULL
         AND EXISTS (SELECT FROM meshwork.handlers_of_sets h WHERE h.digest = n.handlers AND h.handler = lane);
     RETURN pg_notify('meshwork', format('%s %s %s', coalesce(target, 'sql'), priority, greatest(due_in_ms, 0))) IS NOT NULL;
 END $$;
 
 CREATE OR REPLACE FUNCTION meshwork.nudge(jobs uuid[], now_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM meshwork.nudge_node(s.affinity, s.handler, s.needs_4, max(s.priority), min(s.due_ms) - now_ms)
-    FROM meshwork.job_states s WHERE s.id = ANY (jobs) GROUP BY s.affinity, s.handler, s.needs_4;
+    PERFORM meshwork.nudge_node(s.affinity, s.handler, max(s.priority), min(s.due_ms) - now_ms)
+    FROM meshwork.job_states s WHERE s.id = ANY (jobs) GROUP BY s.affinity, s.handler;
 END $$;
 
 -- Children tend to finish in order, so the search for an unfinished one begins with the last.
@@ -152,7 +152,7 @@ BEGIN
     END IF;
     IF FOUND THEN
         UPDATE meshwork.job_states s SET due_ms = now_ms WHERE s.id = of_job AND s.due_ms + 0 > now_ms
-        RETURNING meshwork.nudge_node(s.affinity, s.handler, s.needs_4, s.priority, 0) INTO is_nudged;
+        RETURNING meshwork.nudge_node(s.affinity, s.handler, s.priority, 0) INTO is_nudged;
     END IF;
 END $$;
 
@@ -167,7 +167,7 @@ END $$;
 
 -- Tells a job that an entry of a source has arrived: it wakes a snoozed job, and notifies the node of a running one.
 -- It waits for no job's row. If that node is `caller`, it returns true instead, because a notification wakes a session of every
--- node. Nodes of schema version 3 ignore both.
+-- node.
 CREATE OR REPLACE FUNCTION meshwork.deliver(of_job uuid, of_source text, caller integer DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     it record;

@@ -39,7 +39,7 @@ BEGIN
         RETURN;
     END IF;
     UPDATE meshwork.jobs j SET arguments = it.payload WHERE j.id = it.flow;
-    UPDATE meshwork.job_states s SET run = it.run + 1, fresh_run = it.run + 1, version = NULL, has_steps = true, needs_4 = true
+    UPDATE meshwork.job_states s SET run = it.run + 1, fresh_run = it.run + 1, version = NULL, has_steps = true
     WHERE s.id = it.flow RETURNING '"done"', CASE WHEN s.awaited THEN ARRAY[s.id] END INTO saved, followed;
     DELETE FROM meshwork.steps w WHERE w.job = it.flow;
     -- A round may have waited for the deletion of a child, which can add entries. A second copy of a received signal must
@@ -153,7 +153,7 @@ BEGIN
     DELETE FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND NOT m.is_attached;
     UPDATE meshwork.mail m SET source = {DISCARDED_SOURCE}, payload = NULL, ready_ms = 0 WHERE m.job = flow AND m.source = ANY (sources);
 
-    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1, needs_4 = true WHERE s.id = flow;
+    UPDATE meshwork.job_states s SET run = coalesce(s.run, 1) + 1 WHERE s.id = flow;
     PERFORM meshwork.reschedule(flow, 1) WHERE NOT is_revived;
     followed := followed || flow;
 END $$;

@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION meshwork.fence_step() RETURNS trigger LANGUAGE plpgsq
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET has_steps = true, needs_4 = s.needs_4 OR nullif(NEW.name ~ '^[[:cntrl:]]', false)
+    UPDATE meshwork.job_states s SET has_steps = true
         WHERE s.id = NEW.job AND s.token = NEW.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL;
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', NEW.name USING ERRCODE = 'MW001';
@@ -20,7 +20,7 @@ CREATE CONSTRAINT TRIGGER fence AFTER INSERT ON meshwork.steps DEFERRABLE INITIA
     WHEN (current_setting('meshwork.is_fenced', true) IS DISTINCT FROM 'on' AND NOT meshwork.is_loading('steps'))
     EXECUTE FUNCTION meshwork.fence_step();
 
--- Marks a sleep that an operator has ended early as changed. A trigger also covers the operators of schema version 3.
+-- Marks a sleep that an operator has ended early as changed.
 CREATE OR REPLACE FUNCTION meshwork.touch_sleep() RETURNS trigger LANGUAGE plpgsql {INDEX_PLANS} AS $$
 BEGIN
     NEW.token := greatest(NEW.token, (SELECT s.token FROM meshwork.job_states s WHERE s.id = NEW.job));
@@ -66,13 +66,7 @@ BEGIN
     END IF;
 END $$;
 
--- Whether nodes of schema version 3 would misread a flow that stores a step with this name and version.
-CREATE OR REPLACE FUNCTION meshwork.needs_4(step text, version bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN version > 0 OR step ~ '^[[:cntrl:]]' THEN true END
-$$;
-
--- Stores a step or polls a wait. Returns the JSON form of `Saved`, and the jobs to settle. Nodes of schema version 3 do
--- not set `stops`, and learn of a cancellation only if they start children.
+-- Stores a step or polls a wait. Returns the JSON form of `Saved`, and the jobs to settle.
 CREATE OR REPLACE FUNCTION meshwork.save_step(me meshwork.caller, it record, OUT saved json, OUT followed uuid[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -80,24 +74,24 @@ DECLARE
     known meshwork.steps;
     tied record;
 BEGIN
-    SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.needs_4, s.version, s.tenant,
+    SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.version, s.tenant,
         CASE WHEN coalesce(it.tie, it.awaits) IS NOT NULL THEN s.serial_key END AS held_key
     INTO flow FROM meshwork.job_states s
     WHERE s.id = it.job AND s.token = it.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE;
     -- Only a new statement sees what the previous holder of the lock has stored.
     SELECT * INTO known FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name;
-    IF flow.cancelled IS NULL OR flow.cancelled AND (it.stops AND it.awaits IS NOT NULL OR NOT FOUND AND it.tie <> 'undo') THEN
+    IF flow.cancelled IS NULL OR flow.cancelled AND (it.awaits IS NOT NULL OR NOT FOUND AND it.tie <> 'undo') THEN
         saved := CASE WHEN flow.cancelled THEN '"cancelled"' ELSE '"not_owner"' END;
         RETURN;
     END IF;
     IF flow.has_steps IS NULL OR it.renews_attempts OR NOT flow.awaited AND coalesce(it.tie, flow.held_key) IS NOT NULL
-        OR it.version <> coalesce(flow.version, 0) OR flow.needs_4 IS NULL AND meshwork.needs_4(it.name, NULL)
+        OR it.version <> coalesce(flow.version, 0)
     THEN
         it.version := CASE WHEN known.seq IS NULL THEN it.version END;
         UPDATE meshwork.job_states s SET
             has_steps = true, awaited = s.awaited OR coalesce(it.tie, flow.held_key) IS NOT NULL,
             attempts = CASE WHEN it.renews_attempts THEN 1 ELSE s.attempts END,
-            version = nullif(coalesce(it.version, s.version), 0), needs_4 = s.needs_4 OR meshwork.needs_4(it.name, it.version)
+            version = nullif(coalesce(it.version, s.version), 0)
         WHERE s.id = it.job;
     END IF;
     IF flow.held_key IS NOT NULL THEN
@@ -114,7 +108,7 @@ BEGIN
             VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), flow.attempts, it.name, it.result, it.ran_ms, it.tie = 'undo');
         END IF;
     END IF;
-    saved := CASE WHEN flow.cancelled AND it.stops THEN '"last"' WHEN it.awaits IS NULL THEN coalesce(saved, '"stored"')
+    saved := CASE WHEN flow.cancelled THEN '"last"' WHEN it.awaits IS NULL THEN coalesce(saved, '"stored"')
         WHEN known.result IS NOT NULL THEN json_build_object('answered', known.result)
         ELSE meshwork.poll_wait(me.unix_ms, it.job, it.token, it.name, it.awaits, it.sleep_ms, it.room, known, flow.attempts) END;
     IF known.seq IS NULL AND it.forgets IS NOT NULL THEN

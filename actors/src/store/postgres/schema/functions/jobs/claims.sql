@@ -120,8 +120,7 @@ BEGIN
 END $$;
 
 -- Claims locked jobs, the nth one with the stamp `first_stamp + nth`. The first `starts` of them also start, unless they
--- have terms that a start has to check, or wait for a chunk. Older nodes do not expect a claim to start jobs with a
--- serial or unique key.
+-- have terms that a start has to check, or wait for a chunk.
 CREATE OR REPLACE FUNCTION meshwork.claim_locked(
     me meshwork.caller, first_stamp bigint, chosen meshwork.candidate[], starts integer, request jsonb
 ) RETURNS bytea[] LANGUAGE plpgsql AS $$
@@ -146,7 +145,6 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.may_start(s meshwork.job_states, j meshwork.jobs, request jsonb)
 RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT NOT s.suspect AND NOT j.at_most_once AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
-        AND (s.unique_key IS NULL AND s.serial_key IS NULL OR request @> '{"starts_serial": true}')
         AND (request -> 'gathered' ? j.handler AND s.serial_key IS NULL) IS NOT TRUE
         AND ({NOT_TIMER(j.origin)} OR s.serial_key IS NOT NULL)
 $$;

@@ -53,7 +53,7 @@ DECLARE
     others uuid[];
 BEGIN
     IF source = 'replay' THEN
-        -- Nodes of every schema version call this function when they retry a job, and those of version 2 no other.
+        -- Every manual retry and every rewind calls this function, so none can requeue a compensated job.
         IF EXISTS (SELECT FROM meshwork.job_states s WHERE s.id = ANY (ids) AND (s.undone OR meshwork.has_compensations(s.id, false))) THEN
             RAISE invalid_parameter_value USING MESSAGE = 'a job has been compensated and cannot be retried; enqueue a new job instead';
         END IF;

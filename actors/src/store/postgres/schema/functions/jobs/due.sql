@@ -52,21 +52,20 @@ DECLARE
     from_ms bigint := meshwork.floor(memory, 'due_ms');
     never CONSTANT bigint := 9223372036854775807;
     -- Paused and unserved jobs in the shared lane are stepped over one by one, so that search looks only a minute ahead.
-    -- So are the flows that an older node cannot run, in every lane.
-    horizon_ms bigint := CASE WHEN cardinality(me.paused) > 0 OR me.queues IS NOT NULL OR NOT me.knows_4 THEN 60000 ELSE never END;
+    horizon_ms bigint := CASE WHEN cardinality(me.paused) > 0 OR me.queues IS NOT NULL THEN 60000 ELSE never END;
     search meshwork.search;
 BEGIN
     SELECT array_agg(h.seq), array_agg(h.name), min(least((
         SELECT s.due_ms - me.unix_ms FROM meshwork.job_states s
         WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {WALL_CLOCK}
             AND s.due_ms >= coalesce(from_ms + me.unix_ms - me.steady_ms, 0)
-            AND s.due_ms <= CASE WHEN h.queue = '' OR NOT me.knows_4 THEN meshwork.after(me.unix_ms, horizon_ms) ELSE never END
+            AND s.due_ms <= CASE WHEN h.queue = '' THEN meshwork.after(me.unix_ms, horizon_ms) ELSE never END
             AND meshwork.may_take(s, me)
         ORDER BY s.due_ms LIMIT 1
     ), (
         SELECT s.due_ms - me.steady_ms FROM meshwork.job_states s
         WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = h.seq AND s.due_by = {MONOTONIC_CLOCK} AND s.due_ms >= coalesce(from_ms, 0)
-            AND s.due_ms <= CASE WHEN h.queue = '' OR NOT me.knows_4 THEN meshwork.after(me.steady_ms, horizon_ms) ELSE never END
+            AND s.due_ms <= CASE WHEN h.queue = '' THEN meshwork.after(me.steady_ms, horizon_ms) ELSE never END
             AND meshwork.may_take(s, me)
         ORDER BY s.due_ms LIMIT 1
     )))

@@ -97,8 +97,4 @@ BEGIN
         RETURNING s.id, s.awaited OR s.id = it.finished[1] AS is_followed
     )
     SELECT array_agg(id) INTO followed FROM changed WHERE is_followed;
-    -- Only nodes of schema version 3 send jobs.
-    IF it.jobs IS NOT NULL THEN
-        followed := followed || meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
-    END IF;
 END $$;

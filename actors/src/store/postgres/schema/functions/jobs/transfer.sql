@@ -36,7 +36,7 @@ BEGIN
                 s.stamp = first_stamp + u.ordinality OR s.token = u.token AND s.owner + 0 = (
                     SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node AND n.generation = u.generation
                 )
-            ) AND (s.needs_4 IS NULL OR me.knows_4) AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
+            ) AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
             RETURNING u.ordinality AS nth, s.token, CASE WHEN u.is_wanted THEN (
                 SELECT meshwork.whole(s, j, me.steady_ms) FROM meshwork.jobs j WHERE j.id = s.id
             ) END AS job

@@ -191,7 +191,7 @@ BEGIN
                     SELECT *, b.is_gated AND (
                         gating.rooms -> ('1 ' || s.tenant) = '0' OR gating.rooms -> ('2 ' || s.queue) = '0'
                     ) IS TRUE AS is_closed FROM (
-                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect, s.needs_4,
+                        SELECT s.id, s.state, s.handler, s.priority, s.tenant, s.due_ms, s.suspect,
                             coalesce(s.queue, 'default') AS queue
                         FROM meshwork.job_states s
                         WHERE s.limit_key = b.key AND s.handler + 0 = b.lane AND s.due_by + 0 = {PARKED} AND s.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED})
@@ -199,7 +199,7 @@ BEGIN
                     ) s
                     WHERE NOT b.is_gated OR (
                         skipped ?| ARRAY[s.tenant, b.handler || ' ' || s.tenant] OR s.suspect AND request ? 'skips_suspects'
-                        OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR (request -> 'queues') ? s.queue OR s.needs_4 AND NOT me.knows_4
+                        OR NOT meshwork.may_claim(s.queue, me.paused, me.queues) OR (request -> 'queues') ? s.queue
                     ) IS NOT TRUE
                 )
                 SELECT * FROM ahead WHERE NOT is_closed UNION ALL SELECT * FROM ahead WHERE is_closed LIMIT b.jobs

@@ -1,4 +1,4 @@
--- Maintains `nodes.departed_ms`. It is a trigger because nodes of schema version 3 end leases with their own statements.
+-- Maintains `nodes.departed_ms`, whichever statement begins or ends a lease.
 
 CREATE OR REPLACE FUNCTION meshwork.note_departure() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN

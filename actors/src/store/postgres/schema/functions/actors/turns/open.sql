@@ -211,7 +211,7 @@ BEGIN
 END $$;
 
 -- Notifies the hosts of a few due messages that a process without a lease inserts. Returns false if the jobs still have
--- to be announced. Nodes of schema version 3 ignore these notifications.
+-- to be announced.
 CREATE OR REPLACE FUNCTION meshwork.notify_hosts(new_jobs json) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     jobs integer := json_array_length(new_jobs);
@@ -223,5 +223,5 @@ BEGIN
     WHERE jobs <= {NOTIFIED_MESSAGES_MAX} AND u.pinned AND u.key = u.serial_key AND u.waits_for = 0 AND coalesce(u.run_at_ms, u.delay_ms, 0) = 0
         AND (SELECT NOT n.reaped FROM meshwork.nodes n WHERE n.id = u.affinity);
     GET DIAGNOSTICS notified = ROW_COUNT;
-    RETURN notified = jobs AND NOT meshwork.has_older_nodes();
+    RETURN notified = jobs;
 END $$;
