@@ -20,6 +20,11 @@ mod sqlite {
     }
 
     #[test]
+    fn every_write_has_the_same_effect_as_in_the_model() {
+        model::check_writes(async |rule| Subject::sqlite_with(rule));
+    }
+
+    #[test]
     fn store_gives_the_same_replies_as_the_model_under_limits() {
         model::check_with_limits(
             async |rule| Subject::sqlite_with(rule),

@@ -3,7 +3,6 @@
 pub mod conformance;
 pub mod json_cases;
 pub mod model;
-mod model_turns;
 mod requests;
 mod subject;
 pub mod turn_requests;

@@ -1,4 +1,4 @@
-//! The part of the [model test](super::model) in which a node hosts two actors.
+//! The part of the comparison in which a node hosts two actors.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use proptest::bool::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::requests::*;
-use super::subject::Subject;
-use super::turn_requests::*;
+use super::pair::Pair;
+use crate::stores::requests::*;
+use crate::stores::turn_requests::*;
 
 const KEYS: [&str; 2] = ["s", "t"];
 
@@ -110,13 +110,13 @@ impl TurnPlan {
 
 /// Opens and closes turns on both stores, compares their responses, and returns the new claims.
 pub(super) async fn host(
-    [model, subject]: [&Subject; 2],
+    pair: Pair<'_>,
     owner: &Owner,
     plans: &[TurnPlan],
     ids: u64,
 ) -> Vec<Claim> {
     let held = async || {
-        let held = ask(&model.store, ClaimsOf { owner: owner.clone() }).await.unwrap();
+        let held = ask(&pair.model.store, ClaimsOf { owner: owner.clone() }).await.unwrap();
         held.running.iter().map(|it| it.claim).chain(held.unstarted).collect::<Vec<_>>()
     };
     let before = held().await;
@@ -131,12 +131,11 @@ pub(super) async fn host(
     };
     let turns = plans.iter().zip(KEYS).map(read).collect();
     let open = OpenTurns { owner: owner.clone(), accepts: handlers(), turns };
-    let opened = ask(&model.store, open.clone()).await;
-    assert_eq!(ask(&subject.store, open.clone()).await, opened, "to {open:?}");
+    let opened = pair.compare(open.clone()).await;
     let Ok(opened) = opened else { return Vec::new() };
     let claims = held().await.into_iter().filter(|it| !before.contains(it)).collect();
 
-    let rows = ask(&model.store, Lookup { jobs: (0..ids).map(id).collect() }).await.unwrap();
+    let rows = ask(&pair.model.store, Lookup { jobs: (0..ids).map(id).collect() }).await.unwrap();
     let taken: Vec<JobId> = rows.iter().map(|row| row.id).collect();
     let mut free: Vec<u64> = (0..ids).filter(|n| !taken.contains(&id(*n))).collect();
     let (mut batch, mut requests) = (Vec::new(), Vec::new());
@@ -152,18 +151,17 @@ pub(super) async fn host(
         }
     }
     for turns in requests.into_iter().chain([batch]).filter(|turns| !turns.is_empty()) {
-        close_alike(model, subject, CloseTurns { owner: owner.clone(), turns }).await;
+        close_alike(pair, CloseTurns { owner: owner.clone(), turns }).await;
     }
     claims
 }
 
-async fn close_alike(model: &Subject, subject: &Subject, request: CloseTurns) {
-    let mut expected = ask(&model.store, request.clone()).await.unwrap();
-    let closed = ask(&subject.store, request.clone()).await.unwrap();
-    for pair in expected.iter_mut().zip(&closed) {
+async fn close_alike(pair: Pair<'_>, request: CloseTurns) {
+    let [mut expected, closed] = pair.responses(&request).await.map(Result::unwrap);
+    for outcomes in expected.iter_mut().zip(&closed) {
         // A store may report more work although there is none.
         if let (CloseOutcome::Done { has_more, .. }, CloseOutcome::Done { has_more: true, .. }) =
-            pair
+            outcomes
         {
             *has_more = true;
         }

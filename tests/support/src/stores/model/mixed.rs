@@ -1,0 +1,141 @@
+//! Generates sequences that mix each workload with all remaining requests that write.
+
+use std::time::Duration;
+
+use meshwork_protocol::encoding::Halted;
+use meshwork_protocol::id::Generation;
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
+use meshwork_protocol::report::NodeReport;
+use meshwork_protocol::store::inspect::census::{ClaimCensus, WriteCensus};
+use meshwork_protocol::store::jobs::retention::requests::ListEnded;
+use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
+use meshwork_protocol::store::limits::rules::{Limit, LimitTarget};
+use meshwork_protocol::store::nodes::recovery::LeaseEnd;
+use meshwork_protocol::store::nodes::relay::{PARCEL_KEPT_MS, PARCEL_RETURN_MS, SwapParcels};
+use meshwork_protocol::store::nodes::reports::DEPARTED_KEPT;
+use meshwork_protocol::store::*;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::snapshot::{JOBS, NODES};
+use super::step::{ClaimChoice, Step};
+use super::values::{some_claim_choice, some_claims, some_owner};
+use super::workloads::{
+    actor_step, backlog_step, chain_step, debounce_step, family_step, some_claim_due, step,
+};
+use crate::stores::turn_requests::actor;
+use crate::stores::*;
+
+pub(super) fn mixed_sequences() -> impl Strategy<Value = Vec<(Step, ClaimChoice)>> {
+    let mix = |workload: BoxedStrategy<Step>, ids| {
+        let steps =
+            prop_oneof![12 => workload, 3 => job_step(), 3 => node_step(), 2 => record_step(ids)];
+        proptest::collection::vec((steps, some_claim_choice()), 1..100)
+    };
+    prop_oneof![
+        mix(step().boxed(), JOBS),
+        mix(backlog_step().boxed(), JOBS),
+        mix(chain_step().boxed(), JOBS),
+        mix(debounce_step().boxed(), JOBS),
+        mix(actor_step().boxed(), JOBS),
+        // Flows need all ids but the first two for their children.
+        mix(family_step().boxed(), 2),
+    ]
+}
+
+/// Generates steps that claim, route, halt and prune jobs, and report their progress.
+fn job_step() -> BoxedStrategy<Step> {
+    let finished = select(vec![JobState::Succeeded, JobState::Dead, JobState::Cancelled]);
+    let halt = |claim| {
+        let disposition = Disposition::GivenUp { delay: Halted::DELAY, error: "panicked".into() };
+        FinishedAttempt { claim, disposition }
+    };
+    prop_oneof![
+        3 => some_claim_due(some_owner()).prop_map(|generated| {
+            let Step::Claim(due) = generated else { unreachable!("a claim was generated") };
+            Step::ClaimAndReport(due)
+        }),
+        3 => (0_u64..9).prop_map(Step::Progress),
+        // The node takes over all jobs or none, because each store has its own order of lanes.
+        3 => (select(vec!["a", "b"]), select(vec![0, JOBS as usize]))
+            .prop_map(|(name, overflow)| Step::Route(node(name), overflow)),
+        2 => some_claims()
+            .prop_map(move |claims| Step::Finish(Finish::new(claims.into_iter().map(halt).collect()))),
+        1 => any::<bool>()
+            .prop_map(|only_halted| Step::RunNow(RunNow { only_halted, jobs: (0..JOBS).map(id).collect() })),
+        3 => (finished, select(vec![0, 0, 5]), 1_usize..4).prop_map(|(state, ms, max)| {
+            Step::PruneListed(ListEnded { state, age: Duration::from_millis(ms), from_ms: 0, max })
+        }),
+        1 => Just(Step::Shrink),
+    ]
+    .boxed()
+}
+
+/// Generates steps in which nodes join, report, exchange parcels and leave.
+fn node_step() -> BoxedStrategy<Step> {
+    let some_node = || select(vec!["a", "b", "c"]).prop_map(node);
+    let ends = select(vec![LeaseEnd::Stop, LeaseEnd::Crash]);
+    let parcel = (some_node(), proptest::collection::vec(any::<u8>(), 0..3));
+    let long_ms = vec![PARCEL_RETURN_MS, PARCEL_KEPT_MS, DEPARTED_KEPT.as_millis() as u64];
+    prop_oneof![
+        2 => select(vec!["one", "two"]).prop_map(|mesh| Step::Identify(Identify { mesh: mesh.into() })),
+        2 => (0_u16..2).prop_map(|n| Step::Register(Register {
+            node: node("c"),
+            at_least: Generation(1),
+            gossip: Some(([127, 0, 0, 1], 7_000 + n).into()),
+            over: Some(Generation(n.into())),
+            ended: false,
+            process: Some(format!("process {n}")),
+            slots: 1,
+            handlers: handlers(),
+            term: Some(Duration::from_secs(9)),
+        })),
+        1 => Just(Step::Retire(Retire { owner: owner("c", 1) })),
+        2 => (some_owner(), ends).prop_map(|(owner, end)| Step::DeclareLeaseEnd(DeclareLeaseEnd { owner, end })),
+        2 => (some_owner(), 0_u32..3).prop_map(|(owner, running)| {
+            let report = NodeReport { running, lease_term_ms: 9_000, ..NodeReport::default() }.to_json();
+            Step::WriteReport(WriteReport { owner, report })
+        }),
+        1 => select(NODES.to_vec()).prop_map(|name| Step::RequestDrain(RequestDrain { node: node(name) })),
+        4 => (some_node(), proptest::collection::vec(parcel, 0..4)).prop_map(|(node, mut outgoing)| {
+            // A node sends no parcels to itself.
+            outgoing.retain(|(to, _)| *to != node);
+            Step::SwapParcels(SwapParcels { node, first: 0, outgoing })
+        }),
+        2 => select(long_ms).prop_map(Step::Wait),
+        1 => Just(Step::ForgetNodes),
+    ]
+    .boxed()
+}
+
+/// Generates steps that write schedules, keyed states, limits and the census. The jobs of schedules
+/// have ids below `ids`.
+fn record_step(ids: u64) -> BoxedStrategy<Step> {
+    let tick = (0..ids, any::<bool>()).prop_map(|(n, is_unique)| {
+        let terms = Terms { unique: is_unique.then(|| "k".into()), ..Terms::default() };
+        Insert { owner: owner("a", 1), jobs: vec![unclaimed(JobSpec { terms, ..spec(n) }, "b")] }
+    });
+    let versions = (proptest::option::of(1_i64..3), 1_i64..3);
+    let record = proptest::option::weighted(0.8, (0_u8..9).prop_map(|n| n.to_string()));
+    prop_oneof![
+        5 => (select(vec!["p", "q"]), versions, record, any::<bool>(), proptest::option::of(tick)).prop_map(
+            |(key, (expected, version), record, is_edit, insert)| {
+                Step::SwapSchedule(SwapSchedule { key: key.into(), expected, version, record, is_edit, insert })
+            }
+        ),
+        1 => (0_i64..3, 1_i64..3).prop_map(|(known, ahead)| {
+            let change = Some((actor("u"), known, turn_requests::version((known + ahead) % 3)));
+            Step::SwapState(CommitSerialChunk { change, ..CommitSerialChunk::default() })
+        }),
+        2 => (0_i64..2, select(vec![0, 0, 1]), 1_u64..3).prop_map(|(version, claimed_until_ms, until_ms)| {
+            Step::ClaimCensus(ClaimCensus { version, claimed_until_ms, until_ms })
+        }),
+        1 => (1_i64..3, 0_u8..9)
+            .prop_map(|(version, n)| Step::WriteCensus(WriteCensus { version, record: n.to_string() })),
+        // This limit applies to no job. `check_with_limits` compares how stores enforce limits.
+        1 => (proptest::option::of(Just(Limit::new().concurrency(1))), any::<bool>()).prop_map(|(limit, is_default)| {
+            Step::SetLimit(SetLimit { target: LimitTarget::tenant("idle"), limit, is_default })
+        }),
+    ]
+    .boxed()
+}
