@@ -1,4 +1,4 @@
-//! Runs [serial chunks](meshwork_protocol::store::chunks): the chunks of a batch handler whose jobs
+//! Runs [serial chunks](meshwork_protocol::store::jobs::serial_chunks): the chunks of a batch handler whose jobs
 //! share a serial key.
 //!
 //! The node has claimed only the first job of such a chunk, its *leader*. The other jobs are its

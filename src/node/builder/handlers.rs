@@ -26,12 +26,10 @@ use crate::node::schedules::declaration::ScheduleDeclaration;
 use crate::passes::PassesBuilder;
 
 impl MeshBuilder {
-    // Handlers and their shared data.
-
     /// Shares a value with all handlers, which receive it as a [`Data<T>`](crate::Data) argument.
     ///
     /// The node holds one value per type, and a second value replaces the first. To share two
-    /// connection pools, wrap each in its own type. Startup fails with [`StartError::MissingData`](crate::node::lifecycle::error::StartError::MissingData)
+    /// connection pools, wrap each in its own type. Startup fails with [`StartError::MissingData`](crate::StartError::MissingData)
     /// if a handler takes a type that was not supplied.
     ///
     /// # Examples
@@ -54,10 +52,10 @@ impl MeshBuilder {
         self
     }
 
-    /// Declares a shared value that [`Mesh::provide`](crate::node::handle::mesh::Mesh::provide) will supply after startup.
+    /// Declares a shared value that [`Mesh::provide`](crate::Mesh::provide) will supply after startup.
     ///
     /// Use this for state that cannot exist before the node does, such as a struct that contains
-    /// the [`Mesh`](crate::node::handle::mesh::Mesh). If a job whose handler needs the value starts too early, it waits up to 5 s
+    /// the [`Mesh`](crate::Mesh). If a job whose handler needs the value starts too early, it waits up to 5 s
     /// for the value, occupying a slot. If the value is still missing, the job is put back in the
     /// store to run later. This does not use up an attempt, unless the job runs
     /// [at most once](crate::Enqueue::at_most_once).
@@ -214,7 +212,7 @@ impl MeshBuilder {
 
     /// Enables passes, which are shared-memory calls to worker processes on the same machine.
     ///
-    /// Handlers and the rest of the program submit passes through [`Mesh::passes`](crate::node::handle::mesh::Mesh::passes). The options in
+    /// Handlers and the rest of the program submit passes through [`Mesh::passes`](crate::Mesh::passes). The options in
     /// `passes` replace any `passes.*` settings applied earlier.
     #[cfg(target_os = "linux")]
     pub fn passes(mut self, passes: PassesBuilder) -> Self {
@@ -254,7 +252,7 @@ impl MeshBuilder {
     /// node is running at the time of a tick, the [catch-up policy](Schedule::catch_up) decides.
     /// The handler gets the time of the tick from [`JobContext::tick`](crate::JobContext::tick).
     ///
-    /// Use [`Mesh::schedules`](crate::node::handle::mesh::Mesh::schedules) to list schedules, and [`Mesh::pause_schedule`](crate::node::handle::mesh::Mesh::pause_schedule) to pause one.
+    /// Use [`Mesh::schedules`](crate::Mesh::schedules) to list schedules, and [`Mesh::pause_schedule`](crate::Mesh::pause_schedule) to pause one.
     #[doc(alias = "cron")]
     #[cfg(feature = "periodic")]
     #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]

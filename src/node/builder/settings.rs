@@ -81,7 +81,7 @@ impl MeshBuilder {
 
     // Settings. Each method sets one or several entries of the list in `config::settings`.
 
-    /// Sets the node's name, which must be unique in the mesh. See [`Mesh::builder`](crate::node::handle::mesh::Mesh::builder).
+    /// Sets the node's name, which must be unique in the mesh. See [`Mesh::builder`](crate::Mesh::builder).
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.config.id = id.into();
         self
@@ -154,7 +154,7 @@ impl MeshBuilder {
     }
 
     /// Builds the keyring that the current settings describe, reading the key file if one is set.
-    /// Pass the result to [`Mesh::set_keyring`](crate::node::handle::mesh::Mesh::set_keyring) to rotate the keys of a running node.
+    /// Pass the result to [`Mesh::set_keyring`](crate::Mesh::set_keyring) to rotate the keys of a running node.
     ///
     /// # Errors
     ///
@@ -190,7 +190,7 @@ impl MeshBuilder {
     /// Adds key-value tags such as `("zone", "eu-1")`, which all members see in
     /// [`Member::tags`](crate::Member::tags).
     ///
-    /// All tags together may take at most 512 bytes. [`Mesh::set_tags`](crate::node::handle::mesh::Mesh::set_tags) changes them at run time.
+    /// All tags together may take at most 512 bytes. [`Mesh::set_tags`](crate::Mesh::set_tags) changes them at run time.
     pub fn tags<K: Into<String>, V: Into<String>>(
         mut self,
         tags: impl IntoIterator<Item = (K, V)>,
@@ -317,7 +317,7 @@ impl MeshBuilder {
     ///
     /// The node never claims, steals or is assigned a job of another queue, but it can still enqueue
     /// such jobs. Include `"default"` for jobs that are in no other queue. Jobs that no node serves
-    /// wait in the store, and are reported as [unserved](crate::node::handle::mesh::Mesh::unserved).
+    /// wait in the store, and are reported as [unserved](crate::Mesh::unserved).
     ///
     /// Startup fails if there are more than 256 queues, or if a name is not 1 to 64 bytes of visible
     /// text.
@@ -392,10 +392,10 @@ impl MeshBuilder {
     /// handlers.
     ///
     /// The node stores the limit before it claims its first job. It replaces an earlier default for
-    /// the same target, but not a limit from [`Mesh::set_limit`](crate::node::handle::mesh::Mesh::set_limit) or `meshwork limits set`. A stored
-    /// default stays until it is [removed](crate::node::handle::mesh::Mesh::remove_limit), even if no node declares it anymore.
+    /// the same target, but not a limit from [`Mesh::set_limit`](crate::Mesh::set_limit) or `meshwork limits set`. A stored
+    /// default stays until it is [removed](crate::Mesh::remove_limit), even if no node declares it anymore.
     ///
-    /// An invalid pattern or value makes startup fail with [`StartError::Limit`](crate::node::lifecycle::error::StartError::Limit).
+    /// An invalid pattern or value makes startup fail with [`StartError::Limit`](crate::StartError::Limit).
     ///
     /// # Examples
     ///
@@ -554,7 +554,7 @@ impl MeshBuilder {
         self
     }
 
-    /// Sets how long a handler has to return after its job is [cancelled](crate::node::handle::mesh::Mesh::cancel).
+    /// Sets how long a handler has to return after its job is [cancelled](crate::Mesh::cancel).
     ///
     /// After this time the handler's future is dropped at its next `.await`. Defaults to 5 s.
     ///
@@ -569,7 +569,7 @@ impl MeshBuilder {
     ///
     /// The node writes the periods that you set to the store, and they apply to the whole mesh.
     /// Periods that you leave out keep their stored values. While nodes disagree, the longer period
-    /// applies. [`Mesh::set_retention`](crate::node::handle::mesh::Mesh::set_retention) takes
+    /// applies. [`Mesh::set_retention`](crate::Mesh::set_retention) takes
     /// precedence.
     ///
     /// # Examples
@@ -591,7 +591,7 @@ impl MeshBuilder {
     /// Sets the [retention](Self::retention) periods for the jobs of one handler, in any queue.
     ///
     /// They also apply to jobs that have already finished. They stay in the store until
-    /// [`Mesh::remove_retention`](crate::node::handle::mesh::Mesh::remove_retention) removes them. A period that you leave out keeps the value that is
+    /// [`Mesh::remove_retention`](crate::Mesh::remove_retention) removes them. A period that you leave out keeps the value that is
     /// stored for this handler, or else gets its default.
     pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {
         self.config.retention_rules.extend(rules_of(RuleScope::Handler, handler, retention));
@@ -607,8 +607,8 @@ impl MeshBuilder {
 
     /// Sets how long running jobs have to finish during a graceful shutdown. Defaults to 30 s.
     ///
-    /// The node does not apply this value by itself. Read it with [`Mesh::drain_limit`](crate::node::handle::mesh::Mesh::drain_limit) and pass it
-    /// to [`Mesh::shutdown`](crate::node::handle::mesh::Mesh::shutdown) or [`Mesh::serve`](crate::node::handle::mesh::Mesh::serve).
+    /// The node does not apply this value by itself. Read it with [`Mesh::drain_limit`](crate::Mesh::drain_limit) and pass it
+    /// to [`Mesh::shutdown`](crate::Mesh::shutdown) or [`Mesh::serve`](crate::Mesh::serve).
     ///
     /// Range: 0s to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
     #[doc(alias = "shutdown_timeout")]

@@ -14,7 +14,7 @@ use rusqlite::{ErrorCode, OpenFlags, OptionalExtension};
 
 use super::columns::{number, unsigned};
 use super::connection::Connection;
-use super::file::layout::Layout;
+use super::layout::Layout;
 use super::schema::MIGRATIONS;
 use crate::runtime::process;
 use crate::store::StoreClock;

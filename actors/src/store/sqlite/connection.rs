@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use rusqlite::{CachedStatement, Params, Row, Statement};
 
-use super::file::layout::{Layout, prefixed};
+use super::layout::{Layout, prefixed};
 
 /// The capacity of the prepared statement cache. It exceeds the number of distinct statements.
 const STATEMENTS_MAX: usize = 384;

@@ -20,6 +20,7 @@ mod file;
 mod flows;
 mod inspect;
 mod jobs;
+mod layout;
 mod limits;
 mod nodes;
 mod operation;

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use rusqlite::Connection;
 
-use super::layout::Layout;
+use crate::store::sqlite::layout::Layout;
 use crate::store::sqlite::schema::MIGRATIONS;
 
 /// Restores the rows that the migrations have inserted.

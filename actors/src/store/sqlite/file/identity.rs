@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{io, thread};
 
-use super::layout::Layout;
 use crate::platform::files;
 use crate::store::sqlite::clock::Edition;
+use crate::store::sqlite::layout::Layout;
 
 /// How many times unexpected content is read before it counts as damage. Another process may be in
 /// the middle of writing that page.

@@ -1,8 +1,7 @@
-//! Opens the database file, and checks its layout, identity and size.
+//! Opens the database file, and checks its identity and size.
 
 pub(super) mod dump;
 pub(super) mod identity;
-pub(super) mod layout;
 pub(super) mod open;
 pub(super) mod pages;
 pub(super) mod statistics;

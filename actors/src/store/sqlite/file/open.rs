@@ -12,12 +12,12 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, TransactionBehavior};
 
 use super::dump::{FIRST_ROWS, lacks_rows, version_by_tables};
 use super::identity::{DatabaseFiles, beside, log_of};
-use super::layout::{Layout, MARK_SHARED, is_marked_shared, prefixed};
 use super::pages::{can_shrink, used_bytes};
 use crate::platform::files;
 use crate::store::StoreClock;
 use crate::store::bounds::BUSY_WAIT;
 use crate::store::sqlite::bounds::{BUSY_BACKOFF, LOG_PAGES_MAX, REWRITE_BYTES_MAX};
+use crate::store::sqlite::layout::{Layout, MARK_SHARED, is_marked_shared, prefixed};
 use crate::store::sqlite::schema::{APPLICATION_ID, MIGRATIONS};
 use crate::store::sqlite::write_lock::{WriteLock, install_busy_handler};
 

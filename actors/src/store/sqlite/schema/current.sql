@@ -3,7 +3,7 @@
 --
 -- This file is for reading: only the migrations create a store. `actors/tests/actors/store_schema.rs` checks that both
 -- give the same schema, except for the order of columns, which are grouped by purpose here. In a file that is shared
--- with an application, every object's name has the prefix `meshwork_` (see `../file/layout.rs`).
+-- with an application, every object's name has the prefix `meshwork_` (see `../layout.rs`).
 --
 -- There are no foreign keys. An integer column named `job` holds a `jobs.seq`, and a job's id is a blob of 16 bytes. A
 -- flag is 1 for true, and 0 or null for false.
