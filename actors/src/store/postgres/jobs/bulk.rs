@@ -54,9 +54,7 @@ const RUN_NOW: &str = "
     UPDATE meshwork.job_states SET due_by = {MONOTONIC_CLOCK}, due_ms = (SELECT steady_ms FROM c)
     WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";
 const CANCEL_UNSTARTED: &str = "
-    UPDATE meshwork.job_states s SET
-        cancelled = true, error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END, state = {CANCELLED}, owner = NULL,
-        finished_ms = (SELECT unix_ms FROM meshwork.clock())
+    UPDATE meshwork.job_states s SET {CANCEL(false, (SELECT unix_ms FROM meshwork.clock()))}, {END_SNOOZE}
     WHERE s.id = ANY (ARRAY(
         SELECT u.id FROM meshwork.job_states u
         WHERE u.id = ANY ($1) AND (u.state + 0 IN ({SCHEDULED}, {QUEUED}, {FAILED}) OR u.state + 0 = {CLAIMED} AND u.started IS NULL)

@@ -15,11 +15,7 @@ use crate::store::postgres::task::{Task, change};
 
 /// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
 const CANCEL: &str = "
-    UPDATE meshwork.job_states s SET
-        cancelled = true, error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END,
-        state = CASE WHEN s.state = {CLAIMED} AND s.started IS NOT NULL THEN {CLAIMED} ELSE {CANCELLED} END,
-        owner = CASE WHEN s.state = {CLAIMED} AND s.started IS NOT NULL THEN s.owner END,
-        finished_ms = CASE WHEN s.state = {CLAIMED} AND s.started IS NOT NULL THEN NULL ELSE c.unix_ms END
+    UPDATE meshwork.job_states s SET {CANCEL(s.started IS NOT NULL, c.unix_ms)}, {END_SNOOZE}
     FROM meshwork.clock() c WHERE s.id = ANY ($1) AND s.state + 0 IN ({UNFINISHED})
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner)";
 

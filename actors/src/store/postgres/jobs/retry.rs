@@ -80,14 +80,11 @@ const REVIVE: &str = "
                 CASE WHEN e.is_early THEN s.due_ms ELSE c.steady_ms END
             FROM (SELECT s.cause = {PREREQUISITE_FAILED} AND s.due_ms > CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END) e(is_early)
         ),
-        waits_for = u.open, owner = NULL, started = NULL, token = s.token + 1, attempts = 0,
-        crashes = 0, lapses = 0, error = NULL, finished_ms = NULL, cause = 0, cancelled = false, suspect = false,
-        expires_by = NULL, expires_ms = NULL, progress = NULL
+        {START_OVER}, token = s.token + 1, waits_for = u.open, finished_ms = NULL, cause = 0, cancelled = false
     FROM unnest($1, $2) u(id, open), meshwork.clock() c WHERE s.id = ANY (ARRAY[u.id])
     RETURNING s.id, s.state = {SCHEDULED} OR s.awaited";
 const COVER: &str = "
-    UPDATE meshwork.job_states s SET
-        state = {SUCCEEDED}, cause = 0, error = NULL, replaced_by = l.id, result = l.result, finished_ms = l.finished_ms
+    UPDATE meshwork.job_states s SET {SUCCEED(l.result, l.finished_ms)}, cause = 0, replaced_by = l.id
     FROM unnest($1, $2) u(id, newer)
     CROSS JOIN LATERAL (SELECT id, result, finished_ms FROM meshwork.job_states WHERE id = u.newer OFFSET 0) l
     WHERE s.id = ANY (ARRAY[u.id])";

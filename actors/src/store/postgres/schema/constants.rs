@@ -25,7 +25,7 @@ use meshwork_protocol::store::nodes::relay::{
 use meshwork_protocol::store::{self, actors, limits};
 use meshwork_protocol::{self};
 
-use super::encodings;
+use super::{encodings, transitions};
 use crate::store::postgres::bounds::{
     LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT,
 };
@@ -161,8 +161,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
     })
 }
 
-/// Replaces each constant and each name from [`encodings`] in `sql`. Other text in braces stays as
-/// it is.
+/// Replaces each constant, and each name from [`encodings`] or [`transitions`], in `sql`. Other text
+/// in braces stays as it is.
 pub(super) fn expand(sql: &str) -> String {
     let mut pieces = sql.split('{');
     let mut expanded = String::with_capacity(sql.len());
@@ -173,6 +173,8 @@ pub(super) fn expand(sql: &str) -> String {
             write!(expanded, "{value}{rest}")
         } else if let Some(fragment) = encodings::expand(name) {
             write!(expanded, "{fragment}{rest}")
+        } else if let Some(transition) = transitions::expand(name) {
+            write!(expanded, "{}{rest}", expand(&transition))
         } else {
             write!(expanded, "{{{piece}")
         };

@@ -9,7 +9,8 @@
 //! change. The files in `functions` define each function, type, trigger and view once, in its
 //! current form. They run at the end of the newest migration, so changing them after a release
 //! requires a new migration. The files in `upgrade` run before and after every migration, and
-//! handle locks, owners and privileges.
+//! handle locks, owners and privileges. `transitions.sql` defines the changes of a job's state that
+//! functions and statements share.
 //!
 //! Nodes of the previous release keep working during and after a migration. It therefore only adds
 //! to the tables, and every function that those nodes call keeps its signature. An index on an
@@ -18,6 +19,7 @@
 
 mod constants;
 mod encodings;
+mod transitions;
 
 use super::options::SCHEMA_DEFAULT;
 

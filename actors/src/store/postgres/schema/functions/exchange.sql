@@ -51,7 +51,7 @@ BEGIN
         UPDATE meshwork.job_states s
         SET affinity = coalesce((SELECT n.seq FROM meshwork.nodes n WHERE n.id = u.node), meshwork.node(u.node))
         FROM jsonb_to_recordset(lists -> 'reassigned') u(id uuid, token bigint, node text)
-        WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL;
+        WHERE s.id = ANY (ARRAY[u.id]) AND {RUNS_WITH(u.token)};
     END IF;
     IF lists ? 'released' AND me.is_current THEN
         SELECT r.done, apply_rare.followed || r.followed INTO released, followed FROM meshwork.release_jobs(me, lists -> 'released') r;

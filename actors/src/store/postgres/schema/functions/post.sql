@@ -83,7 +83,7 @@ BEGIN
         )) WITH ORDINALITY u
         LEFT JOIN LATERAL (
             SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM meshwork.job_states s
-            WHERE s.id = u.job AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE
+            WHERE s.id = u.job AND {RUNS_WITH(u.token)} FOR NO KEY UPDATE
         ) s ON true
     ),
     stored AS (

@@ -10,7 +10,7 @@ $$;
 
 -- Whether a job runs under this token and has not been cancelled. The planner inlines this.
 CREATE OR REPLACE FUNCTION meshwork.goes_on(s meshwork.job_states, token bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT s.token = token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL AND NOT s.cancelled
+    SELECT {RUNS_WITH(token)} AND NOT s.cancelled
 $$;
 
 -- Marks a locked flow that starts a child or polls a wait, and gives it the hold on its serial key.
@@ -68,9 +68,9 @@ DECLARE
     settings text := set_config('lock_timeout', lock_ms::text, true);
     it record;
 BEGIN
-    UPDATE meshwork.job_states s SET state = {SUCCEEDED}, cause = 0, suspect = false, started_ms = s.started_ms + ahead_ms,
-        ran_ms = job_ran_ms, finished_ms = meshwork.unix_ms(), result = job_result, error = NULL
-    WHERE s.id = job AND s.token = job_token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+    UPDATE meshwork.job_states s SET {SUCCEED(job_result, meshwork.unix_ms())},
+        cause = 0, suspect = false, started_ms = s.started_ms + ahead_ms, ran_ms = job_ran_ms
+    WHERE s.id = job AND {RUNS_WITH(job_token)}
         AND EXISTS (SELECT FROM meshwork.store t WHERE meshwork.is_in_epoch(t, known_epoch))
     RETURNING s.awaited, s.owner, s.has_steps, s.serial_key IS NOT NULL OR s.awaited AND (s.cancelled OR s.undone OR s.undoes) AS is_tied INTO it;
     IF NOT FOUND THEN

@@ -68,7 +68,7 @@ BEGIN
     END IF;
     IF cardinality(deleted) < cardinality(timers) THEN
         WITH changed AS (
-            UPDATE meshwork.job_states s SET state = {CANCELLED}, cancelled = true, owner = NULL, finished_ms = me.unix_ms
+            UPDATE meshwork.job_states s SET {CANCEL(false, me.unix_ms)}
             WHERE s.id = ANY (timers) AND s.state + 0 IN ({UNFINISHED}) RETURNING s.id
         )
         SELECT array_agg(id) INTO cancelled_jobs FROM changed;

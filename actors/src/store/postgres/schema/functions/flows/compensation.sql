@@ -63,11 +63,8 @@ BEGIN
         EXIT WHEN locked = '{}';
         WITH changed AS (
             UPDATE meshwork.job_states s SET
-                cancelled = true, undone = s.undone OR nullif(marks, false), error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END,
-                undoes = s.undoes OR nullif(s.started IS NOT NULL, false),
-                state = CASE WHEN s.started IS NULL THEN {CANCELLED} ELSE s.state END,
-                owner = CASE WHEN s.started IS NOT NULL THEN s.owner END,
-                finished_ms = CASE WHEN s.started IS NULL THEN meshwork.unix_ms() END
+                {CANCEL(s.started IS NOT NULL, meshwork.unix_ms())}, {END_SNOOZE},
+                undone = s.undone OR nullif(marks, false), undoes = s.undoes OR nullif(s.started IS NOT NULL, false)
             WHERE s.id = ANY (locked) AND s.state + 0 IN ({UNFINISHED}) RETURNING s.id
         ),
         marked AS (UPDATE meshwork.job_states s SET undone = true WHERE marks AND s.id = ANY (locked) AND s.state + 0 IN ({DEAD}, {CANCELLED}))

@@ -22,8 +22,7 @@ CREATE OR REPLACE FUNCTION meshwork.reschedule(flow uuid, token_step integer) RE
 BEGIN
     UPDATE meshwork.job_states s SET
         state = {SCHEDULED}, due_by = s.due_by & ({BEHIND} | {BLOCKED}) | {MONOTONIC_CLOCK}, due_ms = meshwork.steady_ms(meshwork.unix_ms()),
-        owner = NULL, started = NULL, token = s.token + token_step, attempts = 0, crashes = 0, lapses = 0, suspect = false,
-        error = NULL, progress = NULL, expires_by = NULL, expires_ms = NULL
+        {START_OVER}, token = s.token + token_step
     WHERE s.id = flow;
 END $$;
 

@@ -7,7 +7,7 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
     UPDATE meshwork.job_states s SET has_steps = true
-        WHERE s.id = NEW.job AND s.token = NEW.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL;
+        WHERE s.id = NEW.job AND {RUNS_WITH(NEW.token)};
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', NEW.name USING ERRCODE = 'MW001';
     END IF;
@@ -52,7 +52,7 @@ DECLARE
 BEGIN
     SELECT * INTO it FROM json_to_record(step::json) u(job uuid, token bigint, name text, result text);
     SELECT s.attempts INTO attempt_number FROM meshwork.job_states s
-        WHERE s.id = it.job AND s.token = it.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL;
+        WHERE s.id = it.job AND {RUNS_WITH(it.token)};
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', it.name USING ERRCODE = 'MW001';
     END IF;
@@ -77,7 +77,7 @@ BEGIN
     SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.version, s.tenant,
         CASE WHEN coalesce(it.tie, it.awaits) IS NOT NULL THEN s.serial_key END AS held_key
     INTO flow FROM meshwork.job_states s
-    WHERE s.id = it.job AND s.token = it.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE;
+    WHERE s.id = it.job AND {RUNS_WITH(it.token)} FOR NO KEY UPDATE;
     -- Only a new statement sees what the previous holder of the lock has stored.
     SELECT * INTO known FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name;
     IF flow.cancelled IS NULL OR flow.cancelled AND (it.awaits IS NOT NULL OR NOT FOUND AND it.tie <> 'undo') THEN

@@ -38,7 +38,7 @@ BEGIN
     )
     SELECT array_agg(nth) INTO done FROM changed;
     IF cardinality(me.paused) > 0 THEN
-        UPDATE meshwork.job_states s SET state = {QUEUED}, owner = NULL, token = s.token + 1
+        UPDATE meshwork.job_states s SET {RELEASE}
         FROM unnest(ids, tokens) u(id, token)
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node
             AND s.started IS NULL AND coalesce(s.queue, 'default') = ANY (me.paused) AND NOT meshwork.is_being_expired(s);
@@ -50,7 +50,7 @@ END $$;
 -- scheduled after a snooze, whose reason is kept in `error`. An attempt that was interrupted does not count if the
 -- job is retried. `followed` has the jobs that others may wait for, and `is_awaited` is whether any is so marked.
 --
--- `exchange` cannot gain parameters while older nodes call it. So the delays may be followed by the `ahead_ms` and then
+-- `exchange` cannot gain parameters while released nodes call it. So the delays may be followed by the `ahead_ms` and then
 -- the `ran_ms` of each attempt. `logs` is an object with positions as its keys.
 CREATE OR REPLACE FUNCTION meshwork.finish_jobs(
     me meshwork.caller, is_repeat boolean, ids uuid[], tokens bigint[], states smallint[], delays_ms bigint[],
@@ -67,31 +67,20 @@ BEGIN
             ORDER BY id, token, ordinality
         ) u
         JOIN meshwork.job_states s ON s.id = ANY (ARRAY[u.id])
-        WHERE u.state IN ({FAILED}, {DEAD}) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+        WHERE u.state IN ({FAILED}, {DEAD}) AND {RUNS_WITH(u.token)}
         ON CONFLICT (job, token) DO UPDATE SET error = excluded.error, at_ms = excluded.at_ms;
         DELETE FROM meshwork.attempt_errors e WHERE e.job = ANY (ids) AND e.token <= (
             SELECT o.token FROM meshwork.attempt_errors o WHERE o.job = e.job ORDER BY o.token DESC LIMIT 1 OFFSET {ATTEMPT_ERRORS_MAX}
         );
     END IF;
     WITH changed AS (
-        UPDATE meshwork.job_states s SET
-            state = CASE WHEN e.is_retried AND s.cancelled THEN {CANCELLED} ELSE e.state END,
-            cause = (e.state = {DEAD} AND are_interrupted[u.nth])::integer,
-            owner = CASE WHEN NOT e.is_retried THEN s.owner END,
-            started = CASE WHEN NOT e.is_retried THEN s.started END,
-            attempts = s.attempts - (e.is_retried AND are_interrupted[u.nth])::integer,
-            due_ms = CASE WHEN e.is_retried THEN meshwork.after(me.steady_ms, delays_ms[u.nth]) ELSE s.due_ms END,
-            due_by = CASE WHEN e.is_retried THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
-            expires_ms = CASE WHEN NOT e.is_retried THEN s.expires_ms END,
-            suspect = false,
-            started_ms = s.started_ms + coalesce(CASE e.state WHEN {SUCCEEDED} THEN delays_ms[cardinality(ids) + u.nth] END, 0),
-            ran_ms = CASE e.state WHEN {SUCCEEDED} THEN delays_ms[2 * cardinality(ids) + u.nth] END,
-            finished_ms = CASE WHEN NOT e.is_retried OR s.cancelled THEN me.unix_ms END,
-            result = CASE WHEN e.state = {SUCCEEDED} THEN u.text END,
-            error = CASE WHEN e.state = {CANCELLED} OR e.state = {SCHEDULED} AND s.cancelled THEN s.error WHEN e.state <> {SUCCEEDED} THEN u.text END
+        UPDATE meshwork.job_states s SET {END_ATTEMPT(
+            e.state, e.is_retried, are_interrupted[u.nth], u.text,
+            delays_ms[u.nth], delays_ms[cardinality(ids) + u.nth], delays_ms[2 * cardinality(ids) + u.nth]
+        )}
         FROM unnest(texts) WITH ORDINALITY u(text, nth),
             LATERAL (SELECT states[u.nth] AS state, states[u.nth] IN ({SCHEDULED}, {FAILED}) AS is_retried) e
-        WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND s.token = tokens[u.nth] AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+        WHERE s.id = ANY (ARRAY[ids[u.nth]]) AND {RUNS_WITH(tokens[u.nth])}
         RETURNING u.nth, s.id, s.awaited, s.serial_key IS NOT NULL OR s.awaited AS is_followed
     )
     SELECT array_agg(nth), array_agg(id) FILTER (WHERE is_followed), bool_or(awaited) INTO done, followed, is_awaited FROM changed;
@@ -115,10 +104,9 @@ LANGUAGE plpgsql AS $$
 DECLARE
     ended record;
 BEGIN
-    UPDATE meshwork.job_states s
-        SET state = {SUCCEEDED}, result = job_result, error = NULL, finished_ms = c.unix_ms
+    UPDATE meshwork.job_states s SET {SUCCEED(job_result, c.unix_ms)}
         FROM meshwork.clock() c
-        WHERE s.id = job AND s.token = job_token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+        WHERE s.id = job AND {RUNS_WITH(job_token)}
         RETURNING s.priority, (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner) AS node,
             s.serial_key IS NOT NULL OR s.awaited AS is_followed
         INTO ended;

@@ -30,7 +30,7 @@ BEGIN
     ),
     changed AS (
         UPDATE meshwork.job_states s SET state = {QUEUED}, due_by = {MONOTONIC_CLOCK}, due_ms = greatest(s.due_ms + me.steady_ms - due.now_ms, 0),
-            error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END
+            {END_SNOOZE}
         FROM due WHERE s.id = ANY (ARRAY[due.id]) RETURNING s.due_ms
     )
     SELECT count(*), min(due_ms) INTO promoted, earliest_ms FROM changed;
@@ -129,8 +129,7 @@ DECLARE
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET
-            state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = first_stamp + u.ordinality,
-            due_by = s.due_by & {CLOCK_BIT}, started_ms = me.unix_ms,
+            {CLAIM(first_stamp + u.ordinality)}, due_by = s.due_by & {CLOCK_BIT},
             started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j, request) THEN first_stamp + u.ordinality END,
             attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j, request))::integer
         FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])

@@ -61,7 +61,7 @@ BEGIN
         others := meshwork.reopen_entries(ids);
     END IF;
     WITH hidden AS (
-        UPDATE meshwork.job_states s SET state = {SCHEDULED}, due_by = {HIDDEN}, awaited = true
+        UPDATE meshwork.job_states s SET {HIDE}, awaited = true
         FROM unnest(ids) WITH ORDINALITY u(id, nth)
         CROSS JOIN LATERAL (
             SELECT j.handler, j.debounce_key, j.debounce_max_ms - j.delay_ms AS slack_ms FROM meshwork.jobs j
@@ -85,7 +85,7 @@ END $$;
 -- Makes `job` a replaced member of the burst that `leader` leads. Both rows are locked.
 CREATE OR REPLACE FUNCTION meshwork.replace_job(job uuid, leader uuid, burst bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE meshwork.job_states s SET state = {SCHEDULED}, due_by = {HIDDEN}, owner = NULL, error = NULL, replaced_by = leader
+    UPDATE meshwork.job_states s SET {HIDE}, owner = NULL, error = NULL, replaced_by = leader
         WHERE s.id = replace_job.job;
     UPDATE meshwork.debounced d SET role = {REPLACED}, turn = burst WHERE d.job = replace_job.job;
 END $$;

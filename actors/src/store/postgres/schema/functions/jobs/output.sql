@@ -16,7 +16,7 @@ BEGIN
         FROM unnest(ids, tokens, offsets, sizes, outlines, bodies) WITH ORDINALITY u(id, token, next_offset, bytes, is_outline, body, nth)
         LEFT JOIN LATERAL (
             SELECT s.has_output IS TRUE AS is_marked FROM meshwork.job_states s
-            WHERE s.id = u.id AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE SKIP LOCKED
+            WHERE s.id = u.id AND {RUNS_WITH(u.token)} FOR NO KEY UPDATE SKIP LOCKED
         ) s ON true
     ),
     stored AS (

@@ -303,7 +303,7 @@ BEGIN
             ELSE (other.due_by & {BLOCKED} = 0) IS NOT TRUE END
     ),
     moved AS (
-        UPDATE meshwork.job_states s SET state = {SCHEDULED}, due_by = s.due_by | {BEHIND}, owner = NULL, token = 0, started = NULL, attempts = 0
+        UPDATE meshwork.job_states s SET {UNDO_CLAIM(SCHEDULED)}, due_by = s.due_by | {BEHIND}
         FROM unsure u WHERE it.are_in_front[u.position] AND s.id = ANY (ARRAY[(u.job ->> 'id')::uuid]) AND (u.position IN (SELECT unnest(it.made))) IS TRUE
         RETURNING u.position
     )

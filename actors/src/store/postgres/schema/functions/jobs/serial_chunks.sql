@@ -91,8 +91,7 @@ BEGIN
     END IF;
     WITH changed AS (
         UPDATE meshwork.job_states s SET
-            state = {SUCCEEDED}, result = u.result, error = NULL, attempts = greatest(s.attempts, 1), owner = leader.owner,
-            started_ms = leader.started_ms, finished_ms = me.unix_ms
+            {SUCCEED(u.result, me.unix_ms)}, attempts = greatest(s.attempts, 1), owner = leader.owner, started_ms = leader.started_ms
         FROM unnest(it.finished, it.results) u(id, result) WHERE s.id = ANY (ARRAY[u.id]) AND u.id <> ALL (skipped)
         RETURNING s.id, s.awaited OR s.id = it.finished[1] AS is_followed
     )

@@ -5,10 +5,7 @@ CREATE OR REPLACE FUNCTION meshwork.release_jobs(me meshwork.caller, claims json
 LANGUAGE plpgsql AS $$
 BEGIN
     WITH changed AS (
-        UPDATE meshwork.job_states s SET
-            state = CASE WHEN s.cancelled THEN {CANCELLED} ELSE {QUEUED} END,
-            finished_ms = CASE WHEN s.cancelled THEN me.unix_ms END,
-            owner = NULL, started = NULL, token = s.token + 1, attempts = s.attempts - u.is_started::integer
+        UPDATE meshwork.job_states s SET {REVOKE(QUEUED)}, token = s.token + 1, attempts = s.attempts - u.is_started::integer
         FROM ROWS FROM (jsonb_to_recordset(claims) AS (id uuid, token bigint, is_started boolean)) WITH ORDINALITY u
         WHERE s.id = ANY (ARRAY[u.id]) AND s.token = u.token AND s.state + 0 = {CLAIMED} AND s.owner + 0 = me.node
             AND (s.started IS NOT NULL) = u.is_started AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))

@@ -379,7 +379,7 @@ BEGIN
         ) c
     ),
     queued AS (
-        UPDATE meshwork.job_states s SET state = {QUEUED}, owner = NULL, token = 0, started = NULL, attempts = 0
+        UPDATE meshwork.job_states s SET {UNDO_CLAIM(QUEUED)}
         WHERE s.id = ANY (ARRAY(SELECT p.id FROM places p, closed c WHERE c.labels ? p.label)) RETURNING s.stamp - first_stamp AS position
     )
     SELECT coalesce(it.closed || c.labels, it.closed, c.labels), ARRAY(SELECT position FROM queued) INTO it.closed, wrong FROM closed c;

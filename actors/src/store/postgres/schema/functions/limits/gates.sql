@@ -259,7 +259,7 @@ DECLARE
     now_us bigint := 1000 * meshwork.steady_ms(meshwork.unix_ms());
     prefix text := CASE WHEN right(pattern, 1) = '*' THEN left(pattern, -1) END;
 BEGIN
-    UPDATE meshwork.job_states s SET state = {QUEUED}, owner = NULL, token = s.token + 1
+    UPDATE meshwork.job_states s SET {RELEASE}
     WHERE s.state = {CLAIMED} AND s.started IS NULL AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s)) AND EXISTS (
         SELECT FROM meshwork.names_of(1 << of_scope, s.limit_key, s.tenant, s.queue, s.handler) v, meshwork.gate_of(v.scope, v.name)
         WHERE v.name = pattern OR starts_with(v.name, prefix) OFFSET 0

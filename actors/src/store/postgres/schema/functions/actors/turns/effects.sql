@@ -89,8 +89,8 @@ CREATE OR REPLACE FUNCTION meshwork.finish_messages(
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET
-            state = {SUCCEEDED}, result = results[u.ordinality], error = NULL, suspect = false, attempts = greatest(s.attempts, 1),
-            owner = coalesce(s.owner, me.node), finished_ms = me.unix_ms, ran_ms = u.ran_ms,
+            {SUCCEED(results[u.ordinality], me.unix_ms)}, suspect = false, attempts = greatest(s.attempts, 1),
+            owner = coalesce(s.owner, me.node), ran_ms = u.ran_ms,
             started_ms = CASE WHEN u.token IS NULL THEN me.unix_ms - u.ran_ms ELSE s.started_ms END
         FROM ROWS FROM (json_to_recordset(ends) AS (turn integer, id uuid, token bigint, ran_ms integer)) WITH ORDINALITY u
         WHERE s.id = ANY (ARRAY[u.id]) AND verdicts[u.turn] = 'done'
@@ -128,8 +128,7 @@ CREATE OR REPLACE FUNCTION meshwork.overtake(me meshwork.caller, messages uuid[]
 BEGIN
     WITH changed AS (
         UPDATE meshwork.job_states s SET
-            state = CASE WHEN s.cancelled THEN {CANCELLED} ELSE {SCHEDULED} END, finished_ms = CASE WHEN s.cancelled THEN me.unix_ms END,
-            due_by = s.due_by & ({CLOCK_BIT} | {BLOCKED}) | {BEHIND}, owner = NULL, started = NULL,
+            {REVOKE(SCHEDULED)}, due_by = s.due_by & ({CLOCK_BIT} | {BLOCKED}) | {BEHIND},
             token = s.token + (s.state = {CLAIMED})::integer, attempts = s.attempts - (s.started IS NOT NULL)::integer
         WHERE s.due_by & {BEHIND} <> {BEHIND} AND s.id = ANY (ARRAY(
             SELECT f FROM meshwork.job_states m, meshwork.first_of_key(m.tenant, m.serial_key) f WHERE m.id = ANY (messages)

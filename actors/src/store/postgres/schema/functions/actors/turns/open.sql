@@ -159,9 +159,8 @@ BEGIN
             ) s
         )
         UPDATE meshwork.job_states s SET
-            state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = first_stamp + f.nth,
+            {CLAIM(first_stamp + f.nth)}, {END_SNOOZE},
             due_by = {MONOTONIC_CLOCK}, due_ms = greatest(meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), 0),
-            error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END, started_ms = me.unix_ms,
             (started, attempts) = (
                 SELECT CASE WHEN starts THEN first_stamp + f.nth END, s.attempts + starts::integer
                 FROM (SELECT NOT (s.suspect OR j.at_most_once) AND num_nonnulls(j.expires_at_ms, j.expires_after_ms) = 0) it(starts)

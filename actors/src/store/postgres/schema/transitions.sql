@@ -1,0 +1,73 @@
+-- The transitions of a job that several statements make, and the end of an attempt.
+--
+-- A statement writes `{NAME(argument, ..)}`, which expands to the indented text under that name. The planner sees plain
+-- SQL, so sharing a definition costs nothing at run time. `s` is the job's row of `job_states`, and `me` is the calling
+-- node. An argument gets no parentheses, and must not contain a comma or a brace.
+--
+-- The first definition is a condition. The others are assignments for `UPDATE meshwork.job_states s SET`.
+
+-- The fence of an attempt's writes: the job is still running under the attempt's token.
+RUNS_WITH(token):
+    s.token = {token} AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL
+
+-- The caller becomes the owner of a due job, under a new fencing token.
+CLAIM(stamp):
+    state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = {stamp}, started_ms = me.unix_ms
+
+-- A job that this transaction has inserted as claimed has to wait after all. No node has seen its token.
+UNDO_CLAIM(state):
+    state = {{state}}, owner = NULL, token = 0, started = NULL, attempts = 0
+
+-- A claimed job that has not started returns to its queue.
+RELEASE:
+    state = {QUEUED}, owner = NULL, token = s.token + 1
+
+-- A job that may have started loses its owner and waits again, unless its cancellation has been requested. The statement
+-- also adjusts `token` and `attempts`.
+REVOKE(state):
+    state = CASE WHEN s.cancelled THEN {CANCELLED} ELSE {{state}} END,
+    finished_ms = CASE WHEN s.cancelled THEN me.unix_ms END,
+    owner = NULL, started = NULL
+
+-- A job succeeds.
+SUCCEED(result, finished_ms):
+    state = {SUCCEEDED}, result = {result}, error = NULL, finished_ms = {finished_ms}
+
+-- An attempt ends in any `state`, so that one statement can record a batch of mixed outcomes. A success has to set all
+-- the columns of `SUCCEED`. `text` is the result, the error or the reason for a snooze.
+END_ATTEMPT(state, is_retried, is_interrupted, text, delay_ms, ahead_ms, ran_ms):
+    state = CASE WHEN {is_retried} AND s.cancelled THEN {CANCELLED} ELSE {state} END,
+    result = CASE WHEN {state} = {SUCCEEDED} THEN {text} END,
+    error = CASE WHEN {state} = {CANCELLED} OR {state} = {SCHEDULED} AND s.cancelled THEN s.error WHEN {state} <> {SUCCEEDED} THEN {text} END,
+    finished_ms = CASE WHEN NOT {is_retried} OR s.cancelled THEN me.unix_ms END,
+    cause = ({state} = {DEAD} AND {is_interrupted})::integer,
+    owner = CASE WHEN NOT {is_retried} THEN s.owner END,
+    started = CASE WHEN NOT {is_retried} THEN s.started END,
+    attempts = s.attempts - ({is_retried} AND {is_interrupted})::integer,
+    due_ms = CASE WHEN {is_retried} THEN meshwork.after(me.steady_ms, {delay_ms}) ELSE s.due_ms END,
+    due_by = CASE WHEN {is_retried} THEN {MONOTONIC_CLOCK} ELSE s.due_by END,
+    expires_ms = CASE WHEN NOT {is_retried} THEN s.expires_ms END,
+    suspect = false,
+    started_ms = s.started_ms + coalesce(CASE {state} WHEN {SUCCEEDED} THEN {ahead_ms} END, 0),
+    ran_ms = CASE {state} WHEN {SUCCEEDED} THEN {ran_ms} END
+
+-- An unfinished job is cancelled. A claimed job that `has_started` is only marked, and its node ends the attempt.
+CANCEL(has_started, now_ms):
+    cancelled = true,
+    state = CASE WHEN s.state = {CLAIMED} AND {has_started} THEN {CLAIMED} ELSE {CANCELLED} END,
+    owner = CASE WHEN s.state = {CLAIMED} AND {has_started} THEN s.owner END,
+    finished_ms = CASE WHEN s.state = {CLAIMED} AND {has_started} THEN NULL ELSE {now_ms} END
+
+-- A job stops waiting. The `error` of a scheduled job is only the reason for its snooze.
+END_SNOOZE:
+    error = CASE WHEN s.state <> {SCHEDULED} THEN s.error END
+
+-- A debounced job is not the next to run for its key.
+HIDE:
+    state = {SCHEDULED}, due_by = {HIDDEN}
+
+-- A job starts over with all its attempts, after a manual retry or as the next run of a flow. The statement also sets the
+-- state, the due time and `token`.
+START_OVER:
+    owner = NULL, started = NULL, attempts = 0, crashes = 0, lapses = 0, suspect = false,
+    error = NULL, progress = NULL, expires_by = NULL, expires_ms = NULL
