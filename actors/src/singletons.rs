@@ -34,7 +34,7 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::singletons::host::SingletonHost;
 use crate::singletons::messages::{AwaitSingletons, CallSingleton, Incoming, SingletonCaller};
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCause};
 
 /// The dependencies of a [`SingletonRouter`].
@@ -46,7 +46,7 @@ pub struct Setup {
     /// `Courier`.
     pub dispatch: Recipient<Dispatch>,
     /// The store.
-    pub read: Recipient<Call<ReadSerialChunk>>,
+    pub read: StoreRecipient<ReadSerialChunk>,
 }
 
 impl Setup {

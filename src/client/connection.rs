@@ -110,7 +110,7 @@ async fn start(
     wait: Duration,
 ) -> Result<(StoreHandle, Option<Notices>), StoreError> {
     match store {
-        StoreKind::Shared(handle) => Ok((*handle, None)),
+        StoreKind::Shared(handle) => Ok((handle, None)),
         StoreKind::Memory(_) => Err(StoreError::Unusable(
             "an in-memory store is visible only to its own node; give the client the SQLite file \
              or the PostgreSQL database that the nodes use"

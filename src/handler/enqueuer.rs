@@ -10,7 +10,7 @@ use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::enqueue::{
     Enqueue, EnqueueError, Job, OfHandler, Ticket, UntypedEnqueue,
 };
-use meshwork_actors::store::messages::Call;
+use meshwork_actors::store::messages::StoreRecipient;
 use meshwork_protocol::durable::Reply;
 use meshwork_protocol::store::{ReadPrerequisites, StoreError};
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ pub(crate) struct Enqueuer {
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) host: Recipient<CallActor>,
     /// Reads the outcomes of a job's prerequisites from the store.
-    pub(crate) prerequisites: Recipient<Call<ReadPrerequisites>>,
+    pub(crate) prerequisites: StoreRecipient<ReadPrerequisites>,
     pub(crate) identity: Arc<meshwork_actors::runtime::identity::Identity>,
     pub(crate) ring: Arc<arc_swap::ArcSwap<meshwork_protocol::membership::hash_ring::HashRing>>,
     /// The default attempt limit of each handler's jobs.

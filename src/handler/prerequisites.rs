@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use actix::prelude::*;
 use meshwork_actors::jobs::messages::OutcomeError;
-use meshwork_actors::store::messages::{AskStore, Call};
+use meshwork_actors::store::messages::StoreRecipient;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Recorded;
 use meshwork_protocol::store::jobs::prerequisites::PREREQUISITES_PAGE_MAX;
@@ -24,7 +23,7 @@ use crate::outcome::Outcome;
 /// A dependency that an operator has requeued (`meshwork retry`) is skipped while it is unfinished.
 #[doc(alias = "dependencies")]
 pub struct Prerequisites {
-    store: Recipient<Call<ReadPrerequisites>>,
+    store: StoreRecipient<ReadPrerequisites>,
     job: JobId,
     read: VecDeque<EndedJob>,
     /// The start of the next page, or `None` after the last page.
@@ -40,7 +39,7 @@ pub struct EndedJob {
 }
 
 impl Prerequisites {
-    pub(crate) fn new(store: Recipient<Call<ReadPrerequisites>>, job: JobId) -> Self {
+    pub(crate) fn new(store: StoreRecipient<ReadPrerequisites>, job: JobId) -> Self {
         Self { store, job, read: VecDeque::new(), from: Some(0) }
     }
 

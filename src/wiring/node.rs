@@ -26,7 +26,7 @@ use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::runtime::overseer::{JoinStatus, Overseer, StopReason};
 use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
 use meshwork_actors::singletons::messages::{AwaitSingletons, CallSingleton};
-use meshwork_actors::store::messages::{Call, Close, StoreHandle};
+use meshwork_actors::store::messages::{Close, StoreHandle, StoreRecipient};
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::jobs::retention::requests::{ListEnded, PruneListed};
@@ -131,9 +131,9 @@ pub(crate) struct DrainRecipients {
     pub(crate) stop_workers: Option<Recipient<StopWorkers>>,
     pub(crate) await_singletons: Recipient<AwaitSingletons>,
     pub(crate) leave: Recipient<Leave>,
-    pub(crate) release: Recipient<Call<Release>>,
-    pub(crate) declare_lease_end: Recipient<Call<DeclareLeaseEnd>>,
-    pub(crate) retire: Recipient<Call<Retire>>,
+    pub(crate) release: StoreRecipient<Release>,
+    pub(crate) declare_lease_end: StoreRecipient<DeclareLeaseEnd>,
+    pub(crate) retire: StoreRecipient<Retire>,
     /// Closes the store. Used only if this node started it.
     pub(crate) close: Recipient<Close>,
     /// The node's identity, through which the drain ends the lease after the last handler has
@@ -143,22 +143,22 @@ pub(crate) struct DrainRecipients {
 
 /// The store recipients of the retention task, and the hash ring that decides which node prunes.
 pub(crate) struct RetentionRecipients {
-    pub(crate) prune: Recipient<Call<Prune>>,
-    pub(crate) list: Recipient<Call<ListEnded>>,
-    pub(crate) delete: Recipient<Call<PruneListed>>,
-    pub(crate) shrink: Recipient<Call<Shrink>>,
+    pub(crate) prune: StoreRecipient<Prune>,
+    pub(crate) list: StoreRecipient<ListEnded>,
+    pub(crate) delete: StoreRecipient<PruneListed>,
+    pub(crate) shrink: StoreRecipient<Shrink>,
     pub(crate) ring: Arc<ArcSwap<HashRing>>,
 }
 
 /// The recipients of jobs' progress reports.
 pub(crate) struct ProgressRecipients {
-    pub(crate) note: Recipient<Call<NoteProgress>>,
+    pub(crate) note: StoreRecipient<NoteProgress>,
     pub(crate) events: Recipient<JobEvent>,
 }
 
 /// The sources and the recipient of the node's report.
 pub(crate) struct ReportRecipients {
-    pub(crate) write: Recipient<Call<WriteReport>>,
+    pub(crate) write: StoreRecipient<WriteReport>,
     pub(crate) quarantined: Recipient<ReadQuarantined>,
     pub(crate) exclusions: Recipient<ReadExclusions>,
     pub(crate) table: Arc<ArcSwap<MemberTable>>,
@@ -278,7 +278,7 @@ pub(crate) fn wire(mut parts: NodeParts, arbiters: &Arbiters) -> Result<Wired, W
     // Add the handlers' extensions before any actor starts, because handlers may run before `start`
     // returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
-    let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
+    let extensions = extensions.with(NodeFlows::new(StoreRecipient::through(deque.clone())));
     let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());
     arbiters.work.spawn(appends);
     let extensions = extensions.with(live.clone()).with(appender.clone());

@@ -148,16 +148,13 @@ impl Wiring {
 
     /// Records a route from `from` to `to` through an existing recipient, and returns a clone of
     /// that recipient.
-    pub(super) fn given<M>(
+    pub(super) fn given<R: Clone>(
         &mut self,
         from: &'static str,
         to: &'static str,
-        recipient: &Recipient<M>,
-    ) -> Recipient<M>
-    where
-        M: Message<Result: Send> + Send + 'static,
-    {
-        self.record.edges.push(Edge { from, message: innermost::<M>(), to });
+        recipient: &R,
+    ) -> R {
+        self.record.edges.push(Edge { from, message: innermost::<R>(), to });
         recipient.clone()
     }
 

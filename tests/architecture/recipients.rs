@@ -81,7 +81,7 @@ impl<'ast> Visit<'ast> for Holder {
                 self.state.insert(state.0);
             }
         }
-        if self.in_field && name == "Recipient" {
+        if self.in_field && (name == "Recipient" || name == "StoreRecipient") {
             let mut message = Innermost::default();
             message.visit_type_path(item);
             self.messages.insert(message.0);

@@ -13,7 +13,7 @@ use meshwork::{
 };
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
-use meshwork_actors::store::messages::{Call, StoreHandle};
+use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient};
 use meshwork_protocol::store::flows::family::{Ancestry, ReadAncestry};
 use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_test_support::wait::eventually;
@@ -612,7 +612,7 @@ impl actix::Handler<Call<ReadAncestry>> for FlakyAncestry {
 /// its result does not survive a JSON round trip.
 async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
-    store.kin = actix::Actor::start(FlakyAncestry(store.clone(), errors)).recipient();
+    store.kin = StoreRecipient::through(actix::Actor::start(FlakyAncestry(store.clone(), errors)));
     let calls = Log::default();
     let parent = node("a", &calls, move |cx: JobContext| async move {
         let child = Enqueue::new(&Divide(0.0)).max_attempts(attempts);

@@ -12,7 +12,7 @@ use meshwork::prelude::*;
 use meshwork::{FirstOf, JobState, SendSignal};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
-use meshwork_actors::store::messages::{Call, StoreHandle};
+use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient};
 use meshwork_protocol::flow::cache::{CACHED_MS_PER_STEP, FLOW_CACHE_BYTES_MAX};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::flow::polls::FIRST_POLL_DELAY;
@@ -82,7 +82,8 @@ impl Rig {
         let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let counts = Arc::<Counts>::default();
         let meter = Meter(store.clone(), counts.clone()).start();
-        (store.save_step, store.resume_flow) = (meter.clone().recipient(), meter.recipient());
+        (store.save_step, store.resume_flow) =
+            (StoreRecipient::through(meter.clone()), StoreRecipient::through(meter));
         let node = node("a", &Log::default(), flow).store(Store::shared(store.clone()));
         let mesh = node
             .poll_interval(Duration::from_millis(10))

@@ -13,7 +13,7 @@ use meshwork::testing::TestMesh;
 use meshwork::{Client, JobId, JobUpdate};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
-use meshwork_actors::store::messages::{Call, StoreHandle, StoreRequest};
+use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::output::bounds::{ANNOUNCED_REPORTS_MAX, OUTPUT_BYTES_MAX};
 use meshwork_protocol::output::polls::ACTIVE_FOR;
@@ -72,9 +72,9 @@ fn metered() -> (Store, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
     let log = Log::default();
     let meter = Meter(store.clone(), log.clone()).start();
-    store.append_output = meter.clone().recipient();
-    store.read_output = meter.clone().recipient();
-    store.output_ends = meter.recipient();
+    store.append_output = StoreRecipient::through(meter.clone());
+    store.read_output = StoreRecipient::through(meter.clone());
+    store.output_ends = StoreRecipient::through(meter);
     (Store::shared(store), log)
 }
 
@@ -400,9 +400,9 @@ async fn output_stream_fails_if_its_job_is_deleted_between_two_store_reads() {
         let id = JobId::new();
         let pruner = Pruner(store.clone(), id).start();
         if is_before_page {
-            store.read_output = pruner.recipient();
+            store.read_output = StoreRecipient::through(pruner);
         } else {
-            store.output_ends = pruner.recipient();
+            store.output_ends = StoreRecipient::through(pruner);
         }
         let node = node("a", &Log::default(), async |cx: JobContext| {
             cx.emit(&1).await?;

@@ -10,23 +10,23 @@ use futures_util::future::join_all;
 use meshwork::metrics::prometheus_client::encoding::text::encode;
 use meshwork::metrics::prometheus_client::registry::Registry;
 use meshwork::{AttentionKind, Enqueue, Mesh, Overviews, Store};
-use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
+use meshwork_actors::store::messages::{Call, StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::overview::census::{CLAIM_MS, FORCED_BURST};
 use meshwork_protocol::schedule::{CatchUp, ScheduleDefinition, ScheduleRecord, ScheduleSource};
 use meshwork_protocol::store::inspect::census::{ClaimCensus, ReadCensus};
-use meshwork_protocol::store::{Request, SetPaused, StoreResult, SwapSchedule};
+use meshwork_protocol::store::{SetPaused, StoreResult, SwapSchedule};
 use meshwork_test_support::stores::{START_MS, Subject, insert, owner, spec, unclaimed};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Script, ask, script, serve};
 
 /// Counts the requests of one type on their way to the store.
-struct Spy<R: Request>(Recipient<Call<R>>, Arc<AtomicUsize>);
+struct Spy<R: StoreRequest>(StoreRecipient<R>, Arc<AtomicUsize>);
 
-impl<R: Request> Actor for Spy<R> {
+impl<R: StoreRequest> Actor for Spy<R> {
     type Context = Context<Self>;
 }
 
-impl<R: Request> Handler<Call<R>> for Spy<R> {
+impl<R: StoreRequest> Handler<Call<R>> for Spy<R> {
     type Result = ResponseFuture<StoreResult<R::Response>>;
 
     fn handle(&mut self, Call(request): Call<R>, _: &mut Context<Self>) -> Self::Result {
@@ -35,9 +35,9 @@ impl<R: Request> Handler<Call<R>> for Spy<R> {
     }
 }
 
-fn spy<R: Request>(recipient: &mut Recipient<Call<R>>) -> impl Fn() -> usize + use<R> {
+fn spy<R: StoreRequest>(recipient: &mut StoreRecipient<R>) -> impl Fn() -> usize + use<R> {
     let calls = Arc::<AtomicUsize>::default();
-    *recipient = Spy(recipient.clone(), calls.clone()).start().recipient();
+    *recipient = StoreRecipient::through(Spy(recipient.clone(), calls.clone()).start());
     move || calls.load(Ordering::Relaxed)
 }
 

@@ -20,15 +20,15 @@ use crate::runtime::clock::Clock;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 use crate::transport::messages::{Dispatch, Parcels, Unsent, UnsentCause};
 
 /// The recipients of the relay's messages.
 pub struct Recipients {
     /// The store.
-    pub notify: Recipient<Call<SendHints>>,
+    pub notify: StoreRecipient<SendHints>,
     /// The store.
-    pub swap: Recipient<Call<SwapParcels>>,
+    pub swap: StoreRecipient<SwapParcels>,
     /// `GossipSocket`.
     pub relayed: Recipient<Relayed>,
     /// `ResultCollector`.

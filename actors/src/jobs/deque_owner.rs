@@ -73,7 +73,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::Call;
 use crate::store::notices::Notices;
 
 /// The minimum interval between two reports of failed inserts to the lease keeper.

@@ -56,7 +56,7 @@ use crate::runtime::load_cell::LoadCell;
 use crate::runtime::messages::{NodeNotice, RegisterAgain};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::process::{has_ended, have_handlers_ended};
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// The reply to one of the lease keeper's requests.
 #[derive(Message)]
@@ -100,21 +100,21 @@ pub struct Recipients {
 /// The store's recipients, one for each request that the lease keeper sends.
 pub struct StoreRecipients {
     /// Renews this node's lease.
-    pub renew: Recipient<Call<Renew>>,
+    pub renew: StoreRecipient<Renew>,
     /// Lists the leases of other nodes.
-    pub leases: Recipient<Call<Leases>>,
+    pub leases: StoreRecipient<Leases>,
     /// Reaps expired leases.
-    pub reap: Recipient<Call<Reap>>,
+    pub reap: StoreRecipient<Reap>,
     /// Lists the claims of a node.
-    pub claims_of: Recipient<Call<ClaimsOf>>,
+    pub claims_of: StoreRecipient<ClaimsOf>,
     /// Recovers claims that this node is not tracking.
-    pub readopt: Recipient<Call<Readopt>>,
+    pub readopt: StoreRecipient<Readopt>,
     /// Ends attempts that the store wrongly shows as running on this node.
-    pub finish: Recipient<Call<Finish>>,
+    pub finish: StoreRecipient<Finish>,
     /// Releases the unstarted claims of dead members.
-    pub release: Recipient<Call<Release>>,
+    pub release: StoreRecipient<Release>,
     /// Registers the next generation.
-    pub register: Recipient<Call<Register>>,
+    pub register: StoreRecipient<Register>,
 }
 
 /// The dependencies of a lease keeper.

@@ -55,7 +55,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::metrics::{Metrics, MetricsSnapshot};
 use crate::runtime::subscribers::{Publisher, Subscribers};
 use crate::store::health::log_if_gone;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// The store's reply to a `Lookup`.
 #[derive(Message)]
@@ -73,9 +73,9 @@ struct StoreCancelled(Cancelled);
 /// The recipients of the collector's messages.
 pub struct Recipients {
     /// The store.
-    pub lookup: Recipient<Call<Lookup>>,
+    pub lookup: StoreRecipient<Lookup>,
     /// The store.
-    pub cancel: Recipient<Call<Cancel>>,
+    pub cancel: StoreRecipient<Cancel>,
     /// `LeaseKeeper`.
     pub cancelled: Recipient<JobCancelled>,
     /// Sends a hint to the node that accepted a job, when that job finishes on this node.
@@ -479,8 +479,8 @@ mod tests {
         let table = Arc::new(ArcSwap::from_pointee(MemberTable::default()));
         let (transmit, relay) = (silent.clone().recipient(), silent.clone().recipient());
         let recipients = Recipients {
-            lookup: silent.clone().recipient(),
-            cancel: silent.clone().recipient(),
+            lookup: StoreRecipient::through(silent.clone()),
+            cancel: StoreRecipient::through(silent.clone()),
             cancelled: silent.recipient(),
             hints: Hints::new(identity.clone(), metrics.clone(), table, transmit, relay),
         };

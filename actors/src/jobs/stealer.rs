@@ -45,7 +45,7 @@ use crate::jobs::steal_session::{OfferArrived, SessionCommand, StealSession};
 use crate::membership::messages::{LinkObserved, LoadChanged, MembershipChanged, SurplusHinted};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::load_cell::LoadCell;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 use crate::transport::channel::Endpoint;
 use crate::transport::links::Connector;
 
@@ -84,9 +84,9 @@ pub struct Recipients {
 /// The store's recipients, one for each request that the stealer sends.
 pub struct StoreRecipients {
     /// Transfers offered jobs to this node.
-    pub transfer: Recipient<Call<Transfer>>,
+    pub transfer: StoreRecipient<Transfer>,
     /// Lists this node's claims.
-    pub claims_of: Recipient<Call<ClaimsOf>>,
+    pub claims_of: StoreRecipient<ClaimsOf>,
 }
 
 /// The dependencies of a stealer.
@@ -489,7 +489,10 @@ mod tests {
         let deque = deque.start_fair().into_addr();
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let recipients = Recipients {
-            store: StoreRecipients { transfer: store.transfer, claims_of: store.claims_of },
+            store: StoreRecipients {
+                transfer: store.transfer.clone(),
+                claims_of: store.claims_of.clone(),
+            },
             push: deque.clone().recipient(),
             release: deque.clone().recipient(),
             acquire: deque.clone().recipient(),

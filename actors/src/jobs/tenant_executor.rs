@@ -47,7 +47,7 @@ use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// The maximum number of recalled attempts that a node remembers, so that it does not count their
 /// starts twice. An attempt is recalled if it is withdrawn from its shard before its first poll.
@@ -73,13 +73,13 @@ pub struct Recipients {
 /// The store's recipients, one for each request that the executor sends.
 pub struct StoreRecipients {
     /// Records the starts of attempts.
-    pub start: Recipient<Call<Start>>,
+    pub start: StoreRecipient<Start>,
     /// Records the results of attempts.
-    pub finish: Recipient<Call<Finish>>,
+    pub finish: StoreRecipient<Finish>,
     /// Releases claims.
-    pub release: Recipient<Call<Release>>,
+    pub release: StoreRecipient<Release>,
     /// Undoes recorded starts.
-    pub unstart: Recipient<Call<Unstart>>,
+    pub unstart: StoreRecipient<Unstart>,
 }
 
 /// The dependencies and settings of an executor.

@@ -26,7 +26,7 @@ use super::handle::{CommandBatch, HubCommand, HubCommands, Live};
 use super::quota::QuotaGuard;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent};
 
 /// Lists the other live nodes.
@@ -37,7 +37,7 @@ pub struct Recipients {
     /// `Courier`, or a client's route through the store.
     pub dispatch: Recipient<Dispatch>,
     /// The store.
-    pub read: Recipient<Call<ReadActors>>,
+    pub read: StoreRecipient<ReadActors>,
 }
 
 /// The actor that connects publishers and subscribers.

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use actix::Recipient;
 use actix_rt::time::{Instant, sleep, timeout};
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::bounds::RETRY_AFTER;
@@ -16,7 +15,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::announcement::JobAnnouncement;
 use crate::live::handle::Live;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// Once a write has reached this size, no more output chunks are added to it. A larger write would
 /// delay the starts and completions of jobs.
@@ -36,7 +35,7 @@ pub struct Appender {
 impl Appender {
     /// Returns the handle, and the task to spawn.
     pub fn new(
-        store: Recipient<Call<AppendOutput>>,
+        store: StoreRecipient<AppendOutput>,
         live: Live,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let ((queue, queued), hurry) = (mpsc::unbounded_channel(), Arc::<Notify>::default());
@@ -162,7 +161,7 @@ impl Drop for Queued {
 }
 
 async fn write(
-    store: Recipient<Call<AppendOutput>>,
+    store: StoreRecipient<AppendOutput>,
     live: Live,
     mut queued: mpsc::UnboundedReceiver<Queued>,
     hurry: Arc<Notify>,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use actix::Recipient;
 use actix_rt::time::{sleep, timeout};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -37,7 +36,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::work::WORK;
 use crate::singletons::instance::Instance;
 use crate::singletons::messages::Incoming;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// How often an idle actor's lease is checked, so that its connections close soon after the lease
 /// is lost.
@@ -47,11 +46,11 @@ const LEASE_CHECK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct StoreRecipients {
     /// Reads the singleton's record.
-    pub read: Recipient<Call<ReadSerialChunk>>,
+    pub read: StoreRecipient<ReadSerialChunk>,
     /// Replaces the singleton's record.
-    pub commit: Recipient<Call<CommitSerialChunk>>,
+    pub commit: StoreRecipient<CommitSerialChunk>,
     /// Reads the lease of the node that holds the singleton.
-    pub lease_of: Recipient<Call<LeaseOf>>,
+    pub lease_of: StoreRecipient<LeaseOf>,
 }
 
 /// One singleton on one node.

@@ -171,7 +171,7 @@ async fn lanes(store: &StoreHandle) -> StoreResult<Vec<Lane>> {
     }
 }
 
-async fn read<T: Send, R: StoreRequest<Response = Sampled<T>>>(
+async fn read<T: Send + 'static, R: StoreRequest<Response = Sampled<T>>>(
     store: &StoreHandle,
     request: fn(Vec<u64>) -> R,
     seqs: Vec<u64>,

@@ -8,13 +8,14 @@ use actix::prelude::*;
 use meshwork_protocol::id::StoreId;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::nudge::Nudge;
-use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreError, StoreTime};
+use meshwork_protocol::store::{Apply, CrashRule, JobTable, Request, StoreTime};
 use tokio::sync::mpsc;
 
 use super::bounds::MAILBOX_MAX;
 use super::clock::StoreClock;
-use super::messages::{Call, Close};
+use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
+use super::reply::Caller;
 use crate::runtime::fair::FairContext;
 
 /// A store that keeps its jobs only in memory.
@@ -49,6 +50,27 @@ impl MemoryStore {
         self.notices = Some(sender);
         notices
     }
+
+    fn now(&self) -> StoreTime {
+        StoreTime {
+            unix_ms: self.clock.unix_ms(),
+            monotonic_ms: self.clock.uptime_ms().saturating_add(self.ahead_ms),
+        }
+    }
+
+    fn send_notices(&mut self) {
+        if let Some(priority) = self.table.take_released()
+            && let Some(notices) = &self.notices
+        {
+            // If the channel is full, the unread notices make this one redundant.
+            let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
+        }
+        if let Some(notices) = &self.notices {
+            for (job, source) in self.table.take_mail() {
+                let _ = notices.try_send(Notice::Mail { job, source });
+            }
+        }
+    }
 }
 
 impl Default for MemoryStore {
@@ -65,33 +87,28 @@ impl Actor for MemoryStore {
     }
 }
 
-impl<R: Request> Handler<Call<R>> for MemoryStore
+impl Handler<AnyCall> for MemoryStore {
+    type Result = ();
+
+    fn handle(&mut self, call: AnyCall, ctx: &mut Self::Context) {
+        call.dispatch(self, ctx);
+    }
+}
+
+impl<R: Request> Serve<R> for MemoryStore
 where
     JobTable: Apply<R>,
 {
-    type Result = MessageResult<Call<R>>;
-
-    fn handle(&mut self, Call(request): Call<R>, _: &mut Self::Context) -> Self::Result {
+    fn serve(&mut self, request: R, caller: Option<Caller<R::Response>>, _: &mut Self::Context) {
         if self.closed {
-            return MessageResult(Err(StoreError::Stopped));
+            // Dropping the caller reports that the store has stopped.
+            return;
         }
-        let now = StoreTime {
-            unix_ms: self.clock.unix_ms(),
-            monotonic_ms: self.clock.uptime_ms().saturating_add(self.ahead_ms),
-        };
-        let answer = self.table.apply(now, &request);
-        if let Some(priority) = self.table.take_released()
-            && let Some(notices) = &self.notices
-        {
-            // If the channel is full, the unread notices make this one redundant.
-            let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
+        let answer = self.table.apply(self.now(), &request);
+        self.send_notices();
+        if let Some(caller) = caller {
+            caller.send(answer);
         }
-        if let Some(notices) = &self.notices {
-            for (job, source) in self.table.take_mail() {
-                let _ = notices.try_send(Notice::Mail { job, source });
-            }
-        }
-        MessageResult(answer)
     }
 }
 

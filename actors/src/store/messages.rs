@@ -1,10 +1,17 @@
-//! The actor interface of a store. Each request in [`meshwork_protocol::store`] is a separate
-//! message type.
+//! The actor interface of a store.
+//!
+//! Senders use a [`StoreRecipient`] for each request in [`meshwork_protocol::store`]. A store
+//! receives all of them as one message type, [`AnyCall`], because actix compiles its channel anew
+//! for each pair of actor and message.
 
-use actix::dev::{RecipientRequest, ToEnvelope};
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use actix::dev::ToEnvelope;
 use actix::prelude::*;
 use futures_util::FutureExt;
-use futures_util::future::Map;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::flows::family::ReadAncestry;
 use meshwork_protocol::store::flows::mailbox::ReadMailbox;
@@ -45,8 +52,26 @@ use meshwork_protocol::store::{
     Register, Release, Renew, Request, Retake, Retire, RetryJobs, SetLimit, SetPaused, Shrink,
     Start, StoreError, StoreResult, Transfer, Unserved, Unstart, WasQueueUsed,
 };
+use tokio::sync::oneshot;
 
-/// A request to a store, as a message.
+use super::reply::{AnyReply, Caller, PendingReply, ReplyFuture, erase};
+
+/// A request of any type with its caller, as a message to a store.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct AnyCall {
+    request: AnyRequest,
+    caller: Option<oneshot::Sender<AnyReply>>,
+}
+
+/// A store that executes requests of type `R`.
+pub(super) trait Serve<R: Request>: Actor {
+    /// Executes or queues `request`. The reply goes to `caller`.
+    fn serve(&mut self, request: R, caller: Option<Caller<R::Response>>, ctx: &mut Self::Context);
+}
+
+/// A request as a message to an actor that stands between the sender and the store. See
+/// [`StoreRecipient::through`].
 #[derive(Clone, Debug)]
 pub struct Call<R>(pub R);
 
@@ -54,39 +79,93 @@ impl<R: Request> Message for Call<R> {
     type Result = StoreResult<R::Response>;
 }
 
-/// The future of a store's reply to a [`Call`].
-pub type ReplyFuture<R> = Map<
-    RecipientRequest<Call<R>>,
-    fn(
-        Result<StoreResult<<R as Request>::Response>, MailboxError>,
-    ) -> StoreResult<<R as Request>::Response>,
->;
+/// The address to which requests of type `R` are sent.
+pub struct StoreRecipient<R>(Box<dyn Destination>, PhantomData<fn(R)>);
 
-/// Extension methods for sending a request to a store.
-pub trait AskStore<R: Request> {
+impl<R: StoreRequest> StoreRecipient<R> {
+    /// Creates a recipient whose requests go to `actor` instead of directly to a store.
+    pub fn through(actor: impl Into<Recipient<Call<R>>>) -> Self {
+        Self(Box::new(actor.into()), PhantomData)
+    }
+
     /// Sends `request` immediately, in order with other messages. The returned future only waits
     /// for the reply.
     ///
     /// # Errors
     /// Returns the request's own errors, or [`StoreError::Stopped`] if the store has stopped. In
     /// that case the request may or may not have been executed.
-    fn call(&self, request: R) -> ReplyFuture<R>;
-
-    /// Sends `request` and discards the reply.
-    fn tell(&self, request: R);
-}
-
-impl<R> AskStore<R> for Recipient<Call<R>>
-where
-    R: Request + Send + 'static,
-    R::Response: Send,
-{
-    fn call(&self, request: R) -> ReplyFuture<R> {
-        self.send(Call(request)).map(|answer| answer.unwrap_or(Err(StoreError::Stopped)))
+    pub fn call(&self, request: R) -> ReplyFuture<R::Response> {
+        ReplyFuture(self.0.call(request.into_any()), PhantomData)
     }
 
-    fn tell(&self, request: R) {
-        self.do_send(Call(request));
+    /// Sends `request` and discards the reply.
+    pub fn tell(&self, request: R) {
+        self.0.tell(request.into_any());
+    }
+}
+
+impl<R> Clone for StoreRecipient<R> {
+    fn clone(&self) -> Self {
+        Self(self.0.boxed_clone(), PhantomData)
+    }
+}
+
+impl<R> fmt::Debug for StoreRecipient<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreRecipient").finish_non_exhaustive()
+    }
+}
+
+/// The actor behind a [`StoreRecipient`].
+trait Destination: Send + Sync {
+    fn call(&self, request: AnyRequest) -> PendingReply;
+
+    fn tell(&self, request: AnyRequest);
+
+    fn boxed_clone(&self) -> Box<dyn Destination>;
+}
+
+impl Destination for Recipient<AnyCall> {
+    fn call(&self, request: AnyRequest) -> PendingReply {
+        let (caller, reply) = oneshot::channel();
+        let Err(SendError::Full(call)) = self.try_send(AnyCall { request, caller: Some(caller) })
+        else {
+            return PendingReply::Sent(reply);
+        };
+        // As in `Recipient::send`, the first poll sends the message through a new sender, which
+        // actix always allows one message.
+        let sender = self.clone();
+        PendingReply::Indirect(Box::pin(async move {
+            let _ = sender.try_send(call);
+            drop(sender);
+            reply.await.unwrap_or(Err(StoreError::Stopped))
+        }))
+    }
+
+    fn tell(&self, request: AnyRequest) {
+        self.do_send(AnyCall { request, caller: None });
+    }
+
+    #[inline(never)]
+    fn boxed_clone(&self) -> Box<dyn Destination> {
+        Box::new(self.clone())
+    }
+}
+
+impl<R: StoreRequest> Destination for Recipient<Call<R>> {
+    fn call(&self, request: AnyRequest) -> PendingReply {
+        let reply = self.send(Call(R::from_any(request)));
+        PendingReply::Indirect(Box::pin(async {
+            erase(reply.await.unwrap_or(Err(StoreError::Stopped)))
+        }))
+    }
+
+    fn tell(&self, request: AnyRequest) {
+        self.do_send(Call(R::from_any(request)));
+    }
+
+    fn boxed_clone(&self) -> Box<dyn Destination> {
+        Box::new(self.clone())
     }
 }
 
@@ -98,38 +177,81 @@ pub struct Close;
 /// A request that can be sent through a [`StoreHandle`]. Every store request implements this.
 pub trait StoreRequest: Request + Send + Sized + 'static {
     /// Returns the recipient for this type of request.
-    fn recipient(store: &StoreHandle) -> &Recipient<Call<Self>>;
+    fn recipient(store: &StoreHandle) -> &StoreRecipient<Self>;
+
+    /// Wraps the request in its variant of [`AnyRequest`].
+    fn into_any(self) -> AnyRequest;
+
+    /// Reverses [`into_any`](Self::into_any).
+    ///
+    /// # Panics
+    /// Panics if `request` has another type.
+    fn from_any(request: AnyRequest) -> Self;
 }
 
 macro_rules! store_handle {
     ($($field:ident: $request:ident),* $(,)?) => {
-        /// A handle to a store, with one recipient for each type of request. It is cheap to clone
-        /// and can be used on any arbiter.
+        /// A store request of any type.
+        #[allow(clippy::large_enum_variant, reason = "actix boxes the whole message")]
+        pub enum AnyRequest {
+            $(#[doc = concat!("A [`", stringify!($request), "`].")]
+            $request($request),)*
+        }
+
+        impl AnyCall {
+            /// Passes the request to `store`, unless its caller has given up.
+            pub(super) fn dispatch<S>(self, store: &mut S, ctx: &mut S::Context)
+            where
+                S: Actor $(+ Serve<$request>)*,
+            {
+                let Self { request, caller } = self;
+                if caller.as_ref().is_some_and(oneshot::Sender::is_closed) {
+                    return;
+                }
+                match request {
+                    $(AnyRequest::$request(request) => {
+                        Serve::<$request>::serve(store, request, Caller::of(caller), ctx);
+                    })*
+                }
+            }
+        }
+
+        /// The contents of a [`StoreHandle`]: one recipient for each type of request.
         #[derive(Clone)]
-        pub struct StoreHandle {
+        pub struct AllRecipients {
             $(#[doc = concat!("Takes [`", stringify!($request), "`].")]
-            pub $field: Recipient<Call<$request>>,)*
+            pub $field: StoreRecipient<$request>,)*
             /// The recipient of [`Close`].
             pub close: Recipient<Close>,
         }
 
         impl StoreHandle {
-            /// Creates a handle to the store actor at `addr`.
-            pub fn of<A>(addr: &Addr<A>) -> Self
-            where
-                A: Actor + Handler<Close> $(+ Handler<Call<$request>>)*,
-                A::Context: ToEnvelope<A, Close> $(+ ToEnvelope<A, Call<$request>>)*,
-            {
-                Self {
-                    $($field: addr.clone().recipient(),)*
-                    close: addr.clone().recipient(),
-                }
+            fn new(calls: &Recipient<AnyCall>, close: Recipient<Close>) -> Self {
+                Self(Arc::new(AllRecipients {
+                    $($field: StoreRecipient(calls.boxed_clone(), PhantomData),)*
+                    close,
+                }))
             }
         }
 
+        // An inline function is compiled only if it is used.
         $(impl StoreRequest for $request {
-            fn recipient(store: &StoreHandle) -> &Recipient<Call<Self>> {
+            #[inline]
+            fn recipient(store: &StoreHandle) -> &StoreRecipient<Self> {
                 &store.$field
+            }
+
+            #[inline]
+            fn into_any(self) -> AnyRequest {
+                AnyRequest::$request(self)
+            }
+
+            #[inline]
+            fn from_any(request: AnyRequest) -> Self {
+                let AnyRequest::$request(request) = request else {
+                    panic!("the request has another type")
+                };
+                request
             }
         })*
     };
@@ -236,9 +358,39 @@ store_handle! {
     list_limits: ListLimits,
 }
 
+/// A handle to a store, with one recipient for each type of request. It is cheap to clone and can
+/// be used on any arbiter.
+#[derive(Clone)]
+pub struct StoreHandle(Arc<AllRecipients>);
+
+impl Deref for StoreHandle {
+    type Target = AllRecipients;
+
+    fn deref(&self) -> &AllRecipients {
+        &self.0
+    }
+}
+
+/// Replacing a recipient does not affect the handle's earlier clones.
+impl DerefMut for StoreHandle {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut AllRecipients {
+        Arc::make_mut(&mut self.0)
+    }
+}
+
 impl StoreHandle {
-    /// Sends a request to the store and returns its reply, like [`AskStore::call`].
-    pub fn call<R: StoreRequest<Response: Send>>(&self, request: R) -> ReplyFuture<R> {
+    /// Creates a handle to the store actor at `addr`.
+    pub fn of<A>(addr: &Addr<A>) -> Self
+    where
+        A: Actor + Handler<AnyCall> + Handler<Close>,
+        A::Context: ToEnvelope<A, AnyCall> + ToEnvelope<A, Close>,
+    {
+        Self::new(&addr.clone().recipient(), addr.clone().recipient())
+    }
+
+    /// Sends a request to the store and returns its reply, like [`StoreRecipient::call`].
+    pub fn call<R: StoreRequest>(&self, request: R) -> ReplyFuture<R::Response> {
         R::recipient(self).call(request)
     }
 

@@ -12,6 +12,7 @@ pub mod messages;
 pub mod notices;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+pub mod reply;
 pub mod rollups;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;

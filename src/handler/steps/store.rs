@@ -2,17 +2,14 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use actix::Recipient;
 use meshwork_actors::request::signal::SignalError;
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
+use meshwork_actors::store::messages::{StoreHandle, StoreRecipient, StoreRequest};
 use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::flows::runs::{Continue, Continued, StoredFlow};
 use meshwork_protocol::store::flows::signals::PostSignal;
-use meshwork_protocol::store::{
-    Request, SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult,
-};
+use meshwork_protocol::store::{SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult};
 
 use crate::handler::{JobContext, JobError};
 
@@ -22,7 +19,7 @@ const TRIES: usize = 3;
 
 /// Stores and reads steps. Handlers get it from their attempt's extensions.
 pub(crate) enum StepStore {
-    Node(Box<StoreHandle>),
+    Node(StoreHandle),
     /// The steps of a test context. It has no clock, so a sleep is over at the next attempt.
     Test(Mutex<StoredFlow>),
 }
@@ -31,12 +28,12 @@ pub(crate) enum StepStore {
 pub(crate) struct NodeFlows {
     /// `DequeOwner`. Storing a step through it lets this node claim the step's children in the same
     /// write.
-    pub(super) deque: Recipient<Call<SaveStep>>,
+    pub(super) deque: StoreRecipient<SaveStep>,
     cache: Mutex<FlowCache>,
 }
 
 impl NodeFlows {
-    pub(crate) fn new(deque: Recipient<Call<SaveStep>>) -> Self {
+    pub(crate) fn new(deque: StoreRecipient<SaveStep>) -> Self {
         Self { deque, cache: Mutex::default() }
     }
 }
@@ -50,7 +47,7 @@ pub(crate) struct HasEphemeralStore;
 
 impl StepStore {
     pub(crate) fn of(store: &StoreHandle) -> Self {
-        Self::Node(store.clone().into())
+        Self::Node(store.clone())
     }
 
     pub(super) fn of_job(cx: &JobContext) -> Result<Arc<Self>, JobError> {
@@ -138,8 +135,8 @@ fn no_mailbox() -> StoreError {
 }
 
 /// Sends an idempotent request, and repeats it after a retryable error.
-pub(crate) async fn call_with_retries<R: Request + Clone>(
-    store: &Recipient<Call<R>>,
+pub(crate) async fn call_with_retries<R: StoreRequest + Clone>(
+    store: &StoreRecipient<R>,
     request: R,
 ) -> StoreResult<R::Response> {
     for _ in 1..TRIES {

@@ -49,7 +49,7 @@ pub(crate) enum StoreKind {
     },
     #[cfg(feature = "postgres")]
     Postgres(Box<PostgresOptions>),
-    Shared(Box<StoreHandle>),
+    Shared(StoreHandle),
 }
 
 /// The store options that are also node settings.
@@ -251,7 +251,7 @@ impl Store {
     /// This serves tools that start a store actor of `meshwork-actors` themselves. In an application,
     /// give each node the same file or URL instead.
     pub fn shared(handle: StoreHandle) -> Self {
-        Self(StoreKind::Shared(Box::new(handle)))
+        Self(StoreKind::Shared(handle))
     }
 }
 

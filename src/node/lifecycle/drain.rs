@@ -20,7 +20,7 @@ use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
 use meshwork_actors::singletons::messages::AwaitSingletons;
-use meshwork_actors::store::messages::{AskStore, Close};
+use meshwork_actors::store::messages::Close;
 use meshwork_protocol::jobs::drain::{
     Drain, DrainPhase, Effect, Input, PhaseResult, Report, STOP_PHASE_TIMEOUT,
 };

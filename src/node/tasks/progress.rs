@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::jobs::messages::JobEvent;
-use meshwork_actors::store::messages::AskStore;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::{NoteProgress, StoreError};
 

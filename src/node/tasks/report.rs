@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use meshwork_actors::jobs::messages::{ReadExclusions, ReadQuarantined};
 use meshwork_actors::runtime::clock::Clock;
-use meshwork_actors::store::messages::AskStore;
 use meshwork_protocol::report::{Observed, Reporter};
 use meshwork_protocol::store::{StoreError, WriteReport};
 

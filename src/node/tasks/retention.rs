@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::Clock;
-use meshwork_actors::store::messages::{AskStore, StoreHandle};
+use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::jobs::retention::periods::Retention;
 use meshwork_protocol::store::jobs::retention::policy::{

@@ -1,6 +1,5 @@
 //! Sends the host's requests to the store.
 
-use actix::Recipient;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_protocol::durable::host::{HostRequest, Response};
@@ -8,21 +7,21 @@ use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::{ClaimAndReport, Finish, Insert, NextDue, Release, Route, Start};
 
 use crate::live::handle::Live;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// One store recipient for each type of request that the host sends.
 #[derive(Clone)]
 #[allow(missing_docs, reason = "each has the name of its request")]
 pub struct StoreRecipients {
-    pub open: Recipient<Call<OpenTurns>>,
-    pub close: Recipient<Call<CloseTurns>>,
-    pub start: Recipient<Call<Start>>,
-    pub finish: Recipient<Call<Finish>>,
-    pub release: Recipient<Call<Release>>,
-    pub insert: Recipient<Call<Insert>>,
-    pub claim: Recipient<Call<ClaimAndReport>>,
-    pub next_due: Recipient<Call<NextDue>>,
-    pub route: Recipient<Call<Route>>,
+    pub open: StoreRecipient<OpenTurns>,
+    pub close: StoreRecipient<CloseTurns>,
+    pub start: StoreRecipient<Start>,
+    pub finish: StoreRecipient<Finish>,
+    pub release: StoreRecipient<Release>,
+    pub insert: StoreRecipient<Insert>,
+    pub claim: StoreRecipient<ClaimAndReport>,
+    pub next_due: StoreRecipient<NextDue>,
+    pub route: StoreRecipient<Route>,
     /// Announces committed actor states to their watchers.
     pub live: Live,
 }

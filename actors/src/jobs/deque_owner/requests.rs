@@ -21,30 +21,30 @@ use crate::jobs::messages::{Finished, RequestFailed};
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::Metrics;
 use crate::store::health::log_if_gone;
-use crate::store::messages::{AskStore, Call};
+use crate::store::messages::StoreRecipient;
 
 /// The store's recipients, one for each request that the deque owner sends.
 pub struct StoreRecipients {
     /// Inserts accepted jobs.
-    pub insert: Recipient<Call<Insert>>,
+    pub insert: StoreRecipient<Insert>,
     /// Stores the steps that start children.
-    pub save_step: Recipient<Call<SaveStep>>,
+    pub save_step: StoreRecipient<SaveStep>,
     /// Claims due jobs.
-    pub claim: Recipient<Call<ClaimAndReport>>,
+    pub claim: StoreRecipient<ClaimAndReport>,
     /// Records the results of finished attempts, and claims the next jobs in the same request.
-    pub finish_and_claim: Recipient<Call<FinishAndClaim>>,
+    pub finish_and_claim: StoreRecipient<FinishAndClaim>,
     /// Changes the affinity of jobs that have a routing key.
-    pub route: Recipient<Call<Route>>,
+    pub route: StoreRecipient<Route>,
     /// Reports which jobs wait, and when the next one is due.
-    pub next_due: Recipient<Call<NextDue>>,
+    pub next_due: StoreRecipient<NextDue>,
     /// Revokes an expired steal offer.
-    pub retake: Recipient<Call<Retake>>,
+    pub retake: StoreRecipient<Retake>,
     /// Releases claims.
-    pub release: Recipient<Call<Release>>,
+    pub release: StoreRecipient<Release>,
     /// Reads the handlers of a peer.
-    pub handlers_of: Recipient<Call<HandlersOf>>,
+    pub handlers_of: StoreRecipient<HandlersOf>,
     /// Lists the handlers that have waiting jobs but that no node runs.
-    pub unserved: Recipient<Call<Unserved>>,
+    pub unserved: StoreRecipient<Unserved>,
 }
 
 impl StoreRecipients {

@@ -47,7 +47,6 @@ mod worker;
 use std::fmt;
 use std::time::Duration;
 
-use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use actix_rt::time::Instant;
 use futures_util::future::join_all;
@@ -92,8 +91,8 @@ use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckRetry, ClaimDue, ClaimsOf, CountJobs, DeclareLeaseEnd,
     Finish, HandlersOf, Identify, Insert, LeaseOf, Leases, ListJobs, ListQueues, Lookup, NextDue,
     NoteProgress, Prune, ReadJob, ReadPrerequisites, ReadWaits, Readopt, Reap, Register, Release,
-    Renew, Request, Retake, Retire, RetryJobs, SetPaused, Shrink, Start, StoreResult, Transfer,
-    Unserved, Unstart, WasQueueUsed,
+    Renew, Request, Retake, Retire, RetryJobs, SetPaused, Shrink, Start, Transfer, Unserved,
+    Unstart, WasQueueUsed,
 };
 use tokio::sync::oneshot;
 
@@ -115,8 +114,9 @@ pub use self::server::{ServerActivity, ServerFacts, Snapshot};
 use self::session::{ConnectionRole, PgSession};
 use self::worker::{ConnectionWorker, RequestQueues, WorkItem};
 use super::bounds::MAILBOX_MAX;
-use super::messages::{Call, Close};
+use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
+use super::reply::{self, Caller};
 use crate::runtime::fair::FairContext;
 
 /// The store in a PostgreSQL database.
@@ -246,13 +246,13 @@ impl PgOperation for ClaimDue {
         queues: &RequestQueues,
         PendingRequest { request, deadline, caller }: PendingRequest<Self>,
     ) {
-        let (sender, claimed) = oneshot::channel();
+        let (sender, claimed) = reply::channel();
         let asked =
             PendingRequest { request: ClaimAndReport(request), deadline, caller: Some(sender) };
         ClaimAndReport::enter(queues, asked);
         actix_rt::spawn(async move {
             if let (Ok(answer), Some(caller)) = (claimed.await, caller) {
-                let _ = caller.send(answer.map(|claimed| claimed.jobs));
+                caller.send(answer.map(|claimed| claimed.jobs));
             }
         });
     }
@@ -265,7 +265,7 @@ impl PgOperation for FinishAndClaim {
         queues: &RequestQueues,
         PendingRequest { request, deadline, caller }: PendingRequest<Self>,
     ) {
-        let ((of_finish, finished), (of_claim, claimed)) = (oneshot::channel(), oneshot::channel());
+        let ((of_finish, finished), (of_claim, claimed)) = (reply::channel(), reply::channel());
         Finish::enter(
             queues,
             PendingRequest { request: request.0, deadline, caller: Some(of_finish) },
@@ -278,7 +278,7 @@ impl PgOperation for FinishAndClaim {
             if let (Ok(finished), Ok(claimed), Some(caller)) =
                 (finished.await, claimed.await, caller)
             {
-                let _ = caller.send(Ok((finished, claimed)));
+                caller.send(Ok((finished, claimed)));
             }
         });
     }
@@ -351,30 +351,18 @@ tasks! {
     Bulk, Write: ReadOptions, ReadWaits, CheckRetry, CancelledDependants, Shrink, ListLimits;
 }
 
-impl<O: PgOperation> Handler<Call<O>> for PostgresStore {
-    type Result = DeferredResponse<O>;
+impl Handler<AnyCall> for PostgresStore {
+    type Result = ();
 
-    fn handle(&mut self, Call(request): Call<O>, _: &mut Self::Context) -> Self::Result {
-        let deadline = Instant::now() + self.database.options().busy_wait;
-        DeferredResponse { request, deadline, queues: self.queues.clone() }
+    fn handle(&mut self, call: AnyCall, ctx: &mut Self::Context) {
+        call.dispatch(self, ctx);
     }
 }
 
-/// A request that is answered once it has been committed.
-pub struct DeferredResponse<O> {
-    request: O,
-    deadline: Instant,
-    queues: RequestQueues,
-}
-
-impl<O: PgOperation> MessageResponse<PostgresStore, Call<O>> for DeferredResponse<O> {
-    fn handle(
-        self,
-        _: &mut FairContext<PostgresStore>,
-        caller: Option<OneshotSender<StoreResult<O::Response>>>,
-    ) {
-        let Self { request, deadline, queues } = self;
-        O::enter(&queues, PendingRequest { request, deadline, caller });
+impl<O: PgOperation> Serve<O> for PostgresStore {
+    fn serve(&mut self, request: O, caller: Option<Caller<O::Response>>, _: &mut Self::Context) {
+        let deadline = Instant::now() + self.database.options().busy_wait;
+        O::enter(&self.queues, PendingRequest { request, deadline, caller });
     }
 }
 

@@ -13,19 +13,20 @@ use meshwork_protocol::store::{Request, StoreError, StoreResult};
 use meshwork_protocol::time;
 use tokio::sync::Notify;
 
+use crate::store::reply::Caller;
+
 /// A request, and the caller that waits for its reply.
 pub(super) struct PendingRequest<R: Request> {
     pub(super) request: R,
     /// The time at which the request times out.
     pub(super) deadline: Instant,
-    pub(super) caller: Option<OneshotSender<StoreResult<R::Response>>>,
+    pub(super) caller: Option<Caller<R::Response>>,
 }
 
 impl<R: Request> PendingRequest<R> {
     pub(super) fn answer(self, answer: StoreResult<R::Response>) {
         if let Some(caller) = self.caller {
-            // The caller may have given up.
-            let _ = caller.send(answer);
+            caller.send(answer);
         }
     }
 }

@@ -615,15 +615,16 @@ pub(crate) struct QueueCache {
 mod tests {
     use std::sync::Arc;
 
+    use futures_util::FutureExt;
+    use futures_util::future::LocalBoxFuture;
     use meshwork_protocol::id::{Generation, JobId, Tenant};
     use meshwork_protocol::job::{Due, JobSpec};
     use meshwork_protocol::store::{Insert, Inserted, NewJob, StoreResult};
-    use tokio::sync::oneshot::{self, Receiver};
 
     use super::super::operation::QueuedOperation;
     use super::*;
 
-    type Answers = Vec<Receiver<StoreResult<Vec<Inserted>>>>;
+    type Answers = Vec<LocalBoxFuture<'static, StoreResult<Vec<Inserted>>>>;
 
     fn inserts(count: u64, argument_bytes: usize) -> (RequestBatch, Answers) {
         let node = NodeId::new("a").unwrap();
@@ -646,16 +647,16 @@ mod tests {
             let job =
                 NewJob { spec: Arc::new(spec), affinity: node.clone(), claim: false, start: false };
             let owner = Owner { node: node.clone(), generation: Generation(1) };
-            let (caller, answer) = oneshot::channel();
+            let (caller, answer) = crate::store::reply::channel();
             let insert = QueuedOperation::new(Insert { owner, jobs: vec![job] }, Some(caller));
-            (Box::new(insert) as Box<dyn PendingRequest>, answer)
+            (Box::new(insert) as Box<dyn PendingRequest>, answer.map(Result::unwrap).boxed_local())
         });
         inserts.unzip()
     }
 
     fn answers(batch: RequestBatch, answers: Answers) -> Vec<StoreResult<Vec<Inserted>>> {
         batch.into_iter().for_each(PendingRequest::reply);
-        answers.into_iter().map(|mut answer| answer.try_recv().unwrap()).collect()
+        answers.into_iter().map(|answer| answer.now_or_never().unwrap()).collect()
     }
 
     #[test]

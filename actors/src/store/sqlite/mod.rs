@@ -37,17 +37,17 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::store::Request;
 use meshwork_protocol::store::batch::{Batcher, CommitBatch, Effect, Input};
 use meshwork_protocol::time::Instant;
 
 use self::database::{Database, PendingRequest};
 pub use self::file::open::{Durability, OpenError, Rewrite, SqliteOptions, make_shrinkable};
 use self::jobs::inbox_drain::InboxAdmission;
-use self::operation::{Operation, OperationResult, QueuedOperation};
+use self::operation::{Operation, QueuedOperation};
 use super::bounds::MAILBOX_MAX;
-use super::messages::{Call, Close};
+use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
+use super::reply::Caller;
 use crate::platform::filesystem::{Filesystem, Medium};
 use crate::runtime::fair::FairContext;
 
@@ -262,16 +262,38 @@ impl Handler<AdmitInbox> for SqliteStore {
     }
 }
 
-impl<O: Operation> Handler<Call<O>> for SqliteStore {
-    type Result = DeferredResponse<O>;
+impl Handler<AnyCall> for SqliteStore {
+    type Result = ();
 
-    fn handle(&mut self, Call(operation): Call<O>, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, call: AnyCall, ctx: &mut Self::Context) {
+        call.dispatch(self, ctx);
+    }
+}
+
+impl<O: Operation> Serve<O> for SqliteStore {
+    fn serve(
+        &mut self,
+        operation: O,
+        caller: Option<Caller<O::Response>>,
+        ctx: &mut Self::Context,
+    ) {
         // A scheduled flush runs only after the actix mailbox is drained, so lease requests behind
         // a backlog are seen in time. A flood of requests could keep delaying the flush, so this
         // input also gives the batcher a chance to commit.
         self.input(Input::Arriving, ctx);
-        let idle_response = self.database.as_ref().and_then(|it| operation.idle_response(it));
-        DeferredResponse { operation, idle_response, batcher: self.batcher.clone() }
+        if let Some(response) = self.database.as_ref().and_then(|it| operation.idle_response(it)) {
+            if let Some(caller) = caller {
+                caller.send(Ok(response));
+            }
+            return;
+        }
+        let (precedence, units) = (O::PRECEDENCE, operation.units());
+        let request: Box<dyn PendingRequest> = Box::new(QueuedOperation::new(operation, caller));
+        let mut batcher = lock(&self.batcher);
+        batcher.handle(Instant::ZERO, Input::Arrived { precedence, units, request });
+        while let Some(effect) = batcher.poll_effect() {
+            dispatch_effect(effect, ctx);
+        }
     }
 }
 
@@ -280,36 +302,6 @@ impl Handler<Close> for SqliteStore {
 
     fn handle(&mut self, _: Close, _: &mut Self::Context) -> Self::Result {
         Closing(self.batcher.clone())
-    }
-}
-
-/// A request that is answered once it has been committed.
-pub struct DeferredResponse<O: Request> {
-    operation: O,
-    idle_response: Option<O::Response>,
-    batcher: SharedBatcher,
-}
-
-impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for DeferredResponse<O> {
-    fn handle(
-        self,
-        ctx: &mut FairContext<SqliteStore>,
-        caller: Option<OneshotSender<OperationResult<O>>>,
-    ) {
-        if let Some(response) = self.idle_response {
-            if let Some(caller) = caller {
-                let _ = caller.send(Ok(response));
-            }
-            return;
-        }
-        let (precedence, units) = (O::PRECEDENCE, self.operation.units());
-        let request: Box<dyn PendingRequest> =
-            Box::new(QueuedOperation::new(self.operation, caller));
-        let mut batcher = lock(&self.batcher);
-        batcher.handle(Instant::ZERO, Input::Arrived { precedence, units, request });
-        while let Some(effect) = batcher.poll_effect() {
-            dispatch_effect(effect, ctx);
-        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! The interface through which each type of store request is executed on the database.
 
-use actix::dev::OneshotSender;
 use meshwork_protocol::id::Owner;
 pub(super) use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
 
 use super::database::{Database, PendingRequest, Tx};
+use crate::store::reply::Caller;
 
 /// A request to the database.
 pub(super) trait Operation: Request {
@@ -52,11 +52,11 @@ where
 pub(super) struct QueuedOperation<O: Operation> {
     operation: O,
     answer: Option<OperationResult<O>>,
-    caller: Option<OneshotSender<OperationResult<O>>>,
+    caller: Option<Caller<O::Response>>,
 }
 
 impl<O: Operation> QueuedOperation<O> {
-    pub(super) fn new(operation: O, caller: Option<OneshotSender<OperationResult<O>>>) -> Self {
+    pub(super) fn new(operation: O, caller: Option<Caller<O::Response>>) -> Self {
         Self { operation, answer: None, caller }
     }
 }
@@ -77,8 +77,7 @@ impl<O: Operation> PendingRequest for QueuedOperation<O> {
 
     fn reply(self: Box<Self>) {
         if let (Some(caller), Some(answer)) = (self.caller, self.answer) {
-            // The caller may have stopped waiting.
-            let _ = caller.send(answer);
+            caller.send(answer);
         }
     }
 }

@@ -11,7 +11,6 @@ use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::flows::signals::{PeekSignals, PostSignal, Posted};
 use meshwork_protocol::store::{NewJob, Request, StoreError, StoreResult};
 use serde::Serialize;
-use tokio::sync::oneshot;
 use tokio_postgres::Row;
 
 use crate::store::postgres::bounds::{KEY_LOCK_WAIT, TASK_UNITS};
@@ -25,6 +24,7 @@ use crate::store::postgres::rows::{RowError, millis, uuid};
 use crate::store::postgres::session::{AccessMode, ConnectionRole, PgSession, RetryState};
 use crate::store::postgres::task::Task;
 use crate::store::postgres::worker::{RequestQueues, WorkItem};
+use crate::store::reply;
 
 #[derive(Serialize)]
 struct StartRow<'a> {
@@ -67,7 +67,7 @@ impl Task for StartAndSignal {
 /// Queues a signal.
 pub(crate) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<PostSignal>) {
     let Some(job) = asked.request.start.take() else { return queues.post(asked.into()) };
-    let (caller, posted) = oneshot::channel();
+    let (caller, posted) = reply::channel();
     let (request, deadline) = (asked.request.clone(), asked.deadline);
     queues.post(PendingRequest { request, deadline, caller: Some(caller) }.into());
     let queues = queues.clone();
@@ -89,7 +89,7 @@ async fn start(
     let row = StartRow { signal: &asked.request, job: AddedJobs::new(&jobs, false) };
     let request = StartAndSignal(to_json(&[row]).into());
     let attempt = async || {
-        let (caller, posted) = oneshot::channel();
+        let (caller, posted) = reply::channel();
         let task = PendingRequest {
             request: request.clone(),
             deadline: asked.deadline,

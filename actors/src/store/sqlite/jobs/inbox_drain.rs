@@ -6,12 +6,14 @@
 
 use std::collections::VecDeque;
 
+use futures_util::FutureExt;
 use meshwork_protocol::store::batch::CommitBatch;
 use meshwork_protocol::store::{StoreError, StoreResult};
-use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 
 use super::inbox::Admit;
 use crate::store::bounds::MAILBOX_MAX;
+use crate::store::reply;
 use crate::store::sqlite::database::{Database, PendingRequest};
 use crate::store::sqlite::operation::QueuedOperation;
 
@@ -103,12 +105,13 @@ fn admit(database: &Database) -> StoreResult<Option<i64>> {
     if database.newest_in_inbox()?.is_none() {
         return Ok(None);
     }
-    let (caller, mut reply) = oneshot::channel();
+    let (caller, reply) = reply::channel();
     let mut batch: Vec<Box<dyn PendingRequest>> =
         vec![Box::new(QueuedOperation::new(Admit, Some(caller)))];
     database.write(&mut batch);
     batch.into_iter().for_each(PendingRequest::reply);
-    reply.try_recv().unwrap_or(Err(StoreError::Stopped))
+    // An exhausted cooperative budget must not hide the reply.
+    unconstrained(reply).now_or_never().and_then(Result::ok).unwrap_or(Err(StoreError::Stopped))
 }
 
 fn refuse(mut request: Box<dyn PendingRequest>, error: StoreError) {
