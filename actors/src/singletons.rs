@@ -32,6 +32,7 @@ use crate::membership::member_table::MemberTable;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
+use crate::runtime::task::spawn;
 use crate::singletons::host::SingletonHost;
 use crate::singletons::messages::{AwaitSingletons, CallSingleton, Incoming, SingletonCaller};
 use crate::store::messages::StoreRecipient;
@@ -70,7 +71,7 @@ impl SingletonRouter {
     pub fn new(setup: Setup, hosts: Vec<(SingletonHost, ArbiterHandle)>) -> Self {
         let hosts = hosts.into_iter().map(|(host, arbiter)| {
             let (name, (queue, requests)) = (host.name.clone(), mpsc::channel(CALLS_MAX));
-            arbiter.spawn_fn(move || drop(actix_rt::spawn(host.run(requests))));
+            arbiter.spawn_fn(move || drop(spawn(host.run(requests))));
             (name, queue)
         });
         Self {

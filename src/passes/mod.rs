@@ -69,6 +69,7 @@ pub use meshwork_actors::passes::worker::registry::{
 pub use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{ActorDeath, DeathReporter, RunningActor};
+use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::runtime::traces;
 pub use meshwork_protocol::passes::layout::{Geometry, GeometryError, HeaderError};
 pub use meshwork_protocol::passes::polling::Spin;
@@ -303,7 +304,7 @@ impl PassesBuilder {
         let (wired, record, running) = wire_passes(parts, &arbiters, &deaths)?;
         let (stop, stopped) = watch::channel(None);
         let stop = Arc::new(stop);
-        actix_rt::spawn(watch_deaths(reports, stop.clone()));
+        spawn(watch_deaths(reports, stop.clone()));
         let running = Mutex::new(Some((running, deaths, arbiters)));
         let standalone = Some(Standalone { running, stop, record });
         let WiredPasses { submitter, worker, watchdog } = wired;

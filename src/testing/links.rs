@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use actix_rt::time::{Instant, sleep, sleep_until};
+use meshwork_actors::runtime::task::spawn;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, watch};
 
@@ -189,8 +190,8 @@ where
     let (inner_read, inner_write) = tokio::io::split(inner);
     let (far_read, far_write) = tokio::io::split(stream);
     let way = |is_open: fn(&Link) -> bool| StreamDirection { table: table.clone(), to, is_open };
-    actix_rt::spawn(way(|link| link.sends).carry(inner_read, far_write));
-    actix_rt::spawn(way(|link| link.receives).carry(far_read, inner_write));
+    spawn(way(|link| link.sends).carry(inner_read, far_write));
+    spawn(way(|link| link.receives).carry(far_read, inner_write));
     near
 }
 

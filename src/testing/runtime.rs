@@ -13,6 +13,7 @@ use actix_rt::time::{Instant, sleep_until};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use meshwork_actors::jobs::attempt::TEST_TIMER;
+use meshwork_actors::runtime::task::spawn;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
@@ -33,7 +34,7 @@ pub(super) async fn like_a_node<T>(mut work: LocalBoxFuture<'_, T>) -> T {
     if (&mut local).now_or_never().is_none() {
         // Move unfinished tasks to the test's own `LocalSet`. If there is none, `spawn` panics, and
         // there is no other way to detect that.
-        drop(catch_unwind(AssertUnwindSafe(|| actix_rt::spawn(local))));
+        drop(catch_unwind(AssertUnwindSafe(|| spawn(local))));
     }
     output
 }

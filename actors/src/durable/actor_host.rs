@@ -52,6 +52,7 @@ use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::task::spawn;
 use crate::transport::messages::{Dispatch, LinkLost, Parcels};
 
 #[derive(Message)]
@@ -185,7 +186,7 @@ impl Carrier for ActorHost {
         match effect {
             Effect::Store(request) => {
                 let (response, me) = (self.recipients.store.send(request), ctx.address());
-                actix_rt::spawn(async move { me.do_send(Responded(response.await)) });
+                spawn(async move { me.do_send(Responded(response.await)) });
             }
             Effect::Run(task) => self.run(task),
             Effect::Cancel(task) => {
@@ -200,7 +201,7 @@ impl Carrier for ActorHost {
                     .inspect
                     .send(InspectRecord { actor, record });
                 let courier = self.recipients.courier.clone();
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let payloads = vec![
                         HostFrame::Inspected(question, can_read.await.unwrap_or(false)).encode(),
                     ];

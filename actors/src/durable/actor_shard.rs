@@ -23,6 +23,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 
 /// The dependencies and settings of an [`ActorShard`].
@@ -87,7 +88,7 @@ impl Shared {
         self.unreported.borrow_mut().push((number, ran));
         if self.unreported.borrow().len() == 1 {
             // The spawned task runs after the other ready turns, so one message reports them all.
-            actix_rt::spawn(async move { self.host.do_send(TurnsRan(self.unreported.take())) });
+            spawn(async move { self.host.do_send(TurnsRan(self.unreported.take())) });
         }
     }
 }

@@ -72,6 +72,7 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 use crate::store::messages::Call;
 use crate::store::notices::Notices;
@@ -237,7 +238,7 @@ impl DequeOwner {
         for mut batch in batches {
             let request = batch.request(self.setup.identity.owner());
             let (insert, me) = (self.recipients.store.insert.call(request), me.clone());
-            actix_rt::spawn(async move {
+            spawn(async move {
                 let answer = insert.await;
                 me.do_send(InsertAnswered { batch, answer });
             });
@@ -317,7 +318,7 @@ impl Carrier for DequeOwner {
 /// Awaits a store request in the background, and passes its result to the state machine.
 fn answer(ctx: &FairContext<DequeOwner>, request: impl Future<Output = Input> + 'static) {
     let me = ctx.address();
-    actix_rt::spawn(async move { me.do_send(Answered(request.await)) });
+    spawn(async move { me.do_send(Answered(request.await)) });
 }
 
 impl Actor for DequeOwner {
@@ -326,7 +327,7 @@ impl Actor for DequeOwner {
     fn started(&mut self, ctx: &mut Self::Context) {
         if let Some(mut notices) = self.setup.notices.take() {
             let (me, failed) = (ctx.address(), self.recipients.failed.clone());
-            actix_rt::spawn(async move {
+            spawn(async move {
                 while let Some(notice) = notices.next().await {
                     // The store reports this whenever its connection is lost or restored.
                     if matches!(notice, Notice::Listening(_)) {

@@ -26,6 +26,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::spawn;
 use crate::store::health::StoreHealth;
 use actix::prelude::*;
 use futures_util::future::join_all;
@@ -166,7 +167,7 @@ impl LeaseKeeper {
         F: Future + 'static,
     {
         let me = ctx.address();
-        actix_rt::spawn(async move {
+        spawn(async move {
             let input = input(answer.await);
             me.do_send(LeaseInput(input));
         });
@@ -178,7 +179,7 @@ impl LeaseKeeper {
         let owner = self.owner(generation);
         let list = self.recipients.store.claims_of.call(ClaimsOf { owner });
         let (holders, me) = (self.recipients.audit.clone(), ctx.address());
-        actix_rt::spawn(async move {
+        spawn(async move {
             let Ok(holdings) = list.await else { return };
             let mut audit = Audit::new(generation, sent_at, holdings);
             for holder in holders {

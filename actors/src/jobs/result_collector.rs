@@ -54,6 +54,7 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::{Metrics, MetricsSnapshot};
 use crate::runtime::subscribers::{Publisher, Subscribers};
+use crate::runtime::task::spawn;
 use crate::store::health::log_if_gone;
 use crate::store::messages::StoreRecipient;
 
@@ -190,7 +191,7 @@ impl Carrier for ResultCollector {
                 let Some(Recipients { lookup, .. }) = &self.recipients else { return };
                 let lookup = lookup.call(Lookup { jobs: jobs.clone() });
                 let me = ctx.address();
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let answer = lookup.await;
                     // If the store has stopped, the node stops too, so no reply is needed.
                     if !matches!(answer, Err(StoreError::Stopped)) {
@@ -243,7 +244,7 @@ impl<M: Message> MessageResponse<ResultCollector, M> for WhileAwaited<M::Result>
         caller: Option<OneshotSender<M::Result>>,
     ) {
         let Some(mut caller) = caller else { return };
-        actix_rt::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 biased;
                 // Sending fails if the caller has just given up, which is harmless.

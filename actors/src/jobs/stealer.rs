@@ -19,6 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::spawn;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
@@ -150,7 +151,7 @@ impl Stealer {
                 victim: victim.clone(),
                 stealer: ctx.address().recipient(),
             };
-            actix_rt::spawn(session.run(queue));
+            spawn(session.run(queue));
             let connection = VictimConnection { generation, member: victim.clone(), commands };
             self.connections.insert(victim.id.clone(), connection);
         }
@@ -186,7 +187,7 @@ impl Carrier for Stealer {
                 let to = self.setup.endpoint.identity.owner();
                 let transfer = Transfer { from: victim.clone(), to, claims, fetch };
                 let transfer = store.transfer.call(transfer);
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let answer = transfer.await;
                     me.do_send(StealerReply::Transferred { victim, offer, answer });
                 });
@@ -194,7 +195,7 @@ impl Carrier for Stealer {
             Effect::ReadBack { victim, offer, claims: _ } => {
                 let owner = self.setup.endpoint.identity.owner();
                 let held = store.claims_of.call(ClaimsOf { owner });
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let answer = held.await;
                     me.do_send(StealerReply::ReadBack { victim, offer, answer });
                 });
@@ -225,7 +226,7 @@ impl Carrier for Stealer {
             Effect::Release { space } => release.do_send(ReleasePermits(space)),
             Effect::Acquire => {
                 let space = acquire.send(AcquirePermits);
-                actix_rt::spawn(async move {
+                spawn(async move {
                     me.do_send(StealerReply::Acquired { space: space.await.unwrap_or(0) });
                 });
             }

@@ -45,6 +45,7 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use crate::store::messages::StoreRecipient;
@@ -310,7 +311,7 @@ impl Carrier for TenantExecutor {
                 let start = Start { owner: self.owner(generation), claims };
                 let (start, me) = (self.recipients.store.start.call(start), ctx.address());
                 let previous = self.last_start.take();
-                self.last_start = Some(actix_rt::spawn(async move {
+                self.last_start = Some(spawn(async move {
                     let answer = start.await;
                     if let Some(previous) = previous {
                         let _ = previous.await;
@@ -377,7 +378,7 @@ impl Carrier for TenantExecutor {
             Effect::Finish(completions) => {
                 let (receipt, finish) = completions.into_request();
                 let (finish, me) = (self.recipients.store.finish.call(finish), ctx.address());
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let answer = finish.await;
                     me.do_send(Finished { receipt, answer });
                 });
@@ -387,7 +388,7 @@ impl Carrier for TenantExecutor {
                 let unstart =
                     self.recipients.store.unstart.call(Unstart { owner, claims, due_for });
                 let me = ctx.address();
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let answer = unstart.await;
                     if let Err(error) = &answer
                         && !log_if_gone(error)

@@ -32,6 +32,7 @@ use crate::runtime::clock::unix_ms;
 use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::task::spawn;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
 
@@ -176,7 +177,7 @@ impl InputBatcher {
         if self.pending.borrow().len() == 1 {
             let it = self.clone();
             // This task runs after the handlers' time slice.
-            actix_rt::spawn(async move { it.to.do_send(Answered(it.pending.take())) });
+            spawn(async move { it.to.do_send(Answered(it.pending.take())) });
         }
     }
 }

@@ -47,6 +47,7 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::messages::NodeNotice;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::{Publisher, Subscribers};
+use crate::runtime::task::spawn;
 
 /// The actors that `MembershipStore` sends to.
 pub struct Recipients {
@@ -170,7 +171,7 @@ impl Carrier for MembershipStore {
             Effect::Dial { id, to, request } => {
                 let dial = self.recipients.dial.send(Dial { to, request });
                 let me = ctx.address();
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let result = dial.await.unwrap_or(Err(DialError::Closed));
                     me.do_send(Dialled { id, result });
                 });

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::spawn;
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::NodeId;
@@ -163,7 +164,7 @@ impl Carrier for SwimProber {
                     .dial
                     .send(Dial { to: Target::Addr(to), request: Request::Ping });
                 let me = ctx.address();
-                actix_rt::spawn(async move {
+                spawn(async move {
                     let by = dial.await.ok().and_then(Result::ok).map(|(by, _pong)| by);
                     me.do_send(StreamPinged { id, by });
                 });

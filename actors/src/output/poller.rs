@@ -16,6 +16,7 @@ use meshwork_protocol::store::{JobRow, Lookup, StoreError, StoreResult};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::runtime::task::spawn;
 use crate::store::messages::StoreHandle;
 
 /// The result of polling one job.
@@ -55,7 +56,7 @@ impl OutputPoller {
             schedule: PollSchedule::default(),
             started: actix_rt::time::Instant::now(),
         };
-        actix_rt::spawn(task.run(commands));
+        spawn(task.run(commands));
         Self(sender)
     }
 

@@ -15,6 +15,7 @@
 //! the arbiter's other tasks. The actor stops doing so if most of its polls find no reply.
 
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::spawn;
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::oneshot;
@@ -73,7 +74,7 @@ impl PassSubmitter {
     /// quickly.
     fn poll_inline(&self) {
         if let Some(mut poller) = self.client.poll_inline() {
-            actix_rt::spawn(async move {
+            spawn(async move {
                 while poller.look() {
                     tokio::task::yield_now().await;
                 }

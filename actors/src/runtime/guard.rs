@@ -22,12 +22,16 @@ pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 /// Drops `value`. If its destructor panics, catches and logs the panic.
 pub fn drop_guarded<T>(value: T) {
     if let Err(reason) = guarded(|| drop(value)) {
-        tracing::error!(
-            reason,
-            runbook = "docs/RUNBOOK.md#panic",
-            "a destructor panicked; the panic was caught and the node continues",
-        );
+        log_destructor_panic(&reason);
     }
+}
+
+fn log_destructor_panic(reason: &str) {
+    tracing::error!(
+        reason,
+        runbook = "docs/RUNBOOK.md#panic",
+        "a destructor panicked; the panic was caught and the node continues",
+    );
 }
 
 /// Returns the message of a panic, and safely drops the payload.

@@ -12,6 +12,7 @@ pub mod overseer;
 pub mod process;
 pub mod start;
 pub mod subscribers;
+pub mod task;
 pub mod tenant_metrics;
 pub mod throttle;
 pub mod traces;

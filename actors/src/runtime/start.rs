@@ -11,9 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::runtime::fair::{Budget, FairContext, FairLife, SliceRecorder};
+use crate::runtime::task::spawn;
 use actix::dev::channel::{self, AddressReceiver};
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::runtime::guard::Guarded;
@@ -54,36 +56,52 @@ where
         F: FnOnce(&mut FairContext<A>) -> A + Send + 'static,
     {
         let Self { name, addr, receiver } = self;
-        let (stop, stopped) = oneshot::channel::<()>();
-        let (ended, done) = oneshot::channel::<()>();
-        let watch = DropReporter { deaths: deaths.clone(), name, watching: true };
-        let slice_stats = Arc::<SliceRecorder>::default();
-        let recorder = slice_stats.clone();
-        arbiter.spawn_fn(move || {
-            actix_rt::spawn(async move {
+        let build: BuildActor = Box::new(move |recorder| {
+            let mut context = FairContext::with_receiver(receiver, Budget::default());
+            let actor = make(&mut context);
+            Box::pin(FairLife::recorded(context, actor, recorder))
+        });
+        supervise(name, Box::new(addr), build, arbiter, deaths)
+    }
+}
+
+/// Builds an actor, and returns the future that runs it.
+type BuildActor = Box<dyn FnOnce(Arc<SliceRecorder>) -> LocalBoxFuture<'static, ()> + Send>;
+
+/// Runs an actor on `arbiter`, and reports its death. This is not generic, so it is compiled once.
+fn supervise(
+    name: &'static str,
+    addr: Box<dyn Send>,
+    build: BuildActor,
+    arbiter: &ArbiterHandle,
+    deaths: &DeathReporter,
+) -> RunningActor {
+    let (stop, stopped) = oneshot::channel::<()>();
+    let (ended, done) = oneshot::channel::<()>();
+    let watch = DropReporter { deaths: deaths.clone(), name, watching: true };
+    let slice_stats = Arc::<SliceRecorder>::default();
+    let recorder = slice_stats.clone();
+    arbiter.spawn_fn(move || {
+        spawn(async move {
+            let life = Guarded::new(async move {
+                build(recorder).await;
                 // Hold the address while the actor runs, because actix stops an idle actor that has
                 // no address.
-                let addr = addr;
-                let life = Guarded::new(async move {
-                    let mut context = FairContext::with_receiver(receiver, Budget::default());
-                    let actor = make(&mut context);
-                    FairLife::recorded(context, actor, recorder).await;
-                    drop(addr);
-                });
-                let end = tokio::select! {
-                    end = life => Some(end),
-                    // Dropping the sender requests a normal stop. Sending injects a failure.
-                    struck = stopped => struck.ok().map(|()| Err("injected failure".to_owned())),
-                };
-                watch.end(end.map(|end| match end {
-                    Ok(()) => "it stopped without being asked to".into(),
-                    Err(panic) => panic,
-                }));
-                drop(ended);
+                drop(addr);
             });
+            let end = tokio::select! {
+                end = life => Some(end),
+                // Dropping the sender requests a normal stop. Sending injects a failure.
+                struck = stopped => struck.ok().map(|()| Err("injected failure".to_owned())),
+            };
+            watch.end(end.map(|end| match end {
+                Ok(()) => "it stopped without being asked to".into(),
+                Err(panic) => panic,
+            }));
+            drop(ended);
         });
-        RunningActor { name, stop: Some(stop), done, slice_stats }
-    }
+    });
+    RunningActor { name, stop: Some(stop), done, slice_stats }
 }
 
 /// Reports a failure if the actor is dropped with its arbiter, even before it has started.

@@ -19,6 +19,7 @@ use meshwork_protocol::wire::stream::StreamError;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::runtime::clock::Clock;
+use crate::runtime::task::spawn;
 use crate::transport::channel::{Channel, Endpoint};
 use crate::transport::links::LinkError;
 use crate::transport::refusals::Refusals;
@@ -78,7 +79,7 @@ pub async fn listen(
         number += 1;
         let connection = InboundConnection { source: from.ip(), number };
         listener.enter(connection, ConnectionPhase::Accepted);
-        let task = actix_rt::spawn({
+        let task = spawn({
             let (listener, serve) = (listener.clone(), serve.clone());
             async move {
                 let served = async { serve(listener.admit(connection, stream).await?).await };

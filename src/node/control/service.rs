@@ -16,6 +16,7 @@ use actix_rt::time::{Instant, timeout};
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::runtime::task::spawn;
 use meshwork_protocol::time::micros;
 use tokio::sync::mpsc;
 use tokio::time::timeout_at;
@@ -202,10 +203,10 @@ impl ControlService {
     }
 
     fn watch(&self, outlet: &ResponseSender) {
-        actix_rt::spawn(send_membership_events(self.mesh.clone(), outlet.clone()));
-        actix_rt::spawn(send_job_events(self.mesh.clone(), outlet.clone()));
+        spawn(send_membership_events(self.mesh.clone(), outlet.clone()));
+        spawn(send_job_events(self.mesh.clone(), outlet.clone()));
         let (mesh, outlet) = (self.mesh.clone(), outlet.clone());
-        actix_rt::spawn(async move {
+        spawn(async move {
             let reason = mesh.stopped().await.to_string();
             respond(&outlet, ControlResponse::Stopped { reason }).await;
         });

@@ -11,6 +11,7 @@ use std::time::Duration;
 use actix_rt::time::timeout;
 use meshwork_actors::platform::files;
 use meshwork_actors::platform::local_socket::{self, Listener, ServerStream};
+use meshwork_actors::runtime::task::spawn;
 use meshwork_protocol::id::NodeId;
 use tokio::io::BufReader;
 use tokio::sync::mpsc;
@@ -171,7 +172,7 @@ pub(crate) async fn attach(mesh: &Mesh, path: &Path) {
         }
     };
     let mesh = mesh.clone();
-    actix_rt::spawn(async move {
+    spawn(async move {
         tokio::select! {
             () = serve(socket, ControlService::new(mesh.clone(), None)) => {}
             _ = mesh.stopped() => {}
@@ -204,7 +205,7 @@ pub async fn serve(mut socket: BoundSocket, service: ControlService) {
         }
         let (has_asked, service) = (Rc::new(Cell::new(false)), service.clone());
         let asks = has_asked.clone();
-        let task = actix_rt::spawn(async move {
+        let task = spawn(async move {
             if let Err(error) = serve_connection(stream, &service, &asks).await {
                 tracing::debug!(%error, "a control socket connection closed with an error");
             }

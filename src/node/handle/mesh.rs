@@ -23,6 +23,7 @@ use meshwork_actors::output::poller::OutputPoller;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::overseer::{JoinStatus, StopReason};
+use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
@@ -204,7 +205,7 @@ impl Mesh {
             stopped: stopped_sender,
             reason: started.reason,
         };
-        actix_rt::spawn(end.run());
+        spawn(end.run());
         let mut ended = stopped.clone();
         let prune = retention::prune(
             pruner,
@@ -215,7 +216,7 @@ impl Mesh {
         );
         let progress = progress::write(started.progress, wired.progress);
         let report = report::publish(started.lease_term, wired.report);
-        actix_rt::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 _ = futures_util::future::join4(prune, progress, report, record) => {}
                 // Stop these tasks with the node, because a shared store outlives it.
@@ -224,7 +225,7 @@ impl Mesh {
         });
         let shutdown = Shutdown { requested: shutdown, announced: started.announced, stopped };
         let remote_drain = RemoteDrain::new(wired.drain_requested);
-        actix_rt::spawn(remote_drain.clone().shut_down_on_request(shutdown.clone(), drain_limit));
+        spawn(remote_drain.clone().shut_down_on_request(shutdown.clone(), drain_limit));
         let enqueuer = wired.enqueuer;
         let members = wired.table.clone();
         let wake = started.notify.map(|notify| -> Box<dyn Fn() + Send + Sync> {

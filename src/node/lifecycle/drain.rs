@@ -19,6 +19,7 @@ use meshwork_actors::passes::messages::StopWorkers;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
+use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::singletons::messages::AwaitSingletons;
 use meshwork_actors::store::messages::Close;
 use meshwork_protocol::jobs::drain::{
@@ -170,7 +171,7 @@ impl StopTask {
     /// Drives a [`Drain`] to completion and returns its report.
     async fn shut_down(&mut self) -> Report {
         // Declare the stop first, so that a kill during a slow shutdown does not count as a crash.
-        actix_rt::spawn(self.declare_lease_end(LeaseEnd::Stop).map(drop));
+        spawn(self.declare_lease_end(LeaseEnd::Stop).map(drop));
         let (clock, mut drain) = (Clock, Drain::default());
         let mut steps = FuturesUnordered::new();
         let deadline = |requested: Option<Instant>| Input::Begin {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use actix_rt::time::{Instant, sleep};
 use arc_swap::ArcSwap;
 use meshwork_actors::membership::member_table::MemberTable;
+use meshwork_actors::runtime::task::spawn;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::machine::Machine;
@@ -54,7 +55,7 @@ impl SchedulerHandle {
         let program =
             NodeProgram { functions: functions.collect(), max_attempts: node.max_attempts.clone() };
         let scheduler = Scheduler::new(node.me.clone(), program, declared, fastrand::u64(..));
-        actix_rt::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 biased;
                 _ = stop => {}

@@ -20,6 +20,7 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 use super::budget::{Budget, SliceOutcome, Streak, defer};
 use super::future_set::{FutureSet, FutureWaker};
 use crate::runtime::guard::Guarded;
+use crate::runtime::task::spawn;
 
 /// A poll that takes at least this long counts as a stall of its thread. Time slicing cannot
 /// protect the other tenants from such a poll.
@@ -160,7 +161,7 @@ impl<K: TenantKey> FairExecutor<K> {
             task: None,
             has_ended: false,
         }));
-        actix_rt::spawn(ExecutorTask {
+        spawn(ExecutorTask {
             futures: FutureSet::new(true),
             queues: HashMap::new(),
             round: RoundRobin::new(options.quantum),

@@ -11,7 +11,7 @@ use actix::dev::ContextFut;
 use actix::prelude::*;
 use tokio::task::coop::unconstrained;
 
-use super::budget::{Streak, defer};
+use super::budget::{SliceOutcome, Streak, defer};
 use super::context::FairContext;
 use super::control::{ControlCommand, ControlEnd, SliceRecorder};
 use crate::runtime::guard::guarded;
@@ -41,13 +41,8 @@ type Restart<A> = fn(&mut ContextFut<A, FairContext<A>>) -> bool;
 /// Spawn it on an arbiter. [`StartFair`](super::StartFair) does this for you.
 #[doc(alias = "ContextFut")]
 pub struct FairLife<A: Actor<Context = FairContext<A>>> {
-    life: ContextFut<A, FairContext<A>>,
-    control: ControlEnd,
-    streak: Streak,
-    restarts: Option<(Restarts, Restart<A>)>,
-    /// The start of the window in which restarts are currently counted.
-    since: Instant,
-    count: u32,
+    actor: TypedActor<A>,
+    runner: SliceRunner,
 }
 
 impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
@@ -68,12 +63,14 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
         let mailbox = ctx.take_mailbox().expect("a FairContext can run only one actor");
         let streak = Streak::new(ctx.budget());
         Self {
-            life: ContextFut::new(ctx, actor, mailbox),
-            control,
-            streak,
-            restarts: None,
-            since: Instant::now(),
-            count: 0,
+            actor: TypedActor { life: ContextFut::new(ctx, actor, mailbox), restart: None },
+            runner: SliceRunner {
+                control,
+                streak,
+                restarts: None,
+                since: Instant::now(),
+                count: 0,
+            },
         }
     }
 
@@ -87,32 +84,9 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
     where
         A: Supervised,
     {
-        self.restarts = Some((restarts, ContextFut::restart));
+        self.runner.restarts = Some(restarts);
+        self.actor.restart = Some(ContextFut::restart);
         self
-    }
-
-    fn handle_commands(&mut self, cx: &mut Context<'_>) {
-        while let Some(orders) = &mut self.control.commands {
-            // Receive commands even if another future has used up this task's cooperative budget.
-            let mut next = unconstrained(poll_fn(|cx| orders.poll_recv(cx)));
-            match Pin::new(&mut next).poll(cx) {
-                Poll::Pending => break,
-                Poll::Ready(None) => self.control.commands = None,
-                Poll::Ready(Some(ControlCommand::Stop)) => self.life.ctx().stop(),
-                // The caller may have given up.
-                Poll::Ready(Some(ControlCommand::Ping(caller))) => drop(caller.send(())),
-            }
-        }
-    }
-
-    /// Tries to restart the actor after a panic. Returns `true` on success.
-    fn try_restart(&mut self) -> bool {
-        let Some((restarts, restart)) = self.restarts else { return false };
-        if self.since.elapsed() >= restarts.within {
-            (self.since, self.count) = (Instant::now(), 0);
-        }
-        self.count += 1;
-        self.count <= restarts.max && guarded(|| restart(&mut self.life)).unwrap_or(false)
     }
 }
 
@@ -120,16 +94,104 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        if this.streak.yield_if_spent(cx) {
+        let Self { actor, runner } = self.get_mut();
+        runner.poll(actor, cx)
+    }
+}
+
+/// An actor in its context.
+struct TypedActor<A: Actor<Context = FairContext<A>>> {
+    life: ContextFut<A, FairContext<A>>,
+    restart: Option<Restart<A>>,
+}
+
+/// A [`TypedActor`] of any type.
+trait AnyActor {
+    fn name(&self) -> &'static str;
+    fn stop(&mut self);
+    fn terminate(&mut self);
+    fn begin_slice(&mut self);
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+    fn end_slice(&mut self) -> (SliceOutcome, Option<Duration>);
+    fn restart(&mut self) -> bool;
+}
+
+impl<A: Actor<Context = FairContext<A>>> AnyActor for TypedActor<A> {
+    fn name(&self) -> &'static str {
+        std::any::type_name::<A>()
+    }
+
+    fn stop(&mut self) {
+        self.life.ctx().stop();
+    }
+
+    fn terminate(&mut self) {
+        self.life.ctx().terminate();
+    }
+
+    fn begin_slice(&mut self) {
+        self.life.ctx().begin_slice();
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        Pin::new(&mut self.life).poll(cx)
+    }
+
+    fn end_slice(&mut self) -> (SliceOutcome, Option<Duration>) {
+        self.life.ctx().end_slice()
+    }
+
+    fn restart(&mut self) -> bool {
+        let Some(restart) = self.restart else { return false };
+        restart(&mut self.life)
+    }
+}
+
+/// The part of a [`FairLife`] that does not depend on the actor's type, and is compiled once.
+struct SliceRunner {
+    control: ControlEnd,
+    streak: Streak,
+    restarts: Option<Restarts>,
+    /// The start of the window in which restarts are currently counted.
+    since: Instant,
+    count: u32,
+}
+
+impl SliceRunner {
+    fn handle_commands(&mut self, actor: &mut dyn AnyActor, cx: &mut Context<'_>) {
+        while let Some(orders) = &mut self.control.commands {
+            // Receive commands even if another future has used up this task's cooperative budget.
+            let mut next = unconstrained(poll_fn(|cx| orders.poll_recv(cx)));
+            match Pin::new(&mut next).poll(cx) {
+                Poll::Pending => break,
+                Poll::Ready(None) => self.control.commands = None,
+                Poll::Ready(Some(ControlCommand::Stop)) => actor.stop(),
+                // The caller may have given up.
+                Poll::Ready(Some(ControlCommand::Ping(caller))) => drop(caller.send(())),
+            }
+        }
+    }
+
+    /// Tries to restart the actor after a panic. Returns `true` on success.
+    fn try_restart(&mut self, actor: &mut dyn AnyActor) -> bool {
+        let Some(restarts) = self.restarts else { return false };
+        if self.since.elapsed() >= restarts.within {
+            (self.since, self.count) = (Instant::now(), 0);
+        }
+        self.count += 1;
+        self.count <= restarts.max && guarded(|| actor.restart()).unwrap_or(false)
+    }
+
+    fn poll(&mut self, actor: &mut dyn AnyActor, cx: &mut Context<'_>) -> Poll<()> {
+        if self.streak.yield_if_spent(cx) {
             return Poll::Pending;
         }
-        this.handle_commands(cx);
-        this.life.ctx().begin_slice();
-        let polled = guarded(|| Pin::new(&mut this.life).poll(cx));
-        let (ended, age) = this.life.ctx().end_slice();
-        this.control.stats.record(ended, age);
-        this.streak.add(ended);
+        self.handle_commands(actor, cx);
+        actor.begin_slice();
+        let polled = guarded(|| actor.poll(cx));
+        let (ended, age) = actor.end_slice();
+        self.control.stats.record(ended, age);
+        self.streak.add(ended);
         match polled {
             Ok(Poll::Ready(())) => Poll::Ready(()),
             Ok(Poll::Pending) => {
@@ -138,8 +200,8 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
                 }
                 Poll::Pending
             }
-            Err(reason) if this.try_restart() => {
-                let actor = std::any::type_name::<A>();
+            Err(reason) if self.try_restart(actor) => {
+                let actor = actor.name();
                 tracing::error!(
                     actor,
                     reason,
@@ -151,7 +213,7 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
             }
             Err(reason) => {
                 // Terminate the actor so that it is not polled again, even on drop.
-                this.life.ctx().terminate();
+                actor.terminate();
                 std::panic::resume_unwind(Box::new(reason))
             }
         }
@@ -160,6 +222,6 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
 
 impl<A: Actor<Context = FairContext<A>>> fmt::Debug for FairLife<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FairLife").field("restarts", &self.count).finish_non_exhaustive()
+        f.debug_struct("FairLife").field("restarts", &self.runner.count).finish_non_exhaustive()
     }
 }

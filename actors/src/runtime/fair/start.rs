@@ -8,6 +8,7 @@ use super::budget::Budget;
 use super::context::FairContext;
 use super::control::{ControlEnd, FairHandle};
 use super::life::{FairLife, Restarts};
+use crate::runtime::task::spawn;
 
 /// The number of messages that can be queued before senders wait, as in actix.
 const CAPACITY: usize = 16;
@@ -34,7 +35,7 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         make: impl FnOnce(&mut FairContext<Self>) -> Self,
     ) -> FairHandle<Self> {
         let (handle, parts) = ActorParts::new(budget);
-        actix_rt::spawn(parts.build(make));
+        spawn(parts.build(make));
         handle
     }
 
@@ -50,7 +51,7 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         Self: Supervised,
     {
         let (handle, parts) = ActorParts::new(Budget::default());
-        actix_rt::spawn(parts.build(|_| self).supervised(restarts));
+        spawn(parts.build(|_| self).supervised(restarts));
         handle
     }
 
@@ -62,7 +63,7 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
         make: impl FnOnce(&mut FairContext<Self>) -> Self + Send + 'static,
     ) -> FairHandle<Self> {
         let (handle, parts) = ActorParts::new(Budget::default());
-        arbiter.spawn_fn(move || drop(actix_rt::spawn(parts.build(make))));
+        arbiter.spawn_fn(move || drop(spawn(parts.build(make))));
         handle
     }
 }

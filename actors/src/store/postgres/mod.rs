@@ -118,6 +118,7 @@ use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
 use super::reply::{self, Caller};
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::spawn;
 
 /// The store in a PostgreSQL database.
 pub struct PostgresStore {
@@ -182,11 +183,10 @@ impl Actor for PostgresStore {
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         for role in RequestQueues::ROLES {
             let session = PgSession::new(self.database.clone(), role);
-            let worker = actix_rt::spawn(
-                ConnectionWorker { session, queues: self.queues.clone(), role }.serve(),
-            );
+            let worker =
+                spawn(ConnectionWorker { session, queues: self.queues.clone(), role }.serve());
             let me = ctx.address();
-            actix_rt::spawn(async move {
+            spawn(async move {
                 // A store without one of its workers would leave requests unanswered.
                 if worker.await.is_err() {
                     me.do_send(ConnectionsClosed);
@@ -250,7 +250,7 @@ impl PgOperation for ClaimDue {
         let asked =
             PendingRequest { request: ClaimAndReport(request), deadline, caller: Some(sender) };
         ClaimAndReport::enter(queues, asked);
-        actix_rt::spawn(async move {
+        spawn(async move {
             if let (Ok(answer), Some(caller)) = (claimed.await, caller) {
                 caller.send(answer.map(|claimed| claimed.jobs));
             }
@@ -274,7 +274,7 @@ impl PgOperation for FinishAndClaim {
             queues,
             PendingRequest { request: request.1, deadline, caller: Some(of_claim) },
         );
-        actix_rt::spawn(async move {
+        spawn(async move {
             if let (Ok(finished), Ok(claimed), Some(caller)) =
                 (finished.await, claimed.await, caller)
             {

@@ -25,6 +25,7 @@ use super::connect::explain;
 use super::connection::{PgConnection, PgError};
 use super::database::PgDatabase;
 use super::schema::in_schema;
+use crate::runtime::task::spawn;
 
 /// The maximum number of attempts for a transaction that the server aborts because of a conflict.
 const CONFLICTS_MAX: u32 = 8;
@@ -313,7 +314,7 @@ impl PgSession {
             if let Some(conn) = self.conn.take().filter(|_| has_timed_out) {
                 // Cancel the statement, or the server would keep running it or waiting for a
                 // standby.
-                actix_rt::spawn(async move { conn.raw.canceller.cancel().await });
+                spawn(async move { conn.raw.canceller.cancel().await });
             }
             self.warn(&error);
             self.disconnect(error.clone());

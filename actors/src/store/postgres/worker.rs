@@ -17,6 +17,7 @@ use super::posts::{Post, send_posts};
 use super::request_queue::{NextBatch, PendingRequest, QueuedRequest, RequestQueue};
 use super::session::{ConnectionRole, PgSession};
 use super::task::AnyTask;
+use crate::runtime::task::spawn;
 
 /// The number of distinct serial keys from which inserts get an exchange of their own. The extra
 /// commit then costs less than the two row updates per key that it saves.
@@ -84,7 +85,7 @@ impl RequestQueues {
 
     fn retry(&self, asked: PendingRequest<Insert>) {
         let (queues, (role, units)) = (self.clone(), route(&asked.request, true));
-        actix_rt::spawn(async move {
+        spawn(async move {
             let submit =
                 |probe| queues.of(role).push(Precedence::Write, units, WorkItem::Probe(probe));
             if let Some(asked) = queues.blocked.retry(asked, submit).await {

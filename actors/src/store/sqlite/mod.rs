@@ -50,6 +50,7 @@ use super::notices::Notices;
 use super::reply::Caller;
 use crate::platform::filesystem::{Filesystem, Medium};
 use crate::runtime::fair::FairContext;
+use crate::runtime::task::spawn;
 
 /// The schema version that this build reads and writes.
 pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
@@ -165,7 +166,7 @@ impl SqliteStore {
         if self.admission.is_due() && !std::mem::replace(&mut self.is_admission_scheduled, true) {
             // Sending from a spawned task lets waiting requests run first.
             let me = ctx.address();
-            actix_rt::spawn(async move { me.do_send(AdmitInbox) });
+            spawn(async move { me.do_send(AdmitInbox) });
         }
     }
 
@@ -212,7 +213,7 @@ fn dispatch_effect(
             // Send from a spawned task. A context that notifies itself would starve the arbiter's
             // other tasks for as long as requests arrive.
             let me = ctx.address();
-            actix_rt::spawn(async move { me.do_send(Flush) });
+            spawn(async move { me.do_send(Flush) });
         }
         Effect::Refuse(mut request, error) => {
             request.fail(error);

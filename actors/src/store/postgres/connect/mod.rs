@@ -23,6 +23,7 @@ use self::login::NewConnection;
 pub(super) use self::pool::{cancel, pool, take};
 use super::bounds::CONNECT_WAIT;
 use super::options::PostgresOptions;
+use crate::runtime::task::spawn;
 
 /// The maximum number of server notices and notifications that a connection buffers. Further ones
 /// are dropped. Notifications may fill only half of the buffer.
@@ -65,7 +66,7 @@ impl Canceller {
 pub(super) async fn connect(options: &PostgresOptions) -> Result<RawConnection, ConnectFailure> {
     let NewConnection { client, mut driver, tls, is_pooled, .. } = search::search(options).await?;
     let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
-    actix_rt::spawn(async move {
+    spawn(async move {
         while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
             match message {
                 // Keep half of the buffer free of notifications, so that there is room for the

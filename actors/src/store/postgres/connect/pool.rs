@@ -16,6 +16,7 @@ use super::errors::explain;
 use super::login::NewConnection;
 use super::search::search;
 use super::{memory, tls};
+use crate::runtime::task::spawn;
 use crate::store::postgres::bounds::CONNECT_WAIT;
 
 /// Returns a pool of at most `max` connections, which are made when they are needed. Use [`take`] to
@@ -75,7 +76,7 @@ impl Connect for PoolConnector {
                 Ok(NewConnection { client, driver, .. }) => {
                     // The driver's error can be ignored, because the client's next request reports
                     // the broken connection.
-                    Ok((client, actix_rt::spawn(async { drop(driver.await) })))
+                    Ok((client, spawn(async { drop(driver.await) })))
                 }
                 Err(failure) => Err(memory::error(failure.reason).await),
             }

@@ -13,6 +13,7 @@ use meshwork_protocol::store::{NewJob, Request, StoreError, StoreResult};
 use serde::Serialize;
 use tokio_postgres::Row;
 
+use crate::runtime::task::spawn;
 use crate::store::postgres::bounds::{KEY_LOCK_WAIT, TASK_UNITS};
 use crate::store::postgres::connection::PgConnection;
 use crate::store::postgres::exchange::{AddedJobs, to_json};
@@ -71,7 +72,7 @@ pub(crate) fn send_signal(queues: &RequestQueues, mut asked: PendingRequest<Post
     let (request, deadline) = (asked.request.clone(), asked.deadline);
     queues.post(PendingRequest { request, deadline, caller: Some(caller) }.into());
     let queues = queues.clone();
-    actix_rt::spawn(async move {
+    spawn(async move {
         let answer = match posted.await.unwrap_or(Err(StoreError::Stopped)) {
             Ok(Posted::Unknown) => start(&queues, &asked, job).await,
             answer => answer,
