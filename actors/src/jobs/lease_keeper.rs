@@ -26,10 +26,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::runtime::fair::FairContext;
-use crate::runtime::task::spawn;
+use crate::runtime::task::{join_few, spawn};
 use crate::store::health::StoreHealth;
 use actix::prelude::*;
-use futures_util::future::join_all;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::JobSource;
@@ -300,7 +299,7 @@ impl Carrier for LeaseKeeper {
             Effect::ClearDeque => clear.do_send(ClearDeque),
             Effect::ForgetSteals => forget.do_send(ForgetSteals),
             Effect::CancelHandlers => {
-                let cancelled = join_all(cancel.iter().map(|it| it.send(CancelAll)));
+                let cancelled = join_few(&mut cancel.iter().map(|it| it.send(CancelAll)));
                 Self::forward_reply(ctx, cancelled, |_| Input::HandlersCancelled);
             }
             Effect::Register { at_least, over } => {

@@ -54,7 +54,9 @@ fn with_field(error: serde_json::Error, text: &[u8]) -> JsonError {
     };
     let is_cause = |(name, value): &(&String, &&RawValue)| {
         let alone = format!("{{{name:?}:{value}}}");
-        let Err(error) = serde_json::from_str::<Fields<'_>>(&alone) else { return false };
+        let Err(error) = serde_json::from_slice::<Fields<'_>>(alone.as_bytes()) else {
+            return false;
+        };
         let error = error.to_string();
         let what = error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what);
         what.starts_with("invalid ") && message.starts_with(what)

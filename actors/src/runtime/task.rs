@@ -1,7 +1,10 @@
-//! Spawns tasks on the current arbiter.
+//! Spawns tasks on the current arbiter, and joins futures, with little generic code.
+
+use std::future::poll_fn;
+use std::task::Poll;
 
 use actix_rt::task::JoinHandle;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, maybe_done};
 
 /// Spawns `future` on the current arbiter.
 ///
@@ -20,4 +23,27 @@ pub fn spawn(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
 #[track_caller]
 fn spawn_boxed(future: LocalBoxFuture<'static, ()>) -> JoinHandle<()> {
     actix_rt::spawn(future)
+}
+
+/// Waits for all `futures`, and returns their outputs in order.
+///
+/// Each wake-up polls every unfinished future, as `join_all` does for up to 30. Unlike that
+/// function, this one compiles no task queue for larger numbers.
+pub fn join_few<F: Future>(
+    futures: &mut dyn Iterator<Item = F>,
+) -> impl Future<Output = Vec<F::Output>> + use<F> {
+    let mut all = Vec::new();
+    for future in futures {
+        all.push(Box::pin(maybe_done(future)));
+    }
+    poll_fn(move |cx| {
+        let mut are_done = true;
+        for future in &mut all {
+            are_done &= future.as_mut().poll(cx).is_ready();
+        }
+        if !are_done {
+            return Poll::Pending;
+        }
+        Poll::Ready(all.iter_mut().filter_map(|future| future.as_mut().take_output()).collect())
+    })
 }

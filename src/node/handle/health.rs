@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use actix_rt::ArbiterHandle;
 use actix_rt::time::timeout;
-use futures_util::future::join_all;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::overseer::JoinStatus;
+use meshwork_actors::runtime::task::join_few;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::LeaseOf;
 use meshwork_protocol::store::nodes::reports::CheckWrites;
@@ -55,7 +55,8 @@ pub(super) async fn liveness(
     arbiters: &[(String, ArbiterHandle)],
     shutdown: &Shutdown,
 ) -> HealthReport {
-    let answers = join_all(arbiters.iter().map(|(_, arbiter)| answers(arbiter))).await;
+    let answers = join_few(&mut arbiters.iter().map(|(_, arbiter)| answers(arbiter)));
+    let answers = answers.await;
     let silent = arbiters.iter().zip(&answers).filter(|(_, answers)| !**answers);
     let silent: Vec<&str> = silent.map(|((name, _), _)| name.as_str()).collect();
     let (ok, reason) = if shutdown.has_stopped() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{MailboxError, Message, Recipient};
-use futures_util::future::{LocalBoxFuture, join_all, try_join};
+use futures_util::future::{LocalBoxFuture, try_join};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use meshwork_actors::jobs::messages::{AwaitIdle, CancelAll, CloseDeque, CloseStealer};
@@ -19,7 +19,7 @@ use meshwork_actors::passes::messages::StopWorkers;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{DeathReporter, RunningActor};
-use meshwork_actors::runtime::task::spawn;
+use meshwork_actors::runtime::task::{join_few, spawn};
 use meshwork_actors::singletons::messages::AwaitSingletons;
 use meshwork_actors::store::messages::Close;
 use meshwork_protocol::jobs::drain::{
@@ -285,7 +285,8 @@ fn ask_all<M: Message<Result = ()> + Send + 'static>(
     recipients: &[Recipient<M>],
     message: fn() -> M,
 ) -> impl Future<Output = Result<(), MailboxError>> + use<M> {
-    join_all(recipients.iter().map(|it| it.send(message()))).map(|all| all.into_iter().collect())
+    join_few(&mut recipients.iter().map(|it| it.send(message())))
+        .map(|all| all.into_iter().collect())
 }
 
 /// Converts a reply into an input for the drain. An error becomes `Input::Failed`.

@@ -49,7 +49,6 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use actix_rt::time::Instant;
-use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::actors::turns::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::batch::Precedence;
@@ -118,7 +117,7 @@ use super::messages::{AnyCall, Close, Serve};
 use super::notices::Notices;
 use super::reply::{self, Caller};
 use crate::runtime::fair::FairContext;
-use crate::runtime::task::spawn;
+use crate::runtime::task::{join_few, spawn};
 
 /// The store in a PostgreSQL database.
 pub struct PostgresStore {
@@ -377,7 +376,7 @@ impl Handler<Close> for PostgresStore {
         });
         let me = ctx.address();
         Box::pin(async move {
-            join_all(closed).await;
+            join_few(&mut closed.into_iter()).await;
             me.do_send(ConnectionsClosed);
         })
     }

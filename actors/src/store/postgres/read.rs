@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
-use meshwork_protocol::store::{Request, StoreResult};
+use futures_util::future::LocalBoxFuture;
+use meshwork_protocol::store::{Request, StoreError, StoreResult};
 use tokio_postgres::Row;
 
 use super::connection::PgConnection;
 use super::query::Query;
+use super::request_queue::PendingRequest;
 use super::rows::RowError;
 use super::session::{AccessMode, PgSession, RetryState};
 use super::task::Task;
@@ -22,9 +24,49 @@ pub(super) trait Read: Request {
 impl<R: Read> Task for R {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<R::Response> {
         let rows = read(session, deadline, &self.query()).await?;
-        let unreadable = |error| format!("a row cannot be read: {error}");
-        self.response(&rows).map_err(|error| session.database.failed(unreadable(error)))
+        self.response(&rows).map_err(|error| unreadable(session, &error))
     }
+
+    fn serve(asked: Box<PendingRequest<Self>>, session: &mut PgSession) -> LocalBoxFuture<'_, ()> {
+        serve(asked.deadline, asked, session)
+    }
+}
+
+/// A [`Read`] of any type, with its caller. All reads share one future through this trait.
+trait AnyRead {
+    fn query(&self) -> Query<'_>;
+
+    fn reply(self: Box<Self>, rows: Result<&[Row], &StoreError>, session: &PgSession);
+}
+
+impl<R: Read> AnyRead for PendingRequest<R> {
+    fn query(&self) -> Query<'_> {
+        self.request.query()
+    }
+
+    fn reply(self: Box<Self>, rows: Result<&[Row], &StoreError>, session: &PgSession) {
+        let answer = match rows {
+            Ok(rows) => self.request.response(rows).map_err(|error| unreadable(session, &error)),
+            Err(error) => Err(error.clone()),
+        };
+        self.answer(answer);
+    }
+}
+
+#[inline(never)]
+fn serve(
+    deadline: Instant,
+    asked: Box<dyn AnyRead>,
+    session: &mut PgSession,
+) -> LocalBoxFuture<'_, ()> {
+    Box::pin(async move {
+        let rows = read(session, deadline, &asked.query()).await;
+        asked.reply(rows.as_deref(), session);
+    })
+}
+
+fn unreadable(session: &PgSession, error: &RowError) -> StoreError {
+    session.database.failed(format!("a row cannot be read: {error}"))
 }
 
 async fn read(

@@ -5,6 +5,7 @@
 //! The retry commits too, so its success also proves that the first commit is durable and has
 //! reached the synchronous standbys.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -13,6 +14,8 @@ use std::io;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, sleep_until};
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::store::{StoreError, StoreResult};
@@ -90,6 +93,42 @@ impl RetryState {
     }
 }
 
+/// The statements of a request, which the retry loop may run several times.
+trait Attempt {
+    fn run<'a>(
+        &'a self,
+        conn: &'a PgConnection,
+        is_repeat: bool,
+    ) -> LocalBoxFuture<'a, Result<(), PgError>>;
+}
+
+/// An [`Attempt`] that keeps the value of the latest successful call of `work`.
+struct TypedAttempt<F, T> {
+    work: F,
+    value: Cell<Option<T>>,
+}
+
+impl<F, T> TypedAttempt<F, T> {
+    /// Returns the value, unless the `result` of the retry loop is an error.
+    fn finish(&self, result: StoreResult<()>) -> StoreResult<T> {
+        result?;
+        Ok(self.value.take().expect("a successful attempt has stored its value"))
+    }
+}
+
+impl<F: AsyncFn(&PgConnection, bool) -> Result<T, PgError>, T> Attempt for TypedAttempt<F, T> {
+    fn run<'a>(
+        &'a self,
+        conn: &'a PgConnection,
+        is_repeat: bool,
+    ) -> LocalBoxFuture<'a, Result<(), PgError>> {
+        Box::pin(async move {
+            self.value.set(Some((self.work)(conn, is_repeat).await?));
+            Ok(())
+        })
+    }
+}
+
 pub(super) struct PgSession {
     pub(super) database: PgDatabase,
     role: ConnectionRole,
@@ -135,16 +174,9 @@ impl PgSession {
         tries: &mut RetryState,
         work: impl AsyncFn(&PgConnection, bool) -> Result<T, PgError>,
     ) -> StoreResult<T> {
-        loop {
-            let conn = self.ready(tries).await?;
-            let failure = match timeout_at(tries.deadline, work(conn, tries.is_in_doubt)).await {
-                Ok(Ok(value)) if self.confirm() => return Ok(value),
-                Ok(Ok(_)) => PgError::Unreplicated,
-                Ok(Err(failure)) => failure,
-                Err(_) => PgError::Timeout,
-            };
-            self.recover(failure, tries).await?;
-        }
+        let attempt = TypedAttempt { work, value: Cell::new(None) };
+        let result = self.retry(tries, &attempt, false).await;
+        attempt.finish(result)
     }
 
     /// Runs `work` in an explicit transaction, and commits it unless `work` has done so.
@@ -154,15 +186,41 @@ impl PgSession {
         deadline: Instant,
         work: impl AsyncFn(&PgConnection) -> Result<T, PgError>,
     ) -> StoreResult<T> {
-        let transaction = async |conn: &PgConnection, is_repeat| {
-            conn.begin(is_repeat);
-            let value = work(conn).await?;
-            if !conn.has_sent_commit.get() {
-                conn.commit(&[]).await?;
-            }
-            Ok(value)
-        };
-        self.run(&mut RetryState::new(access, deadline), transaction).await
+        let work = async |conn: &PgConnection, _: bool| work(conn).await;
+        let attempt = TypedAttempt { work, value: Cell::new(None) };
+        let result = self.retry(&mut RetryState::new(access, deadline), &attempt, true).await;
+        attempt.finish(result)
+    }
+
+    /// The retry loop of every request. It is not generic, so it is compiled once.
+    async fn retry(
+        &mut self,
+        tries: &mut RetryState,
+        attempt: &dyn Attempt,
+        is_transaction: bool,
+    ) -> StoreResult<()> {
+        loop {
+            let conn = self.ready(tries).await?;
+            let is_repeat = tries.is_in_doubt;
+            let work = async move {
+                if is_transaction {
+                    conn.begin(is_repeat);
+                }
+                attempt.run(conn, is_repeat).await?;
+                if is_transaction && !conn.has_sent_commit.get() {
+                    conn.commit(&[]).await?;
+                }
+                Ok::<_, PgError>(())
+            };
+            let failure = match timeout_at(tries.deadline, work).await {
+                Ok(Ok(())) if self.confirm() => return Ok(()),
+                Ok(Ok(())) => PgError::Unreplicated,
+                Ok(Err(failure)) => failure,
+                Err(_) => PgError::Timeout,
+            };
+            // Rare paths are boxed, which keeps them out of the future of every request.
+            self.recover(failure, tries).boxed_local().await?;
+        }
     }
 
     /// Forwards notifications while there is no request, and keeps a node's connections open.
@@ -223,7 +281,7 @@ impl PgSession {
                 // cannot have committed.
                 conn.has_sent_commit.set(false);
             }
-            self.recover(failure, tries).await?;
+            self.recover(failure, tries).boxed_local().await?;
         }
         self.conn.as_ref().ok_or(StoreError::Stopped)
     }
@@ -236,13 +294,13 @@ impl PgSession {
         conn.drain();
         conn.has_sent_commit.set(false);
         if access != AccessMode::Read && !conn.is_resumed {
-            conn.resume().await?;
+            conn.resume().boxed_local().await?;
         }
         Ok(())
     }
 
     async fn connect(&mut self) -> Result<(), PgError> {
-        let conn = PgConnection::open(&self.database).await?;
+        let conn = PgConnection::open(&self.database).boxed_local().await?;
         let listens =
             self.role == ConnectionRole::Leases && self.database.state().listener.is_some();
         let is_direct = !conn.raw.is_pooled;

@@ -19,9 +19,11 @@ pub(super) trait Task: Request + Sized {
     async fn run(&self, session: &mut PgSession, deadline: Instant) -> StoreResult<Self::Response>;
 
     /// Executes and answers the request.
-    async fn serve(asked: PendingRequest<Self>, session: &mut PgSession) {
-        let answer = asked.request.run(session, asked.deadline).await;
-        asked.answer(answer);
+    fn serve(asked: Box<PendingRequest<Self>>, session: &mut PgSession) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            let answer = asked.request.run(session, asked.deadline).await;
+            asked.answer(answer);
+        })
     }
 }
 
@@ -34,7 +36,7 @@ pub(super) trait AnyTask: Send {
 
 impl<T: Task> AnyTask for PendingRequest<T> {
     fn serve(self: Box<Self>, session: &mut PgSession) -> LocalBoxFuture<'_, ()> {
-        Box::pin(T::serve(*self, session))
+        T::serve(self, session)
     }
 
     fn fail(self: Box<Self>, error: StoreError) {

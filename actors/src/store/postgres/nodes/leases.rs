@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::{
     FencingToken, Generation, HandlerName, NodeId, Owner, QueueName, StoreId,
@@ -173,13 +174,15 @@ impl Task for Renew {
         renew(session, deadline, &self.owner).await.map(|(renewal, _)| renewal)
     }
 
-    async fn serve(asked: PendingRequest<Self>, session: &mut PgSession) {
-        let renewed = renew(session, asked.deadline, &asked.request.owner).await;
-        let is_untidy = matches!(renewed, Ok((_, true)));
-        asked.answer(renewed.map(|(renewal, _)| renewal));
-        if is_untidy {
-            tidy(session).await;
-        }
+    fn serve(asked: Box<PendingRequest<Self>>, session: &mut PgSession) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            let renewed = renew(session, asked.deadline, &asked.request.owner).await;
+            let is_untidy = matches!(renewed, Ok((_, true)));
+            asked.answer(renewed.map(|(renewal, _)| renewal));
+            if is_untidy {
+                tidy(session).await;
+            }
+        })
     }
 }
 
