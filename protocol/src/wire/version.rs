@@ -3,7 +3,7 @@
 //! Every node writes its own version, and states it in each datagram and handshake. It accepts its
 //! own version and the two adjacent ones. This needs no negotiation, because the only change that a
 //! new version is allowed to make to a message is to append fields. A reader ignores the bytes that
-//! a newer writer has appended. The README in this folder explains how to change a message.
+//! a newer writer has appended. `docs/internals/wire.md` explains how to change a message.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Opens and closes the turns of durable actors, each batch in one round trip. See `ACTORS.md`.
+//! Opens and closes the turns of durable actors, each batch in one round trip.
+//! `docs/internals/actors.md` explains the design.
 
 mod close;
 mod open;

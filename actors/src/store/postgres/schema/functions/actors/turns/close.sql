@@ -1,4 +1,5 @@
--- Commits the turns of actors. `protocol/src/store/actors/turns/requests.rs` has the rules, and `ACTORS.md` explains the locks.
+-- Commits the turns of actors. `protocol/src/store/actors/turns/requests.rs` has the rules, and
+-- `docs/internals/actors.md` explains the locks.
 --
 -- A turn's *verdict* is 'done' unless a check makes it 'repeated', 'declined', 'conflict', 'interrupted' or the id of a
 -- full receiver. The write of the state is the last check, so a refused turn has changed nothing.
