@@ -65,6 +65,7 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
+    use meshwork_protocol::encoding::{MailKind, TimerOrigin};
     use meshwork_protocol::job::JobState;
 
     /// Splits source code into words, parameters, operators and punctuation, without comments.
@@ -144,6 +145,17 @@ mod tests {
         for named in ["state = ?1", "state(row, 1)", "state = iif(x = 0, DEAD, ?2), 1"] {
             assert_eq!(bare_state(named), None);
         }
+    }
+
+    #[test]
+    fn predicates_use_the_same_encodings_as_rust() {
+        let glob = |kind: MailKind| format!("x GLOB '{}'", kind.encode("*"));
+        assert_eq!(sql!({ IS_HALTED("state", "due_ms", "?1") }), "state = 5 AND due_ms > ?1");
+        assert_eq!(sql!({ IS_TIMER("x") }), format!("x = '{}'", TimerOrigin::Timer.node()));
+        assert_eq!(sql!({ IS_SIGNAL("x") }), glob(MailKind::Signal));
+        assert_eq!(sql!({ IS_CHILD("x") }), glob(MailKind::Child));
+        assert_eq!(sql!({ IS_COMPENSATION("x") }), glob(MailKind::Compensation));
+        assert_eq!(sql!({ IS_ADOPTED("x") }), format!("x GLOB '{}*'", MailKind::Adopted.word()));
     }
 
     #[test]

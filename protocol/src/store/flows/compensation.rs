@@ -2,7 +2,7 @@
 //!
 //! A flow that [unwinds](CloseAction::Unwind) cancels all its attached descendants,
 //! including those below a finished child. Deleting a child loses none of them, because its own
-//! children move [to its parent](super::mailbox::MailSource::ADOPTED). If the flow has compensations,
+//! children move [to its parent](super::mailbox::MailSource::adopted). If the flow has compensations,
 //! each descendant that has not succeeded is marked as *undone* in its own row, and can never be
 //! retried.
 //!

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::mailbox::MailRecord;
+use crate::encoding::MailKind;
 use crate::id::JobId;
 use crate::job::{JobState, Prerequisite};
 use crate::store::jobs::insert::NewJob;
@@ -114,9 +115,9 @@ impl DescendantSearch {
             }
         };
         let below = mail.iter().filter_map(|entry| {
-            let relation = match entry.source.0.split_once(' ')?.0 {
-                "children" => Relation::Child,
-                "undo" if !entry.pending => Relation::Compensation,
+            let relation = match entry.source.kind()? {
+                MailKind::Child => Relation::Child,
+                MailKind::Compensation if !entry.pending => Relation::Compensation,
                 _ => return None,
             };
             Some((entry.id.parse::<JobId>().ok()?, relation))

@@ -70,3 +70,32 @@ pub(super) fn expand(call: &str) -> Option<String> {
         _ => return None,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use meshwork_protocol::encoding::{MailKind, TimerOrigin};
+
+    use super::expand;
+
+    #[test]
+    fn predicates_use_the_same_encodings_as_rust() {
+        for (call, sql) in [
+            ("IS_HALTED(s, f(x) + $1)", "s.state = 5 AND s.due_ms > f(x) + $1".to_owned()),
+            ("IS_TIMER(x)", format!("x = '{}'", TimerOrigin::Timer.node())),
+            ("IS_FIRED(x)", format!("x = '{}'", TimerOrigin::Fired.node())),
+            ("IS_SIGNAL(x)", format!("x LIKE '{}'", MailKind::Signal.encode("%"))),
+            ("IS_CHILD(x)", format!("x LIKE '{}'", MailKind::Child.encode("%"))),
+            ("IS_COMPENSATION(x)", format!("x LIKE '{}'", MailKind::Compensation.encode("%"))),
+            ("IS_ADOPTED(x)", format!("x LIKE '{}%'", MailKind::Adopted.word())),
+        ] {
+            assert_eq!(expand(call), Some(sql));
+        }
+    }
+
+    #[test]
+    fn malformed_calls_and_array_literals_are_not_expanded() {
+        for text in ["", "IS_SIGNAL", "IS_SIGNAL(a, b)", "IS_SIGNAL(a", "stamp, starts"] {
+            assert_eq!(expand(text), None);
+        }
+    }
+}

@@ -29,12 +29,12 @@ const CANCEL: &str = sql!("
 const IS_BUSY: &str = sql!("
     SELECT 1 FROM job_states WHERE seq = ?1 AND state = " RUNNING " UNION ALL
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
-    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL");
+    SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes WHERE job = ?1 AND " {IS_COMPENSATION("source")} " AND ready_ms IS NULL");
 const IS_UNWINDING: &str = sql!("
     SELECT 1 FROM meshwork_undo_waits WHERE flow = ?2 UNION ALL
     SELECT 1 FROM job_states s CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = s.seq
     WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL AND s.state <> " SUCCEEDED "
-        AND m.source GLOB 'undo *' AND m.ready_ms IS NULL");
+        AND " {IS_COMPENSATION("m.source")} " AND m.ready_ms IS NULL");
 const AWAIT_DESCENDANT: &str =
     "INSERT OR IGNORE INTO meshwork_undo_waits (flow, nth, job) VALUES (?1, 0, ?2)";
 const BLOCK: &str = sql!("
@@ -56,12 +56,12 @@ const ADD_UNDOER: &str = "
 const REMOVE_UNDOER: &str = "DELETE FROM meshwork_undoers WHERE seq = ?1";
 const OF_SOURCE: &str = "SELECT seq, payload FROM meshwork_mail WHERE job = ?1 AND source = ?2";
 const DROP_COMPENSATIONS: &str =
-    "DELETE FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *'";
+    sql!("DELETE FROM meshwork_mail WHERE job = ?1 AND " {IS_COMPENSATION("source")});
 /// Marks the pending compensations of flow `?1` as enqueued, and returns them. Each payload is a
 /// JSON array of the compensation's origin, its affinity and the text of its JSON form.
-const TAKE_COMPENSATIONS: &str = "
+const TAKE_COMPENSATIONS: &str = sql!("
     UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET ready_ms = ?2
-    WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
+    WHERE job = ?1 AND " {IS_COMPENSATION("source")} " AND ready_ms IS NULL RETURNING seq, payload");
 const NOTE_DEAD_COMPENSATION: &str = "
     INSERT OR IGNORE INTO meshwork_dead_undos (seq) SELECT ?1 FROM meshwork_undo_waits WHERE job = ?2 AND nth > 0";
 

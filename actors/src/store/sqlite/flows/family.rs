@@ -35,10 +35,10 @@ const FAMILY_FLAGS: &str = "
             AND EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs j WHERE j.seq = s.seq))
     FROM json_each(?1) e CROSS JOIN job_states s ON s.seq = e.value";
 /// Selects a finished job, with a flag that is set if it was cancelled or has compensations.
-pub(crate) const FINISHED: &str = "
+pub(crate) const FINISHED: &str = sql!("
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress,
-        s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND source GLOB 'undo *')
-    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL";
+        s.cancelled OR EXISTS (SELECT 1 FROM meshwork_mail WHERE job = ?1 AND " {IS_COMPENSATION("source")} ")
+    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL");
 pub(crate) const REPORT: &str = "
     UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job, source";
 const REOPEN: &str =
@@ -48,12 +48,12 @@ const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT
 /// entry in the parent's mailbox is kept while a wait can refer to it, or while its compensations
 /// are unfinished.
 const HAND_OVER: [&str; 3] = [
-    "UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
-        source = iif(own.source GLOB 'children *', 'adopted' || substr(own.source, instr(own.source, ' ')), own.source)
+    sql!("UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
+        source = iif(" {IS_CHILD("own.source")} ", " {ADOPTED_SOURCE("own.source")} ", own.source)
     FROM (SELECT job, source FROM meshwork_mail WHERE child = ?1 AND is_attached) own WHERE m.job = ?1 AND m.is_attached
-        AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(m.id, '-', ''))))",
-    "DELETE FROM meshwork_mail WHERE child = ?1 AND source GLOB 'adopted*'
-        AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(id, '-', '')))",
+        AND (m.child IS NOT NULL OR EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(m.id, '-', ''))))"),
+    sql!("DELETE FROM meshwork_mail WHERE child = ?1 AND " {IS_ADOPTED("source")} "
+        AND NOT EXISTS (SELECT 1 FROM meshwork_undo_waits WHERE hex(flow) = upper(replace(id, '-', '')))"),
     "UPDATE meshwork_mail SET child = NULL WHERE child = ?1",
 ];
 
@@ -174,9 +174,9 @@ const JOB: &str = sql!("
         EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.child = s.seq AND m.is_attached),
         s.state = " CANCELLED " OR s.cancelled AND s.state IN (" RUNNING ", " DEAD "), s.undone IS 1 AND s.state = " RUNNING "
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1");
-const UNDO_KEYS: &str = "
+const UNDO_KEYS: &str = sql!("
     SELECT payload ->> 2 ->> 'serial' FROM meshwork_mail INDEXED BY meshwork_mailboxes
-    WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL ORDER BY seq";
+    WHERE job = ?1 AND " {IS_COMPENSATION("source")} " AND ready_ms IS NULL ORDER BY seq");
 
 impl Operation for ReadAncestry {
     const PRECEDENCE: Precedence = Precedence::Read;

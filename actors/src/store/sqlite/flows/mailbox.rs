@@ -42,11 +42,11 @@ const ROUSE: &str = "
     UPDATE meshwork_steps INDEXED BY meshwork_quiet_waits SET is_quiet = NULL, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
     WHERE job = ?1 AND is_quiet AND instr(char(10) || awaits || char(10), char(10) || ?2 || char(10))";
 const WAKE: &str = "UPDATE job_states SET due_ms = ?2 WHERE seq = ?1";
-const LIST: &str = "
-    SELECT m.source, m.id, m.at_ms, m.ready_ms IS NULL OR m.source GLOB 'signal *' AND NOT m.is_read,
-        m.source GLOB 'signal *' AND NOT m.is_read AND s.finished_ms IS NOT NULL
+const LIST: &str = sql!("
+    SELECT m.source, m.id, m.at_ms, m.ready_ms IS NULL OR " {IS_SIGNAL("m.source")} " AND NOT m.is_read,
+        " {IS_SIGNAL("m.source")} " AND NOT m.is_read AND s.finished_ms IS NOT NULL
     FROM job_states s CROSS JOIN meshwork_mail m ON m.job = s.seq
-    WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND m.source NOT GLOB 'adopted*' ORDER BY 4 DESC, m.seq LIMIT ?2";
+    WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND " {NOT_ADOPTED("m.source")} " ORDER BY 4 DESC, m.seq LIMIT ?2");
 
 /// Returns the mailbox source that answers a wait of `job`, if any of the wait's `sources` is
 /// ready.

@@ -24,7 +24,7 @@ const FLOW: &str = sql!("
     SELECT seq, state, token, priority, replaced_by, coalesce(run, 1), coalesce(fresh_run, 1), coalesce(version, 0),
         cancelled AND state = " RUNNING ", EXISTS (
             SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes
-            WHERE job = s.seq AND source GLOB 'undo *' AND ready_ms IS NULL
+            WHERE job = s.seq AND " {IS_COMPENSATION("source")} " AND ready_ms IS NULL
         ), has_output IS NOT NULL
     FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 /// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
@@ -40,7 +40,7 @@ const START_AFRESH: [&str; 5] = [
     NEXT_RUN,
     "UPDATE job_states SET fresh_run = run, version = NULL, has_steps = 1 WHERE seq = ?1",
     "DELETE FROM meshwork_steps WHERE job = ?1",
-    "DELETE FROM meshwork_mail WHERE job = ?1 AND source NOT GLOB 'signal *'",
+    sql!("DELETE FROM meshwork_mail WHERE job = ?1 AND " {NOT_SIGNAL("source")}),
     "UPDATE meshwork_mail SET kept_by = NULL, payload = NULL WHERE job = ?1 AND kept_by IS NOT NULL",
 ];
 const FORGET_SIGNALS: &str = "
@@ -49,10 +49,10 @@ const FORGET_SIGNALS: &str = "
         WHERE job = ?1 AND is_read ORDER BY seq DESC LIMIT -1 OFFSET ?2
     )";
 const STEP: &str = "SELECT seq FROM meshwork_steps WHERE job = ?1 AND name = ?2";
-const LATER_CHILDREN: &str = "
+const LATER_CHILDREN: &str = sql!("
     SELECT m.child, m.id FROM meshwork_steps w CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes
-    ON m.job = w.job AND m.source IN ('children ' || w.name, 'adopted ' || w.name)
-    WHERE w.job = ?1 AND w.seq + 0 >= ?2 AND m.is_attached";
+    ON m.job = w.job AND m.source IN (" CHILD_PREFIX " || w.name, " ADOPTED_PREFIX " || w.name)
+    WHERE w.job = ?1 AND w.seq + 0 >= ?2 AND m.is_attached");
 const DISCARD: &str = "
     DELETE FROM meshwork_steps WHERE job = ?1 AND seq + 0 >= ?2 RETURNING name, received, iif(received, result, NULL)";
 const RESTORE: &str = "UPDATE meshwork_mail SET is_read = 0, payload = ?2 WHERE seq = ?1";
@@ -61,8 +61,8 @@ const RESTORE_KEPT: &str = "
     WHERE job = ?1 AND kept_by IN (SELECT w.name FROM meshwork_steps w WHERE w.job = ?1 AND w.seq + 0 >= ?2)";
 const DROP_DETACHED: &str =
     "DELETE FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND NOT is_attached";
-const ADOPT: &str = "
-    UPDATE meshwork_mail SET source = 'adopted', payload = NULL WHERE job = ?1 AND source IN (?2, ?3) RETURNING child, id";
+const ADOPT: &str = sql!("
+    UPDATE meshwork_mail SET source = " DISCARDED_SOURCE ", payload = NULL WHERE job = ?1 AND source IN (?2, ?3) RETURNING child, id");
 
 /// The row of a flow.
 pub(super) struct FlowColumns {

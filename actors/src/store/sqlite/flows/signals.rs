@@ -22,12 +22,12 @@ pub(crate) const SENT: &str = "
 const IS_EXPIRED: &str = sql!("
     SELECT 1 FROM job_states
     WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ") AND expires_ms <= iif(expires_by = 0, ?2, ?3)");
-pub(crate) const IS_READ: &str = "
+pub(crate) const IS_READ: &str = sql!("
     SELECT is_read FROM meshwork_mail INDEXED BY meshwork_signal_ids
-    WHERE job = ?1 AND id = ?3 AND +source = ?2 AND source GLOB 'signal *'";
-pub(crate) const COUNT_UNREAD: &str = "
+    WHERE job = ?1 AND id = ?3 AND +source = ?2 AND " {IS_SIGNAL("source")});
+pub(crate) const COUNT_UNREAD: &str = sql!("
     SELECT count(*) FROM meshwork_mail INDEXED BY meshwork_unread_signals
-    WHERE job = ?1 AND source GLOB 'signal *' AND is_read = 0";
+    WHERE job = ?1 AND " {IS_SIGNAL("source")} " AND is_read = 0");
 const POST: &str = "
     INSERT INTO meshwork_mail (job, source, id, at_ms, ready_ms, payload, address) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 const MARK: &str = "UPDATE job_states SET has_steps = 1 WHERE seq = ?1 AND NOT has_steps";
