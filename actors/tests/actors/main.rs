@@ -8,6 +8,7 @@ mod pass_snapshot;
 mod passes;
 mod store_app_tables;
 mod store_flows;
+mod store_handle;
 mod store_inbox;
 mod store_schema;
 mod store_shared_file;
