@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actix_rt::System;
 use actix_rt::time::timeout;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshwork_actors::output::poller::OutputPoller;
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
@@ -80,7 +81,7 @@ impl ClientConnection {
             }
         };
         let thread = std::thread::Builder::new().name("meshwork-client".into());
-        thread.spawn(|| System::new().block_on(serve())).map_err(|error| {
+        thread.spawn(|| System::new().block_on(serve().boxed_local())).map_err(|error| {
             StoreError::Failed(format!("failed to start the client's thread: {error}"))
         })?;
         let (store, live, poller) = handle.await.unwrap_or(Err(StoreError::Stopped))?;

@@ -14,6 +14,7 @@ use futures_util::future::{LocalBoxFuture, maybe_done};
 /// # Panics
 ///
 /// Panics if called outside an arbiter.
+#[inline]
 #[track_caller]
 pub fn spawn(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
     spawn_boxed(Box::pin(future))

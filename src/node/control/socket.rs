@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use futures_util::FutureExt;
 use meshwork_actors::platform::files;
 use meshwork_actors::platform::local_socket::{self, Listener, ServerStream};
 use meshwork_actors::runtime::task::spawn;
@@ -250,7 +251,7 @@ async fn serve_connection(
     };
     // A client that has closed its write half may still be reading. Keep writing until its last
     // watch ends or it disconnects.
-    tokio::try_join!(read, write)?;
+    tokio::try_join!(read.boxed_local(), write.boxed_local())?;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;
+use futures_util::future::LocalBoxFuture;
 use meshwork_actors::admin::{Admin, LocalNode};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
@@ -23,7 +24,7 @@ use meshwork_actors::output::poller::OutputPoller;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::overseer::{JoinStatus, StopReason};
-use meshwork_actors::runtime::task::spawn;
+use meshwork_actors::runtime::task::{join_few, spawn};
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
@@ -216,9 +217,12 @@ impl Mesh {
         );
         let progress = progress::write(started.progress, wired.progress);
         let report = report::publish(started.lease_term, wired.report);
+        let tasks: [LocalBoxFuture<'static, ()>; 4] =
+            [Box::pin(prune), Box::pin(progress), Box::pin(report), Box::pin(record)];
+        let tasks = join_few(&mut tasks.into_iter());
         spawn(async move {
             tokio::select! {
-                _ = futures_util::future::join4(prune, progress, report, record) => {}
+                _ = tasks => {}
                 // Stop these tasks with the node, because a shared store outlives it.
                 _ = ended.wait_for(Option::is_some) => {}
             }

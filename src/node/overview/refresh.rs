@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use actix_rt::time::{sleep, timeout};
+use futures_util::FutureExt;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::census::take_census;
 use meshwork_actors::store::messages::StoreHandle;
@@ -182,7 +183,7 @@ impl Refresher {
         let claim = claim(row, census).filter(|_| !is_forced);
         if is_forced || claim.is_some() {
             let count = count(shared.store.clone(), claim, self.facts.clone(), (shared.view)());
-            self.counting.spawn(async move { (changes, count.await) });
+            self.counting.spawn(async move { (changes, count.await) }.boxed());
         }
     }
 

@@ -55,10 +55,12 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
         Self::with_control(ctx, actor, ControlEnd::default())
     }
 
+    #[inline]
     pub(crate) fn recorded(ctx: FairContext<A>, actor: A, stats: Arc<SliceRecorder>) -> Self {
         Self::with_control(ctx, actor, ControlEnd { commands: None, stats })
     }
 
+    #[inline]
     pub(super) fn with_control(mut ctx: FairContext<A>, actor: A, control: ControlEnd) -> Self {
         let mailbox = ctx.take_mailbox().expect("a FairContext can run only one actor");
         let streak = Streak::new(ctx.budget());
@@ -93,6 +95,7 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
 impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
     type Output = ();
 
+    #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { actor, runner } = self.get_mut();
         runner.poll(actor, cx)

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, timeout};
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Error, Row};
@@ -94,23 +95,25 @@ pub async fn migrate_to(
 }
 
 /// Checks the schema, upgrades it if the options allow that, and returns the id of the store.
-pub(super) async fn prepare(
+pub(super) fn prepare(
     options: &PostgresOptions,
     wait: Duration,
-) -> Result<i64, ConnectError> {
-    let (mut migrator, found) = Migrator::connect(options, MIGRATIONS, wait).await?;
-    // Never repair an empty copy automatically: only the operator knows whether its rows are still
-    // to be loaded.
-    if let Some(damage) = found.damage.filter(|it| !options.upgrade || *it == Damage::NoRows) {
-        let (database, reason) = (options.to_string(), damage.to_string());
-        return Err(ConnectError::Incomplete { database, reason });
-    }
-    let found = migrator.repair(found).await?;
-    if found.version < MIGRATIONS.len() && !options.upgrade {
-        let (database, found) = (options.to_string(), found.number());
-        return Err(ConnectError::Older { database, found });
-    }
-    Ok(migrator.upgrade(found).await?.id)
+) -> BoxFuture<'_, Result<i64, ConnectError>> {
+    Box::pin(async move {
+        let (mut migrator, found) = Migrator::connect(options, MIGRATIONS, wait).await?;
+        // Never repair an empty copy automatically: only the operator knows whether its rows are still
+        // to be loaded.
+        if let Some(damage) = found.damage.filter(|it| !options.upgrade || *it == Damage::NoRows) {
+            let (database, reason) = (options.to_string(), damage.to_string());
+            return Err(ConnectError::Incomplete { database, reason });
+        }
+        let found = migrator.repair(found).await?;
+        if found.version < MIGRATIONS.len() && !options.upgrade {
+            let (database, found) = (options.to_string(), found.number());
+            return Err(ConnectError::Older { database, found });
+        }
+        Ok(migrator.upgrade(found).await?.id)
+    })
 }
 
 /// The row of `meshwork.store`. All values are zero if there is none.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use futures_util::future::BoxFuture;
 use meshwork_protocol::id::StoreId;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
@@ -141,12 +142,16 @@ impl ServerFacts {
     /// # Errors
     ///
     /// Returns a message if the server fails or does not respond within `busy_wait`.
-    pub async fn ask(options: &PostgresOptions) -> Result<Self, String> {
-        let asked = timeout(options.busy_wait, async {
-            let connection = connect(options).await.map_err(|it| it.reason)?;
-            Self::read(&connection, options.schema()).await.map_err(|e| explain(&e))
-        });
-        asked.await.unwrap_or_else(|_| Err(format!("no response within {:?}", options.busy_wait)))
+    pub fn ask(options: &PostgresOptions) -> BoxFuture<'_, Result<Self, String>> {
+        Box::pin(async move {
+            let asked = timeout(options.busy_wait, async {
+                let connection = connect(options).await.map_err(|it| it.reason)?;
+                Self::read(&connection, options.schema()).await.map_err(|e| explain(&e))
+            });
+            asked
+                .await
+                .unwrap_or_else(|_| Err(format!("no response within {:?}", options.busy_wait)))
+        })
     }
 
     async fn read(connection: &RawConnection, schema: &str) -> Result<Self, Error> {

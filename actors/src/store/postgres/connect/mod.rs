@@ -14,6 +14,7 @@ mod verifier;
 use std::future::poll_fn;
 
 use actix_rt::time::timeout;
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, CancelToken, Client};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -63,24 +64,29 @@ impl Canceller {
 /// # Errors
 ///
 /// Returns the reason why each host failed. The text never contains the password.
-pub(super) async fn connect(options: &PostgresOptions) -> Result<RawConnection, ConnectFailure> {
-    let NewConnection { client, mut driver, tls, is_pooled, .. } = search::search(options).await?;
-    let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
-    spawn(async move {
-        while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
-            match message {
-                // Keep half of the buffer free of notifications, so that there is room for the
-                // warning that a commit has not reached the standbys.
-                Ok(AsyncMessage::Notification(_))
-                    if sender.capacity() <= SERVER_MESSAGES_MAX / 2 => {}
-                Ok(message) => drop(sender.try_send(message)),
-                Err(error) => {
-                    tracing::debug!(error = explain(&error), "a database connection ended");
-                    break;
+pub(super) fn connect(
+    options: &PostgresOptions,
+) -> BoxFuture<'_, Result<RawConnection, ConnectFailure>> {
+    Box::pin(async move {
+        let NewConnection { client, mut driver, tls, is_pooled, .. } =
+            search::search(options).await?;
+        let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
+        spawn(async move {
+            while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
+                match message {
+                    // Keep half of the buffer free of notifications, so that there is room for the
+                    // warning that a commit has not reached the standbys.
+                    Ok(AsyncMessage::Notification(_))
+                        if sender.capacity() <= SERVER_MESSAGES_MAX / 2 => {}
+                    Ok(message) => drop(sender.try_send(message)),
+                    Err(error) => {
+                        tracing::debug!(error = explain(&error), "a database connection ended");
+                        break;
+                    }
                 }
             }
-        }
-    });
-    let canceller = Canceller { token: client.cancel_token(), tls };
-    Ok(RawConnection { client, messages, is_pooled, canceller })
+        });
+        let canceller = Canceller { token: client.cancel_token(), tls };
+        Ok(RawConnection { client, messages, is_pooled, canceller })
+    })
 }

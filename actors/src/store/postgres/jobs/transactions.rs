@@ -13,7 +13,7 @@ use std::time::Duration;
 use actix_rt::Arbiter;
 use actix_rt::time::{Instant, timeout};
 use deadpool_postgres::{ClientWrapper, Object, Pool};
-use futures_util::future::join;
+use futures_util::future::{BoxFuture, join};
 use meshwork_protocol::backoff::backoff;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
@@ -85,11 +85,13 @@ impl Transactions {
         in_schema(RECORD_STEP, self.options.schema()).into()
     }
 
-    async fn begin_with(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
-        let begun = self.try_begin(claim, lock).await;
-        let begun = begun.map_err(|reason| format!("{}: {reason}", self.options));
-        self.note(begun.as_ref().err());
-        begun
+    fn begin_with(&self, claim: Claim, lock: i64) -> BoxFuture<'_, Result<JobTransaction, String>> {
+        Box::pin(async move {
+            let begun = self.try_begin(claim, lock).await;
+            let begun = begun.map_err(|reason| format!("{}: {reason}", self.options));
+            self.note(begun.as_ref().err());
+            begun
+        })
     }
 
     async fn try_begin(&self, claim: Claim, lock: i64) -> Result<JobTransaction, String> {
@@ -200,16 +202,18 @@ impl JobTransaction {
         })
     }
 
-    async fn commit_with(mut self, last: Query<'_>) -> Result<(), Error> {
-        // Send the last statement and `COMMIT` together, so that this process cannot freeze between
-        // them.
-        let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
-        // Check both results: after a failed statement, `COMMIT` rolls back without reporting an
-        // error.
-        finished.and(committed)?;
-        // Return the connection to the pool.
-        self.object = None;
-        Ok(())
+    fn commit_with(mut self, last: Query<'_>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            // Send the last statement and `COMMIT` together, so that this process cannot freeze between
+            // them.
+            let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
+            // Check both results: after a failed statement, `COMMIT` rolls back without reporting an
+            // error.
+            finished.and(committed)?;
+            // Return the connection to the pool.
+            self.object = None;
+            Ok(())
+        })
     }
 
     /// Rolls back the transaction.
