@@ -193,7 +193,7 @@ CREATE TABLE meshwork.job_states (
     undoes boolean,
     -- The token with which the job had finished when its family was last unwound.
     unwound_token bigint,
-    -- Marks a flow whose steps nodes of schema version 3 would misread.
+    -- Unused. It remains because migrations only add.
     needs_4 boolean
 ) WITH (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_cost_delay = 1);
 -- Queued jobs in the order of claims, for one affinity and for all. The lane comes first, so that a claim reads only
