@@ -7,6 +7,7 @@ mod admin;
 mod citations;
 mod cycles;
 mod docs;
+mod encodings;
 mod exports;
 mod growth;
 mod imports;

@@ -19,6 +19,7 @@ use meshwork_protocol::durable::singleton::candidate::{
     Config, Effect, Input, Reading, SingletonCandidate,
 };
 use meshwork_protocol::durable::singleton::wire::Reply;
+use meshwork_protocol::encoding::phrases::PANICKED;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::store::LeaseOf;
@@ -176,7 +177,7 @@ impl SingletonHost {
             runbook = "docs/RUNBOOK.md#failing-singleton",
             "a singleton panicked; starting it again",
         );
-        Poll::Ready(Some(format!("the actor panicked: {panic}")))
+        Poll::Ready(Some(format!("the actor {PANICKED}{panic}")))
     }
 
     fn create_and_poll(
