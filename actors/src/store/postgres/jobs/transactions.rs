@@ -211,7 +211,7 @@ impl JobTransaction {
             // error.
             finished.and(committed)?;
             // Return the connection to the pool.
-            self.object = None;
+            drop(self.object.take());
             Ok(())
         })
     }
