@@ -7,16 +7,15 @@
 
 use meshwork_protocol::job::JobState;
 
+use super::transitions::split_call;
+
 const SCHEDULED: u8 = JobState::Scheduled.number();
 const FAILED: u8 = JobState::Failed.number();
 
 /// Returns the SQL for `call`, which is the text between the braces. An argument must not contain a
 /// comma or a brace.
 pub(super) fn expand(call: &str) -> Option<String> {
-    let (name, arguments): (_, Vec<_>) = match call.split_once('(') {
-        Some((name, list)) => (name, list.strip_suffix(')')?.split(',').map(str::trim).collect()),
-        None => (call, Vec::new()),
-    };
+    let (name, arguments) = split_call(call)?;
     Some(match (name, &arguments[..]) {
         // `row` is a row of `job_states`. `horizon_ms` is the current time plus `Halted::HORIZON`.
         ("IS_HALTED", [row, horizon_ms]) => {
