@@ -9,7 +9,7 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use futures_util::future::{join_all, try_join_all};
 use meshwork::prelude::*;
-use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
+use meshwork_actors::runtime::start::{DeathReporter, RunningActor, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::NodeId;
@@ -44,7 +44,7 @@ async fn hold(_: Hold, released: Data<watch::Receiver<bool>>) -> Result<(), JobE
 struct Nodes {
     nodes: Vec<Mesh>,
     release: watch::Sender<bool>,
-    store: Running,
+    store: RunningActor,
     arbiters: [Arbiter; 2],
     /// When the nodes other than the seed began to start.
     begun: Instant,
@@ -55,7 +55,7 @@ impl Nodes {
     async fn start(count: usize) -> anyhow::Result<Self> {
         let arbiters = [Arbiter::new(), Arbiter::new()];
         let [control, work] = &arbiters;
-        let (deaths, _) = Deaths::new();
+        let (deaths, _) = DeathReporter::new();
         let slot = Unstarted::<MemoryStore>::new("MemoryStore", 4_096);
         let handle = StoreHandle::of(&slot.addr());
         let store = slot.start(&work.handle(), &deaths, |_| MemoryStore::default());

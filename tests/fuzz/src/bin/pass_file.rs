@@ -21,7 +21,7 @@ use meshwork_actors::passes::directory::snapshot::PassRates;
 use meshwork_actors::passes::memory::bytes::ClaimedCall;
 use meshwork_actors::passes::memory::seat::WorkerSeat;
 use meshwork_protocol::passes::files::{FILE_NAME, LOCK_NAME};
-use meshwork_protocol::passes::frame::{Reply, Status};
+use meshwork_protocol::passes::frame::{ReplyDescriptor, ReplyStatus};
 use meshwork_protocol::passes::layout::{Geometry, Layout};
 use meshwork_protocol::passes::recovery::Effect;
 use meshwork_protocol::passes::{ClientIndex, ClosureId, WorkerIndex};
@@ -143,7 +143,7 @@ fn reclaim(host: &Arc<PassHost>) {
         Effect::Rehint(vec![client]),
         Effect::ReclaimClient { client, left_by },
     ] {
-        reclaimer.carry(effect, &mut ReclaimReport::default()).expect("locks can be taken");
+        reclaimer.execute(effect, &mut ReclaimReport::default()).expect("locks can be taken");
     }
 }
 
@@ -183,5 +183,5 @@ fn reply(mut call: ClaimedCall<'_>) {
     let (args, mut writer) = call.parts();
     writer.write(args);
     let bytes = args.len() as u32;
-    call.complete(Reply { status: Status::Returned, bytes, cut: false });
+    call.complete(ReplyDescriptor { status: ReplyStatus::Returned, bytes, cut: false });
 }
