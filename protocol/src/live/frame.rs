@@ -1,4 +1,4 @@
-//! The payloads of [`Service::Live`](crate::wire::parcel::Service::Live).
+//! The payloads of [`ParcelService::Live`](crate::wire::parcel::ParcelService::Live).
 
 use serde::{Deserialize, Serialize};
 

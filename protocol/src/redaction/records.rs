@@ -24,7 +24,7 @@ use crate::store::{
 ///
 /// ```
 /// use meshwork_protocol::classify;
-/// use meshwork_protocol::redaction::Part;
+/// use meshwork_protocol::redaction::DataKind;
 ///
 /// struct Run {
 ///     handler: String,
@@ -33,7 +33,7 @@ use crate::store::{
 ///
 /// classify! { Run:
 ///     public(handler),
-///     result => json(handler.as_str(), Part::Result),
+///     result => json(handler.as_str(), DataKind::Result),
 /// }
 /// ```
 #[macro_export]

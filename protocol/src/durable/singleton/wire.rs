@@ -1,4 +1,4 @@
-//! The payloads of [`Service::Singletons`](crate::wire::parcel::Service::Singletons).
+//! The payloads of [`ParcelService::Singletons`](crate::wire::parcel::ParcelService::Singletons).
 
 use std::time::Duration;
 

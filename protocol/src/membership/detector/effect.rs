@@ -46,7 +46,7 @@ pub enum Effect {
         to: SocketAddr,
         /// The intended recipient.
         addressee: Addressee,
-        /// The output of [`DatagramWriter::finish`](crate::wire::datagram::Writer::finish).
+        /// The output of [`DatagramWriter::finish`](crate::wire::datagram::DatagramWriter::finish).
         message: Vec<u8>,
     },
     /// Forward received records and loads to the member table.

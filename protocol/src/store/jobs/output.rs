@@ -17,7 +17,7 @@ pub struct OutputChunk {
     /// Whether a later attempt needs to read the chunk. That is the case if it contains a reset of
     /// the output, a step's first output item, or an item written outside any step.
     pub is_outline: bool,
-    /// The JSON of a [`Body`](crate::output::entry::Body).
+    /// The JSON of a [`ChunkBody`](crate::output::entry::ChunkBody).
     pub body: Arc<str>,
 }
 

@@ -1,7 +1,7 @@
 //! The store requests that read and change schedules.
 //!
-//! A store treats a schedule's [record](crate::schedule::Record) as opaque text under a key, so the
-//! rules exist only in [`crate::schedule`].
+//! A store treats a schedule's [record](crate::schedule::ScheduleRecord) as opaque text under a
+//! key, so the rules exist only in [`crate::schedule`].
 
 use super::insert::Insert;
 use crate::id::JobId;
