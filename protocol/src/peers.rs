@@ -81,7 +81,7 @@ impl Peers {
     /// node, and does not follow the members' names, which may encode a rack or a zone.
     pub fn sample(&self, handler: &HandlerName, max: usize) -> Vec<&NodeId> {
         let mut sample: Vec<&NodeId> = self.running(handler).collect();
-        sample.sort_by_cached_key(|node| rank(node, self.me.as_str().as_bytes()));
+        sample.order_by_cached_key(|node| rank(node, self.me.as_str().as_bytes()));
         sample.truncate(max);
         sample
     }

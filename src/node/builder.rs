@@ -116,8 +116,6 @@ impl MeshBuilder {
         }
     }
 
-    // Methods that check and start the node.
-
     /// Checks whether a node with this configuration could start and join its mesh, as
     /// `meshwork doctor` does.
     ///

@@ -34,6 +34,7 @@ use meshwork_protocol::durable::{Host, HostFrame, Reply, TurnTask, shard_of};
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::nudge::Nudge;
+use meshwork_protocol::sorted::SortedMap;
 use meshwork_protocol::store::actors::state::StateKey;
 use meshwork_protocol::wire::parcel::ParcelService;
 use tokio::sync::{oneshot, watch};
@@ -115,8 +116,8 @@ pub struct ActorHost {
     idle_waiters: Vec<oneshot::Sender<()>>,
     is_flush_sent: bool,
     // The outgoing messages, batched until the current dispatch ends.
-    turns: BTreeMap<usize, Vec<NewTurn>>,
-    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
+    turns: SortedMap<usize, Vec<NewTurn>>,
+    payloads: SortedMap<NodeId, Vec<Vec<u8>>>,
     nudges: Vec<(NodeId, Nudge)>,
     reports: EventReporter,
     recipients: Recipients,
@@ -134,8 +135,8 @@ impl ActorHost {
             alive: DropTracker::default(),
             idle_waiters: Vec::new(),
             is_flush_sent: false,
-            turns: BTreeMap::new(),
-            payloads: BTreeMap::new(),
+            turns: SortedMap::new(),
+            payloads: SortedMap::new(),
             nudges: Vec::new(),
             reports: EventReporter::default(),
             recipients,

@@ -123,7 +123,7 @@ fn rank(row: &QueueOverview) -> Reverse<(bool, u64, u64, bool)> {
 fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
     let is_idle = |row: &QueueOverview| rank(row) == Reverse(Default::default());
     let mut rows: Vec<_> = ranked.iter().filter(|row| row.queue.as_str() != OTHER_LABEL).collect();
-    rows.sort_by_cached_key(|row| {
+    rows.order_by_cached_key(|row| {
         let is_held = row.paused_ms.is_some() && row.jobs.due > 0;
         (!is_held, is_idle(row), !previous.contains(&row.queue))
     });
@@ -145,7 +145,7 @@ impl Census {
         let lifetime = (cost * LIFETIME_PER_COST).min(prompt).clamp(LIFETIME_MIN, LIFETIME_MAX);
         queues.order_by_key(rank);
         let labels = labels(&queues, previous_labels);
-        queues.sort_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
+        queues.order_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
         let queues_omitted = queues.len().saturating_sub(QUEUES_MAX);
         queues.truncate(QUEUES_MAX);
         queues.order_by(|a, b| a.queue.cmp(&b.queue));

@@ -20,7 +20,7 @@ type Position = (usize, usize);
 /// A map that is ordered by key. Its methods work like those of `BTreeMap`.
 ///
 /// A lookup is two binary searches. When a block splits or becomes empty, the list of blocks is
-/// shifted. That cost is linear but small, so the map suits up to a few million entries.
+/// shifted. That cost is linear but small, so the map suits up to about a million entries.
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
     /// Invariant: keys ascend across all blocks, and a block is empty only if it is the only one.

@@ -14,7 +14,16 @@ mod sort;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 pub use self::iter::{IntoIter, Iter, Keys, Range, Values};
 pub use self::map::{Entry, SortedMap};
 pub use self::set::SortedSet;
 pub use self::sort::OrderBy;
+
+/// Builds a standard map. Unlike `collect`, this instantiates no sort.
+pub fn btree_map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, V> {
+    let mut map = BTreeMap::new();
+    map.extend(entries);
+    map
+}

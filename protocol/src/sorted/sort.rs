@@ -12,6 +12,9 @@ pub trait OrderBy<T> {
     fn order_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
         self.order_by(|a, b| key(a).cmp(&key(b)));
     }
+
+    /// Sorts like `sort_by_cached_key`.
+    fn order_by_cached_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K);
 }
 
 impl<T> OrderBy<T> for [T] {
@@ -20,6 +23,12 @@ impl<T> OrderBy<T> for [T] {
             let sources = sorted_indexes(self.len(), &mut |a, b| compare(&self[a], &self[b]));
             permute(sources, &mut |a, b| self.swap(a, b));
         }
+    }
+
+    fn order_by_cached_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K) {
+        let keys: Vec<K> = self.iter().map(key).collect();
+        let sources = sorted_indexes(keys.len(), &mut |a, b| keys[a].cmp(&keys[b]));
+        permute(sources, &mut |a, b| self.swap(a, b));
     }
 }
 

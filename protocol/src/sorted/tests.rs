@@ -75,9 +75,11 @@ proptest! {
 
     #[test]
     fn order_by_key_matches_a_stable_sort(mut items: Vec<u8>) {
-        let mut expected = items.clone();
+        let (mut expected, mut cached) = (items.clone(), items.clone());
+cached.order_by_cached_key(|it| it % 8);
         expected.sort_by_key(|it| it % 8);
         items.order_by_key(|it| it % 8);
         assert_eq!(items, expected);
+assert_eq!(cached, expected);
     }
 }

@@ -13,8 +13,6 @@ use crate::handler::effects::may_send;
 use crate::outcome::Outcome;
 
 impl Mesh {
-    // Methods that enqueue jobs and await their outcomes.
-
     /// Enqueues a job and returns its ticket. The job is in the store when this returns.
     ///
     /// A draining node still accepts jobs from its handlers and singletons, but not from tasks that they

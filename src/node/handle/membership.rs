@@ -15,6 +15,7 @@ use meshwork_actors::runtime::overseer::Joining;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::sorted::btree_map;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
 
@@ -22,8 +23,6 @@ use super::mesh::{EVENTS_CAPACITY, Mesh};
 use crate::node::config::{ConfigError, check_seed};
 
 impl Mesh {
-    // Methods for membership and encryption keys.
-
     /// Adds seeds, each given as `host:port`, and tries to join the mesh through them in the
     /// background.
     ///
@@ -97,14 +96,14 @@ impl Mesh {
     #[doc(alias = "rtt")]
     pub async fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let round_trips = self.0.wired.round_trips.send(ReadRoundTrips).await;
-        round_trips.unwrap_or_default().into_iter().collect()
+        btree_map(round_trips.unwrap_or_default())
     }
 
     /// Returns the load that each other member last reported by gossip. The values may be several
     /// protocol periods old.
     pub async fn loads(&self) -> BTreeMap<NodeId, Load> {
         let reports = self.0.wired.members.send(ReadLoads).await.unwrap_or_default();
-        reports.into_iter().map(|report| (report.node, report.load)).collect()
+        btree_map(reports.into_iter().map(|report| (report.node, report.load)))
     }
 
     /// Pauses or resumes work stealing by this node.

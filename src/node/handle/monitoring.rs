@@ -13,8 +13,6 @@ use crate::node::handle::sample::Sample;
 use crate::wiring::record::WiringRecord;
 
 impl Mesh {
-    // Methods that report load, metrics and health.
-
     /// Returns this node's current load.
     pub fn load(&self) -> Load {
         self.0.wired.load.load()

@@ -12,8 +12,6 @@ use crate::node::lifecycle::serve;
 use crate::node::lifecycle::shutdown::ShutdownReport;
 
 impl Mesh {
-    // Methods that shut the node down.
-
     /// Runs `server` alongside the node until the process is asked to exit, then shuts both down
     /// gracefully.
     ///

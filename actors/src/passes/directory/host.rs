@@ -453,7 +453,7 @@ impl PassHost {
             let mut candidates: Vec<ClientIndex> = (0..rows as u16).map(ClientIndex).collect();
             let now = Clock.now();
             if choice.disowns() {
-                candidates.sort_by_cached_key(|index| self.occupant(*index).eviction_rank(now));
+                candidates.order_by_cached_key(|index| self.occupant(*index).eviction_rank(now));
             }
             for index in candidates {
                 let row = self.ring.client(index);

@@ -14,7 +14,6 @@ use meshwork_protocol::passes::layout::WORD_SLOTS;
 use meshwork_protocol::passes::ring::PassSlots as _;
 use meshwork_protocol::passes::slot::{SlotState, SlotWord};
 use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId};
-use meshwork_protocol::sorted::OrderBy;
 use meshwork_protocol::time::Instant;
 
 use super::bytes::{self, Collected, FoundSlots, FreeSlot, OwnedSlots, WrittenSlot};
@@ -442,7 +441,7 @@ impl SlotRange {
         }
         // The sort keys consist of a few runs that are already sorted, so the stable sort only has
         // to merge them.
-        order.order_by(Ord::cmp);
+        order.sort();
     }
 
     #[inline(always)]

@@ -1,6 +1,6 @@
 //! Views of an actor for operators.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::str::FromStr;
 
@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use super::query::{ActorCursor, split};
 use crate::durable::record::{StoredActor, TimerEntry, address, message_of_timer};
 use crate::id::{HandlerName, JobId, Tenant};
+use crate::sorted::{OrderBy, SortedSet, btree_map};
 use crate::store::actors::state::{State, StateKey};
 use crate::store::inspect::actors::{ActorRow, TimerRow};
 use crate::store::{FoundJob, StoreError, StoreResult};
@@ -108,7 +109,7 @@ impl ActorDetails {
         };
         let live =
             summary.live_timers.iter().map(|it| (it.name.clone(), timers.0[&it.name].message()));
-        Ok(Some(Self { timers: live.collect(), summary, state }))
+        Ok(Some(Self { timers: btree_map(live), summary, state }))
     }
 }
 
@@ -139,7 +140,7 @@ pub(super) fn summarize(
     let record =
         row.state.record.as_deref().and_then(|it| serde_json::from_str::<StoredActor>(it).ok());
     let shelved = record.iter().filter_map(|it| it.shelf.as_ref()).flat_map(|shelf| &shelf.fields);
-    let shelved: BTreeSet<_> = shelved.map(|field| field.name.clone()).collect();
+    let shelved: SortedSet<_> = shelved.map(|field| field.name.clone()).collect();
     let (name, key) = split(&key).unwrap_or_default();
     let summary = ActorSummary {
         tenant,
@@ -169,7 +170,7 @@ fn live_timers(record: &StoredActor, jobs: &[TimerRow]) -> Vec<ActorTimer> {
         Some(ActorTimer { name: name.clone(), job, handler, due_ms, every_ms })
     });
     let mut live: Vec<_> = live.collect();
-    live.sort_by_key(|timer| timer.due_ms);
+    live.order_by_key(|timer| timer.due_ms);
     live
 }
 

@@ -237,9 +237,21 @@ impl JobTable {
 
     fn change<T>(&mut self, seq: u64, change: impl FnOnce(&mut TableRow) -> T) -> Option<T> {
         let mut row = self.take(seq)?;
-        let (serial, had_ended) = (row.serial_key(), row.state.is_final());
-        let was_running = row.state == JobState::Running;
+        let (serial, before) = (row.serial_key(), row.state);
         let answer = change(&mut row);
+        self.put_changed(seq, row, serial, before);
+        Some(answer)
+    }
+
+    /// Puts back a row that was in the state `before`, and applies the consequences of its change.
+    fn put_changed(
+        &mut self,
+        seq: u64,
+        row: Box<TableRow>,
+        serial: Option<SerialKey>,
+        before: JobState,
+    ) {
+        let (had_ended, was_running) = (before.is_final(), before == JobState::Running);
         let has_ended = row.state.is_final();
         if row.spec.terms.debounce.is_some() && (was_running || has_ended) {
             self.bursts.changed.push(seq);
@@ -256,7 +268,6 @@ impl JobTable {
         if let Some(key) = serial.filter(|_| has_ended) {
             self.follow(&key);
         }
-        Some(answer)
     }
 
     /// Moves the [next job](next_front) of a serial key to the front.
