@@ -1,11 +1,13 @@
 //! Generates sequences that mix each workload with all remaining requests that write.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::encoding::Halted;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
 use meshwork_protocol::report::NodeReport;
+use meshwork_protocol::store::flows::runs::{Continue, Rewind};
 use meshwork_protocol::store::inspect::census::{ClaimCensus, WriteCensus};
 use meshwork_protocol::store::jobs::retention::requests::ListEnded;
 use meshwork_protocol::store::jobs::serial_chunks::CommitSerialChunk;
@@ -41,6 +43,46 @@ pub(super) fn mixed_sequences() -> impl Strategy<Value = Vec<(Step, ClaimChoice)
         // Flows need all ids but the first two for their children.
         mix(family_step().boxed(), 2),
     ]
+}
+
+/// Returns a fixed sequence with the effects that need several particular steps in a row.
+pub(super) fn rare_effects() -> Vec<(Step, ClaimChoice)> {
+    let (a, b, held) = (|| owner("a", 1), || owner("b", 1), claim(0, 1));
+    let run = Step::Claim(ClaimDue { owner: a(), max: 1, start: 1, except: Arc::default() });
+    let end =
+        |disposition| Step::Finish(Finish::new(vec![FinishedAttempt { claim: held, disposition }]));
+    let (age, state) = (Duration::ZERO, JobState::Cancelled);
+    let steps = [
+        Step::Insert(Insert { owner: b(), jobs: vec![claimed(0, &b())] }),
+        Step::Retake(Retake { owner: b(), claims: vec![held] }),
+        Step::Readopt(Readopt { owner: b(), claims: vec![held] }),
+        Step::Transfer(Transfer { from: b(), to: a(), claims: vec![held], fetch: vec![] }),
+        Step::Start(Start { owner: a(), claims: vec![held] }),
+        Step::Save(SaveStep::new(held, "x", StepValue::Result("0".into()))),
+        Step::Append(held, 1),
+        Step::Signal(signal(0, "a", 1)),
+        end(Disposition::Dead("no".into())),
+        Step::Rewind(Rewind { job: id(0), run: 1, from: "x".into() }),
+        run,
+        Step::Continue(Continue { claim: held, run: 2, arguments: "2".into() }),
+        Step::Insert(Insert {
+            owner: a(),
+            jobs: vec![unclaimed(spec(1), "a"), unclaimed(spec(2), "a")],
+        }),
+        Step::CancelUnstarted(CancelUnstarted { jobs: vec![id(1)] }),
+        Step::Wait(1),
+        Step::Cancel(Cancel { jobs: vec![id(2)] }),
+        Step::Wait(1),
+        Step::Prune(Prune { state, age, max: 1 }),
+        Step::PruneListed(ListEnded { state, age, from_ms: 0, max: 1 }),
+        Step::Restart(node("c")),
+        Step::Reap(Reap { owner: owner("c", 1), renewals: 0, ended: true }),
+        // A registration drops the defaults of departed nodes, so that nothing refers to `c`.
+        Step::Restart(node("b")),
+        Step::Wait(DEPARTED_KEPT.as_millis() as u64),
+        Step::ForgetNodes,
+    ];
+    steps.map(|step| (step, ClaimChoice::Current)).into()
 }
 
 /// Generates steps that claim, route, halt and prune jobs, and report their progress.

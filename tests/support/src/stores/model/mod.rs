@@ -23,7 +23,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use self::coverage::Unobserved;
-use self::mixed::mixed_sequences;
+use self::mixed::{mixed_sequences, rare_effects};
 pub use self::parking::Parking;
 use self::sequence::{CRASH_RULE, Reads, run_sequence};
 use self::step::{ClaimChoice, Step};
@@ -67,7 +67,7 @@ pub fn check_with_limits(open: impl AsyncFn(CrashRule) -> Subject, parking: Park
 }
 
 /// The most sequences that [`check_writes`] searches for the effects that it has not seen.
-const SEARCHED_MAX: usize = 2_000;
+const SEARCHED_MAX: usize = 500;
 
 /// Like [`check`], but continues until every request that writes has had an effect that was read
 /// from both stores.
@@ -82,10 +82,11 @@ pub fn check_writes(open: impl AsyncFn(CrashRule) -> Subject) {
             run_sequence(open(CRASH_RULE).await, steps, parking, Reads::Details, &unobserved).await;
         });
     };
+    compare(rare_effects());
     for_each_case(&sequences, crate::sized(1, 60), &compare);
 
-    // Some effects are rare. A rehearsal in memory finds the sequences that have one, so that the
-    // slower store runs only those.
+    // A rehearsal in memory finds the sequences that have one of the remaining effects, so that
+    // the slower store runs only those.
     let mut runner = TestRunner::default();
     for _ in (0..SEARCHED_MAX).take_while(|_| !unobserved.is_empty()) {
         let (steps, left) =

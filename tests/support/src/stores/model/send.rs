@@ -1,6 +1,7 @@
 //! Turns a step into requests to both stores, and compares the responses.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_protocol::id::{Generation, NodeId, Tenant};
@@ -15,6 +16,7 @@ use meshwork_protocol::store::flows::mailbox::ReadMailbox;
 use meshwork_protocol::store::flows::resume::ReadEvents;
 use meshwork_protocol::store::flows::runs::ReadFlow;
 use meshwork_protocol::store::flows::signals::PeekSignals;
+use meshwork_protocol::store::inspect::census::ReadClock;
 use meshwork_protocol::store::jobs::affinity::ReservedRange;
 use meshwork_protocol::store::jobs::output::{
     AppendOutput, ChunkSelection, ReadOutput, ReadOutputEnds,
@@ -207,7 +209,14 @@ pub(super) async fn take(pair: Pair<'_>, step: Step, parking: Parking) -> Given 
             unobserved.remove::<Shrink>();
             gives_nothing!(Shrink)
         }
-        Step::SwapSchedule(m) => gives_nothing!(m),
+        Step::SwapSchedule(mut m) => {
+            // PostgreSQL takes a tick's enqueue time from its own clock, and the other stores from
+            // the request.
+            for job in m.insert.iter_mut().flat_map(|it| &mut it.jobs) {
+                Arc::make_mut(&mut job.spec).enqueued_ms = both!(ReadClock).unwrap();
+            }
+            gives_nothing!(m)
+        }
         Step::SwapState(m) => gives_nothing!(m),
         Step::ClaimCensus(m) => gives_nothing!(m),
         Step::WriteCensus(m) => gives_nothing!(m),
