@@ -216,6 +216,11 @@ macro_rules! store_handle {
             }
         }
 
+        /// A handle to a store, with one recipient for each type of request. It is cheap to clone
+        /// and can be used on any arbiter.
+        #[derive(Clone)]
+        pub struct StoreHandle(Arc<AllRecipients>);
+
         /// The contents of a [`StoreHandle`]: one recipient for each type of request.
         #[derive(Clone)]
         pub struct AllRecipients {
@@ -357,11 +362,6 @@ store_handle! {
     set_limit: SetLimit,
     list_limits: ListLimits,
 }
-
-/// A handle to a store, with one recipient for each type of request. It is cheap to clone and can
-/// be used on any arbiter.
-#[derive(Clone)]
-pub struct StoreHandle(Arc<AllRecipients>);
 
 impl Deref for StoreHandle {
     type Target = AllRecipients;
