@@ -2,9 +2,9 @@
 //! harm the node.
 //!
 //! The node sends each attempt to a worker as a pass that is started at most once. The job's own
-//! retry policy decides whether and when the job is retried. The exception is a worker process that
-//! dies while it runs several passes: the attempt is then sent again, to run alone, so that only
-//! the job that caused the crash fails.
+//! retry policy decides whether and when the job is retried. There is one exception. If a worker
+//! process dies while it runs several passes, the node sends the attempt again, to run alone. A
+//! crash thus fails only the job that caused it.
 //!
 //! The job's timeout is the pass's deadline, so it counts only the time in which the handler could
 //! run. A node that loses its lease stops waiting for the pass, but the handler keeps running in
@@ -156,8 +156,8 @@ impl JobCall<'_> {
     }
 }
 
-/// An entered span that is leaked in a forked child, because its subscriber's locks may be held by
-/// threads that do not exist there.
+/// An entered span. A forked child leaks the span, because the subscriber's locks may be held by
+/// threads that do not exist in the child.
 struct EnteredHere {
     span: Option<tracing::span::EnteredSpan>,
     process: u32,

@@ -197,8 +197,8 @@ impl PassesBuilder {
     /// Sets whether this process is killed, with its subprocesses, when a pass in one of its workers
     /// exceeds its deadline. Defaults to `false`; [`worker_main`] sets it.
     ///
-    /// In a process that is not disposable, an overdue pass finishes as [`PassOutcome::TimedOut`], and
-    /// its closure keeps its worker thread until it returns.
+    /// In a process that is not disposable, an overdue pass finishes as [`PassOutcome::TimedOut`].
+    /// The worker thread stays occupied until the closure returns.
     pub fn disposable(mut self, is_disposable: bool) -> Self {
         self.is_disposable = is_disposable;
         self

@@ -1,5 +1,5 @@
-//! Checks that only one module per language spells out the states that are stored inside other
-//! fields, and the phrases that redaction looks for.
+//! Checks that only one module per language spells out two kinds of text: states that are stored
+//! inside other fields, and phrases that redaction looks for.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! Checks that users can import from `meshwork` each of our types that appears in a documented
-//! signature.
+//! Checks that `meshwork` exports every workspace type that appears in a documented signature.
 //!
 //! The lint `unnameable_types` cannot check this, because the lower crates export everything.
 //! Types are compared by name, so one that shares its name with an exported type is missed.

@@ -1,5 +1,5 @@
-//! Checks that each store implements a request at the same relative file path at which the request
-//! is defined.
+//! Checks that a request's definition and its implementation in each store have the same relative
+//! file path.
 
 use std::collections::BTreeMap;
 

@@ -42,8 +42,8 @@ fn released_json_of_job_commands_exists() {
     record("prune", &["prune", "--older-than", "1d"]);
     record("enqueue", &["enqueue", "echo", "1"]);
 
-    // `enqueue --from` rejects unknown JSON keys, so these lines are stored only if it still
-    // supports all of theirs.
+    // `enqueue --from` rejects unknown JSON keys, so these lines are stored only if the command
+    // still supports every key in them.
     let lines = [
         json!({
             "handler": "echo", "arguments": 1, "id": job(100), "key": "k", "tenant": "acme",

@@ -70,8 +70,8 @@ fn released_routes_of_a_node_exist() {
     ] {
         add_route(&mut facts, page, route, "");
     }
-    // These routes reject unknown parameters, so a success shows that all of these exist. The
-    // filter matches nothing, because no job has the routing key `none`.
+    // These routes reject unknown parameters, so a success shows that every parameter below exists.
+    // The filter matches nothing, because no job has the routing key `none`.
     let filter = "state=dead&handler=h&tenant=t&key=none&newer_than_s=9&older_than_s=1&before=9";
     add_route(&mut facts, page, &format!("GET /api/jobs?{filter}"), "");
     add_route(&mut facts, page, &format!("POST /api/replay?{filter}"), "");

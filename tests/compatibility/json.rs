@@ -1,5 +1,5 @@
-//! Turns JSON values into facts, the lines that are compared with past releases. There is one for
-//! the path of every JSON key, and one for each enum value.
+//! Turns JSON values into facts, the lines that are compared with past releases. Each JSON key's
+//! path becomes one fact, and so does each enum value.
 
 use meshwork_test_support::released::Facts;
 use serde_json::Value;

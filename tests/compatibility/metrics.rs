@@ -48,8 +48,8 @@ fn labels(scrape: &str, family: &str) -> String {
 fn reference_of_metrics_matches_a_scrape() {
     let mut mesh = Running::start();
     let mut scrape = String::new();
-    // A metric family is exported only once it has a series. Wait for the families that get theirs
-    // last.
+    // A metric family is exported only once it has a series. Wait for the families whose first
+    // series appears last.
     let late = [
         "meshwork_handler_run_seconds",
         "meshwork_queue_jobs",

@@ -1,5 +1,5 @@
-//! Opens a copy of each released SQLite store, compares its jobs with the listing that was saved
-//! with it, and runs the unfinished jobs.
+//! Opens a copy of each released SQLite store, compares the jobs with the store's saved listing,
+//! and runs the unfinished jobs.
 //!
 //! The PostgreSQL store gets the same checks in `tests/system`.
 

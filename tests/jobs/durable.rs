@@ -306,8 +306,8 @@ async fn messages_wait_for_a_node_that_can_read_or_upgrade_the_actor_state() {
         assert!(matches!(state, Err(StateError::NotDecoded(_))));
         mesh.shutdown(HOUR).await;
     }
-    // The nodes swap names between the rounds, so that the old node owns the actor key in one of
-    // them.
+    // The nodes swap names between the rounds, so that the old node owns the actor key in one
+    // round.
     for (old, new, job, reply) in [("a", "b", held, "Aab"), ("b", "a", edit("k", "c"), "Aabc")] {
         let old = start(node::<0>(old)).await;
         old.enqueue(job.clone()).await.unwrap();

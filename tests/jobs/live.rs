@@ -69,8 +69,8 @@ async fn next<E, S>(subscription: &mut Subscription<E, S>) -> Delivery<E, S> {
     tokio::time::timeout(LIMIT, subscription.recv()).await.unwrap().unwrap()
 }
 
-/// Returns the next event. Skips `Missed(0)`, which reports an unknown number of missed events, and
-/// which a slow startup or shutdown can cause.
+/// Returns the next event, skipping `Missed(0)`. That value reports an unknown number of missed
+/// events, and a slow startup or shutdown can cause it.
 async fn next_event<E>(subscription: &mut Subscription<E>) -> E {
     loop {
         match next(subscription).await {

@@ -30,8 +30,9 @@ const TIMEOUT_FACTOR: u32 = 5;
 
 /// Emulates a node's links on its control thread.
 ///
-/// A plain [`LinkTable`] runs on the thread that starts the node, which all nodes of a scenario share. If that thread
-/// is starved, it delays every datagram, and no node notices because its own timers still fire on time.
+/// A plain [`LinkTable`] runs on the thread that starts the node. All nodes of a scenario share
+/// that thread. If the thread is starved, every datagram is delayed. No node notices the
+/// starvation, because each node's own timers still fire on time.
 struct ControlLinks {
     table: LinkTable,
     control: ArbiterHandle,

@@ -96,8 +96,8 @@ fn jobs(bad: &str, expected: &str) {
     });
 }
 
-/// Submits the pass that `other` returns while another pass, on its last attempt, waits for the
-/// file `go` to appear.
+/// Submits the pass that `other` returns. Meanwhile, another pass is on its last attempt, and waits
+/// for the file `go` to appear.
 fn beside_a_retry(other: fn(&str) -> Pass<'static>) -> Vec<(u8, PassOutcome<'static>)> {
     let pool = Pool::new();
     let directory = pool.scratch.path().to_str().unwrap();

@@ -290,8 +290,8 @@ fn forker(words: &[&str]) {
         error.to_string().ends_with("open the pass directory again in this process"),
         "{error}"
     );
-    // The new mapping probably gets the address that the parent's mapping had, because the child
-    // did not inherit that one. Dropping the old handles must not unmap it.
+    // The child did not inherit the parent's mapping, so the new mapping probably gets the same
+    // address. Dropping the old handles must not unmap the new mapping.
     let again = PassHost::open(Path::new(words[0]), None).unwrap();
     drop(client);
     drop(host);

@@ -16,15 +16,15 @@
 //! following:
 //!
 //! - Every accepted token returned exactly once, to a client with the submitter's name.
-//! - A token returned at most once if its client was killed while cancelling it, because no other
-//!   process can know whether it was cancelled.
+//! - If a client was killed while cancelling a token, that token returned at most once. No other
+//!   process can know whether the cancellation succeeded.
 //! - A token returned at most once if its client's last record was "about".
 //! - A token is allowed to return a second time, to the restarted client, only if "returned" was
 //!   the last record of a killed client. In that case the kill came before the slot was freed.
 //! - No token returned that was refused or never submitted.
-//! - Every result is the closure's result for those arguments, or "cancelled" if the client cancelled
-//!   the token. This includes closures that hang on their first run until their worker is killed at
-//!   the deadline.
+//! - Every result is the closure's result for the token's arguments, or "cancelled" if the client
+//!   cancelled the token. This holds even for closures that hang on their first run, until their
+//!   worker is killed at the deadline.
 //!
 //! `MESHWORK_TORTURE_S` sets the duration (5 s under `./tests/run --full`, otherwise 2 s), and `MESHWORK_SEED` the order of the faults.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]

@@ -88,8 +88,8 @@ pub struct Bound {
     pub addr: SocketAddr,
 }
 
-/// The number of attempts to find a port that is free for both UDP and TCP, if the caller passed
-/// port 0.
+/// How many times to search for a port that is free for both UDP and TCP. Applies only if the
+/// caller passed port 0.
 const BIND_TRIES: usize = 32;
 
 /// Binds UDP and TCP on the same port.

@@ -38,8 +38,8 @@ impl Hints {
         Self { identity, metrics, table, transmit, relay }
     }
 
-    /// Sends `body` to `node` in a datagram if possible. Otherwise, sends it through the store if
-    /// it is eligible for relaying.
+    /// Sends `body` to `node` in a datagram if possible. Otherwise, relays `body` through the
+    /// store, provided that this kind of hint may be relayed.
     pub fn send(&self, node: &NodeId, body: DatagramBody) {
         let (table, links) = (self.table.load(), self.identity.links());
         if let Some(member) =

@@ -154,7 +154,7 @@ impl Carrier for MembershipStore {
                 let now = self.driver.now();
                 self.change_log.log(now, self.driver.machine(), &event);
                 // A state exchange with a peer can produce many events. Publish the table only for
-                // the first one, because the table already reflects the later ones.
+                // the first event, because the table already reflects the later events.
                 if self.table.load().epoch < event.epoch {
                     self.publish_table();
                 }

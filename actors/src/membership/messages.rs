@@ -138,8 +138,8 @@ pub struct JoinSeeds(pub Vec<String>);
 #[rtype(result = "()")]
 pub struct LeasesListed(pub Vec<(Owner, SocketAddr)>);
 
-/// Asks `MembershipStore` to leave the mesh: it marks this node's record `Left` and notifies some
-/// members, and then replies.
+/// Asks `MembershipStore` to leave the mesh. The actor marks this node's record `Left`, notifies
+/// some members, and then replies.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Leave;
@@ -185,7 +185,7 @@ pub struct SurplusHinted {
     pub stealable: u32,
 }
 
-/// A member's request for failure rates, or its answer, for `DequeOwner`.
+/// Gives `DequeOwner` a member's request for failure rates, or a member's answer to such a request.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Surveyed {

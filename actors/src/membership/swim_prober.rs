@@ -124,9 +124,9 @@ impl Carrier for SwimProber {
 
     /// Publishes the metrics and maintains each probe's tracing span.
     ///
-    /// A span lasts from the first ping until the probe is answered, fails, or the next probe
-    /// starts. On a slow link, a probe's ack arrives after its span has ended, and is recorded in
-    /// the span of the next probe.
+    /// A probe's span starts at its first ping. The span ends when the probe is answered or fails,
+    /// or when the next probe starts. On a slow link, an ack arrives after its probe's span has
+    /// ended, and is recorded in the next probe's span.
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.publish_metrics();
         if let Some(silent) = self.driver.machine_mut().take_silent() {

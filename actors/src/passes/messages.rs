@@ -76,7 +76,8 @@ pub struct RegisterPass {
 
 /// A message to the `PassWorker` that starts the given number of additional worker threads.
 ///
-/// The reply lists the indices of the new workers. If one cannot start, none is added.
+/// The reply lists the indices of the new workers. If any thread fails to start, no worker is
+/// added.
 #[derive(Message)]
 #[rtype(result = "Result<Vec<WorkerIndex>, JoinError>")]
 pub struct AddWorkers(pub usize);
@@ -102,8 +103,8 @@ pub struct ScanError(pub(super) String);
 /// An event concerning the workers or passes of a pass directory.
 ///
 /// Events come from a watchdog, the actor that monitors the directory. If several processes run a
-/// watchdog, all of them report workers that join or leave, but only the one that recovers a dead
-/// worker's pass reports that pass.
+/// watchdog, every watchdog reports workers that join or leave. A dead worker's pass is reported
+/// only by the watchdog that recovers the pass.
 ///
 /// Sometimes a newly started worker recovers a dead worker's passes before any watchdog does. No
 /// event is sent for those passes. They appear only in the counters of

@@ -41,7 +41,8 @@ impl PassWorker {
     ///
     /// # Errors
     ///
-    /// Returns a [`JoinError`] if a thread cannot start, after stopping those that had started.
+    /// Returns a [`JoinError`] if a thread cannot start. The threads that have already started are
+    /// stopped first.
     pub fn threads(
         host: &Arc<PassHost>,
         registry: &PassRegistry,

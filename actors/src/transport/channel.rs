@@ -108,8 +108,8 @@ impl Endpoint {
         Ok(channel)
     }
 
-    /// Returns the identity of the peer on a stream to a gossip port, even if it belongs to another
-    /// mesh.
+    /// Returns the identity of the peer on a stream to a gossip port, even if the peer belongs to
+    /// another mesh.
     ///
     /// # Errors
     /// Returns the same errors as [`Endpoint::initiate`].

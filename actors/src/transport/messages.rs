@@ -6,9 +6,9 @@ use meshwork_protocol::wire::parcel::ParcelService;
 
 /// Sends payloads to a service on another node.
 ///
-/// The payloads arrive at most once, and in order. If any may have been lost, the sending service
-/// receives [`LinkLost`]. If they were certainly never sent and the service handles [`Unsent`], it
-/// receives that message instead.
+/// The payloads arrive at most once, and in order. If a payload may have been lost, the sending
+/// service receives [`LinkLost`]. For payloads that were certainly never sent, the service receives
+/// [`Unsent`] instead, provided that it handles that message.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Dispatch {
@@ -35,8 +35,8 @@ pub struct Parcels {
 #[rtype(result = "()")]
 pub struct LinkLost(pub NodeId);
 
-/// Hands payloads that were certainly not sent back to the sending service. This message arrives
-/// before any [`LinkLost`] for the same failure.
+/// Returns payloads to the sending service when it is certain that they were never sent. This
+/// message arrives before any [`LinkLost`] for the same failure.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Unsent {

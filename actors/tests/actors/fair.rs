@@ -354,8 +354,9 @@ async fn supervised_actor_restarts_after_panic_and_keeps_address_and_messages() 
     addr.ping().await.unwrap_err();
 }
 
-/// Runs futures that each receive one ready message, in the stream that `make_stream` builds. Returns the
-/// total number of polls, and the most futures that finished in one time slice.
+/// Runs futures in the stream that `make_stream` builds. Each future receives one ready message.
+/// Returns the total number of polls, and the largest number of futures that finished in one time
+/// slice.
 async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
     futures: usize,
     make_stream: impl FnOnce(Vec<Pin<Box<dyn Future<Output = ()>>>>) -> S,

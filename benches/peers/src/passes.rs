@@ -149,8 +149,8 @@ enum Side {
     Peer,
 }
 
-/// The results of repeated pairs of measurements. Each pair has one of meshwork and one of
-/// subetha-cxc.
+/// The results of repeated pairs of measurements. Each pair measures meshwork once and subetha-cxc
+/// once.
 struct Pairs {
     ours: Vec<f64>,
     peer: Vec<f64>,
@@ -261,8 +261,8 @@ impl Submit {
     }
 }
 
-/// The time that a watchdog takes to scan a heartbeat table of one size, measured with all rows
-/// occupied and with only one.
+/// The time that a watchdog takes to scan a heartbeat table of one size. It is measured twice: with
+/// all rows occupied, and with one row occupied.
 struct Scan {
     slots: usize,
     all: Pairs,

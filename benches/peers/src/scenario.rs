@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-/// The numbers of nodes for which the time until all nodes see each other is measured.
+/// The mesh sizes at which convergence is measured. A mesh has converged when all its nodes see
+/// each other.
 pub(crate) const CONVERGE_NODES: [usize; 4] = [5, 16, 32, 64];
 /// The time after which a mesh counts as never converging.
 pub(crate) const CONVERGE_LIMIT: Duration = Duration::from_secs(12);

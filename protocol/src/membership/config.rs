@@ -40,10 +40,10 @@ pub struct SwimConfig {
     /// Scales how long a suspected member has before it is declared dead. Must be between 1 and 64.
     /// Defaults to 4.
     ///
-    /// In a mesh of `N` members, a suspected member has `suspicion_multiplier * ln(N + 1)` protocol
-    /// periods if other members suspect it too. If none does, it has up to six times as long. Both
-    /// timeouts are extended while this node's own [health](crate::membership::health::LocalHealth)
-    /// is poor.
+    /// In a mesh of `N` members, a suspicion times out after `suspicion_multiplier * ln(N + 1)`
+    /// protocol periods if other members confirm it. An unconfirmed suspicion lasts up to six times
+    /// as long. Both timeouts are extended while this node's own
+    /// [health](crate::membership::health::LocalHealth) is poor.
     ///
     /// A higher value gives a slow member more time to refute the suspicion, but detects a dead
     /// member later.

@@ -47,9 +47,9 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::datagram::{Addressee, Datagram, DatagramBody, Sender};
 
-/// The maximum number of replies per protocol period to pings from nodes that are unknown, dead or
-/// have left. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
-/// address.
+/// The maximum number of pings per protocol period that this node answers from unknown, dead or
+/// departed nodes. The maximum is high enough for a burst of joins, but too low for a reflection
+/// attack on a spoofed address.
 const UNKNOWN_PEER_REPLIES_MAX: u32 = 64;
 
 /// The number of members that a leaving node notifies. It does so immediately, and again in each
@@ -70,8 +70,9 @@ const GOSSIP_ROUNDS_PER_PERIOD: u32 = 5;
 /// The number of members that each gossip round sends to.
 const GOSSIP_FANOUT: usize = 3;
 
-/// How many members this node remembers as having told it that it is suspected or dead. It sends
-/// its refutation to them, and to some random members.
+/// The maximum number of informants that this node remembers. An informant is a member that has
+/// notified this node that this node is suspected or dead. The refutation goes to the informants,
+/// and to some random members.
 const INFORMANTS_MAX: usize = 8;
 
 /// The minimum duration of a suspicion, in protocol periods. These periods are longer while this
@@ -104,8 +105,8 @@ pub struct Detector {
     suspicions: Suspicions,
     /// The current suspects that failed this node's own probes.
     accused: SortedSet<NodeId>,
-    /// The members that have told this node that it is suspected or dead, and have not been sent
-    /// its refutation yet.
+    /// The members that have notified this node of an accusation against this node. They have not
+    /// been sent the refutation yet.
     informants: SortedMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
@@ -377,9 +378,9 @@ impl Detector {
     ) {
         self.note_known(now, &updates);
         // Ignore accusations from a sender that is considered dead. That sender was partitioned or
-        // stalled, and is accusing the members that it could not reach. This node's reply tells the
-        // sender that it was declared dead. Once the sender has refuted its death, it is trusted
-        // again.
+        // stalled, and is accusing the members that it could not reach. The sender learns of its
+        // own reported death from this node's reply. Once the sender has refuted its death, it is
+        // trusted again.
         let believes = !self.parts.own_verdicts;
         let is_dead = self.peers.get(&from.node).is_some_and(|known| {
             known.state == MemberState::Dead && known.generation >= from.generation && !believes
@@ -725,8 +726,9 @@ impl Detector {
         self.schedule_gossip(now);
     }
 
-    /// Sends this node's current record to the members that told it that it is accused, and to some
-    /// random members. This happens immediately, because a suspicion timer may be running.
+    /// Sends this node's current record to the informants (the members that reported an accusation
+    /// against this node), and to some random members. The record is sent immediately, because a
+    /// suspicion timer may be running.
     fn announce_own_record(&mut self, now: Instant) {
         let mut told = std::mem::take(&mut self.informants);
         for (id, addr) in self.peers.choose(&mut self.rng, self.config.indirect_ping_count, None) {
@@ -759,8 +761,8 @@ impl Detector {
     }
 
     /// Increments the send count of each received update that this node already knows, because the
-    /// sender no longer needs to be sent it. If the sender has an outdated record of this node,
-    /// starts sending the current record again.
+    /// sender no longer needs that update. If the sender has an outdated record of this node, this
+    /// node starts sending its current record again.
     fn note_known(&mut self, now: Instant, updates: &[Member]) {
         let me = self.me();
         if updates.iter().any(|it| it.id == me.id && it.precedence() < me.precedence()) {

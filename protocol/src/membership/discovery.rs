@@ -12,9 +12,9 @@ use crate::membership::SwimConfig;
 use crate::sorted::{OrderBy, SortedMap};
 use crate::time::Instant;
 
-/// The maximum number of unknown nodes that are dialled each time the store lists its leases. It is
-/// more than one because some nodes may have crashed, and small because every dial fails behind a
-/// firewall.
+/// The maximum number of unknown nodes that are dialled each time the store lists its leases. One
+/// dial would not be enough, because some nodes may have crashed. The maximum is kept small because
+/// every dial fails behind a firewall.
 const DISCOVERY_DIALS_MAX: usize = 3;
 
 /// The nodes that the store last listed but gossip has not discovered. Each has the time of its

@@ -2,8 +2,8 @@
 //! is sent.
 //!
 //! Deaths and departures go first, then the updates that were sent least often, then the newest. A
-//! third of each datagram is reserved for updates about living members, or more if the next such
-//! update needs it, so that a mass failure cannot delay a refutation.
+//! third of each datagram is reserved for updates about living members, so that a mass failure
+//! cannot delay a refutation. The reserved space grows if the next such update is larger.
 
 use std::cmp::Reverse;
 
@@ -71,7 +71,8 @@ impl GossipQueue {
         }
     }
 
-    /// Counts the update about `id` as sent once, because a peer has shown that it already has it.
+    /// Counts the update about `id` as sent once, because a peer is known to have that update
+    /// already.
     pub fn count_as_sent(&mut self, id: &NodeId, limit: u32) {
         if let Some(item) = self.items.get(id) {
             let rank = item.rank.clone();

@@ -332,8 +332,8 @@ impl Points {
         self.indexed(hashes, owners, own, |before, own_before| before - own_before)
     }
 
-    /// Builds the points and the lookup index for `hashes`, which are the current points with the
-    /// points `own` added or removed.
+    /// Builds the points and the lookup index for `hashes`. The caller has derived `hashes` from
+    /// the current points by adding or removing the points in `own`.
     ///
     /// Each index entry is adjusted by `correct`, which receives the old entry and the number of
     /// `own` points before it. If the index must change size, it is rebuilt instead.

@@ -58,8 +58,8 @@ impl Health {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// Records a failed probe for which `silent` indirect probers did not even send a nack. Without
-    /// indirect probers the fault cannot be attributed, so the score is unchanged.
+    /// Records a failed probe. `silent` is the number of indirect probers that did not even send a
+    /// nack. Without indirect probers the fault cannot be attributed, so the score is unchanged.
     pub fn probe_failed(&mut self, silent: usize) {
         self.worsen(u32::try_from(silent).unwrap_or(SCORE_MAX));
     }

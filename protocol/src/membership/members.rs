@@ -11,8 +11,8 @@
 //! - A present (alive or suspected) member is declared dead only by this node's own failure
 //!   detector, never on a peer's report.
 //! - Only this node updates its own record, and no report from a peer stops the node. If a process
-//!   learns that a newer process uses its name, it requests a higher generation. The store grants
-//!   that to only one of the two processes.
+//!   learns of a newer process with the same name, the older process requests a higher generation.
+//!   The store grants a higher generation to only one of the two processes.
 //! - A member that has left is never dialled.
 
 mod effect;
@@ -51,8 +51,8 @@ use crate::wire::stream::{GossipResponse, Request, StreamError};
 /// could leave a node with no higher number to move to.
 const GENERATION_ACCEPTED_MAX: u64 = 1 << 48;
 
-/// The maximum number of join requests that can be waiting while this node pings the member that
-/// already has the requested name.
+/// The maximum number of waiting join requests. A request waits while this node pings the current
+/// holder of the requested name.
 const ADMISSIONS_MAX: usize = 64;
 
 /// The maximum number of concurrent outgoing streams for state exchanges. Streams to seeds, and
@@ -432,9 +432,8 @@ impl Members {
 
     /// Requests a generation above `by`, because the mesh knows a newer process with this name.
     ///
-    /// The newer process may be an earlier run of this node, which used a store that has since been
-    /// lost. It may also be another live process. The store's response to the request shows which
-    /// it is.
+    /// The newer process is either another live process, or an earlier run of this node whose store
+    /// has since been lost. The store's response to the request distinguishes the two cases.
     fn request_generation_above(&mut self, by: Generation) {
         // Ignore a generation in the upper half of the accepted range, so that enough higher
         // generations always remain.
@@ -486,8 +485,8 @@ impl Members {
         }
     }
 
-    /// Pings the member that already has the newcomer's name, but a different address. If that
-    /// member answers, it keeps the name.
+    /// Pings `holder`, a member with the newcomer's name at a different address. If `holder`
+    /// answers, it keeps the name.
     fn ping_name_holder(&mut self, now: Instant, request: u64, newcomer: Member, holder: Member) {
         let pending = self
             .dials
@@ -571,8 +570,9 @@ impl Members {
 
     /// Chooses the peer for the next state exchange, normally at random.
     ///
-    /// The first exchange is with the member that admitted this node, which knows the other nodes
-    /// that joined concurrently. A large mesh skips this, to avoid overloading that member.
+    /// The first exchange is with the member that admitted this node, because that member knows
+    /// which other nodes joined concurrently. A large mesh skips this rule, to avoid overloading
+    /// that member.
     fn sync_partner(&mut self) -> Option<Member> {
         let first = self.admitted_by.take().filter(|_| self.table.len() <= ADMITTER_MEMBERS_MAX);
         let first = first.and_then(|id| self.table.get(&id)).filter(|member| member.is_present());
@@ -787,9 +787,9 @@ impl Members {
             member.accusers = Accusers::default();
         }
         match self.table.get(&member.id) {
-            // Ignore a peer's tombstones of members that this node does not know, or they would
-            // circulate forever. A node that has joined recently does keep them, so that it can
-            // reject stale records of long-dead members.
+            // Ignore a peer's tombstones of unknown members. Otherwise the tombstones would
+            // circulate forever. A node that has joined recently does keep such tombstones, so that
+            // it can reject stale records of long-dead members.
             None if !member.is_present()
                 && source == RecordSource::State
                 && !self.syncs.is_young() =>

@@ -97,7 +97,8 @@ impl Syncs {
     }
 }
 
-/// The seeds. Each is dialled until it answers, and again when the answering node dies or leaves.
+/// The seeds. Each seed is dialled until a node answers there. Dialling resumes when that node dies
+/// or leaves.
 #[derive(Debug)]
 pub(crate) struct Seeds {
     period: Duration,
@@ -213,7 +214,7 @@ impl Seeds {
         seed.at = Some(now + jittered(rng, self.idle));
     }
 
-    /// Records that a seed led to this node itself. It is retried, because it may resolve to
+    /// Records that a seed led to this node itself. The seed is retried, because it may resolve to
     /// another node next time.
     pub(crate) fn echoed(&mut self, now: Instant, rng: &mut fastrand::Rng, index: usize) {
         let seed = &mut self.seeds[index];

@@ -6,10 +6,12 @@
 //! counts against it.
 //!
 //! Other passes can still run at the same time as a retry, because the retry's closure may depend
-//! on them. If the process dies then, no pass finishes as `Poisoned`. A pass is instead retried
+//! on them. If the process dies then, no pass finishes as `Poisoned`. Each pass is instead retried
 //! until it has exceeded its attempt limit by [`PASS_EXTRA_STARTS`] starts, and then finishes as
-//! `Interrupted`. The slot's state word can record only one spared attempt, so any further spared
-//! attempts do count if the pass later crashes while running alone.
+//! `Interrupted`.
+//!
+//! The slot's state word can record only one spared attempt. If the pass later crashes while
+//! running alone, its other spared attempts therefore count after all.
 //!
 //! A pass that is limited to one attempt may have effects that must not be repeated, so it never
 //! starts again. It finishes as `Poisoned` if it was the only running pass, and as `Interrupted`

@@ -6,9 +6,9 @@
 //! structures from the stack would cost more than all the atomic instructions together. That is why
 //! [`Board`] is a single pointer.
 //!
-//! Before a worker sleeps, it scans all slots. If it finds a ready one, it checks the hint rings
-//! again before claiming that slot. The scan may have just missed an earlier pass, which the later
-//! pass must not overtake.
+//! Before a worker sleeps, it scans all slots. If it finds a ready slot, it checks the hint rings
+//! again before claiming that slot. The scan may have just missed an earlier pass, and that earlier
+//! pass must run first.
 //!
 //! A process can be killed after any step:
 //!
@@ -130,9 +130,9 @@ impl<S: Memory> Board<'_, S> {
     /// Makes room in a full hint ring by removing every hint and adding the valid ones again. Then
     /// adds the new hint.
     ///
-    /// Hints of cancelled passes are dropped. Valid hints, which are still there because no worker
-    /// can run their passes, move to the tail in their original order. The ring has two cells per
-    /// slot, so this frees at least half of the ring, which amortizes the cost.
+    /// Hints of cancelled passes are dropped. Valid hints move to the tail in their original order.
+    /// (They are still in the ring because no worker can run their passes.) The ring has two cells
+    /// per slot, so at least half of it becomes free, which amortizes the cost.
     #[cold]
     fn hint_into_full_ring(self, slot: u32, ready: SlotWord, priority: Priority) -> u64 {
         let ring = self.memory.hints(priority);
@@ -203,8 +203,8 @@ impl<S: Memory> Board<'_, S> {
         }
     }
 
-    /// Marks this worker as awake. Returns `false` if another thread has already done so, to wake
-    /// it for a pass.
+    /// Marks this worker as awake. Returns `false` if another thread has already marked the worker
+    /// as awake, because that thread has a pass for it.
     ///
     /// If the worker has claimed a different pass meanwhile, it must forward that wake-up with
     /// [`Board::take_sleeper`]. Otherwise the new pass would wait while other workers sleep.
@@ -264,7 +264,7 @@ impl<S: Memory> Board<'_, S> {
         self.scan_if(slots, walker, worker, move |pass| can_run(pass.closure))
     }
 
-    /// Scans like [`Board::scan`], for a pass that `accepts` returns `true` for.
+    /// Scans like [`Board::scan`], and claims a pass for which `accepts` returns `true`.
     pub fn scan_if(
         &self,
         slots: std::ops::Range<u32>,

@@ -35,8 +35,8 @@ pub const PASS_NAME_BYTES_MAX: usize = 48;
 /// slot has for rarely used fields.
 pub const PASS_TRACE_BYTES_MAX: usize = 112;
 
-/// The interval at which clients and workers scan the slots for changes that nobody notified them
-/// of. It is also their longest sleep, so it bounds the delay when a killed process leaves a step
+/// The interval at which clients and workers scan the slots for unannounced changes. They never
+/// sleep for longer than this interval, so it bounds the delay when a killed process leaves a step
 /// undone.
 pub const PASS_POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -54,8 +54,9 @@ const _: () = assert!(
     "a row that missed one beat is not looked at"
 );
 
-/// The maximum number of open lock files in one process. Each open handle has one. The number is
-/// fixed because the fork handler must release them all in the child, where it cannot allocate.
+/// The maximum number of open lock files in one process. Each open handle has one lock file. The
+/// number is fixed because the fork handler must release all lock files in the child, and cannot
+/// allocate there.
 pub const PASS_LOCK_FILES_MAX: usize = 256;
 
 /// How long to wait for another process to finish creating a pass file. Creation takes

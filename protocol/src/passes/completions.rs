@@ -11,8 +11,9 @@
 //! other words again.
 //!
 //! Second, a client can take a reply without clearing its bit. That stale bit could be mistaken for
-//! the announcement of the slot's next pass. A bit that might be stale is called *doubtful*. It
-//! counts only if the slot is DONE, and the word that contains it is then read again too.
+//! the announcement of the slot's next pass. A bit that might be stale is called *doubtful*. A
+//! doubtful bit counts only if its slot is DONE. In that case, the client rereads the bit's own
+//! word too.
 
 use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 

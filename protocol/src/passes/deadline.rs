@@ -1,5 +1,5 @@
-//! The deadline of a running pass, and the clock that postpones it by the time for which the
-//! process was suspended.
+//! The deadline of a running pass, and the clock that checks it. If the process is suspended, the
+//! clock postpones the deadline by the length of the suspension.
 //!
 //! Each process enforces the deadlines of its own workers, because only that process can tell when
 //! it was unable to run. This also works across PID namespaces, and no process ever signals another
@@ -106,8 +106,9 @@ impl RunClock {
     ) -> Deadline {
         let Some(mut time) = found.time().filter(|_| !found.is_overdue()) else { return found };
         if self.checked.get(&worker) != Some(&found) {
-            // The pass started after the previous check, so its time cannot count from any earlier.
-            // Its worker may have read the clock before the process was suspended.
+            // The pass started after the previous check, so count its time limit from that check at
+            // the earliest. The worker's own clock reading may date from before the process was
+            // suspended.
             time = time.max(self.previous + limit);
         }
         if !self.paused.is_zero() {

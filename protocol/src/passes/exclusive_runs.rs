@@ -35,10 +35,12 @@ impl ClaimPause {
     /// Returns `true` if the paused workers may claim other passes at `now`.
     ///
     /// The pause is first lifted after [`PASS_EXCLUSIVE_WAIT`]. It then switches between lifted and
-    /// in force each time its age doubles. Lifting it resolves deadlocks. The periods in force keep
-    /// growing until all running passes finish within one, so even a busy process eventually
-    /// becomes idle. Each retry after the first doubles all periods, so that a pass that takes long
-    /// to crash runs alone for longer.
+    /// in force each time its age doubles. Lifting the pause resolves deadlocks. The periods in
+    /// force keep growing until one is long enough for all running passes to finish, so even a busy
+    /// process eventually becomes idle.
+    ///
+    /// Each retry after the first doubles all periods. A pass that is slow to crash thus gets more
+    /// time alone.
     pub fn is_lifted(self, now: Instant) -> bool {
         let first = PASS_EXCLUSIVE_WAIT.as_micros()
             << self.attempt.saturating_sub(1).min(PASS_EXTRA_STARTS);
@@ -47,8 +49,8 @@ impl ClaimPause {
     }
 }
 
-/// Returns `true` if a worker that is paused for an exclusive run is still allowed to claim the
-/// pass whose slot has this READY state word. `is_own` is set if the worker's own process submitted
+/// Returns `true` if a worker may claim a pass even while paused for an exclusive run. `word` is
+/// the READY state word of the pass's slot. `is_own` is set if the worker's own process submitted
 /// the pass.
 pub fn is_exempt(word: SlotWord, is_own: bool, is_lifted: bool) -> bool {
     if word.runs_alone() { is_own && is_lifted && word.attempt() == 0 } else { is_own || is_lifted }

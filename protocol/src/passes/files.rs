@@ -1,8 +1,8 @@
 //! The file names in a pass directory, and the meaning of each byte of the lock file.
 //!
-//! The bytes of the lock file are locked but never read, except for the first ones, which hold the
-//! instance id of the pass file. Byte-range locks can extend past the end of a file, so there is
-//! room for any number of workers and clients.
+//! The first bytes of the lock file hold the instance id of the pass file. The other bytes are only
+//! locked, and never read. Byte-range locks can extend past the end of a file, so there is room for
+//! any number of workers and clients.
 
 use super::bounds::{PASS_CLIENTS_MAX, PASS_WORKERS_MAX};
 use super::ids::{ClientIndex, WorkerIndex};

@@ -20,8 +20,8 @@ use super::slot::{SlotWord, WORKER_BITS};
 /// The maximum number of distinct closures in one pass file. A worker's row has one bit for each.
 pub const PASS_CLOSURES_MAX: usize = 256;
 
-/// The number of client names for which a pass file remembers that their replies were dropped. The
-/// records fill half of the header's page.
+/// The maximum number of client names for which a pass file counts dropped replies. These counts
+/// fill half of the header's page.
 pub const PASS_LOSSES_MAX: usize = 256;
 
 /// The first eight bytes of a finished file. They are written last.

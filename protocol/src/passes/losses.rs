@@ -1,5 +1,5 @@
-//! Remembers how many replies were dropped for each client name, so that a restarted client can
-//! learn of the loss even if another client has taken its row in the client table.
+//! Remembers how many replies were dropped for each client name. A restarted client can thus learn
+//! of the loss, even if its old row in the client table now belongs to another client.
 //!
 //! Each record is one word, `hash of the name:44 | count:20`, so a process that is killed cannot
 //! leave half a record. If the table is full, a new name replaces an arbitrary record.

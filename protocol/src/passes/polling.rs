@@ -9,8 +9,8 @@
 //! with at least 64 passes in flight.
 //!
 //! The pause grows with the batch, up to 256 `pause` instructions (about 10 µs). A worker pauses
-//! that long only if its client polls for replies, and otherwise for under a microsecond. A client
-//! that submits between polls checks for replies every 2 µs.
+//! that long only if its client polls for replies. Otherwise the worker pauses for under a
+//! microsecond. A client that submits between polls checks for replies every 2 µs.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ const PAUSES_MAX: u32 = 256;
 const STREAK_MAX: u32 = 512;
 
 /// With at least this many passes in flight, a waiting client lets replies accumulate. It executes
-/// one CPU pause instruction for every `IN_FLIGHT_PER_PAUSE` passes in flight, which is a small
-/// fraction of the least time that those passes can take.
+/// one CPU pause instruction for every `IN_FLIGHT_PER_PAUSE` passes in flight. Even the fastest
+/// passes take much longer than this pause.
 const BATCH_IN_FLIGHT: u32 = 64;
 const IN_FLIGHT_PER_PAUSE: u32 = 5;
 
@@ -54,16 +54,16 @@ const IN_FLIGHT_PER_PAUSE: u32 = 5;
 const SKIP_IN_FLIGHT: u32 = 2;
 const RECHECK_US: u64 = 2;
 
-/// Longer waits count as only this long in the moving average of waits, so that a long idle period
-/// does not slow down the next busy one.
+/// The cap on each sample in the moving average of waits. The cap keeps a long idle period from
+/// slowing down the next busy period.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// How long a submitting thread keeps polling for replies itself after the last one arrived. This
 /// is a small fraction of the time needed to wake the collector thread.
 const POLL_INLINE: Duration = Duration::from_micros(3);
 
-/// After polling on the submitting thread has found no reply this many times in a row, it is tried
-/// only once per [`SPENT_TRIES`] submissions.
+/// The number of times in a row that inline polling (polling on the submitting thread) may find no
+/// reply. After that, inline polling is tried only once per [`SPENT_TRIES`] submissions.
 const BUDGET: u32 = 8;
 const SPENT_TRIES: u32 = 64;
 

@@ -134,8 +134,8 @@ struct KnownWorker<W> {
 
 impl<R: DirectoryRows> Recovery<R> {
     /// Creates the state machine. It tests the file lock of a worker or client whose heartbeat has
-    /// stalled for `grace`. It keeps a dead client's replies for `orphans_after` from when the
-    /// death was detected, unless the client has set its own retention.
+    /// stalled for `grace`. A dead client's replies are kept for `orphans_after`, unless the client
+    /// has set its own retention. That time starts when the death is detected.
     pub fn new(rows: R, grace: Duration, orphans_after: Duration) -> Self {
         let workers = usize::from(rows.workers());
         Self {

@@ -23,9 +23,10 @@
 //! [`RingCursor`]. All closures can therefore share one ring, in one order, without blocking each
 //! other.
 //!
-//! A cell holds only the low bits of the lap and the generation. If a process is suspended between
-//! a read and its compare-and-set, and those bits wrap around to exactly the same values meanwhile,
-//! it may misplace or erase a hint. That pass is recovered like any other whose hint was lost.
+//! A cell holds only the low bits of the lap and the generation. These bits could wrap around to
+//! exactly the same values while a process is suspended between a read and its compare-and-set. The
+//! process may then misplace or erase a hint. The affected pass is recovered like any other pass
+//! whose hint was lost.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 
@@ -308,8 +309,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     }
 
     /// Advances the head past the cells that have been dequeued. Called by a worker that has
-    /// skipped a hint. Otherwise the head would stay behind even after that hint is gone, and would
-    /// appear to be ahead once the lap counter wraps around.
+    /// skipped a hint. Without this call, the head would stay behind even after the skipped hint is
+    /// gone. Once the lap counter wrapped around, the head would then appear to be ahead.
     #[cold]
     fn settle(self, head: u64, end: u64) {
         let is_past = |at: &u64| {

@@ -170,8 +170,8 @@ impl SlotWord {
         Some(Self::with(SlotState::Claimed, worker.0, self.0 & PASS))
     }
 
-    /// Transitions from CLAIMED to DONE, after a reply was written by the worker, or by recovery if
-    /// the worker died on the last attempt.
+    /// Transitions from CLAIMED to DONE, after the reply has been written. The worker normally
+    /// writes the reply. Recovery writes it if the worker died on the last attempt.
     #[inline(always)]
     pub const fn done(self) -> Option<Self> {
         match self.state() {

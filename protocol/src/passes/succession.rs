@@ -8,16 +8,16 @@
 //!
 //! If a dead client asked to keep its replies for longer than the default, no client with another
 //! name takes its range until that time is over. The ranges of other dead clients can be taken
-//! early, starting with the one that would expire first, so that a series of crashes cannot lock
-//! new clients out.
+//! early, so that a series of crashes cannot lock new clients out. The range that would expire
+//! soonest is taken first.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
 /// The default time that a dead client's replies wait for a new client with the same name. The new
-/// client then has the same time again to collect them before they are dropped. Until then they
-/// occupy its slots.
+/// client then has the same time again to collect the replies. They occupy the new client's slots
+/// until they are collected or dropped.
 pub const PASS_ORPHANS_AFTER: Duration = Duration::from_secs(60);
 
 /// The client whose passes occupy a range of slots.
@@ -32,8 +32,8 @@ pub struct Occupant {
 }
 
 impl Occupant {
-    /// Returns the sort key that decides which range of slots a client with another name takes
-    /// over, lowest first. Returns `None` if this range must not be taken.
+    /// Returns this range's rank for eviction. A new client with a different name takes over the
+    /// range with the lowest rank. Returns `None` if this range must not be taken.
     pub fn eviction_rank(self, now: Instant) -> Option<Instant> {
         if !self.is_named {
             return Some(Instant::ZERO);

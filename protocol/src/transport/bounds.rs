@@ -9,9 +9,9 @@ use crate::bounds::{NAME_BYTES_MAX, RESPONSE_TIMEOUT};
 /// as stalled.
 pub const PARCEL_RECEIPT_EVERY: Duration = Duration::from_millis(500);
 
-/// The maximum number of datagrams per second that a node accepts from one address or node name,
-/// which is also the burst size. A busy peer sends about a tenth of this, as hints about finished
-/// jobs. Excess datagrams are dropped before they are decoded.
+/// The maximum number of datagrams per second that a node accepts from one address or node name.
+/// The burst size is the same number. A busy peer's hints about finished jobs reach about a tenth
+/// of this rate. Excess datagrams are dropped before they are decoded.
 pub const SOURCE_RATE_MAX: u32 = 4_000;
 
 /// The maximum payload of a handshake frame, in bytes.

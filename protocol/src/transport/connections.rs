@@ -20,21 +20,21 @@ use crate::transport::rates::Rates;
 const PARCEL_STREAMS_MAX: usize = 1_024;
 
 /// The maximum number of connections per port in each of the two handshake phases. With two ports,
-/// a peer without an encryption key can therefore tie up four times this many file descriptors,
-/// which is half of the default process limit of 1,024.
+/// a peer without an encryption key can therefore tie up four times this many file descriptors.
+/// That total is half of the default process limit of 1,024.
 pub const HANDSHAKES_MAX: usize = 128;
 
 /// The maximum number of connections from one address in each handshake phase. It lets all nodes of
 /// a machine join at once.
 pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
 
-/// The maximum number of handshakes per second that a port answers for one address, which is also
-/// the burst size. This costs less than a tenth of a CPU.
+/// The maximum number of handshakes per second that a port answers for one address. The burst size
+/// is the same number. Answering at this rate costs less than a tenth of a CPU.
 const HANDSHAKE_RATE_MAX: u32 = 8 * MACHINE_NODES_MAX;
 
-/// The number of valid opening messages of handshakes that a port remembers in order to reject
-/// replays. This takes 1.5 MB. It is as many as one node sends in weeks of trying to reach a seed
-/// that is down.
+/// How many valid opening messages a port remembers, in order to reject replayed handshakes.
+/// Remembering them takes 1.5 MB. A node that keeps dialling an unreachable seed needs weeks to
+/// send this many.
 pub const OPENINGS_MAX: usize = 1 << 16;
 
 /// The phase of a connection, which reflects how far its peer is authenticated.
@@ -44,8 +44,8 @@ pub enum ConnectionPhase {
     Accepted,
     /// The peer has sent a valid opening message, which may be a replay.
     Opened,
-    /// The peer has completed the handshake, which proves that it has an encryption key if the
-    /// stream is encrypted.
+    /// The peer has completed the handshake. On an encrypted stream, this proves that the peer has
+    /// an encryption key.
     Confirmed,
     /// The peer is a member, and sends application traffic on this connection.
     Parcels,

@@ -5,9 +5,10 @@
 //! all when it restarts. Each replayed ping also costs a reply, and each replayed nudge costs a
 //! store query.
 //!
-//! An encrypted datagram is therefore accepted by only one node (the receiver's name is
-//! authenticated), by only one process of that node (so is its generation), and only once (the
-//! receiver keeps a replay window for each sender). No clocks are compared.
+//! Three checks therefore restrict an encrypted datagram. Only one node accepts it, because the
+//! receiver's name is authenticated. Only one process of that node accepts it, because the
+//! receiver's generation is authenticated too. That process accepts it only once, by keeping a
+//! replay window for each sender. No clocks are compared.
 //!
 //! Invariant: forged and replayed datagrams count against no rate limit. Otherwise a spoofed source
 //! address could silence a member.

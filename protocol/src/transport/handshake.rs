@@ -7,9 +7,9 @@
 //!           ── confirmation: an empty frame, sealed ───────▶
 //! ```
 //!
-//! Each [`Hello`] is a handshake payload, so the stream's keys depend on both names and
-//! generations. The prologue adds the initiator's wire version and the port. If the responder's
-//! version differs, the confirmation repeats it, so that both versions are authenticated.
+//! Each [`Hello`] is a handshake payload, so the stream's keys depend on both nodes' names and
+//! generations. The prologue adds the initiator's wire version and the port. If the versions
+//! differ, the confirmation repeats the responder's version, so that both are authenticated.
 //!
 //! The opening message can be recorded and replayed, so the responder trusts its peer only after
 //! the confirmation, which costs no extra round trip. To reject the initiator's encryption key, the
@@ -79,7 +79,7 @@ impl Local {
     ///
     /// # Errors
     /// Returns a [`StreamError`] if the peer belongs to another mesh, or if this node's keyring
-    /// would reject its datagrams.
+    /// would reject the peer's datagrams.
     pub fn accept(&self, peer: Hello) -> Result<Sender, StreamError> {
         if let Some(difference) = self.mesh.difference(&peer.mesh) {
             return Err(difference.into());

@@ -1,8 +1,8 @@
 //! Encryption keys, and the choice of which keys a node sends with and accepts.
 //!
-//! A key's id is derived from the key, so operators need not number keys and can compare them
-//! without revealing them. A header carries one byte of the id, and keys that share that byte are
-//! tried in turn.
+//! A key's id is derived from the key, so operators need not number keys. Operators can also
+//! compare ids without revealing the keys. A header carries one byte of the id, and keys that share
+//! that byte are tried in turn.
 //!
 //! Invariant: a parsed key's bytes are never returned or printed, and text that was meant to be a
 //! key never appears in an error. Only the derived subkeys are kept, in a single copy that is

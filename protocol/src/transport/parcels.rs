@@ -35,8 +35,8 @@ const PARCEL_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// as long. The value exceeds the time that a connection attempt takes to fail.
 const PARCEL_BACKOFF_MEMORY: Duration = Duration::from_secs(10);
 
-/// The backoff for a peer whose wire version is too old for application traffic. It can be long,
-/// because an upgraded peer has a new generation, to which the backoff does not apply.
+/// The backoff for a peer whose wire version is too old for application traffic. A long backoff is
+/// safe: an upgraded peer has a new generation, and the backoff applies only to the old generation.
 const PARCEL_OLD_PEER_BACKOFF: Duration = Duration::from_secs(600);
 
 /// The memory that a queued payload takes besides its bytes.
@@ -90,7 +90,7 @@ impl ParcelOutbox {
         self.offset == 0
     }
 
-    /// Removes and returns the payloads, or the part of one, that go into the next frame.
+    /// Removes and returns the contents of the next frame: whole payloads, or part of a payload.
     ///
     /// Only a frame's first payload is ever split, so even a busy stream often reaches a payload
     /// boundary.

@@ -13,10 +13,11 @@ use crate::wire::datagram::Sender;
 /// arrived.
 const REPLAY_WINDOW: usize = 32;
 
-/// A sender's replay window can be forgotten once this many other senders have been seen since its
-/// last datagram. Each generation of a node counts as a separate sender. The value is the capacity
-/// of the member table. At most twice this many windows are kept, which is about 15 MB, and only
-/// peers with an encryption key can create one.
+/// A sender's replay window may be dropped once this many other senders have been seen since that
+/// sender's last datagram. Each generation of a node counts as a separate sender.
+///
+/// The value is the capacity of the member table. At most twice this many windows are kept, taking
+/// about 15 MB. Only peers with an encryption key can create a window.
 const REPLAY_SENDERS_MAX: usize = MEMBERS_MAX;
 
 /// A replay window for each generation of each sender. Only authenticated datagrams create a

@@ -108,8 +108,9 @@ pub fn open<'a>(
 /// Constructs XChaCha20-Poly1305 as in section 2 of the draft: the first 16 bytes of the nonce
 /// derive a subkey, and the rest is the ChaCha20-Poly1305 nonce.
 ///
-/// `ring` implements only ChaCha20-Poly1305, but is over three times as fast as the
-/// `chacha20poly1305` crate, which has both. A test checks that the two agree.
+/// `ring` lacks XChaCha20-Poly1305, which the `chacha20poly1305` crate provides. But `ring`'s
+/// ChaCha20-Poly1305 is over three times as fast. A test checks that this construction agrees with
+/// that crate.
 fn cipher(key: &Key, random: &Nonce, header: &[u8]) -> (LessSafeKey, aead::Nonce) {
     let subkey = hchacha::<R20>(key.of_datagrams().into(), random.into());
     let subkey = UnboundKey::new(&CHACHA20_POLY1305, &subkey).expect("both keys have 32 bytes");

@@ -44,7 +44,7 @@ pub struct ParcelPiece {
 pub struct ParcelReceipt {
     /// The number of [`ParcelFrame`]s that the accepting node has read.
     pub frames: u64,
-    /// Whether payloads that the accepting node sent to the other node may have been lost since the
-    /// previous receipt.
+    /// Whether payloads may have been lost in the opposite direction (from the accepting node to
+    /// its peer) since the previous receipt.
     pub has_lost: bool,
 }

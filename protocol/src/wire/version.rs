@@ -1,9 +1,10 @@
 //! The rule that lets nodes one wire version apart work together.
 //!
-//! Every node writes its own version, and states it in each datagram and handshake. It accepts its
-//! own version and the two adjacent ones. This needs no negotiation, because the only change that a
-//! new version is allowed to make to a message is to append fields. A reader ignores the bytes that
-//! a newer writer has appended. `docs/internals/wire.md` explains how to change a message.
+//! Every node encodes messages in its own version, and states that version in each datagram and
+//! handshake. A node accepts its own version and the two adjacent versions. No negotiation is
+//! needed, because a new version may change a message only by appending fields. A reader ignores
+//! the bytes that a newer writer has appended. `docs/internals/wire.md` explains how to change a
+//! message.
 
 use std::fmt;
 
@@ -57,8 +58,8 @@ impl WireVersion {
     /// The previous version, for upgrade tests.
     pub const PREVIOUS: Self = Self(VERSION - 1);
 
-    /// Simulates a future release, for upgrade tests. Its version is higher by `versions`, and it
-    /// appends a field to its messages that this build does not know.
+    /// Simulates a future release, for upgrade tests. That release's version is higher by
+    /// `versions`. Its messages end with an extra field, which this build does not know.
     pub fn ahead(versions: u8) -> Self {
         Self(VERSION.saturating_add(versions))
     }

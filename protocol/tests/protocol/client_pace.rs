@@ -1,5 +1,5 @@
-//! Tests that a client times the lookups of the jobs it has enqueued for when they are likely to
-//! have finished.
+//! Tests when a client looks up its enqueued jobs. Each lookup should come when the job is likely
+//! to have finished.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Recorded};

@@ -451,7 +451,7 @@ enum WorkerStatus {
     Asleep,
 }
 
-/// Polls for work once before the worker announces that it sleeps, and once after.
+/// Polls for work, announces that the worker is going to sleep, and polls again.
 fn poll_and_sleep(
     host: &Host,
     worker: WorkerIndex,

@@ -122,8 +122,8 @@ impl Cluster {
         for (n, ticket) in (0..).zip(&tickets) {
             assert_eq!(node.outcome(ticket).await, Ok(Outcome::Succeeded(n)));
         }
-        // Delete the jobs, because the store is in this process, so they would count as memory used
-        // by a flood. The longer a flood took, the more jobs would accumulate.
+        // Delete the jobs. The store is in this process, so they would otherwise count as memory
+        // used by a flood. The longer a flood took, the more jobs would accumulate.
         let jobs = tickets.iter().map(Ticket::id).collect();
         self.store.call(Delete { jobs }).await.unwrap();
     }

@@ -17,8 +17,8 @@ use super::attacker::{answer_to, until_closed};
 use super::cluster::{Cluster, thread_time};
 use meshwork_test_support::specimens::keyring;
 
-/// The allowed memory growth, including that caused by concurrent jobs. For a million datagrams, it
-/// is less than 20 bytes each.
+/// The allowed memory growth, including the growth caused by concurrent jobs. In a flood of a
+/// million datagrams, this allows less than 20 bytes per datagram.
 const GROWTH_KB_MAX: u64 = 16 << 10;
 
 fn resident_kb() -> u64 {

@@ -51,9 +51,9 @@ fn of(id: &str, folder: &Path) -> meshwork::MeshBuilder {
     node.stealing(false).poll_interval(Duration::from_millis(100))
 }
 
-/// Enqueues `jobs` on the node "one", which runs two and keeps the rest in its deque, and then
-/// calls `inject_fault`. Asserts that the node stops and that the node "two" runs all jobs. Returns the
-/// stop reason.
+/// Enqueues `jobs` on the node "one", and then calls `inject_fault`. Before the fault, that node
+/// runs two jobs and keeps the rest in its deque. Asserts that "one" stops and that the node "two"
+/// runs all jobs. Returns the stop reason.
 async fn assert_stops_and_jobs_move(
     jobs: &[Act],
     placement: Placement,

@@ -1,5 +1,5 @@
-//! Tests jobs for which a node has no handler, when the nodes that have one are running, have not
-//! started yet, or have stopped.
+//! Tests jobs for which a node has no handler. The other nodes, which do have the handler, are
+//! either running, not started yet, or stopped.
 
 use std::time::{Duration, Instant};
 

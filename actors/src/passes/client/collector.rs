@@ -15,8 +15,8 @@ use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
 
-/// The collector checks whether a sweep of the client's slots is due once in this many loop
-/// iterations.
+/// The number of loop iterations between the collector's checks of whether the client's slots are
+/// due for a sweep.
 const ITERATIONS_PER_SWEEP_CHECK: u32 = 1_024;
 
 impl Shared {
@@ -61,8 +61,9 @@ fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, sp
         }
         shared.sweep_if_due();
         let seen = row.wake_word().load(Acquire);
-        // Part of the `completions` total order (`SeqCst`): a completion that is announced after
-        // this point wakes this thread, and the check below sees any that was announced before.
+        // Part of the `completions` total order (`SeqCst`). A completion that is announced after
+        // this point wakes this thread. The check below sees every completion that was announced
+        // earlier.
         ring.board().client_falls_asleep(row.sleeping());
         let has_completions = shared.range.has_completions();
         drop(shared);

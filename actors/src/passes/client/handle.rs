@@ -78,8 +78,8 @@ impl PassClient {
     /// dropped before anyone collected them. These results will never arrive.
     ///
     /// Check this after a restart. The number covers the results that expired or were evicted since
-    /// the last client of this name joined. It grows if this client does not collect the results
-    /// that it inherited in time; see [`ClientOptions::adopted_for`].
+    /// the last client of this name joined. The number grows if this client takes too long to
+    /// collect its inherited results; see [`ClientOptions::adopted_for`].
     pub fn dropped_replies(&self) -> u64 {
         self.0.dropped.load(Acquire)
     }
@@ -173,10 +173,10 @@ impl PassClient {
     /// Use this for a pass with one attempt that must not be [interrupted](PassOutcome::Interrupted)
     /// by another pass's crash.
     ///
-    /// There are two exceptions. The other worker threads of that process still run passes that the
-    /// process itself submits. And if this pass runs for more than 5 seconds, they also run other
-    /// passes at intervals, because this pass may depend on one of those. A crash of such a pass
-    /// can interrupt this one.
+    /// There are two exceptions. First, the process's other worker threads still run passes that
+    /// the process itself submits. Second, once this pass has run for 5 seconds, those threads run
+    /// other passes at intervals, in case this pass depends on another. In both cases, the other
+    /// pass's crash can interrupt this pass.
     ///
     /// # Errors
     ///

@@ -21,10 +21,10 @@ pub struct ClientOptions {
     /// completes with [`PassOutcome::NoWorker`](super::pass::PassOutcome::NoWorker). Defaults to 5
     /// seconds. A retry, or another pass that must run alone, waits 12 times as long.
     pub no_worker_after: Duration,
-    /// How long this client has to collect the replies that an earlier client with the same name
-    /// left uncollected. The time starts for each reply when this client first sees it. Defaults
-    /// to 60 seconds. If the client's [retention](super::PassClient::keep_replies_for) is longer,
-    /// that applies instead.
+    /// How long this client has to collect inherited replies, which an earlier client with the same
+    /// name left uncollected. A reply's timer starts when this client first sees the reply.
+    /// Defaults to 60 seconds. If the client's [retention](super::PassClient::keep_replies_for) is
+    /// longer, the retention applies instead.
     ///
     /// Replies not collected by then with [`poll`](super::PassClient::poll) or
     /// [`recv`](super::PassClient::recv) are dropped, and counted as orphaned and in

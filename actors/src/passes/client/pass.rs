@@ -148,9 +148,9 @@ pub enum PassOutcome<'a> {
     /// The pass exceeded its deadline on its last attempt, or in a process that is not disposable.
     /// In the second case, the closure may still be running.
     TimedOut,
-    /// The worker process died while it was running several passes, so another of them may have
-    /// been the cause. This pass is not retried, either because it is limited to one attempt, or
-    /// because it has already started three more times than its attempt limit.
+    /// The worker process died while it was running several passes, so another pass may have been
+    /// the cause. This pass is not retried: either it is limited to one attempt, or its number of
+    /// starts already exceeds its attempt limit by three.
     Interrupted,
     /// The closure succeeded, but the directory's filesystem had no space for its result.
     NoSpace,
@@ -222,7 +222,8 @@ pub enum PassError {
          payload_bytes"
     )]
     TooLong(u64),
-    /// No live worker has registered the closure, or all that have are stuck in overdue passes.
+    /// No live worker has registered the closure, or every worker with the closure is stuck in an
+    /// overdue pass.
     #[error(
         "no running worker process has the closure that this pass calls, or all that have it are \
          stuck in overdue passes; start a worker that registers it"

@@ -66,8 +66,8 @@ pub(super) struct Shared {
     polls: AtomicU32,
     /// An encoded [`LastPoll`]. If two threads poll concurrently, one update is lost.
     last_poll: AtomicU64,
-    /// The uncollected replies that this client inherited from an earlier client of the same name,
-    /// and when it first saw each.
+    /// The uncollected replies that this client inherited from an earlier client of the same name.
+    /// Records when this client first saw each reply.
     adopted: Mutex<PassTimers>,
     /// The time of the next sweep of the slots, in microseconds.
     next_sweep: AtomicU64,
@@ -93,8 +93,8 @@ pub(super) enum CompletionRoute {
     Sink = 1,
     /// The future returned by `call`.
     Caller = 2,
-    /// The next poll, for a pass that an earlier client of the same name submitted. The completion
-    /// is dropped if no poll collects it in time.
+    /// The completion goes to the next poll, and is dropped if no poll collects it in time. Used
+    /// for passes that an earlier client of the same name submitted.
     Adopted = 3,
 }
 
@@ -625,7 +625,8 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
 }
 
 /// A batch of completions that were taken out of their slots. Dropping the batch passes it to the
-/// completion callback, so it is delivered even if the callback given to `poll` panics.
+/// completion callback. The batch is therefore delivered even if the closure given to `poll`
+/// panics.
 struct SinkBatch<'s> {
     sink: Option<&'s Sink>,
     completions: Vec<Completion<'static>>,

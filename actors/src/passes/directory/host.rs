@@ -33,8 +33,8 @@ use crate::passes::memory::rows::{Holder, WorkerRow};
 use crate::passes::memory::seat::WorkerSeat;
 use crate::runtime::clock::Clock;
 
-/// How long a joining client waits for a watchdog to unlock the row of a dead client that it wants
-/// to take over. A watchdog holds that lock for only microseconds, unless its process is suspended
+/// How long a joining client waits to take over a dead client's row while a watchdog holds the
+/// row's lock. A watchdog holds that lock for only microseconds, unless its process is suspended
 /// meanwhile.
 const PASS_RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
@@ -207,7 +207,7 @@ impl PassHost {
     /// worker threads exceeds its deadline.
     ///
     /// Without this call, the process is never killed. An overdue pass finishes as `TimedOut`, and
-    /// its closure keeps its worker thread until it returns.
+    /// the worker thread stays occupied until the closure returns.
     pub fn make_disposable(&self) {
         self.local_workers.is_disposable.store(true, Release);
     }
@@ -344,12 +344,12 @@ impl PassHost {
     }
 
     /// Recovers the workers of each process that has killed itself because a pass exceeded its
-    /// deadline. This cannot be left to a watchdog, because that process may have run the
-    /// directory's only one.
+    /// deadline. This cannot be left to a watchdog, because the directory's only watchdog may have
+    /// run in the dead process.
     ///
-    /// A worker is skipped until [`PASS_SCAN_EVERY`] after the deadline. This gives a watchdog,
-    /// which also publishes events, the chance to recover it first. If a worker's lock cannot be
-    /// taken, the next call tries again.
+    /// A worker is skipped until [`PASS_SCAN_EVERY`] after the deadline. The delay lets a watchdog
+    /// recover the worker first, which is preferable because a watchdog also publishes events. If a
+    /// worker's lock cannot be taken, the next call tries again.
     pub(in crate::passes) fn reclaim_killed(&self) {
         let rows = || (0..).map(WorkerIndex).zip(self.ring.workers());
         let is_due = |row: &WorkerRow| {
@@ -360,8 +360,8 @@ impl PassHost {
         for (killed, row) in rows().filter(|(_, row)| is_due(row)) {
             let Ok(Some(lock)) = self.lock_worker(killed) else { continue };
             let process = ProcessIdentity::of(&row.holder);
-            // Recover the worker that missed the deadline last. If the recovery is interrupted,
-            // that worker's row is then still flagged, and the recovery is repeated.
+            // Recover the overdue worker after its siblings. If the recovery is interrupted, the
+            // overdue worker's row is then still flagged, so the recovery is repeated.
             for (sibling, _) in rows().filter(|(other, row)| {
                 *other != killed && ProcessIdentity::of(&row.holder) == process
             }) {
@@ -375,9 +375,9 @@ impl PassHost {
 
     /// Returns `true` if a dead worker's process was running several passes.
     ///
-    /// The workers of a dead process are recovered one at a time, possibly by different processes,
-    /// so the last one would seem to have run the only pass. The first recovery therefore marks the
-    /// rows of all of that process's busy workers.
+    /// The workers of a dead process are recovered one at a time, possibly by different processes.
+    /// The last worker would then seem to have run the only pass. To prevent this, the first
+    /// recovery marks the row of every busy worker of the dead process.
     fn ran_several_passes(&self, dead: WorkerIndex) -> bool {
         let row = self.ring.worker(dead);
         let (epoch, process) = (row.holder.epoch.load(Acquire), ProcessIdentity::of(&row.holder));
@@ -430,10 +430,10 @@ impl PassHost {
     /// Registers a client called `name` in a row of the client table, and returns the client's
     /// slots.
     ///
-    /// If a dead client had the same name, the new client takes over its row. Otherwise it takes an
-    /// unused row or, if there is none, the row of the dead client whose replies would expire
-    /// first. A dead client that asked to keep its replies for more than 60 seconds is never
-    /// evicted before that time is over.
+    /// If a dead client had the same name, the new client takes over its row. Otherwise the new
+    /// client takes an unused row. If no row is unused, it evicts the dead client whose replies
+    /// would expire first. A dead client that asked to keep its replies for more than 60 seconds is
+    /// never evicted before that time is over.
     ///
     /// # Errors
     ///
@@ -512,8 +512,8 @@ impl PassHost {
 
     /// Locks a client's row, or returns `None` if its client is alive.
     ///
-    /// If a watchdog holds the lock, this waits for it to be released. A joining client that
-    /// skipped the row would never receive the replies of the earlier client with its name.
+    /// If a watchdog holds the lock, this waits until the lock is free. If a joining client skipped
+    /// the row instead, it would never inherit the replies of an earlier client with the same name.
     fn lock_row(
         &self,
         client: ClientIndex,

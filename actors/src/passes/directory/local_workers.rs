@@ -107,10 +107,12 @@ impl LocalWorkers {
         status
     }
 
-    /// Records that a worker whose status was not [`ExclusiveRunStatus::Free`] has claimed a pass
-    /// that is exempt from the pause in claiming. The worker is thus not waiting to start an
-    /// exclusive run. If it could claim the pass because the pause was lifted, the next exclusive
-    /// run waits for that pass to finish.
+    /// Records that a worker has claimed a pass despite the pause in claiming, and so is not
+    /// waiting to start an exclusive run. Applies to workers whose status was not
+    /// [`ExclusiveRunStatus::Free`].
+    ///
+    /// `is_lifted` means that the claim was allowed because the pause was lifted. In that case, the
+    /// next exclusive run waits for the claimed pass to finish.
     pub(in crate::passes) fn record_exempt_claim(&self, worker: WorkerIndex, is_lifted: bool) {
         let status = if is_lifted { ExclusiveRunStatus::Free } else { ExclusiveRunStatus::Paused };
         self.members().statuses.insert(worker, status);

@@ -61,9 +61,9 @@ impl ProcessIdentity {
         (start_of(self.pid) == self.start).then_some(opened)
     }
 
-    /// Returns `true` if the process is known to have exited. Returns `false` if it cannot be
-    /// identified from `here`, the calling process, for example because it is in another PID
-    /// namespace.
+    /// Returns `true` if the process is known to have exited. `here` is the identity of the calling
+    /// process. Returns `false` if the caller cannot identify the process, for example because the
+    /// two are in different PID namespaces.
     pub fn is_gone(&self, here: &Self) -> bool {
         let is_known = self.namespace != 0 && self.namespace == here.namespace && self.start != 0;
         is_known && start_of(self.pid) != self.start

@@ -25,8 +25,9 @@ use crate::runtime::driver::Driver;
 /// Options for the watchdog that reclaims the passes of dead workers and clients.
 #[derive(Clone, Copy, Debug)]
 pub struct ReclaimerOptions {
-    /// How long a worker or client may go without a heartbeat before the watchdog checks whether it
-    /// has died. The check tests whether it still holds its file lock. Defaults to 300 ms.
+    /// How long a worker or client may go without a heartbeat before the watchdog checks for its
+    /// death. The watchdog tests whether the worker or client still holds its file lock. Defaults
+    /// to 300 ms.
     pub grace: Duration,
     /// How long the replies of a dead client are kept for a new client with the same name, if the
     /// dead client had not set its own retention. Defaults to 60 seconds.
@@ -65,8 +66,8 @@ pub struct ReclaimReport {
     /// The passes that failed permanently because their worker died during their last attempt,
     /// excluding those that finished as `Interrupted`.
     pub poisoned: Vec<PassId>,
-    /// The number of submitted passes that were missing from the queue in which workers look for
-    /// work, and that the watchdog put back in that queue.
+    /// The number of submitted passes that the watchdog restored to the workers' queue after
+    /// finding them missing from it.
     pub rehinted: u32,
     /// The number of clients that were found dead.
     pub clients_lost: u32,

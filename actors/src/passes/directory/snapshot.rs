@@ -165,8 +165,8 @@ pub struct PassCounters {
     /// The number of passes whose worker died on every allowed attempt, excluding those that
     /// finished as `Interrupted`.
     pub poisoned: u64,
-    /// The number of replies that a client left uncollected and that a later client with the same
-    /// name took over.
+    /// The number of uncollected replies that clients inherited from earlier clients with the same
+    /// name.
     pub adopted: u64,
     /// The number of replies that were dropped because no client collected them.
     pub orphaned: u64,

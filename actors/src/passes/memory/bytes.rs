@@ -42,8 +42,8 @@ pub(super) struct OwnedSlots {
     first: u32,
     /// A bit for each slot that is free and has no token.
     free: Box<[AtomicU64]>,
-    /// The index of the word of `free` from which slots are taken until it is empty. Consecutive
-    /// passes thus get adjacent slots, whose completion bits share a cache line.
+    /// The index of the current word of `free`. Slots are taken from this word until it is empty.
+    /// Consecutive passes thus get adjacent slots, whose completion bits share a cache line.
     current: AtomicUsize,
     /// A bit for each free slot that must not be reused yet.
     held: Box<[AtomicU64]>,
@@ -597,9 +597,9 @@ impl ReplyWriter<'_> {
             // buffer outside of the slot; see below.
             unsafe { target.copy_from_nonoverlapping(inline, at) };
         }
-        // SAFETY: the slot is CLAIMED by the worker whose call made this writer, and the writer
-        // borrows the call, so nobody else touches the bytes of its result; `end` is within the
-        // payload, and `make_room` has allocated its memory.
+        // SAFETY: this writer borrows the call that created it, and that call's worker has CLAIMED
+        // the slot. Nobody else therefore touches the result's bytes. `end` is within the payload,
+        // and `make_room` has allocated the memory up to `end`.
         unsafe { copy(bytes, target.add(at)) };
     }
 

@@ -159,7 +159,7 @@ impl MappedFile {
 }
 
 /// Allocates space with `fallocate`. Any other method could overwrite concurrent writes, so a
-/// filesystem without it is rejected.
+/// filesystem without `fallocate` is rejected.
 fn allocate(file: &File, at: u64, length: u64) -> io::Result<()> {
     loop {
         match rustix::fs::fallocate(file, FallocateFlags::empty(), at, length) {

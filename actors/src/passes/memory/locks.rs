@@ -4,10 +4,10 @@
 //! kernel releases the lock when the process exits for any reason, so a free lock proves that the
 //! holder is gone. The file is never mapped.
 //!
-//! The lock file and the pass file contain the same instance id. A lock file that was deleted and
-//! recreated while in use would make live processes look dead, so opening fails if the ids differ.
-//! It also fails if a file belongs to another user, or if the pass file is from another boot and
-//! its locks are still held.
+//! The lock file and the pass file contain the same instance id, and opening fails if the ids
+//! differ. This detects a lock file that was deleted and recreated while in use, which would make
+//! live processes look dead. Opening also fails if either file belongs to another user, or if the
+//! pass file is from another boot and its locks are still held.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -201,8 +201,8 @@ pub(super) enum LockCommand {
     Free,
 }
 
-/// This process's mapping of a pass file. It never moves, and stays valid as long as any reference
-/// to it or any of its [`Section`]s exists.
+/// This process's mapping of a pass file. The mapping never moves. It stays valid until every
+/// reference to it and every [`Section`] of it has been dropped.
 #[derive(Debug)]
 pub(super) struct Mapping {
     base: NonNull<u8>,
@@ -235,8 +235,9 @@ unsafe impl Sync for Mapping {}
 impl Mapping {
     /// Maps the first `bytes` of a file, which must never be truncated.
     ///
-    /// A forked child does not inherit the mapping. Otherwise the child could outlive its parent,
-    /// and still refer to bytes that another process writes after taking over the parent's slots.
+    /// A forked child does not inherit the mapping. A child with the mapping could outlive its
+    /// parent. Another process would then take over the parent's slots, and write bytes that the
+    /// child still refers to.
     ///
     /// # Errors
     ///
@@ -244,8 +245,8 @@ impl Mapping {
     pub(super) fn of_file(file: &File, bytes: usize) -> io::Result<Self> {
         let map = MmapOptions::new().len(bytes).map_raw(file)?;
         map.advise(Advice::DontFork)?;
-        // Disable readahead. On a disk filesystem it groups pages into large folios, and writing
-        // one byte of a folio allocates disk blocks for all of it.
+        // Disable readahead. On a disk filesystem, readahead groups pages into large folios, and
+        // writing one byte allocates disk blocks for the whole folio.
         map.advise(Advice::Random)?;
         // This is not expected to fail, because `mmap` returns a null address only if the caller
         // asks for that address.
@@ -356,7 +357,7 @@ pub(super) struct Section<T> {
     _memory: Arc<Mapping>,
 }
 
-// SAFETY: records may be shared by threads, and so may the mapping.
+// SAFETY: both the records and the mapping are safe to share between threads.
 unsafe impl<T: SharedRecord> Send for Section<T> {}
 // SAFETY: as above.
 unsafe impl<T: SharedRecord> Sync for Section<T> {}

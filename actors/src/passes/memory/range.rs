@@ -22,8 +22,8 @@ use super::locks::ByteLock;
 use super::ring::PassRing;
 use super::rows::PaddedWord;
 
-/// How much the sort key that orders passes by submission grows with each pass. The bits below this
-/// value hold the slot's position in its client's range.
+/// The increment between the sort keys of consecutive passes. Sort keys order passes by submission.
+/// A key's bits below this value hold the slot's position in its client's range.
 const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 
 /// The slots of one client, together with the lock on the client's row.
@@ -38,12 +38,12 @@ pub struct SlotRange {
     is_releasing: AtomicBool,
     /// A bit for each reply that a collector found but left in its slot.
     left: Box<[AtomicU64]>,
-    /// A bit for each slot whose reply will be dropped: its pass belongs to a different client that
-    /// has died, or was abandoned at its deadline.
+    /// A bit for each slot whose reply will be dropped. Either the slot's pass belongs to a
+    /// different, dead client, or the pass was abandoned at its deadline.
     inherited: Box<[AtomicU64]>,
-    /// A bit for each reply whose completion bit was set by a sweep, because the worker had not set
-    /// it. The worker may still do so, and this bit stays set until the worker's own completion bit
-    /// is cleared.
+    /// A bit for each reply that a sweep announced because the worker had not set the completion
+    /// bit. The worker may still set the completion bit later. The bit in `guessed` stays set until
+    /// that late completion bit has been cleared.
     guessed: Box<[AtomicU64]>,
     /// The sort key of each slot's pass, in submission order. `last_order` is the latest key. There
     /// is no lock, so concurrently submitted passes are unordered.
@@ -61,8 +61,8 @@ pub struct ReplyDrain<'r> {
 impl SlotRange {
     /// Creates the range of a client whose lock is held.
     ///
-    /// Free slots become available. The client inherits the replies in the other slots, except for
-    /// replies that are marked as disowned, which it drops and counts.
+    /// Free slots become available, and the client inherits the replies in the other slots. Replies
+    /// that are marked as disowned are dropped and counted instead.
     pub(in crate::passes) fn new(ring: Arc<PassRing>, client: ClientIndex, lock: ByteLock) -> Self {
         let slots = OwnedSlots::new(ring, client, lock);
         let bits = || (0..slots.words()).map(|_| AtomicU64::new(0)).collect();
@@ -139,7 +139,7 @@ impl SlotRange {
         self.slots.reserve_all(count).or_else(|| self.after_release().reserve_all(count))
     }
 
-    /// Waits until any release of idle slots' memory has finished. During a release, those slots
+    /// Waits until no thread is releasing the memory of idle slots. During a release, those slots
     /// appear to be in use.
     #[cold]
     fn after_release(&self) -> &OwnedSlots {
@@ -225,8 +225,8 @@ impl SlotRange {
     #[cold]
     fn allocate(&self, slot: u32, needed: BufferReservation) -> io::Result<()> {
         let ring = self.ring();
-        // Allocate the result buffer first, because doing so records that the slot has memory that
-        // must be released later.
+        // Allocate the result buffer first. That step also marks the slot as having memory to
+        // release later.
         ring.allocate_result(slot, needed.result_bytes())?;
         if let Some(file) = ring.file() {
             file.commit(ring.layout().argument_buffer(slot), needed.argument_bytes())?;

@@ -444,9 +444,9 @@ impl PassRing {
         self.board().recover(dead, death, poison, |slot| self.notify_client(slot))
     }
 
-    /// Returns a pointer to a slot's arguments or result. Their length, `bytes`, determines whether
-    /// they are inline or in the slot's separate buffer. The pointer may be dereferenced only by
-    /// the client or worker that currently owns the slot.
+    /// Returns a pointer to a slot's arguments or result. The data's length, `bytes`, determines
+    /// whether the data is inline or in the slot's separate buffer. Only the client or worker that
+    /// currently owns the slot may dereference the pointer.
     #[inline(always)]
     pub(super) fn buffer(
         &self,

@@ -70,7 +70,7 @@ impl WorkerSeat {
         self.scan_if(move |pass| can_run(pass.closure))
     }
 
-    /// Scans like [`scan`](Self::scan), for a call that `accepts` returns `true` for.
+    /// Scans like [`scan`](Self::scan), and claims a call for which `accepts` returns `true`.
     pub fn scan_if(
         &mut self,
         accepts: impl Fn(WaitingPass) -> bool + Copy,

@@ -265,9 +265,9 @@ impl Worker {
         self.run_ordinary::<false>(on_claim)
     }
 
-    /// Runs the next pass in the hint rings that does not have to run alone. If `RUNS_EXCLUSIVE` is
-    /// set and the worker finds a pass that it must run alone, it claims no pass that is queued
-    /// behind that one.
+    /// Runs the next ordinary pass in the hint rings, that is, a pass that need not run alone. With
+    /// `RUNS_EXCLUSIVE`, the search stops at a pass that this worker must run alone, so no later
+    /// pass is claimed.
     #[inline(always)]
     fn run_ordinary<const RUNS_EXCLUSIVE: bool>(&mut self, on_claim: impl FnOnce()) -> bool {
         self.refresh();
@@ -368,7 +368,8 @@ impl Worker {
         None
     }
 
-    /// Checks once more for a pass and runs it, or otherwise sleeps until woken.
+    /// Checks once more for a pass, and runs the pass if there is one. Otherwise, sleeps until
+    /// woken.
     #[cold]
     fn sleep(&mut self, spinning: &mut AdaptiveSpin, changes: u64) {
         let Self { host, seat, registry, closure_table, .. } = self;

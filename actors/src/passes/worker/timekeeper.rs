@@ -1,8 +1,8 @@
 //! The timekeeper thread, which enforces the deadlines of this process's passes, and stops the
 //! workers if the pass file is removed.
 //!
-//! It is a thread of its own because it must work in a process without actors, and while the
-//! application blocks its arbiters. It exits with the last worker.
+//! The timekeeper has its own thread, because it must work even if the process has no actors or the
+//! application blocks the arbiters. The thread exits when the last worker leaves.
 
 use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};

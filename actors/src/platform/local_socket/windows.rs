@@ -14,8 +14,8 @@ use tokio::net::windows::named_pipe::{
 
 const PREFIX: &str = r"\\.\pipe\meshwork-";
 const NAME_BYTES_MAX: u64 = 256;
-/// The error code that means that another client has taken the pipe's free instance, and the
-/// listener has not yet created the next one.
+/// The error code for a pipe with no free instance. Another client has taken the last instance, and
+/// the listener has not yet created the next.
 const ERROR_PIPE_BUSY: i32 = 231;
 const BUSY_BACKOFF: Duration = Duration::from_millis(10);
 

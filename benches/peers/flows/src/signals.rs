@@ -1,4 +1,5 @@
-//! Reports the arrival of a signal to its sender through memory, which costs the database nothing.
+//! Notifies a signal's sender that the signal has arrived. The notification goes through memory, so
+//! it costs the database nothing.
 //!
 //! Only one signal may be in flight in the process at a time.
 

@@ -96,7 +96,7 @@ fn panel(
     Ok(())
 }
 
-/// Returns a round distance between grid lines that reaches `highest` in at most six steps.
+/// Returns a round distance between grid lines, chosen so that at most six steps reach `highest`.
 fn grid_step(highest: f64) -> f64 {
     let least = highest / 6.0;
     let power = 10_f64.powf(least.log10().floor());

@@ -15,8 +15,8 @@ use super::results::Results;
 /// For single enqueues, another library's CPU time is compared with meshwork's only if that
 /// library's median time from enqueue to start is within this limit.
 const PROMPT_START_MS: f64 = 10.0;
-/// meshwork meets its throughput target if it reaches this share of the most that its slots allow,
-/// even if another library is faster.
+/// The share of its slots' maximum throughput at which meshwork meets its throughput target, even
+/// if another library is faster.
 const CAPACITY_SHARE: f64 = 0.92;
 
 #[derive(Clone, Copy, Serialize)]

@@ -11,8 +11,8 @@ use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::{DatagramBody, DatagramWriter, Sender};
 
-/// The maximum age of a forwarded load report. The jobs that an older report counted have since
-/// finished or been stolen.
+/// The maximum age of a forwarded load report. An older report is useless, because its jobs have
+/// since finished or been stolen.
 const LOAD_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// One in this many datagrams carries the sender's record, even if that is unchanged.

@@ -36,10 +36,13 @@ impl IndirectProbes {
     /// Records that ping `seq` is sent to `target` on behalf of `asker`. Returns `false` if too
     /// many are in flight.
     ///
-    /// The nack must arrive before the requester's probe times out. The requester waits for half a
-    /// `period`, so a nack that is sent after a fifth of a period leaves time for the request and
-    /// the nack to cross the network. An ack that arrives after the nack is still forwarded, within
-    /// one period or twice the target's round-trip timeout `reply_timeout`, whichever is longer.
+    /// The nack must arrive before the requester's probe times out, which takes half a `period`.
+    /// The nack is therefore sent after a fifth of a period, leaving time for the request and the
+    /// nack to cross the network.
+    ///
+    /// An ack that arrives after the nack is still forwarded until the indirect probe expires. The
+    /// indirect probe lasts for one period or twice `reply_timeout` (the target's round-trip
+    /// timeout), whichever is longer.
     pub(super) fn begin(
         &mut self,
         now: Instant,

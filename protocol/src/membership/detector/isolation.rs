@@ -1,10 +1,10 @@
 //! Detects that this node is isolated from the mesh.
 //!
-//! If neither the probed members nor the indirect probers reply, it is more likely that this node
-//! cannot send or receive than that all the others are dead. The node therefore accuses no member
-//! until it has probed several. It then reports itself as isolated, and does not gossip the deaths
-//! that it infers while isolated. Once it is reachable again, it extends its suspicion timeouts by
-//! the duration of the isolation.
+//! If neither the probed members nor the indirect probers reply, they are probably not all dead.
+//! More likely, this node cannot send or receive. The node therefore accuses no member until it has
+//! probed several. It then reports itself as isolated, and does not gossip the deaths that it
+//! infers while isolated. Once it is reachable again, it extends its suspicion timeouts by the
+//! duration of the isolation.
 
 use crate::time::Instant;
 
@@ -32,7 +32,7 @@ impl Isolation {
         self.silent > 0 || self.is_isolated()
     }
 
-    /// Records a reply. If this ends an isolation, returns the time at which it started.
+    /// Records a reply. If the reply ends an isolation, returns the isolation's start time.
     pub(super) fn answered(&mut self, now: Instant) -> Option<Instant> {
         (self.answered_at, self.silent) = (Some(now), 0);
         self.since.take()

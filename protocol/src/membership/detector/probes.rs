@@ -111,7 +111,8 @@ impl Probes {
         Some(now.saturating_since(sent)).filter(|took| *took <= CONNECT_TIMEOUT)
     }
 
-    /// Completes probe `seq` if the reply is from its target, and returns whether it did.
+    /// Completes probe `seq` if the reply is from the probe's target. Returns `true` if the probe
+    /// was completed.
     ///
     /// A reply from an older generation is ignored. A reply from a newer one is accepted, because
     /// that generation's record supersedes the probed one.

@@ -200,7 +200,8 @@ fn idle_actor_hosts_cost_no_more_than_their_periodic_polls() {
 fn calls_and_timer_run_in_chronological_order() {
     for_seeds(20, |seed| {
         // The timer becomes due during the first call. A call that takes over a second is written
-        // to the store while it runs, as are the calls that share its turn or wait behind it.
+        // to the store while it runs. Calls that share the slow call's turn, or wait behind it, are
+        // written too.
         for takes_ms in
             [&[800][..], &[800, 0, 0], &[1_500], &[200, 600, 600], &[1_500, 0, 0], &[700; 5]]
         {

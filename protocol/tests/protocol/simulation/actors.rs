@@ -258,8 +258,8 @@ fn checked_entries(world: &mut World, key: &StateKey) -> Vec<JobId> {
     ledger.entries
 }
 
-/// Checks that each successful message is in `entries`, and follows all messages that were
-/// acknowledged before it was sent.
+/// Checks that each successful message is in `entries`, in order. If message A was acknowledged
+/// before message B was sent, A must come before B.
 fn check_order(world: &mut World, sent: &[(JobId, SubmittedJob)], entries: &[JobId]) {
     let mut handled = Vec::new();
     for (job, wanted) in sent {

@@ -99,8 +99,8 @@ impl Mesh {
         settle(&mut self.world);
     }
 
-    /// Returns the fraction of the jobs with a routing key that ran on one of the first `nodes`
-    /// nodes after that key on the hash ring.
+    /// Returns the fraction of jobs that ran on one of their routing key's first `nodes` successors
+    /// on the hash ring. Only jobs with a routing key count.
     fn share_on_first(&self, nodes: usize) -> f64 {
         let hits = self.world.wanted().filter_map(|(_, job)| {
             let first = self.ring.successors(job.order.key.as_deref()?, nodes);

@@ -1,5 +1,5 @@
-//! Simulates commits whose result the node does not learn, and failovers of the store that do or do
-//! not lose commits.
+//! Simulates commits whose result never reaches the node, and store failovers with and without lost
+//! commits.
 
 use std::panic::catch_unwind;
 

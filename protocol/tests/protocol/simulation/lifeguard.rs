@@ -1,6 +1,6 @@
-//! Measures the benefit of each component of Lifeguard, an extension of SWIM. Like the paper, it
-//! counts the healthy members that are wrongly declared dead while some other members process their
-//! messages up to 40 protocol periods late.
+//! Measures the benefit of each component of Lifeguard, an extension of SWIM. As in the paper, some
+//! members process their messages up to 40 protocol periods late. The test counts how many healthy
+//! members are wrongly declared dead.
 //!
 //! Source: Dadgar, Phillips, Currey, *Lifeguard* (DSN-W 2018), table IV. Relative to plain SWIM,
 //! false positives fall to 94 % with the buddy system alone, 68 % with the local health aware

@@ -35,8 +35,8 @@ fn capped() -> JobsConfig {
     JobsConfig { sharing, ..small() }
 }
 
-/// Returns the longest time from acceptance to start among the jobs of the `mail` queue if
-/// `is_mail`, or else of the default queue.
+/// Returns the longest time from acceptance to start among the jobs of one queue. The queue is
+/// `mail` if `is_mail` is set, and the default queue otherwise.
 fn longest_wait(world: &World, is_mail: bool) -> Duration {
     let jobs = world.wanted().filter(|(_, it)| it.order.terms.queue.is_some() == is_mail);
     let waits = jobs.map(|(_, it)| it.begun.unwrap().saturating_since(it.accepted.unwrap()));

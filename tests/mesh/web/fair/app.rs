@@ -141,8 +141,8 @@ impl Server {
         Client::new(TcpStream::connect(self.address).unwrap())
     }
 
-    /// Blocks the server's worker thread while `send` runs, so that the worker then receives
-    /// everything that was sent at once.
+    /// Blocks the server's worker thread while `send` runs. The worker then receives all the sent
+    /// data at once.
     pub(super) fn hold(&self, send: impl FnOnce()) {
         let mut holder = self.connect();
         holder.send("holder", "/hold");

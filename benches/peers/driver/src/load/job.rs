@@ -62,8 +62,8 @@ pub(crate) async fn await_finished(jobs: usize) {
     }
 }
 
-/// Returns the median time from enqueue to start, over the jobs that have recorded that time since
-/// the previous call.
+/// Returns the median time from enqueue to start. Covers only the times recorded since the previous
+/// call.
 pub(crate) fn take_median_start() -> Option<Duration> {
     let mut delays =
         std::mem::take(&mut *START_DELAYS.lock().unwrap_or_else(PoisonError::into_inner));

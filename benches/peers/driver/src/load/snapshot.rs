@@ -1,5 +1,5 @@
-//! Measures throughput at the end of a long run, optionally while another session holds a
-//! snapshot, which keeps the server from removing dead rows.
+//! Measures throughput at the end of a long run. Optionally, another session holds a snapshot
+//! during the run, so that the server cannot remove dead rows.
 
 use std::time::Instant;
 
