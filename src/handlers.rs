@@ -1,7 +1,8 @@
 //! The functions that run jobs, their arguments and their middleware.
 //!
 //! A handler takes its job first. Further arguments, such as [`JobContext`] and [`Data`], implement
-//! [`FromAttempt`]. Its [`JobError`] and its [`JobOptions`] decide whether a failed job is retried.
+//! [`FromAttempt`]. The handler's [`JobError`] and [`JobOptions`] decide whether a failed job is
+//! retried.
 //!
 //! | To | Use |
 //! |---|---|

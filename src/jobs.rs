@@ -1,7 +1,8 @@
 //! Enqueueing jobs and awaiting their outcomes.
 //!
-//! A [`Job`] is a serializable value. [`Enqueue`] adds its options, and the [`Ticket`] that you get
-//! back leads to its [`Outcome`]. The code that runs it is a [handler](crate::handlers).
+//! A [`Job`] is a serializable value. [`Enqueue`] adds options to a job. Enqueueing returns a
+//! [`Ticket`], which you use to await the job's [`Outcome`]. The code that runs a job is a
+//! [handler](crate::handlers).
 //!
 //! | To | Use |
 //! |---|---|

@@ -62,8 +62,8 @@
 //!   more than once, so handlers should be idempotent.
 //! - A **flow** is a job that stores the result of each [step](JobContext::step), and resumes from
 //!   there after a crash or a wait.
-//! - A **durable actor** ([`DurableActor`]) is a stored state with a key, which handles one message
-//!   at a time.
+//! - A **durable actor** ([`DurableActor`]) is a stored state with a key. Each actor handles one
+//!   message at a time.
 //! - A **ticket** ([`Ticket`]) is the typed handle to an enqueued job. Use it to await the job's
 //!   [`Outcome`] or to cancel the job.
 //! - A **slot** is one unit of concurrency. A node with eight [slots](MeshBuilder::slots) runs up

@@ -1,7 +1,8 @@
 //! The options of the databases, and how long they keep finished jobs.
 //!
-//! All nodes of a mesh share one [`Store`]. Use PostgreSQL for several machines, SQLite for one, and
-//! memory for tests. A URL or a path is usually all that a store needs. [`Retention`] bounds its size.
+//! All nodes of a mesh share one [`Store`]. Use PostgreSQL for several machines, SQLite for one
+//! machine, and memory for tests. A URL or a path is usually all that a store needs. [`Retention`]
+//! bounds the store's size.
 //!
 //! # Examples
 //!

@@ -1,4 +1,4 @@
-//! The options that a job inherits from its handler unless it sets them. The store
+//! The options that a job inherits from its handler unless the job sets them itself. The store
 //! [applies them](crate::store::jobs::defaults).
 
 use crate::id::QueueName;

@@ -199,7 +199,8 @@ number! {
     FencingToken(u64)
 }
 
-/// A random id of at most 63 bits that a store gets when it is created and keeps permanently.
+/// The permanent id of a store. It is chosen at random when the store is created, and has at most
+/// 63 bits.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -86,8 +86,8 @@ impl JobSpec {
         TimerOrigin::Timer.matches(&self.origin) && self.terms.serial.is_none()
     }
 
-    /// If a schedule enqueued the job, returns the time of the tick or manual trigger that caused
-    /// this.
+    /// Returns the time of the tick or manual trigger that enqueued the job, or `None` if the job
+    /// did not come from a schedule.
     ///
     /// The time is read from the timestamp in the job's id, so it is the same in every store, and
     /// after any steal or retry.
@@ -188,8 +188,8 @@ impl Terms {
     }
 
     /// Returns `true` if a batch handler's job may wait for a chunk to fill. Jobs with a serial key
-    /// are excluded because they form their own chunks, and at-most-once jobs because a failed
-    /// chunk may run a job twice.
+    /// are excluded, because they form their own chunks. At-most-once jobs are excluded, because a
+    /// failed chunk may run a job twice.
     pub fn may_be_gathered(&self) -> bool {
         !self.at_most_once && self.serial.is_none()
     }
@@ -286,7 +286,7 @@ pub struct ClaimedJob {
     /// serialized, so it is zero for a job received from another node.
     #[serde(skip)]
     pub due_for: Duration,
-    /// The generation of this node that started the job, if the start is already persisted. The
+    /// The generation under which this node started the job, if the start is already persisted. The
     /// handler may run only under that generation. Not serialized, because a started job is never
     /// offered to a thief.
     #[serde(skip)]
@@ -301,8 +301,8 @@ pub struct ClaimedJob {
     /// from the store.
     #[serde(skip)]
     pub has_steps: bool,
-    /// The claim's permit under mesh-wide limits. Not serialized, so a thief reads a job that has a
-    /// permit from the store.
+    /// The claim's permit under mesh-wide limits. The permit is not serialized. If a job has one, a
+    /// thief reads the job from the store.
     #[serde(skip)]
     pub permit: Permit,
 }
@@ -313,7 +313,7 @@ pub enum Permit {
     /// No limit applies to the job.
     #[default]
     None,
-    /// A limit applies, but no other job was waiting for it when this one was claimed.
+    /// A limit applies, but no other job was waiting for a permit when this job was claimed.
     Spare,
     /// A limit is reached, so any delay of this job also delays the jobs that wait for the limit.
     Scarce,
@@ -379,9 +379,9 @@ impl ClaimedJob {
         !self.is_suspect && !at_most_once && expires.is_none() && !self.spec.is_timer()
     }
 
-    /// Returns `true` if the job must be rerun alone after the batch handler's call for its whole
-    /// chunk ended with the result `shared`. Another job in the chunk may be at fault, so that
-    /// result must not fail this job permanently.
+    /// Returns `true` if the job must be rerun alone. `shared` is the result of the batch handler's
+    /// call for the job's whole chunk. Another job in the chunk may be at fault, so that result
+    /// must not fail this job permanently.
     pub fn needs_own_call(&self, shared: &AttemptEnd) -> bool {
         match shared {
             AttemptEnd::Retry { .. } => self.attempt >= self.spec.max_attempts,
@@ -506,7 +506,7 @@ pub enum Disposition {
 }
 
 impl Disposition {
-    /// Returns the time after which the job runs again, unless it has finished.
+    /// Returns the delay before the job runs again, or `None` if the job has finished.
     pub fn delay(&self) -> Option<Duration> {
         match self {
             Self::RetryAfter { delay, .. }

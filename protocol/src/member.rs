@@ -20,8 +20,8 @@ pub struct Member {
     /// The generation of the node, which increases when it restarts.
     pub generation: Generation,
     /// The version of this record, which orders records that have the same generation. The node
-    /// increments it to announce that it is alive when others suspect it of having failed, and to
-    /// publish new tags.
+    /// increments the version to publish new tags. It also does so to announce that it is alive, if
+    /// other nodes suspect that it has failed.
     pub incarnation: Incarnation,
     /// Whether the node is considered alive, suspect or dead, or has left.
     pub state: MemberState,
@@ -130,7 +130,7 @@ impl Accusers {
         }
     }
 
-    /// Returns `true` if `others` has an accuser that this set lacks and has room for.
+    /// Returns `true` if this set is not full and lacks an accuser that `others` has.
     pub(crate) fn lacks(&self, others: &Self) -> bool {
         self.0.len() < ACCUSERS_MAX && others.0.iter().any(|other| !self.0.contains(other))
     }

@@ -1,8 +1,8 @@
 //! The reasons for which a node does not start a job that is due.
 //!
-//! A node lists its current reasons as [`Exclusion`]s. When it claims jobs, it skips those that the
-//! list covers. It also publishes the list, so that operators can see why a queued job is not
-//! claimed.
+//! A node lists its current reasons as [`Exclusion`]s. When the node claims jobs, it skips the jobs
+//! that the list covers. The node also publishes the list, so that operators can see why a queued
+//! job is not claimed.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{HandlerName, QueueName, Tenant};
 
-/// Why a node does not start a job, although it may have a free slot.
+/// Why a node does not start a job, even if a slot is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {

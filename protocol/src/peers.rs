@@ -65,7 +65,8 @@ impl Peers {
         self.here.names().filter(|handler| self.run(handler))
     }
 
-    /// Returns the member that should run a job instead of this node, unless the job is pinned.
+    /// Returns the member that should run a job instead of this node. Returns `None` if the job is
+    /// pinned.
     ///
     /// The members are arranged in a cycle whose order depends on the job's id, and the member
     /// after this node is chosen. Every node derives the same cycle, so a job that keeps being

@@ -53,8 +53,9 @@ impl AttemptTally {
         u128::from(self.succeeded) + u128::from(self.failed)
     }
 
-    /// Returns `true` if this peer's tally shows that it fails too: the node's `own` failure rate
-    /// is at most `TRIAL_RATE_FACTOR` times the rate in this tally.
+    /// Returns `true` if this tally shows that the peer fails too. That is the case if the peer has
+    /// failures, and the node's `own` failure rate is at most `TRIAL_RATE_FACTOR` times the peer's
+    /// rate.
     pub(crate) fn is_comparable_to(self, own: Self) -> bool {
         let scaled = u128::from(self.failed) * u128::from(TRIAL_RATE_FACTOR) * own.total();
         self.failed > 0 && scaled >= u128::from(own.failed) * self.total()

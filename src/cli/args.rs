@@ -75,7 +75,8 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-// A command's texts are at its arguments: a doc comment here would take the place of both.
+// Each command's short and long help texts are set on its argument type. A doc comment on a variant
+// would replace both texts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Demo(DemoArgs),

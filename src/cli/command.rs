@@ -64,8 +64,8 @@ impl ShellCommands {
         let node = run.commands.iter().fold(node, |node, run| {
             let (command, drain) = (run.command.clone(), drain.clone());
             let handler = move |job, cx| attempt(command.clone(), limit, drain.clone(), job, cx);
-            // The handler enforces the timeout itself. If the node did, it would drop the attempt
-            // and lose the captured stderr.
+            // The handler enforces the timeout itself. A timeout enforced by the node would drop
+            // the attempt and lose the captured stderr.
             node.job_named(run.kind.as_str(), handler, commands::self_timed())
         });
         (node, Self { drain, grace })

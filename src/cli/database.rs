@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::output;
 
-/// The environment variable that names the database of a node or command if no flag does.
+/// The environment variable that names the database of a node or command. A flag overrides it.
 const VARIABLE: &str = "MESHWORK_STORE";
 /// The environment variable for the setting `password_file`, which applies to both commands and
 /// nodes.

@@ -70,8 +70,8 @@ impl Reloader {
         let (builder, run) = self.args.configure()?;
         let (before, now) = (&self.started_with, values(&(run.to_toml() + &builder.to_toml()?)));
         let keyring = builder.keyring()?;
-        // Refuse to drop all encryption keys at once, because a file can appear to have none while
-        // an editor is writing it.
+        // Refuse to drop all encryption keys at once, because a file can appear to have no keys
+        // while an editor is writing it.
         if keyring.encryption().is_none() && mesh.keyring().sends_with().is_some() {
             return Err(
                 "the new settings contain no key; to turn encryption off, first reload with \

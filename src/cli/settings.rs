@@ -119,7 +119,7 @@ fn first_sentence(text: &str) -> &str {
     text.split_once(". ").map_or(text, |(first, _)| first).trim_end_matches('.')
 }
 
-/// Rewrites a library error that starts with a builder method's name, so that it names the matching
+/// If a library error starts with a builder method's name, replaces that name with the matching
 /// flag.
 pub(crate) fn with_flag(error: &str) -> String {
     let error = error.replace("call `.insecure()`", "pass --insecure");

@@ -21,7 +21,8 @@ const CHECKS_PER_TIMEOUT: u32 = 4;
 /// Reports that the node has started, and feeds the watchdog until the node has stopped.
 ///
 /// This does not wait for [`Mesh::readiness`]. The first node of a mesh runs jobs although none of
-/// its seeds answers. If it waited for readiness, systemd would kill it at the start timeout.
+/// its seeds answers. If this function waited for readiness, systemd would kill that node at the
+/// start timeout.
 pub(crate) fn started(mesh: &Mesh) {
     notify(&format!(
         "READY=1\nSTATUS=running as {}, generation {}\n",
@@ -68,7 +69,8 @@ async fn feed_watchdog(mesh: &Mesh, interval: Duration) {
     }
 }
 
-/// Returns the timeout of the watchdog, unless there is none or it watches another process.
+/// Returns the timeout of the watchdog. Returns `None` if there is no watchdog, or if the watchdog
+/// monitors another process.
 fn watchdog_timeout() -> Option<Duration> {
     let is_own =
         env::var("WATCHDOG_PID").ok().is_none_or(|pid| pid == std::process::id().to_string());

@@ -19,8 +19,8 @@ pub(crate) struct Telemetry {
 }
 
 impl Telemetry {
-    /// Installs the `tracing` subscriber. By default, a node logs at `info`, and other commands at
-    /// `warn` because they have their own output. Only a node exports traces.
+    /// Installs the `tracing` subscriber. By default, a node logs at `info`. Other commands log at
+    /// `warn`, because they have their own output. Only a node exports traces.
     pub(crate) fn start(format: LogFormat, is_node: bool) -> Result<Self, String> {
         // `actix_http` is silenced, because an HTTP client's mistakes are reported to that client.
         let level = if is_node { "info" } else { "warn" };

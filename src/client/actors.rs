@@ -73,7 +73,7 @@ impl Client {
         self.admin()?.replace_actor(tenant, address, expected, format, &to_json(state)?).await
     }
 
-    /// Deletes a state and its timers if it has the `expected` version, like
+    /// Deletes a state and its timers if the state has the `expected` version, like
     /// [`Mesh::delete_actor`](crate::Mesh::delete_actor).
     pub async fn delete_actor<A: DurableActor>(
         &self,

@@ -30,8 +30,8 @@ pub(super) struct ClientConnection {
     pub(super) live: ClientLive,
     pub(super) poller: OutputPoller,
     pub(super) awaits: mpsc::Sender<Awaited>,
-    /// Sends the thread the jobs that this client has cancelled, so that it can answer the callers
-    /// that await them.
+    /// Sends the ids of jobs that this client has cancelled to the client's thread. The thread then
+    /// answers the callers that await those jobs.
     pub(super) cancelled: mpsc::Sender<JobId>,
     /// Set to `true` to stop the thread, which drops the receiver once it has closed the store.
     is_closing: watch::Sender<bool>,

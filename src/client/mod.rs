@@ -44,9 +44,10 @@ const NEW_FOR_MS: u64 = 25;
 /// runtime; the database work happens on one background thread. Clones share that thread and its
 /// connections.
 ///
-/// A job gets the queue and the number of attempts that its handler was registered with, unless
-/// the job or its [`Job::QUEUE`] names its own. The client does not check that a handler exists. A
-/// job without one waits in the store, and the nodes report it as unserved.
+/// By default, a job gets the queue and the number of attempts that its handler was registered
+/// with. The job's own options and [`Job::QUEUE`] override those defaults. The client does not
+/// check that a handler exists. A job without a handler waits in the store, and the nodes report
+/// the job as unserved.
 ///
 /// # Examples
 ///

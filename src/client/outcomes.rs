@@ -26,7 +26,8 @@ use super::live::ParcelsStored;
 
 type OutcomeSender = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
-/// A job, its handler if it has just been enqueued, and the caller that waits for its outcome.
+/// A job, its handler, and the caller that waits for the job's outcome. The handler is set only if
+/// the job has just been enqueued.
 pub(super) type Awaited = (JobId, Option<&'static str>, OutcomeSender);
 
 /// Answers callers until `awaited` is closed or the store is permanently unavailable.
@@ -134,7 +135,7 @@ async fn finished(
     loop {
         match notices.next().await? {
             Notice::Hint(_, Hint::Finished(jobs)) => return Some(jobs),
-            // The hint can be dropped if the route's actix mailbox is full, because the queued
+            // It is safe to drop the hint if the route's actix mailbox is full, because the queued
             // messages will make the route fetch its parcels anyway.
             Notice::Hint(from, Hint::Parcels) => drop(route.try_send(ParcelsStored(from))),
             _ => {}

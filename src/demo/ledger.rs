@@ -1,8 +1,9 @@
 //! Records what the nodes report about each job.
 //!
-//! The ledger is built from the nodes' events and not from the database, so that comparing the two is an
-//! independent check. There is one exception, which is counted in the report: outcomes that a node could
-//! not report, for example because it was killed, are read from the database.
+//! The ledger is built from the nodes' events and not from the database, so that comparing the two
+//! is an independent check. There is one exception. If a node could not report an outcome, for
+//! example because the node was killed, the outcome is read from the database. The demo's report
+//! counts these outcomes.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -57,8 +58,8 @@ pub(crate) struct JobEntry {
     pub(crate) outcome: Option<DigestOutcome>,
     /// The node that last started the job, and whether that node stole it.
     pub(crate) ran: Option<(usize, bool)>,
-    /// Set if the outcome was read from the database. Holds the attempt, and the killed node to
-    /// which the outcome is attributed unless another node reports it later.
+    /// Set if the outcome was read from the database. Holds the attempt number and the killed node.
+    /// The outcome is attributed to that node, unless another node reports the outcome later.
     looked_up: Option<(u32, usize)>,
 }
 
@@ -280,8 +281,8 @@ impl RunLedger {
         }
     }
 
-    /// Discards an outcome read from the database when a node reports the same attempt, so that it
-    /// is not counted twice.
+    /// Discards an outcome that was read from the database, once a node has reported the same
+    /// attempt. The outcome would otherwise be counted twice.
     fn discard_looked_up(&mut self, seq: usize, attempt: u32) {
         let job = &mut self.jobs[seq];
         if let Some((_, node)) = job.looked_up.take_if(|(looked_up, _)| *looked_up == attempt) {

@@ -41,8 +41,8 @@ pub(crate) struct PlannedBatch {
     pub(crate) seqs: Vec<usize>,
 }
 
-/// Returns the number of busy nodes, which share 80% of the jobs. It is two, or one if two would
-/// leave no other node to steal from them.
+/// Returns the number of busy nodes, which share 80% of the jobs. Normally two nodes are busy. Only
+/// one is busy if there would otherwise be no node left to steal jobs.
 pub(crate) fn busy_nodes(nodes: usize) -> usize {
     nodes.saturating_sub(1).clamp(1, 2)
 }

@@ -69,7 +69,8 @@ fn bound(report: &DemoReport) -> (f64, f64) {
     (slots as f64, (report.succeeded.div_ceil(slots) * report.work_ms) as f64)
 }
 
-/// Adds to each bucket of length `bucket_us` the fraction of it that the given interval covers.
+/// Spreads an interval over buckets of length `bucket_us`. Each bucket grows by the fraction of its
+/// length that the interval covers.
 fn spread(buckets: &mut [f64], bucket_us: u64, (from_us, to_us): (u64, u64)) {
     for bucket in from_us / bucket_us..to_us.div_ceil(bucket_us) {
         let within = to_us.min((bucket + 1) * bucket_us) - from_us.max(bucket * bucket_us);

@@ -62,8 +62,8 @@ impl TenantPlan {
 
     /// Returns how many jobs must finish before job number `seq` is enqueued.
     ///
-    /// The small tenant's second set of jobs is enqueued gradually, while 10% to 90% of the large
-    /// tenant's jobs have finished. By 10%, all of the large tenant's jobs have been accepted.
+    /// The small tenant's second set of jobs is enqueued gradually, as the large tenant goes from
+    /// 10% to 90% finished. By 10%, all of the large tenant's jobs have been accepted.
     pub(crate) fn after(&self, seq: usize) -> usize {
         match self.part(seq) {
             JobGroup::Alone => seq,

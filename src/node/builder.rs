@@ -138,8 +138,9 @@ impl MeshBuilder {
 
     /// Starts the node on the current actix `System`.
     ///
-    /// This waits up to [`store_wait`](Self::store_wait) for the database. If another process has a
-    /// lease under the same id and may be alive, it also waits up to one lease term.
+    /// This method waits up to [`store_wait`](Self::store_wait) for the database. If another
+    /// process has a lease under the same id and may be alive, the method also waits up to one
+    /// lease term.
     ///
     /// If seeds are configured, this waits up to 3 s for one of them to respond. The node starts
     /// even if none does, and keeps retrying them in the background.

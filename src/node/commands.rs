@@ -31,8 +31,8 @@ pub fn settings_file(
     Ok(builder)
 }
 
-/// Replaces the schedules that `mesh` has from its settings with those of `builder`. If the store is
-/// unavailable, the node stores them later.
+/// Replaces the schedules from the settings of `mesh` with the schedules from the settings of
+/// `builder`. If the store is unavailable, the node stores the new schedules later.
 pub async fn reload_schedules(mesh: &Mesh, builder: &MeshBuilder) {
     let schedules = builder.config.schedules.iter().map(ScheduleSetting::declaration);
     mesh.sweep_schedules(Some(schedules.collect())).await;

@@ -101,10 +101,10 @@ impl MeshBuilder {
     }
 
     /// Like [`actor`](Self::actor), with your own options. With `max_attempts(u32::MAX)`, a message
-    /// blocks its actor until it succeeds or returns a permanent error.
+    /// blocks its actor until the handler succeeds or returns a permanent error.
     ///
-    /// `options` replaces all defaults of `actor`. [`JobOptions::new`] has the longer backoff and the
-    /// timeout of 15 minutes that ordinary jobs get, so set both.
+    /// `options` replaces all defaults of `actor`. [`JobOptions::new`] has the defaults of ordinary
+    /// jobs: a longer backoff, and a timeout of 15 minutes. Set both the backoff and the timeout.
     pub fn actor_with<A: Handles<M>, M: Job>(mut self, options: JobOptions) -> Self {
         let (max_attempts, limits, needs) = (options.attempts(), options.limits(), Vec::new());
         let runner = Arc::new(MessageRunner::<A, M>(options, PhantomData));
@@ -130,10 +130,11 @@ fn is_message(job: &UntypedEnqueue) -> bool {
 impl Mesh {
     /// Sends a [message](DurableActor::message) or enqueues any other job, and waits for its result.
     ///
-    /// A message goes straight to the node that hosts its actor, and is stored only afterwards,
-    /// together with its result. It needs no slot, so a job's handler can call an actor too. If
-    /// handling fails or takes over a second, the message is stored as if it had been enqueued.
-    /// Until it is stored, it cannot be looked up or cancelled.
+    /// A message goes straight to the node that hosts its actor. The message is stored only after
+    /// it is handled, together with its result. Handling a message needs no slot, so a job's
+    /// handler can call an actor too. If handling fails or takes over a second, the message is
+    /// stored as if it had been enqueued. A message cannot be looked up or cancelled until it is
+    /// stored.
     ///
     /// A draining node accepts only calls to actors, and only from its handlers and singletons.
     ///
@@ -221,7 +222,8 @@ impl Mesh {
         }
     }
 
-    /// Reads the committed state of a durable actor from the store, or `None` if it has none.
+    /// Reads the committed state of a durable actor from the store. Returns `None` if the actor has
+    /// no state.
     ///
     /// # Errors
     /// Returns a [`StateError`] if the store fails or the state cannot be decoded.

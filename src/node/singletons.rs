@@ -73,9 +73,9 @@ impl<A: Actor<Context = Context<A>>> Singleton<A> {
 
     /// Sets the revision of the actor's code. Defaults to 0.
     ///
-    /// Raise it when you deploy a fix. A node whose revision is higher than the one that last ran
-    /// starts the singleton at once, even if it is halted or in a backoff. A singleton that is
-    /// already running stays on its node.
+    /// Raise the revision when you deploy a fix. If a node's revision is higher than the revision
+    /// that last ran, the node starts the singleton at once. This applies even if the singleton is
+    /// halted or in a backoff. A singleton that is already running stays on its node.
     pub fn revision(mut self, revision: u32) -> Self {
         self.revision = revision;
         self

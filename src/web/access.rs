@@ -96,9 +96,9 @@ pub enum WebError {
 /// `Authorization: Bearer TOKEN`. Changes are logged at level `info`, with the target `meshwork::audit`.
 ///
 /// To prevent cross-site request forgery (CSRF), a request for a change must have the header
-/// `Sec-Fetch-Site: same-origin`, or an `Origin` that matches its `Host`. Under `/api/v1`, a request with
-/// a token may have neither header. To prevent DNS rebinding, `Host` must be an IP address, `localhost`,
-/// or a name allowed with [`host`](Self::host).
+/// `Sec-Fetch-Site: same-origin`, or an `Origin` that matches its `Host`. Under `/api/v1`, a
+/// request with a token may omit both `Sec-Fetch-Site` and `Origin`. To prevent DNS rebinding,
+/// `Host` must be an IP address, `localhost`, or a name allowed with [`host`](Self::host).
 ///
 /// # Examples
 ///
@@ -353,8 +353,8 @@ impl Access {
 
     pub(super) async fn may_view(&self, request: &HttpRequest) -> Result<Principal, ApiError> {
         self.check_host(request)?;
-        // Reject cross-origin reads. Such a page could not see the response, but could exhaust the
-        // limit on concurrent readers.
+        // Reject cross-origin reads. A page from another origin could not see the response, but
+        // could exhaust the limit on concurrent readers.
         if matches!(header(request, "sec-fetch-site"), Some("cross-site" | "same-site"))
             && header(request, "sec-fetch-dest") != Some("document")
         {
@@ -492,8 +492,8 @@ pub(super) fn header<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str
     request.headers().get(name)?.to_str().ok()
 }
 
-/// Returns the request's host and port. This avoids `connection_info`, which trusts
-/// `X-Forwarded-Host`, a header that any page can send to its own origin.
+/// Returns the request's host and port. `connection_info` is not used, because it trusts
+/// `X-Forwarded-Host`. Any page can send that header to its own origin.
 fn authority(request: &HttpRequest) -> Option<Authority> {
     request.uri().authority().cloned().or_else(|| header(request, "host")?.parse().ok())
 }

@@ -22,7 +22,8 @@ pub(super) fn earlier<'a>(readings: &'a Readings, sample: &Sample) -> Option<&'a
     (earlier.started_us == sample.started_us).then_some(earlier)
 }
 
-/// Returns the increase of each tenant's counters since `earlier`, or else since the node started.
+/// Returns the increase of each tenant's counters since `earlier`. If `earlier` is `None`, returns
+/// the increase since the node started.
 pub(super) fn counter_deltas<'a>(
     earlier: Option<&'a Sample>,
     sample: &'a Sample,
@@ -84,8 +85,8 @@ pub(super) struct RecentSeries {
 }
 
 impl RecentSeries {
-    /// Adds a point to each series. A node's rates use its own timestamps, so they do not depend on
-    /// when it was sampled.
+    /// Adds a point to each series. A node's rates are computed from the node's own timestamps, so
+    /// the rates do not depend on when the node was sampled.
     pub(super) fn record(&mut self, at_ms: u64, readings: &Readings) {
         let known = self.series.keys().map(|name| (name.clone(), PointSum::default()));
         let mut sums: BTreeMap<String, PointSum> = known.collect();

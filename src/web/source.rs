@@ -2,8 +2,8 @@
 //! This module is not part of the stable API.
 //!
 //! A node's dashboard sends no queries to other nodes. It learns their load from gossip and their
-//! jobs from the store. If it collected their metrics, every viewer would add work to the failure
-//! detector's arbiter. That is better left to a monitoring system.
+//! jobs from the store. If the dashboard collected their metrics, every viewer would add work to
+//! the failure detector's arbiter. Collecting metrics is better left to a monitoring system.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -43,8 +43,9 @@ pub trait Source: Send + Sync + 'static {
     fn retry(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
     /// Cancels jobs. See [`Mesh::cancel_all`].
     fn cancel(&self, jobs: Vec<JobId>) -> LocalBoxFuture<'_, StoreResult<Vec<JobId>>>;
-    /// Returns the node that serves the dashboard. The demo has none, so it refuses to enqueue, await or
-    /// delete jobs and to drain nodes, which would upset its final verification.
+    /// Returns the node that serves the dashboard. The demo has no such node, so it refuses to
+    /// enqueue, await or delete jobs and to drain nodes. Those actions would upset the demo's final
+    /// verification.
     fn node(&self) -> Option<&Mesh> {
         None
     }

@@ -120,13 +120,14 @@ pub(crate) struct Arbiters {
     pub(crate) store: ArbiterHandle,
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "it is only dropped"))]
     own: OwnedArbiters,
-    /// The handler arbiters that the node created. `Mesh` handles keep them alive, because the
-    /// application may still use a pooled connection that a handler opened on one.
+    /// The handler arbiters that the node created. `Mesh` handles keep these arbiters alive. A
+    /// handler may have opened a pooled connection on its arbiter, and the application may still
+    /// use that connection.
     pub(crate) of_handlers: Arc<OwnedArbiters>,
 }
 
-/// Arbiters that are stopped when this is dropped, including after a failure to create further
-/// ones.
+/// Arbiters that are stopped when this value is dropped. If creating an arbiter fails, the earlier
+/// arbiters are therefore stopped too.
 #[derive(Default)]
 pub(crate) struct OwnedArbiters(Vec<Arbiter>);
 

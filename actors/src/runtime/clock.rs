@@ -4,8 +4,8 @@ use meshwork_protocol::time::Instant;
 
 use crate::platform::clock;
 
-/// Reads the boot-time clock: monotonic, and it counts the time that the machine was suspended, so
-/// that a lease is not thought valid after a long sleep.
+/// Reads the boot-time clock, which is monotonic. The clock also counts the time that the machine
+/// was suspended, so a lease does not appear valid after a long sleep.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock;
 

@@ -41,8 +41,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Creates the identity of a registered node. An identity allows jobs to run, so it must not
-    /// exist before registration.
+    /// Creates the identity of a registered node. Do not call this before the node has registered,
+    /// because an identity allows jobs to run.
     pub fn new(
         mesh: MeshIdentity,
         node: NodeId,

@@ -202,8 +202,8 @@ impl Metrics {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the list of jobs whose attempts were aborted when a lease ended, and which are not in
-    /// the history yet.
+    /// Locks the list of interrupted jobs that are not in the history yet. A job is interrupted if
+    /// its attempt was aborted when a lease ended.
     pub fn interrupted(&self) -> MutexGuard<'_, Vec<JobId>> {
         self.interrupted.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -215,8 +215,7 @@ impl Metrics {
         all.truncate(INTERRUPTED_MAX);
     }
 
-    /// Locks the timestamp that records since when lease renewals have gone unanswered: the send
-    /// time of the first renewal after the last successful one.
+    /// Locks the send time of the first unanswered lease renewal since the last successful renewal.
     pub fn unanswered(&self) -> MutexGuard<'_, Option<std::time::Instant>> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }

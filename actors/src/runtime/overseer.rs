@@ -1,9 +1,9 @@
 //! `Overseer` decides when a node must stop, and why.
 //!
-//! It turns notices and actor failures into a single decision, so that no other actor needs to know
-//! how a node is stopped. It owns the node's join status, its stop reason and whether an operator has
-//! requested a drain, and publishes them on watch channels. If it dies, those channels close and the
-//! node stops.
+//! The overseer turns notices and actor failures into a single decision, so that no other actor
+//! needs to know how a node is stopped. It owns the node's join status, the stop reason and whether
+//! an operator has requested a drain, and publishes them on watch channels. If the overseer dies,
+//! those channels close and the node stops.
 //!
 //! It receives [`NodeNotice`] from the membership store and the lease keeper, and reports of actors
 //! that died. It sends [`RegisterAgain`] to the lease keeper.

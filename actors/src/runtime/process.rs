@@ -72,7 +72,8 @@ pub fn of_node(has_workers: bool) -> Option<String> {
     this().map(|name| if has_workers { format!("{WITH_WORKERS}{name}") } else { name })
 }
 
-/// Returns `true` if no handler of the node that registered `name` can still be running.
+/// Returns `true` if all handlers of a node have certainly stopped. `name` is the process name that
+/// the node registered.
 pub fn have_handlers_ended(name: &str) -> bool {
     !name.starts_with(WITH_WORKERS) && has_ended(name) == Some(true)
 }

@@ -114,8 +114,8 @@ struct DropReporter {
 }
 
 impl DropReporter {
-    /// Disarms the guard after the actor has stopped. `reason` is `None` for a requested stop, and
-    /// is reported otherwise.
+    /// Disarms the guard after the actor has stopped, and reports `reason` if there is one. A
+    /// requested stop has no reason.
     fn end(mut self, reason: Option<String>) {
         self.watching = false;
         if let Some(reason) = reason {

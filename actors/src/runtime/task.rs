@@ -9,7 +9,7 @@ use futures_util::future::{LocalBoxFuture, maybe_done};
 /// Spawns `future` on the current arbiter.
 ///
 /// Use this instead of [`actix_rt::spawn`], which compiles over a hundred functions for each type
-/// of future. This function boxes the future, so that all tasks share them.
+/// of future. This function boxes the future, so that all tasks share one copy of those functions.
 ///
 /// # Panics
 ///
@@ -28,8 +28,8 @@ fn spawn_boxed(future: LocalBoxFuture<'static, ()>) -> JoinHandle<()> {
 
 /// Waits for all `futures`, and returns their outputs in order.
 ///
-/// Each wake-up polls every unfinished future, as `join_all` does for up to 30. Unlike that
-/// function, this one compiles no task queue for larger numbers.
+/// Each wake-up polls every unfinished future, as `join_all` does for up to 30 futures. `join_all`
+/// also compiles a task queue for larger numbers, which this function avoids.
 pub fn join_few<F: Future>(
     futures: &mut dyn Iterator<Item = F>,
 ) -> impl Future<Output = Vec<F::Output>> + use<F> {

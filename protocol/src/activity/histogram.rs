@@ -1,9 +1,9 @@
 //! A histogram of durations. Every node uses the same buckets, so histograms can be added and
 //! subtracted.
 //!
-//! The histogram type of `prometheus-client` is not used, because the dashboard needs sums and
-//! differences, the demo sends histograms between processes, and a build without metrics does not
-//! include that crate. That crate only encodes this plain value.
+//! The histogram type of `prometheus-client` is not used, for three reasons. The dashboard needs
+//! sums and differences. The demo sends histograms between processes. A build without metrics does
+//! not include that crate. `prometheus-client` is used only to encode this histogram.
 
 use std::time::Duration;
 

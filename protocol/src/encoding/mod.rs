@@ -26,7 +26,8 @@ use crate::job_state::JobState;
 pub struct Halted;
 
 impl Halted {
-    /// The retry delay that halts a job. Adding it to a time overflows no clock.
+    /// The retry delay that halts a job. It is safe to add to the time of any clock without
+    /// overflow.
     pub const DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
 
     /// A failed job counts as halted if its due time is further in the future than this.
@@ -115,7 +116,8 @@ impl TimerOrigin {
     }
 }
 
-/// An actor whose state no node can read. It is stored as a phrase in its first message's error.
+/// An actor whose state no node can read. This condition is stored as a phrase in the error of the
+/// actor's first message.
 #[derive(Clone, Copy, Debug)]
 pub struct Unreadable;
 
@@ -128,7 +130,8 @@ impl Unreadable {
         format!("the state of `{address}` {}: {cause}", Self::PHRASE)
     }
 
-    /// Returns `true` if a message with this `error` waits for a node that can read its actor.
+    /// Returns `true` if `error` means that a message is waiting for a node that can read the
+    /// actor's state.
     pub fn matches(error: &str) -> bool {
         error.contains(Self::PHRASE)
     }
@@ -172,7 +175,8 @@ impl MailKind {
         Some((Self::ALL.into_iter().find(|it| it.word() == word)?, name))
     }
 
-    /// Returns `true` if a step's `result` is that of a wait that received mail of this kind.
+    /// Returns `true` if a step's `result` shows that the step waited for mail and received an
+    /// entry of this kind.
     pub fn answered(self, result: &str) -> bool {
         let source = result.strip_prefix(r#"{"source":""#);
         source.and_then(|it| it.strip_prefix(self.word())).is_some_and(|it| it.starts_with(' '))

@@ -28,8 +28,8 @@ const WRITERS_MAX: usize = 128;
 
 /// Values by handler and by a second name, such as a queue.
 ///
-/// Once the table has [`PAIRS_MAX`] values, any new second name is counted under [`OTHER`]. Once it
-/// has twice as many, any new handler is counted under that name too.
+/// Once the table has [`PAIRS_MAX`] values, any new second name is counted under [`OTHER`]. Once
+/// the table has twice as many values, any new handler is counted under `OTHER` too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct HandlerTable<T>(SortedMap<String, SortedMap<String, T>>);
@@ -288,7 +288,7 @@ impl Rollup {
         self.queues.iter().map(|it| (it.0, it.1)).chain(self.folded.iter().map(|it| (it.0, it.1)))
     }
 
-    /// Adds a mark if there is room, unless it repeats the last one within a minute.
+    /// Adds a mark if there is room. Skips a mark that repeats the previous mark within a minute.
     pub fn mark(&mut self, mark: Mark) {
         let is_repeat = self
             .marks

@@ -37,14 +37,14 @@ impl HistoryFilter {
         admits(self.handler.as_deref(), handler) && admits(self.queue.as_deref(), queue)
     }
 
-    /// Returns `true` if the names identify an overflow row that may count both jobs that the
-    /// filter selects and jobs that it does not.
+    /// Returns `true` if the names identify an overflow row that may count both selected and
+    /// unselected jobs.
     fn is_mixed(&self, (handler, queue): (&str, &str)) -> bool {
         let may_admit = handler == OTHER || admits(self.handler.as_deref(), handler);
         queue == OTHER && may_admit && !self.admits((handler, queue))
     }
 
-    /// Iterates over the rows of `rollup` that count only jobs that the filter selects.
+    /// Iterates over the rows of `rollup` that count only selected jobs.
     pub(super) fn of<'a>(
         &self,
         rollup: &'a Rollup,
@@ -52,8 +52,8 @@ impl HistoryFilter {
         rollup.queues.iter().filter(move |it| self.admits((it.0, it.1)))
     }
 
-    /// Returns the outcome counts of each (handler, queue) pair that was merged into a row for
-    /// which `is_mixed` holds, whether or not the filter selects that pair.
+    /// Returns the outcome counts of each (handler, queue) pair that was merged into a mixed row
+    /// (see `is_mixed`). Includes pairs that the filter does not select.
     pub(super) fn parts<'a>(&self, rollup: &'a Rollup) -> Vec<((&'a str, &'a str), OutcomeCounts)> {
         let is_part = |names: (&str, &str)| {
             !self.is_mixed(names)
@@ -99,7 +99,8 @@ impl HistoryFilter {
     }
 
     /// Returns the peak backlog of the selected jobs, if known. `own` is the highest backlog of any
-    /// selected row, and `mixed` the highest of any overflow row that may also count other jobs.
+    /// selected row. `mixed` is the highest backlog of any overflow row that may also count other
+    /// jobs.
     fn peak(&self, rollup: &Rollup, own: u64, mixed: u64) -> Option<u64> {
         let [handler, queue] =
             [&self.handler, &self.queue].map(|it| it.as_deref().unwrap_or_default());

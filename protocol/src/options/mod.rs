@@ -32,8 +32,8 @@ pub struct JobOption {
     pub sql: &'static str,
     /// The option that cannot be given together with this one.
     pub excludes: Option<&'static str>,
-    /// Whether the value identifies a single job, so that it cannot be applied to all jobs that are
-    /// enqueued from a file.
+    /// Whether the value identifies a single job. Such an option cannot be applied to all the jobs
+    /// that are enqueued from a file.
     pub identifies_job: bool,
     /// Whether the option can be set on a schedule, where it applies to every job.
     pub suits_schedule: bool,

@@ -23,7 +23,7 @@ pub const LABELS_MAX: usize = 64;
 /// name also shares it.
 pub const OTHER_LABEL: &str = crate::activity::OTHER;
 
-/// A census stays valid for this many times as long as it took to count, so that counting uses
+/// The lifetime of a census, as a multiple of the time that the count took. Counting then uses
 /// under 1 % of the store's time.
 const LIFETIME_PER_COST: u32 = 150;
 
@@ -33,8 +33,8 @@ const LIFETIME_MIN: Duration = Duration::from_secs(2);
 /// The usual cap on a census's lifetime, so that problems show within a minute.
 const LIFETIME_PROMPT: Duration = Duration::from_secs(20);
 
-/// A census stays valid for at least this many times as long as it took to count, even if that
-/// exceeds [`LIFETIME_PROMPT`], so that counting uses at most 4 % of the store's time.
+/// The minimum lifetime of a census, as a multiple of the time that the count took. It takes
+/// precedence over [`LIFETIME_PROMPT`], so that counting uses at most 4 % of the store's time.
 const LIFETIME_PER_COST_MIN: u32 = 25;
 
 /// The maximum lifetime of a census. Older counts are of little use to an alert or an autoscaler.
@@ -50,8 +50,8 @@ const OUTDATED_MS: u64 = 5_000;
 /// unmonitored mesh counts once a minute.
 pub const ABANDONED_MS: u64 = 120_000;
 
-/// How many times in a row a node may count before the census expires, in order to show a change
-/// that was made through that node.
+/// The maximum number of early counts that a node may make in a row. An early count runs before the
+/// census expires, to show a change that was made through that node.
 pub const FORCED_BURST: u64 = 10;
 
 /// The interval between a node's early counts once it has used up [`FORCED_BURST`], as a multiple
@@ -87,8 +87,8 @@ pub struct Census {
     /// first seen to be absent.
     #[serde(default)]
     pub absent: SortedMap<String, (u64, u64)>,
-    /// The jobs that block later jobs of their serial key, each with the time when it was first
-    /// seen to do so.
+    /// The jobs that block later jobs of their serial key. Each entry has the time when the
+    /// blocking was first seen.
     #[serde(default)]
     pub blockers: Vec<(JobId, u64)>,
     /// For each queue whose due jobs wait for no known reason, the time when this was first seen.
@@ -200,8 +200,8 @@ pub fn claim(row: &CensusRow, census: Option<&Census>) -> Option<ClaimCensus> {
     let CensusRow { now_ms, version, claimed_until_ms, .. } = *row;
     let until_ms = now_ms + CLAIM_MS;
     let is_valid = census.is_some_and(|it| (it.counted_ms..it.expires_ms).contains(&now_ms));
-    // Ignore an existing claim that would expire later than one made now: it was made before the
-    // clock was set back.
+    // Ignore an existing claim that would expire later than a new claim. The existing claim must
+    // have been made before the clock was set back.
     let is_claimed = now_ms < claimed_until_ms && claimed_until_ms <= until_ms;
     (!is_valid && !is_claimed).then_some(ClaimCensus { version, claimed_until_ms, until_ms })
 }

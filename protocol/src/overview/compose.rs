@@ -88,7 +88,7 @@ pub struct Viewpoint {
     /// omitted, because gossip is wrong about them.
     pub members: SortedMap<NodeId, (MemberState, Option<Generation>)>,
     /// How long the node's lease renewals have gone unanswered. This gives the start time of a
-    /// store outage, even if no overview was requested when it began.
+    /// store outage, even if no overview was requested when the outage began.
     pub unanswered_ms: u64,
 }
 
@@ -161,8 +161,8 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
     by_name.into_values().collect()
 }
 
-/// Returns the queues in `counted`, updated with which of them are paused now and with the rates
-/// that the nodes have reported.
+/// Returns the queues in `counted`, updated with their current pause status and the rates that the
+/// nodes have reported.
 pub fn queues(
     counted: &[QueueOverview],
     paused: &[(QueueName, u64)],
@@ -194,8 +194,8 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     let census = facts.census.as_deref().unwrap_or(&none);
     let counted_ms = facts.census.as_ref().map(|census| census.counted_ms);
     let reports = facts.nodes.as_deref().unwrap_or_default();
-    // If the census omitted some queues, a queue that it does not list may have jobs, and must not
-    // be added as empty.
+    // If the census omitted some queues, an unlisted queue may have jobs. It must not be added as
+    // an empty queue.
     let queues = queues(&census.queues, &facts.paused, reports, census.queues_omitted == 0);
     let nodes = nodes(facts, view);
     let totals = Workload {

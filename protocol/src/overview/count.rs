@@ -264,8 +264,8 @@ impl Count {
         read.chain(self.sampled.iter().map(|tally| (Evidence::Sampled, tally)))
     }
 
-    /// Marks as an estimate every count that an incompletely read range may contribute to, even if
-    /// no job with that status was seen.
+    /// Marks a count as an estimate if an incompletely read range may contribute to it. This
+    /// applies even if no job with the count's status was seen.
     fn mark_estimates(&self, queues: &mut SortedMap<QueueName, QueueOverview>) {
         for (part, lane) in &self.open {
             let statuses: &[JobStatus] = match part {

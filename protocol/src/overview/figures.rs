@@ -78,7 +78,8 @@ impl Workload {
 pub struct QueueOverview {
     /// The name of the queue.
     pub queue: QueueName,
-    /// When the queue was paused, in milliseconds since the Unix epoch, or `None` if it is not.
+    /// When the queue was paused, in milliseconds since the Unix epoch, or `None` if the queue is
+    /// not paused.
     pub paused_ms: Option<u64>,
     /// The queue's jobs, over all nodes.
     #[serde(flatten)]

@@ -13,7 +13,7 @@ fn is_live(node: &NodeStatus) -> bool {
 }
 
 /// Returns the live nodes that `node` is not linked to. Reports lag behind joins and departures, so
-/// a pair counts as unlinked if either node reports that.
+/// a pair counts as unlinked if either node reports the other as unlinked.
 pub fn unlinked(node: &NodeStatus, all: &[NodeStatus]) -> Vec<NodeId> {
     let names = |one: &NodeStatus, other: &NodeStatus| one.unlinked.contains(&other.node);
     let live = all.iter().filter(|it| is_live(node) && is_live(it));

@@ -18,8 +18,8 @@ use crate::sorted::SortedMap;
 /// The period over which the rate of new jobs is averaged, like the rates that nodes report.
 pub const RATE_WINDOW_MS: u64 = 60_000;
 
-/// The maximum number of separate spans of sequence numbers that are sampled densely. If there are
-/// more, they are all merged into one, because each would get too few samples.
+/// The maximum number of separate spans of sequence numbers that are sampled densely. Above this
+/// number, each span would get too few samples, so all spans are merged into one.
 const SPANS_MAX: usize = 16;
 
 /// Sequence numbers to read, each with the number of jobs that it stands for.

@@ -18,8 +18,8 @@ pub const STUCK_AFTER_MS: u64 = 30_000;
 /// report progress after a queue is resumed.
 const BACKLOG_SEEN_MS: u64 = 15_000;
 
-/// How long a job may stay due despite free slots before it is reported, because a chunk may take a
-/// minute to fill.
+/// How long a job may stay due despite free slots before it is reported. The delay is needed
+/// because a chunk may take a minute to fill.
 const FILLING_MS: u64 = 65_000;
 
 fn explains(item: &Attention, row: &QueueOverview) -> bool {

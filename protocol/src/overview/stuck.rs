@@ -18,9 +18,9 @@ use crate::store::inspect::stuck::{FindStuck, StuckCandidate, StuckReason};
 use crate::store::inspect::waits::WaitReason;
 use crate::store::{FoundJob, JobRecord, JobStatus};
 
-/// Dividing the census budget by this number gives how many waiting jobs, and how many claimed
-/// jobs, the search for stuck jobs reads. Together with the failed and blocked jobs that it reads,
-/// the search adds about a seventh to that budget.
+/// The search for stuck jobs divides the census budget by this number. It reads that many waiting
+/// jobs, and as many claimed jobs. The search also reads failed and blocked jobs, and in total adds
+/// about a seventh to the budget.
 const BUDGET_PER_STUCK_ROW: usize = 20;
 
 /// The minimum number of jobs that the search reads per lane, however many lanes there are.
@@ -29,8 +29,8 @@ const STUCK_DEPTH_MIN: usize = 4;
 /// The maximum number of failing jobs whose full records are read. Each takes a request.
 const FAILING_READ_MAX: usize = 40;
 
-/// The maximum number of errors read for halted flows, and likewise for dead compensations. Each
-/// takes a request.
+/// The maximum number of errors read for halted flows. The same maximum applies to dead
+/// compensations. Reading each error takes a request.
 const STOPPED_READ_MAX: usize = 20;
 
 /// The maximum number of compensations that the search checks. It considers only those that have

@@ -206,8 +206,8 @@ impl Redactor<'_> {
             return hidden_json();
         };
         self.has_hidden |= self.rules.edit(owner, part, &mut value);
-        // Serialize even an unchanged value, because the original may have duplicate keys, of which
-        // the rules saw only the last.
+        // Serialize even an unchanged value. The original may have duplicate keys, and the rules
+        // saw only the last value of each key.
         value.to_string()
     }
 }

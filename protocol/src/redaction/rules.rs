@@ -29,8 +29,8 @@ type RedactionRule = Box<dyn Fn(Option<&str>, DataKind, &mut Value) + Send + Syn
 pub struct Redaction(Vec<RedactionRule>);
 
 impl Redaction {
-    /// Adds a rule that depends on the handler or actor that a value came from. If that is unknown,
-    /// the whole value is hidden.
+    /// Adds a rule that depends on the handler or actor that a value came from. If the value's
+    /// origin is unknown, the whole value is hidden.
     pub fn add(&mut self, rule: impl Fn(&str, DataKind, &mut Value) + Send + Sync + 'static) {
         self.0.push(Box::new(move |owner, part, value| match owner {
             Some(owner) => rule(owner, part, value),
@@ -106,7 +106,8 @@ impl Redaction {
     }
 }
 
-/// Hides the values in a log that mention one of these lowercase names, as a job's `Debug` output does.
+/// Hides each log value that mentions one of these lowercase names. A job's `Debug` output, for
+/// example, mentions its field names.
 fn hide_mentions(names: &[String], log: &mut Value) {
     let events = log.as_array_mut().into_iter().flatten();
     for (field, value) in events.filter_map(|it| it.get_mut("fields")?.as_object_mut()).flatten() {

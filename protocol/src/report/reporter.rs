@@ -40,8 +40,9 @@ pub struct Observed {
 
 /// Builds the reports of one node.
 ///
-/// The driver calls [`observe`](Self::observe), writes the report that it may return, confirms that
-/// with [`written`](Self::written), and sleeps for [`pause`](Self::pause).
+/// The driver calls [`observe`](Self::observe). If that call returns a report, the driver writes
+/// the report and then calls [`written`](Self::written). Finally, the driver sleeps for
+/// [`pause`](Self::pause).
 #[derive(Debug)]
 pub struct Reporter {
     version: String,

@@ -2,8 +2,8 @@
 //!
 //! A schedule is either *declared* by nodes, in code or in their settings, or added at run time. A
 //! declared schedule takes its definition from the declaration, and is run only by nodes that
-//! declare that same definition. Operators decide whether a schedule is paused, and it stays paused
-//! if it is redefined.
+//! declare that same definition. Operators decide whether a schedule is paused. Redefining a paused
+//! schedule does not resume it.
 
 use serde::{Deserialize, Serialize};
 
@@ -159,11 +159,12 @@ impl ScheduleRecord {
         Self { definition, declarer: None, cursor_ms, ..stored.clone() }
     }
 
-    /// Returns the record that the node `me` has to write because it declares `definition`, if any.
+    /// Returns the record that the node `me` has to write to declare `definition`, or `None` if no
+    /// write is needed.
     ///
-    /// `is_new` means that the node has not applied the declaration since it started or reloaded
-    /// its settings. A new declaration replaces a conflicting one. Nodes with the old declaration
-    /// then leave the schedule alone for as long as the node that made the new one is live.
+    /// `is_new` means that the node has not applied the declaration since the node started or
+    /// reloaded its settings. A new declaration replaces a conflicting one. Nodes with the old
+    /// declaration then leave the schedule alone while the new declarer is live.
     pub fn declare(
         stored: Option<&Self>,
         definition: &ScheduleDefinition,
@@ -180,8 +181,8 @@ impl ScheduleRecord {
         (!stays).then(|| Self { declarer, ..Self::define(stored, definition, now_ms) })
     }
 
-    /// Returns `true` if a live node declares the schedule. It can then be replaced or removed only
-    /// by changing the declaration.
+    /// Returns `true` if a live node declares the schedule. A declared schedule can be replaced or
+    /// removed only by changing the declaration.
     pub fn is_declared(&self, is_live: impl Fn(&NodeId) -> bool) -> bool {
         self.declarer.as_ref().is_some_and(is_live)
     }
@@ -202,8 +203,8 @@ impl ScheduleRecord {
     }
 
     /// Records the ticks that `plan` skips, and returns the runs to enqueue: first the plan's
-    /// ticks, then any manual trigger. The caller must pass them to [settle](Self::settle) in this
-    /// order, and must do so for at least the first one.
+    /// ticks, then any manual trigger. The caller must [settle](Self::settle) the runs in this
+    /// order, and must settle at least the first run.
     pub fn apply(&mut self, plan: Option<&TickPlan>) -> Vec<ScheduleRun> {
         let ScheduleDefinition { name, handler, .. } = &self.definition;
         let run = |&at_ms| ScheduleRun {

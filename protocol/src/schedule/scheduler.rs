@@ -57,8 +57,8 @@ struct PendingSwap {
     is_edit: bool,
     /// Whether the write stores this node's declaration.
     declares: bool,
-    /// If the job to insert has a unique key: its run, and the record as it was before that run.
-    /// They are needed if the job turns out to be a duplicate.
+    /// The run that is being enqueued, and the record from before that run. Set only if the run's
+    /// job has a unique key. Both values are needed if the job turns out to be a duplicate.
     unique: Option<(ScheduleRun, ScheduleRecord)>,
     /// The warnings to log if the compare-and-swap succeeds.
     warnings: Vec<Warning>,
@@ -218,8 +218,8 @@ impl<P: ScheduleEvaluator> Scheduler<P> {
                 self.remember(row.key, row.version, record);
             }
         }
-        // Skip reading the leases if every node that declared one of these schedules is a known
-        // member. Otherwise, only the leases can show whether that node is gone.
+        // Skip reading the leases if the declarers of these schedules are all known members. If a
+        // declarer is unknown, only the leases can show whether it is gone.
         let own = self.declared.keys().filter_map(|key| self.cached.get(key));
         let mut declarers = own.filter_map(|it| it.record.declarer.as_ref());
         if declarers.any(|node| *node != self.me && !self.members.contains(node)) {

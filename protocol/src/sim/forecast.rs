@@ -21,7 +21,7 @@ use crate::time::{Instant, micros};
 /// The timeout for all members to learn of each other, in protocol periods.
 const JOIN_PERIODS_MAX: u32 = 500;
 /// The number of protocol periods between the end of joining and the start of measurements. The
-/// wait is needed because new members exchange state more often.
+/// wait is needed because members exchange state more often while they are new.
 const SETTLE_PERIODS: u32 = 40;
 /// The maximum length of a stall, and of the gap between two stalls, in protocol periods.
 const STALL_PERIODS_MAX: u32 = 20;
@@ -70,7 +70,8 @@ pub struct Forecast {
     pub crashes: usize,
     /// For each detected crash, the time until the first suspicion. Sorted.
     pub detected: Vec<Duration>,
-    /// For each crash that all healthy members learned of, the time until the last one did. Sorted.
+    /// For each crash, the time until the last healthy member learned of it. Omits a crash if some
+    /// healthy member never learned of it. Sorted.
     pub disseminated: Vec<Duration>,
     /// For each crash and each healthy member, the time until that member learned of the crash.
     /// Sorted.

@@ -156,8 +156,8 @@ pub(super) struct PendingSteal {
 pub(super) struct Connection {
     /// The thief's identity from the handshake.
     pub(super) sender: Sender,
-    /// The arrival time of the latest frame sent to the victim. `back` is that of the latest frame
-    /// sent to the thief.
+    /// The arrival time of the latest frame sent to the victim. `back` is the arrival time of the
+    /// latest frame sent to the thief.
     pub(super) there: Instant,
     pub(super) back: Instant,
 }

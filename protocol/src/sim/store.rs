@@ -78,7 +78,8 @@ pub enum Sabotage {
     UnlistedRuns,
     /// Claims do not obey the mesh-wide limits.
     IgnoredLimits,
-    /// Claim requests take permits that they should leave for jobs that only other nodes can run.
+    /// A claim request takes permits that it should leave free. Those permits are meant for jobs
+    /// that only other nodes can run.
     IgnoredRivals,
     /// Claims find no jobs.
     EmptyClaims,

@@ -16,7 +16,8 @@ pub(super) struct MembershipTally {
     /// The sum of `known`.
     pairs: usize,
     crashes: BTreeMap<HostIx, Crash>,
-    /// How often any host declared a member dead that had neither crashed nor stalled.
+    /// How often any host declared a member dead, although that member had neither crashed nor
+    /// stalled.
     pub(super) false_deaths: u64,
     /// The `false_deaths` that were declared by healthy hosts.
     pub(super) false_deaths_healthy: u64,

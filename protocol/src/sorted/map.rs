@@ -23,7 +23,7 @@ type Position = (usize, usize);
 /// shifted. That cost is linear but small, so the map suits up to about a million entries.
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
-    /// Invariant: keys ascend across all blocks, and a block is empty only if it is the only one.
+    /// Invariant: keys ascend across all blocks. If there are several blocks, none is empty.
     blocks: Vec<Vec<(K, V)>>,
     len: usize,
 }
@@ -248,7 +248,8 @@ impl<K: Ord, V> SortedMap<K, V> {
         }
     }
 
-    /// Returns the position of `key`, or as an error the position at which it would be inserted.
+    /// Returns the position of `key`. If `key` is absent, returns `Err` with the position at which
+    /// it would be inserted.
     // `binary_search_by` would instantiate several more functions for each type of map.
     #[inline(never)]
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Position, Position>

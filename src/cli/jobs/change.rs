@@ -52,8 +52,8 @@ pub(super) async fn report(
     print(format!("{result}\n").as_bytes())?;
     let mut seen: HashSet<&JobId> = done.iter().collect();
     let mut left: Vec<JobId> = ids.iter().filter(|id| seen.insert(id)).copied().collect();
-    // A requested id may belong to a duplicate job from the store's inbox. `done` then lists the
-    // job that holds its unique key instead.
+    // A requested id may belong to a duplicate job from the store's inbox. In place of the
+    // duplicate, `done` then lists the job that holds the unique key.
     for (id, _) in admin.resolve(&left).await?.iter().filter(|(_, job)| done.contains(&job.id)) {
         left.retain(|it| it != id);
     }

@@ -48,8 +48,8 @@ fn table(causes: &[ErrorGroup], now_ms: u64) -> String {
     text
 }
 
-/// Summarises each error in one line. If different errors get the same summary, each also shows its
-/// line that occurs least often among all the errors.
+/// Summarises each error in one line. If different errors get the same summary, each summary also
+/// shows the rarest line of its error. Lines are counted across all the errors.
 fn summaries(errors: &[&str]) -> Vec<String> {
     let (mut alike, mut lines) = (HashMap::<_, usize>::new(), HashMap::<_, usize>::new());
     for error in errors.iter().collect::<HashSet<_>>() {

@@ -4,9 +4,9 @@
 //! transaction. They do not join a mesh, never assign the database to a mesh (`Identify`), and leave schema
 //! migrations to the nodes.
 //!
-//! A job enqueued here has no origin node to notify, so the store announces it to the running
-//! nodes. Its preferred node is chosen from a hash ring of the nodes that hold a lease, by the
-//! job's routing key or else by its id.
+//! A job enqueued here has no origin node to notify, so the store announces the job to the running
+//! nodes. The job's preferred node is looked up on a hash ring of the nodes that hold a lease. The
+//! lookup uses the job's routing key, or the job's id if there is no key.
 
 pub(crate) mod actor;
 pub(crate) mod actors;

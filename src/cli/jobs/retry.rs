@@ -14,8 +14,8 @@ use crate::cli::jobs::change;
 use crate::cli::output;
 use crate::cli::text::print;
 
-/// The maximum number of refused retries that are explained, in addition to those of jobs that the
-/// user named by id.
+/// The maximum number of refused retries that are explained. Each job that the user named by id
+/// raises this maximum by one.
 const REFUSALS_SHOWN: usize = 20;
 /// The maximum number of cancelled dependants that are counted when suggesting `--dependants`.
 const OFFERED_MAX: usize = 1_000;
@@ -85,8 +85,8 @@ fn selection(args: &RetryArgs) -> RetrySelection {
 }
 
 /// Returns an explanation for each job in `left` that the user expected to be requeued. Also
-/// returns the number of debounced jobs that newer ones replaced, which get an explanation only if
-/// the user named them.
+/// returns the number of debounced jobs that were replaced by newer jobs. A replaced job gets an
+/// explanation only if the user named it.
 fn explain(args: &RetryArgs, left: Vec<(JobId, Option<Skipped>)>) -> (Vec<String>, usize) {
     let mut replaced = 0;
     let is_sweep = args.ids.is_empty() && !args.dead;

@@ -282,7 +282,8 @@ pub(super) fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\n' { ' ' } else { c }).collect()
 }
 
-/// Summarises an error by its beginning, or a Python traceback by its last line.
+/// Summarises an error. Uses the last line of a Python traceback, and the beginning of any other
+/// error.
 pub(super) fn error_line(error: &str) -> String {
     let last = error.trim_end().lines().next_back();
     one_line(last.filter(|_| error.contains("\n  File \"")).unwrap_or(error))

@@ -17,9 +17,9 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
 /// The script of the group's leader, which kills the group when its stdin is closed.
 const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
-/// A script prefix that makes Linux kill the command rather than the node when memory runs out. It
-/// has no effect on other systems. The shell sets the score itself, so that none of its children
-/// can start before it is set.
+/// A script prefix that makes Linux kill the command rather than the node when memory runs out. The
+/// prefix has no effect on other systems. The shell sets its own out-of-memory score, so that no
+/// child can start before the score is set.
 const EXPENDABLE: &str = "{ echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null;";
 
 /// The initial delay between checks of whether a group is empty. It doubles after each check.
@@ -130,8 +130,8 @@ async fn has_only_leader(leader: &str) -> bool {
 /// Spawns a command, under a global lock on macOS.
 ///
 /// macOS sets close-on-exec only after it has created a pipe. A command that another thread started
-/// in between would inherit the pipe and keep it open. Debug builds take the lock on all platforms,
-/// so that tests cover it.
+/// in between would inherit the pipe and keep it open. A lock prevents this. Debug builds take the
+/// lock on all platforms, so that tests cover it.
 fn spawn(command: &mut Command) -> io::Result<Child> {
     static SPAWNING: Mutex<()> = Mutex::new(());
     let _alone = cfg!(any(target_vendor = "apple", debug_assertions)).then(|| SPAWNING.lock());

@@ -30,7 +30,7 @@ impl DemoRun {
     }
 
     /// Returns whether a paused queue or a limit holds jobs back, and prints a note if so. The demo
-    /// does not lift them, because they may belong to the user's `--db` database.
+    /// does not lift pauses or limits, because they may belong to the user's `--db` database.
     pub(super) async fn report_blockers(&mut self) -> Result<bool, RunError> {
         let admin = Admin::new(&self.parts.store, None);
         let read = async { tokio::try_join!(admin.queues(), admin.limits(None)) };

@@ -57,8 +57,8 @@ impl DemoRun {
                 json!({ "life": status.name(), "region": regions::region_of(name) }),
             )
         };
-        // Take the totals from the ledger and not from the nodes' metrics. Those lack a killed
-        // node's last counts, which would look like lost jobs.
+        // Take the totals from the ledger and not from the nodes' metrics. The metrics lack a
+        // killed node's last counts, so some jobs would appear to be lost.
         let ledger = &self.parts.ledger;
         let mut seen = page.seen();
         seen.readings.retain(|name, _| statuses.get(name.as_str()) == Some(&ProcessStatus::Up));

@@ -55,10 +55,10 @@ impl MeshBuilder {
     /// Declares a shared value that [`Mesh::provide`](crate::Mesh::provide) will supply after startup.
     ///
     /// Use this for state that cannot exist before the node does, such as a struct that contains
-    /// the [`Mesh`](crate::Mesh). If a job whose handler needs the value starts too early, it waits up to 5 s
-    /// for the value, occupying a slot. If the value is still missing, the job is put back in the
-    /// store to run later. This does not use up an attempt, unless the job runs
-    /// [at most once](crate::Enqueue::at_most_once).
+    /// the [`Mesh`](crate::Mesh). A job may start before the value is supplied. If its handler
+    /// needs the value, the job waits up to 5 s, occupying a slot. If the value is still missing,
+    /// the job is put back in the store to run later. This does not use up an attempt, unless the
+    /// job runs [at most once](crate::Enqueue::at_most_once).
     ///
     /// # Examples
     ///
@@ -247,10 +247,11 @@ impl MeshBuilder {
     /// must be unique among this node's periodic jobs. If nodes declare different schedules for the
     /// same name and job type, the schedule of the most recently started node applies.
     ///
-    /// `make` receives the time of the tick and returns the job. It may be called more than once
-    /// for a tick, and an id that it sets is replaced. A tick is skipped if `make` panics. If no
-    /// node is running at the time of a tick, the [catch-up policy](Schedule::catch_up) decides.
-    /// The handler gets the time of the tick from [`JobContext::tick`](crate::JobContext::tick).
+    /// `make` receives the time of the tick and returns the job. `make` may be called more than
+    /// once for a tick. If it sets a job id, that id is replaced. A tick is skipped if `make`
+    /// panics. If no node is running at the time of a tick, the
+    /// [catch-up policy](Schedule::catch_up) decides whether the job is enqueued later. The handler
+    /// gets the time of the tick from [`JobContext::tick`](crate::JobContext::tick).
     ///
     /// Use [`Mesh::schedules`](crate::Mesh::schedules) to list schedules, and [`Mesh::pause_schedule`](crate::Mesh::pause_schedule) to pause one.
     #[doc(alias = "cron")]

@@ -391,9 +391,10 @@ impl MeshBuilder {
     /// [limit keys](crate::Enqueue::limit), and [`LimitTarget`] also selects tenants, queues or
     /// handlers.
     ///
-    /// The node stores the limit before it claims its first job. It replaces an earlier default for
-    /// the same target, but not a limit from [`Mesh::set_limit`](crate::Mesh::set_limit) or `meshwork limits set`. A stored
-    /// default stays until it is [removed](crate::Mesh::remove_limit), even if no node declares it anymore.
+    /// The node stores this default before claiming its first job. The new default replaces an
+    /// earlier default for the same target. It does not replace a limit from
+    /// [`Mesh::set_limit`](crate::Mesh::set_limit) or `meshwork limits set`. A stored default stays
+    /// until it is [removed](crate::Mesh::remove_limit), even if no node declares it anymore.
     ///
     /// An invalid pattern or value makes startup fail with [`StartError::Limit`](crate::StartError::Limit).
     ///
@@ -567,10 +568,9 @@ impl MeshBuilder {
     /// Sets how long finished jobs stay in the store. Defaults to 7 days for succeeded and
     /// cancelled jobs, and 30 days for dead jobs.
     ///
-    /// The node writes the periods that you set to the store, and they apply to the whole mesh.
-    /// Periods that you leave out keep their stored values. While nodes disagree, the longer period
-    /// applies. [`Mesh::set_retention`](crate::Mesh::set_retention) takes
-    /// precedence.
+    /// The periods that you set are written to the store, and apply to the whole mesh. Periods that
+    /// you leave out keep their stored values. While nodes disagree, the longer period applies.
+    /// [`Mesh::set_retention`](crate::Mesh::set_retention) takes precedence.
     ///
     /// # Examples
     ///
@@ -590,9 +590,10 @@ impl MeshBuilder {
 
     /// Sets the [retention](Self::retention) periods for the jobs of one handler, in any queue.
     ///
-    /// They also apply to jobs that have already finished. They stay in the store until
-    /// [`Mesh::remove_retention`](crate::Mesh::remove_retention) removes them. A period that you leave out keeps the value that is
-    /// stored for this handler, or else gets its default.
+    /// The periods also apply to jobs that have already finished. The store keeps the periods until
+    /// [`Mesh::remove_retention`](crate::Mesh::remove_retention) removes them. A period that you
+    /// leave out keeps the value that is stored for this handler. If no value is stored, the period
+    /// gets its default.
     pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {
         self.config.retention_rules.extend(rules_of(RuleScope::Handler, handler, retention));
         self

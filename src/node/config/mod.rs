@@ -273,8 +273,8 @@ pub enum ConfigError {
     /// The options of a tenant, or the default options for all tenants, are invalid.
     #[error("tenant `{tenant}`: {error}")]
     Tenant {
-        /// The tenant's name, or the string `others` if the error is in the default options, which
-        /// apply to tenants without options of their own.
+        /// The tenant's name. It is the string `others` if the error is in the default options,
+        /// which apply to tenants without options of their own.
         tenant: String,
         /// The reason why the options are invalid.
         error: OptionsError,
@@ -284,8 +284,8 @@ pub enum ConfigError {
     Other(String),
 }
 
-/// Returns a rejected value for use in an error message, or `***` if it may be an encryption key or
-/// a database URL with a password.
+/// Returns a rejected value for use in an error message. Returns `***` instead if the value may be
+/// an encryption key or a database URL with a password.
 pub(crate) fn redacted(text: &str) -> String {
     let has_password = text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
         || text.to_lowercase().contains("password") && text.contains('=');

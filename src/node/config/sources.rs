@@ -135,7 +135,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
             text.push_str(&format!("\n[{of}]\n"));
             table = of;
         }
-        // Omit a generated id, which every node that read the file would otherwise share.
+        // Omit a generated id. Otherwise all nodes that read the file would share that id.
         let is_generated = key == "id" && config.generated_id.as_ref() == Some(&config.id);
         match setting.show(&mut config).filter(|_| !is_generated) {
             Some(value) => text.push_str(&format!("{key} = {value}\n")),

@@ -162,7 +162,7 @@ impl Store {
         })
     }
 
-    /// Keeps jobs in the application's own SQLite file, so that it can
+    /// Keeps jobs in the application's own SQLite file, so that the application can
     /// [enqueue in its transactions](crate::sql).
     ///
     /// The names of the store's tables and indexes start with `meshwork_`, and its version is not kept

@@ -26,7 +26,8 @@ use crate::node::handle::mesh::Mesh;
 /// first bound under a longer temporary name that ends in the process id.
 pub const SOCKET_PATH_BYTES_MAX: usize = 100;
 /// The maximum number of concurrent connections. At the limit, the oldest connection that has sent
-/// no request is closed. If there is none, the new connection is closed.
+/// no request is closed. If every connection has sent a request, the new connection is closed
+/// instead.
 const CONNECTIONS_MAX: usize = 32;
 /// The maximum number of response lines queued per connection.
 const LINES_MAX: usize = 64;

@@ -15,9 +15,9 @@ const OWN_CONNECTIONS: usize = 3;
 /// The minimum number of connections that a node needs to start: one for jobs and one for leases.
 const START_CONNECTIONS: i64 = 2;
 
-/// The age, in transactions, at which an open PostgreSQL snapshot gets a warning. It keeps vacuum
-/// from removing old row versions, which claims then have to skip. A busy node leaves several such
-/// versions per transaction.
+/// The age, in transactions, at which an open PostgreSQL snapshot gets a warning. An open snapshot
+/// keeps vacuum from removing old row versions, which claims then have to skip. A busy node leaves
+/// several such versions per transaction.
 const SNAPSHOT_TRANSACTIONS_MAX: i32 = 50_000;
 
 /// The time after which an open PostgreSQL snapshot gets a warning. Holding one this long is rarely

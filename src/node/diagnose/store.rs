@@ -161,8 +161,8 @@ async fn postgres(
         }
     };
     let opened = open_postgres(options, &facts, found).await;
-    // A store with an older schema cannot be opened. Take its id from the server facts instead,
-    // because the handshake with its running nodes needs it.
+    // A store with an older schema cannot be opened. Take the store's id from the server facts
+    // instead, because a handshake with a running node needs that id.
     read(config, opened, found).await.or_else(|| {
         let mesh = MeshIdentity::new(&config.mesh_name, facts.store_id?, config.virtual_nodes);
         let mesh = mesh.with_lease_term(config.lease_term).with_version(config.wire_version);

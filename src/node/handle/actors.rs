@@ -80,8 +80,9 @@ impl Mesh {
     /// any stored fields that `A` does not know. A message that is being handled runs again on the new state.
     ///
     /// # Errors
-    /// Returns [`ActorError::Conflict`] if the state has another version, and another [`ActorError`] if the
-    /// key or state is invalid, the caller is a durable actor, or the store fails.
+    /// Returns [`ActorError::Conflict`] if the state has another version. Returns a different
+    /// [`ActorError`] if the key or state is invalid, the caller is a durable actor, or the store
+    /// fails.
     ///
     /// # Examples
     ///
@@ -114,7 +115,8 @@ impl Mesh {
     /// actor's type can deserialize the new state.
     ///
     /// # Errors
-    /// Returns an [`ActorError`] as `replace_actor` does, or if a new actor is given no format.
+    /// Returns an [`ActorError`] in the same cases as `replace_actor`. Also fails if the actor is
+    /// new and `format` is `None`.
     pub async fn replace_actor_untyped(
         &self,
         tenant: &Tenant,

@@ -9,15 +9,17 @@ use meshwork_protocol::store::{ClaimsOf, Leases, NextDue, StoreError};
 use crate::node::handle::mesh::Mesh;
 
 impl Mesh {
-    /// Waits until this node runs no job and none is due for it, or until it has stopped.
+    /// Waits until this node has no running job and no job is due for it. Also returns if the node
+    /// stops.
     ///
-    /// Use this in a worker that cron or CI starts. It also waits for follow-up jobs that running
-    /// jobs enqueue. Jobs that are due later stay in the store, including retries and sleeping
-    /// flows; see [`idle_for`](Self::idle_for). So do the jobs of paused queues, and of handlers
-    /// that this node does not have.
+    /// Use this in a worker that cron or CI starts. The method also waits for follow-up jobs that
+    /// running jobs enqueue. Jobs that are due later stay in the store, including retries and
+    /// sleeping flows; see [`idle_for`](Self::idle_for). A job also stays in the store if its queue
+    /// is paused or this node lacks its handler.
     ///
-    /// This also waits until every other node has renewed or lost its lease, so that it recovers
-    /// the jobs of a worker that has crashed. It keeps waiting through an outage of the store.
+    /// The method also waits until every other node has renewed or lost its lease, so that this
+    /// node recovers the jobs of a crashed worker. The wait continues through an outage of the
+    /// store.
     ///
     /// The node keeps running afterwards. This method is cancel safe.
     ///

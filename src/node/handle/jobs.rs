@@ -134,8 +134,8 @@ impl Mesh {
         self.admin().details(job, usize::MAX).await
     }
 
-    /// Returns a job's record without its limit key, its debounce options and its replacement, for
-    /// which [`JobRecord`] has no fields.
+    /// Returns a job's record. [`JobRecord`] has no fields for the job's limit key, debounce
+    /// options and replacement, so these are omitted.
     ///
     /// # Errors
     ///
@@ -207,8 +207,8 @@ impl Mesh {
         asked.unwrap_or(Err(StoreError::Stopped))
     }
 
-    /// Returns the kinds of jobs for which this node is quarantined. It leaves them to its peers,
-    /// because they fail here but succeed there.
+    /// Returns the kinds of jobs for which this node is quarantined. The node leaves those jobs to
+    /// its peers, because the jobs fail on this node but succeed on the peers.
     ///
     /// The node occasionally runs one such job as a test, and ends the quarantine by itself once
     /// these jobs succeed. The list is empty after the node has stopped.

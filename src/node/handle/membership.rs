@@ -108,8 +108,9 @@ impl Mesh {
 
     /// Pauses or resumes work stealing by this node.
     ///
-    /// Other nodes can still steal from this node while it is paused. This cannot enable stealing
-    /// on a node that was started with [`stealing(false)`](crate::MeshBuilder::stealing).
+    /// Other nodes can still steal from this node while its own stealing is paused. This method
+    /// cannot enable stealing on a node that was started with
+    /// [`stealing(false)`](crate::MeshBuilder::stealing).
     pub fn pause_stealing(&self, paused: bool) {
         self.0.wired.pause_stealer.do_send(PauseStealer(paused));
     }

@@ -223,7 +223,7 @@ impl Mesh {
         spawn(async move {
             tokio::select! {
                 _ = tasks => {}
-                // Stop these tasks with the node, because a shared store outlives it.
+                // Stop these tasks with the node, because a shared store outlives the node.
                 _ = ended.wait_for(Option::is_some) => {}
             }
         });
@@ -371,7 +371,7 @@ impl Mesh {
     }
 
     /// Returns the channel that broadcasts the id of each stored job or message that a `call`
-    /// awaits, so that a `TestMesh` can run it.
+    /// awaits. A `TestMesh` uses the ids to run those jobs and messages.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
         &self.0.stored_calls
     }

@@ -44,11 +44,12 @@ impl Mesh {
     /// Asks a node of the mesh, which may be this one, to shut down gracefully. Returns `false` if
     /// [`nodes`](Self::nodes) lists no node of that name.
     ///
-    /// This returns once the request is stored, and the request cannot be withdrawn. The node receives
-    /// it with its next lease renewal, by default within 5 seconds. It then [shuts
-    /// down](Self::shutdown) with its [`drain_limit`](Self::drain_limit) as the deadline, and its
-    /// [`stopped`](Self::stopped) returns [`StopReason::Drained`](crate::StopReason::Drained). If it
-    /// runs under [`serve`](Self::serve), that method handles the request like SIGTERM.
+    /// This returns once the request is stored, and the request cannot be withdrawn. The node
+    /// receives the request with its next lease renewal, by default within 5 seconds. The node then
+    /// [shuts down](Self::shutdown) with its [`drain_limit`](Self::drain_limit) as the deadline,
+    /// and its [`stopped`](Self::stopped) returns
+    /// [`StopReason::Drained`](crate::StopReason::Drained). If the node runs under
+    /// [`serve`](Self::serve), that method handles the request like SIGTERM.
     ///
     /// The request applies only to the node's current [generation](Self::generation). A node that
     /// restarts, or that loses its lease before it has received the request, keeps running.

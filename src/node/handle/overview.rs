@@ -15,9 +15,9 @@ impl Mesh {
     /// [estimates](crate::Workload::estimated). Pausing a queue through this node shows in the
     /// overview at once. So does changing a limit, except during a long series of changes.
     ///
-    /// The first call waits up to 2.5 seconds for a current count, and so does a call after several
-    /// seconds without any. Other calls return immediately. If the store is unavailable, the result
-    /// has the last known figures, and the error is in [`Overview::store`].
+    /// The first call waits up to 2.5 seconds for a current count. After several seconds without
+    /// calls, the next call waits in the same way. Other calls return immediately. If the store is
+    /// unavailable, the result has the last known figures, and the error is in [`Overview::store`].
     ///
     /// # Examples
     ///

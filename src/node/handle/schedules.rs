@@ -36,10 +36,10 @@ impl Mesh {
 
     /// Stores a schedule that enqueues a copy of `job` at each tick, until it is removed.
     ///
-    /// The schedule survives restarts, and any node with the `periodic` feature runs it. It
-    /// replaces a previously added schedule of the same name, and stays paused if that one was
-    /// paused. Returns `false` if the schedule already existed in this form, so it is safe to call
-    /// this at every start.
+    /// The schedule survives restarts, and any node with the `periodic` feature runs it. The new
+    /// schedule replaces a previously added schedule of the same name, and stays paused if the old
+    /// schedule was paused. Returns `false` if the schedule already existed in this form, so it is
+    /// safe to call this at every start.
     ///
     /// Each copy gets its own id and is due at its tick, regardless of the id and due time of
     /// `job`.
@@ -136,7 +136,7 @@ impl Mesh {
     }
 
     /// Runs a schedule once more, even if it is paused, and returns the id of the new job. If an
-    /// unfinished job already holds that job's unique key, nothing is enqueued, and the existing
+    /// unfinished job already holds the new job's unique key, nothing is enqueued, and the existing
     /// job's id is returned.
     ///
     /// If the schedule is declared in code, only a node with that code can create its job. This

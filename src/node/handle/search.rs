@@ -60,9 +60,9 @@ impl Mesh {
     /// An idle node starts the jobs without waiting for its next poll. Limits and paused queues still
     /// apply.
     ///
-    /// A job is left unchanged if it waits for a prerequisite or for another job with its serial
-    /// key or debounce key, or if it is due, running or finished. So is a flow that waits only for
-    /// a signal or for children, and not for a sleep.
+    /// A job is left unchanged if it is due, running or finished. It is also left unchanged if it
+    /// waits for a prerequisite, or for another job with its serial key or debounce key. A flow is
+    /// left unchanged if it waits only for a signal or for children, and not for a sleep.
     ///
     /// # Errors
     ///
@@ -84,8 +84,8 @@ impl Mesh {
     /// Deletes jobs with their results, errors and steps, and returns the ids of the deleted jobs.
     ///
     /// A job that has not started is [cancelled](Self::cancel) first, with the usual effects on its
-    /// dependants. A running job is left alone. A job whose outcome an unfinished dependant may read
-    /// is cancelled if necessary, but stays in the store.
+    /// dependants. A running job is left alone. If an unfinished dependant may still read a job's
+    /// outcome, that job is cancelled if necessary, but stays in the store.
     ///
     /// The outcome of a deleted job can no longer be read. Give a replacement a new id, because a
     /// job with the same id repeats the deleted job's [fencing tokens](crate::JobContext::fencing_token).

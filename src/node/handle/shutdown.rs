@@ -30,20 +30,21 @@ impl Mesh {
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
     /// first, which aborts every running handler.
     ///
-    /// Stopping an actix-web server closes the pooled connections that its requests have opened,
-    /// which running jobs may be using. With such a server, or in an actix `System`, the node
-    /// therefore stops starting jobs and lets the running ones finish before it calls `stop`. It
-    /// stops waiting for them after three quarters of `deadline`, or when a caller awaits an
-    /// outcome. [`AppRuntime::enter`](crate::AppRuntime::enter) keeps the connections open in those
-    /// two cases as well.
+    /// Stopping an actix-web server closes the pooled connections that its requests have opened.
+    /// Running jobs may be using those connections. With such a server, or in an actix `System`,
+    /// the node therefore stops starting jobs, and waits for the running jobs before calling
+    /// `stop`. The wait ends early after three quarters of `deadline`, or when a caller awaits an
+    /// outcome. [`AppRuntime::enter`](crate::AppRuntime::enter) keeps the connections open even if
+    /// the wait ends early.
     ///
     /// Returns the server's output, or `None` if the server did not finish in time, together with
     /// the shutdown report.
     ///
     /// # Errors
     ///
-    /// Returns an error if a failure has stopped the node, after stopping the server. Return it from
-    /// `main`, so that a supervisor restarts the process. [`stopped`](Self::stopped) has the reason.
+    /// If a failure has stopped the node, this method stops the server and then returns an error.
+    /// Return that error from `main`, so that a supervisor restarts the process.
+    /// [`stopped`](Self::stopped) has the reason.
     ///
     /// Also returns an error if the signal handlers cannot be installed. In that case `server` has
     /// not been polled and the node keeps running.

@@ -45,9 +45,9 @@ impl Mesh {
     /// flow.
     ///
     /// The job and the signal are stored in one commit. Concurrent callers start one flow, which
-    /// gets all their signals, and a [repeated](SendSignal::id) signal starts nothing. The ticket
-    /// refers to the flow that received the signal. It [is a duplicate](Ticket::is_duplicate) if
-    /// that flow is not `job`.
+    /// gets all their signals. A [repeated](SendSignal::id) signal starts nothing. The ticket
+    /// refers to the flow that received the signal. If that flow is not `job`, the ticket
+    /// [is a duplicate](Ticket::is_duplicate).
     ///
     /// `signal` must be [addressed](SendSignal::to_unique) to the job's type and unique key. Its tenant
     /// defaults to the job's.

@@ -123,8 +123,8 @@ impl StopTask {
             other => matches!(other, StopReason::ArbiterBlocked { .. }),
         };
         if is_crash {
-            // Any running handler may have caused the fault. Declare a crash, so that its job
-            // cannot keep crashing other nodes.
+            // Any running handler may have caused the fault. Declare a crash, so that the
+            // responsible job cannot go on to crash node after node.
             let _ = actix_rt::time::timeout(
                 STOP_PHASE_TIMEOUT,
                 self.declare_lease_end(LeaseEnd::Crash),
@@ -299,7 +299,7 @@ fn answer<T, E>(
         .boxed_local()
 }
 
-/// A guard that suppresses reports of actor deaths once it is dropped.
+/// When this guard is dropped, later actor deaths are no longer reported.
 struct ExpectDeathsOnDrop(DeathReporter);
 
 impl Drop for ExpectDeathsOnDrop {

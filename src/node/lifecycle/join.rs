@@ -15,7 +15,8 @@ const JOIN_LIMIT: Duration = Duration::from_secs(3);
 
 /// Waits until a seed has responded, all `seeds` are known to be down, or [`JOIN_LIMIT`] has passed.
 ///
-/// Fails if the node stops in the meantime, or if every seed refuses it. The node has stopped by then.
+/// Fails if the node stops in the meantime, or if every seed refuses the node. In both cases, the
+/// node has stopped before the error is returned.
 pub(crate) async fn wait(
     id: &NodeId,
     seeds: usize,

@@ -11,8 +11,9 @@ pub(super) fn has_exited(lease: &LeaseRow) -> Option<bool> {
     lease.process.as_deref().and_then(process::has_ended)
 }
 
-/// Waits until `lease` may be replaced, and returns the jobs that were released by reaping it.
-/// Returns `None` if its holder is alive. `config` applies if the holder's lease term is unknown.
+/// Waits until `lease` may be replaced, and returns the jobs that were released by reaping the
+/// lease. Returns `None` if the lease's holder is alive. `config` applies if the holder's lease
+/// term is unknown.
 pub(super) async fn await_predecessor(
     store: &StoreHandle,
     lease: &LeaseRow,

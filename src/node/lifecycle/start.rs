@@ -174,8 +174,8 @@ pub(crate) async fn open(
     }
 }
 
-/// Returns the identity that all nodes of the mesh share. The store supplies its id, and checks
-/// that it belongs to this mesh.
+/// Returns the identity that all nodes of the mesh share. The identity includes the store's id.
+/// Fails if the store belongs to another mesh.
 pub(crate) async fn identify(
     store: &StoreHandle,
     config: &Config,
@@ -185,8 +185,8 @@ pub(crate) async fn identify(
     Ok(mesh.with_lease_term(config.lease_term).with_version(config.wire_version))
 }
 
-/// Registers a new generation of this node, and fails if the previous one is alive. Also returns
-/// the time just before the request was sent, at which the lease term starts.
+/// Registers a new generation of this node, and fails if the previous generation is alive. Also
+/// returns the start of the lease term, which is the time just before the request was sent.
 pub(crate) async fn register(
     store: &StoreHandle,
     CheckedConfig { id, keyring, lease, .. }: &CheckedConfig,

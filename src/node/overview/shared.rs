@@ -11,8 +11,8 @@ use tokio::sync::{Notify, watch};
 /// How long the overview is kept fresh after a viewer's request. Pages poll more often than this.
 const VIEWED_FOR: Duration = Duration::from_secs(6);
 
-/// How long the overview is kept fresh after a metrics scrape. It must last until the next scrape,
-/// which encodes its registry synchronously and so cannot wait for a count.
+/// How long the overview is kept fresh after a metrics scrape. This period must last until the next
+/// scrape. A scrape encodes its registry synchronously, so it cannot wait for a count.
 const SCRAPED_FOR: Duration = Duration::from_secs(330);
 
 /// The age up to which a cached overview counts as current. An older one means that the refresh

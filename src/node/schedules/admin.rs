@@ -104,8 +104,8 @@ impl ScheduleAdmin<'_> {
         let definition =
             schedule.define(name.into(), job.handler, ScheduleSource::Added, Some(job.json));
         let (rows, mut namesakes, now_ms) = self.named(name).await?;
-        // Accept a flawed cron expression if it is already stored, so that a program that adds its
-        // schedules at every start can still start.
+        // Accept a flawed cron expression if it is already stored. Some programs add their
+        // schedules at every start, and would otherwise fail to start.
         let is_stored = namesakes.iter().any(|it| it.definition.cron == definition.cron);
         let has_ended = schedule.after(now_ms).is_none().then(|| "its last tick has passed".into());
         if let Some(reason) = schedule.flaw().or(has_ended).filter(|_| !is_stored) {
@@ -181,8 +181,8 @@ impl ScheduleAdmin<'_> {
         }
     }
 
-    /// Enqueues the job that a schedule's record contains. If it contains none, stores a trigger
-    /// request for a node to handle. Returns `None` if the schedule has been removed.
+    /// Enqueues the job that a schedule's record contains. If the record contains no job, stores a
+    /// trigger request for a node to handle. Returns `None` if the schedule has been removed.
     async fn request_run(
         self,
         key: &str,

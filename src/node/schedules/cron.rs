@@ -99,10 +99,11 @@ impl Schedule {
     /// Monday to Friday.
     ///
     /// As in cron, if the day-of-month or the weekday field starts with `*`, a day must match both
-    /// fields. Otherwise it must match either. A step that exceeds its field's range, such as
-    /// `*/90` for minutes, parses but selects only one value.
-    /// [`Mesh::add_schedule`](crate::Mesh::add_schedule) refuses it, and a node that declares it
-    /// logs a warning.
+    /// fields. Otherwise a day must match at least one of them.
+    ///
+    /// A step that exceeds its field's range, such as `*/90` for minutes, parses but selects only
+    /// one value. [`Mesh::add_schedule`](crate::Mesh::add_schedule) refuses a schedule with such a
+    /// step. A node that declares such a schedule logs a warning.
     ///
     /// # Errors
     ///

@@ -15,7 +15,7 @@ pub(super) type MakeJob = Box<dyn Fn(u64) -> Result<UntypedEnqueue, EnqueueError
 
 pub(crate) struct ScheduleDeclaration {
     pub(super) definition: ScheduleDefinition,
-    /// The function that creates the job, unless the definition contains the job.
+    /// The function that creates the job, or `None` if the definition contains the job.
     pub(super) make: Option<MakeJob>,
 }
 

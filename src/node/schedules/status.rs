@@ -33,8 +33,8 @@ pub struct ScheduleStatus {
     pub options: EnqueueOptions,
     /// Where the schedule is defined.
     pub source: ScheduleSource,
-    /// Whether the schedule comes from code or settings, but no running node declares it. It then
-    /// enqueues nothing, and can be removed.
+    /// Whether the schedule comes from code or settings, but no running node declares it. An
+    /// undeclared schedule enqueues nothing, and you may remove it.
     pub undeclared: bool,
     /// When the schedule was paused, or `None` if it is not paused.
     pub paused_ms: Option<u64>,
@@ -43,7 +43,8 @@ pub struct ScheduleStatus {
     /// The id of the job that was stored at `last_run_ms`, or `None` if it is no longer in the
     /// store.
     pub last_job: Option<JobId>,
-    /// The time of the latest tick, if it stored nothing because an unfinished job had its unique key.
+    /// The time of the latest tick, if that tick's job was a duplicate. A duplicate is not stored,
+    /// because an unfinished job has the same unique key.
     pub duplicate_ms: Option<u64>,
     /// The next tick. It is `None` if the schedule is paused, has no further ticks, or has an
     /// [`error`](Self::error).
@@ -119,7 +120,8 @@ impl ScheduleStatus {
         }
     }
 
-    /// Reports the schedule if it cannot tick or has missed its latest tick, unless it is paused.
+    /// Reports the schedule if it cannot tick or has missed its latest tick. A paused schedule is
+    /// never reported.
     pub(super) fn attention(self, now_ms: u64) -> Option<Attention> {
         let Self { name, handler, undeclared, overdue_ms, last_skipped_ms, .. } = self;
         let last_run_ms = self.last_run_ms.max(self.duplicate_ms);

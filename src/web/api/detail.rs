@@ -23,7 +23,7 @@ use super::timeline::{self, TimelineEvent};
 use crate::web::error::ApiError;
 use crate::web::jobs::not_found;
 
-/// The maximum number of prerequisites listed, and likewise of dependants.
+/// The maximum number of prerequisites listed. The same maximum applies to dependants.
 const RELATED_MAX: usize = 100;
 
 #[derive(Serialize)]

@@ -25,7 +25,8 @@ use crate::web::request_limiter::RequestGuard;
 /// The interval at which an idle event stream sends a comment line. This keeps proxies from closing
 /// the stream, and detects a client that has disconnected.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// The id of the event with the outcome, which an `EventSource` sends back when it reconnects.
+/// The id of the event that carries the outcome. An `EventSource` sends this id back when it
+/// reconnects.
 const OUTCOME_ID: &str = "outcome";
 
 #[derive(Serialize)]

@@ -41,8 +41,8 @@ pub(super) async fn signal(call: ApiRequest) -> ApiResult {
             let job = Placer::new(admin.store().call(Leases).await?).place(job);
             let job = job.map_err(|e| ApiError::bad("start", e))?;
             match node.check_start(&job).await {
-                // As with an enqueue, accept an unknown handler, because a client cannot choose a
-                // node that has it.
+                // As with an enqueue, accept an unknown handler, because a client cannot direct its
+                // request to a node that has the handler.
                 Ok(()) | Err(EnqueueError::UnknownHandler(_)) => {
                     admin.signal_or_start(signal.into(), job).await
                 }

@@ -22,8 +22,8 @@ pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, ApiError> {
         let refusal = |status| ApiError::new(status, error.to_string());
         let members = match serde_json::from_slice(body) {
             Ok(JsonMembers(members)) => members,
-            // Do not return the parser's error. It would quote a job that was JSON-encoded twice,
-            // which would then end up in the log.
+            // Do not return the parser's error. If the job was JSON-encoded twice, the error would
+            // quote the job, and the job would end up in the log.
             Err(error) if error.is_data() => {
                 return ApiError::new(StatusCode::BAD_REQUEST, "the body must be a JSON object");
             }

@@ -55,8 +55,8 @@ impl OutcomeBody {
 
     pub(super) async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, ApiError> {
         let mut job = admin.describe(Describe::Jobs(vec![id])).await?.pop();
-        // The id may be an alias. A job from the store's inbox that turned out to be a duplicate
-        // refers to the existing job.
+        // The id may be an alias. If a job from the store's inbox turned out to be a duplicate, its
+        // id refers to the existing job.
         if job.is_none()
             && let Some(record) = admin.record(id).await?
         {

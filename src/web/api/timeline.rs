@@ -52,7 +52,8 @@ pub(super) fn of<'a>(
         event: job.status.name(),
         node: job.node.as_ref(),
         attempt: Some(job.attempts).filter(|attempts| *attempts > 0),
-        // Omit a dead job's error if it repeats the last failure's, as it usually does.
+        // A dead job's error usually repeats the error of its last failure. Omit the error in that
+        // case.
         text: job.error.as_deref().filter(|it| errors.last().is_none_or(|last| last.error != *it)),
     });
     // The first and last events are not sorted, because the clocks that timed them may disagree.

@@ -119,9 +119,9 @@ pub struct TenantsService<K, S> {
     key: KeyFn<K>,
     /// Runs requests, from the call of the wrapped service to the end of the response's body.
     serving: FairExecutor<K>,
-    /// Runs connections between requests, under the tenant of the previous request. It is separate
-    /// from `serving` because a proxy may send another tenant's request next, which must not queue
-    /// behind this tenant's handlers.
+    /// Runs connections between requests, under the tenant of the previous request. This executor
+    /// is separate from `serving`, because a proxy may send another tenant's request next. That
+    /// request must not queue behind the previous tenant's handlers.
     reading: FairExecutor<K>,
 }
 

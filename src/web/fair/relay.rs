@@ -1,5 +1,6 @@
-//! Runs a request in its tenant's queue when its connection cannot move there, as on a stock
-//! `HttpServer`. The response and its body are relayed to the connection through channels.
+//! Runs a request in its tenant's queue if the request's connection cannot move to that queue, as
+//! on a stock `HttpServer`. The response and its body are relayed to the connection through
+//! channels.
 
 use std::error::Error;
 use std::future::poll_fn;

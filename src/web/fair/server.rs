@@ -48,8 +48,8 @@ pub struct FairServer {
     builder: ServerBuilder,
     addresses: Vec<SocketAddr>,
     settings: ConnectionSettings,
-    /// The settings at the time [`run`](Self::run) is called. Listeners read these, so that a
-    /// setting also applies to listeners that were added before it.
+    /// The settings at the time [`run`](Self::run) is called. Listeners read these values, so that
+    /// a changed setting also applies to listeners that were added before the change.
     final_settings: Arc<OnceLock<ConnectionSettings>>,
 }
 
@@ -169,7 +169,7 @@ impl FairServer {
         self
     }
 
-    /// Listens on every address that `addresses` resolves to and that can be bound.
+    /// Resolves `addresses`, and listens on each resulting address that can be bound.
     ///
     /// # Errors
     ///

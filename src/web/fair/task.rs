@@ -22,10 +22,11 @@ thread_local! {
 
 /// Spawns `future` on behalf of the tenant whose code calls this function.
 ///
-/// Use it in place of `actix_web::rt::spawn` for work that outlives a handler, such as the message
-/// loop of a WebSocket. The future runs on the current thread, and its time is charged to the
-/// tenant, as is that of any future that it spawns in turn. It keeps running if the client
-/// disconnects. If it panics, the panic is logged and other futures keep running.
+/// Use this function in place of `actix_web::rt::spawn` for work that outlives a handler, such as
+/// the message loop of a WebSocket. The future runs on the current thread. The tenant is charged
+/// for the future's time, and for any futures that the future spawns in turn. The future keeps
+/// running if the client disconnects. If the future panics, the panic is logged and other futures
+/// keep running.
 ///
 /// If the caller runs under neither [`Tenants`](super::Tenants) nor a
 /// [`FairServer`](super::FairServer), the future becomes an ordinary task.
@@ -85,7 +86,7 @@ pub(super) enum TaskKind {
 /// A future that runs in a [`TenantQueue`].
 pub(super) struct MovableTask {
     pub(super) kind: TaskKind,
-    /// The future is taken out during each poll, so that one that panics is never polled again.
+    /// The future is taken out during each poll, so that it is never polled again after a panic.
     future: Cell<Option<LocalBoxFuture<'static, ()>>>,
     queue: RefCell<TenantQueue>,
     /// The number of moves so far. Only the carrier with this number may poll the future.

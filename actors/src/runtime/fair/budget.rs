@@ -141,8 +141,8 @@ impl TimeSlice {
 
 /// The combined usage of consecutive time slices that each ended within budget.
 ///
-/// Such slices can block the thread like one long slice: if another thread wakes a task as soon as
-/// it sleeps, the runtime polls it again before serving timers and sockets.
+/// Such slices can block the thread like one long slice. If another thread wakes a task as soon as
+/// the task sleeps, the runtime polls that task again before serving timers and sockets.
 #[derive(Debug)]
 pub(super) struct Streak {
     budget: Budget,

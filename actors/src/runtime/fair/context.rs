@@ -55,8 +55,9 @@ pub struct FairContext<A: Actor<Context = Self>> {
     slice: TimeSlice,
     /// How long the first message of this time slice had waited.
     age: Cell<Option<Duration>>,
-    /// The actor's own address, held from a spent time slice until the next one. Without it,
-    /// dropping the last other address would stop the actor with messages still queued.
+    /// The actor's own address, held from the end of a spent time slice until the next slice.
+    /// Otherwise the actor would stop with messages still queued if all its other addresses were
+    /// dropped.
     keep_alive: RefCell<Option<Addr<A>>>,
 }
 

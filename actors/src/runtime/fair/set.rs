@@ -14,11 +14,12 @@ use super::future_set::FutureSet;
 /// A set of futures that share one scheduling budget, such as the connections of one tenant.
 ///
 /// The set is a stream of the futures' outputs, in completion order. It polls only futures that
-/// were woken, in the order in which they were woken. The set yields to timers, sockets and other
-/// tasks when it has spent its own [`Budget`] or tokio's cooperative budget, of which each poll
-/// consumes one unit. The limit applies to the whole set, so a tenant gets no extra time by opening
-/// more connections. Even if 2,000 futures wake at once, other tasks wait only until one budget is
-/// spent.
+/// were woken, in the order in which they were woken.
+///
+/// The set yields to timers, sockets and other tasks when it has spent its own [`Budget`] or
+/// tokio's cooperative budget. Each poll consumes one unit of the cooperative budget. Both budgets
+/// apply to the whole set, so a tenant gets no extra time by opening more connections. Even if
+/// 2,000 futures wake at once, other tasks wait only until one budget is spent.
 ///
 /// In contrast, `FuturesUnordered` keeps polling every woken future after the cooperative budget is
 /// exhausted, even though their sockets can then only return `Pending`.

@@ -1,5 +1,5 @@
-//! Checks that no job runs more often than its attempt limit, not counting runs aborted by a lease
-//! expiry or a shutdown, and that an at-most-once job never runs twice.
+//! Checks that no job runs more often than its attempt limit allows. Runs aborted by a lease expiry
+//! or a shutdown do not count. Also checks that an at-most-once job never runs twice.
 
 use std::collections::BTreeMap;
 

@@ -62,8 +62,8 @@ impl Invariant for DebouncedJobs {
     }
 }
 
-/// Checks the replacement of jobs that ran and failed permanently. Each must be marked as replaced
-/// as soon as a newer job of its debounce key is next to run, and by that job.
+/// Checks the replacement of jobs that ran and failed permanently. As soon as a newer job of the
+/// same debounce key is next to run, the failed job must be marked as replaced by that newer job.
 fn check_dead(jobs: &[(JobId, ClaimStatus)], died: &mut Died) -> Result<(), String> {
     let front = jobs.iter().position(|(_, it)| it.replaced_by.is_none() && !it.state.is_final());
     for (nth, (job, own)) in jobs.iter().enumerate() {
@@ -105,7 +105,7 @@ fn check_key(jobs: &[(JobId, ClaimStatus)], died: &Died) -> Result<(), String> {
     let leaders = jobs.iter().filter(|(_, it)| it.replaced_by.is_none() && !it.state.is_final());
     match leaders.collect::<Vec<_>>()[..] {
         [] | [_] => Ok(()),
-        // Two jobs are allowed if the first has been claimed and the second never has.
+        // Two jobs are allowed if the first has been claimed and the second has never been claimed.
         [(_, first), (_, second)]
             if first.token.0 > 0 && (second.state, second.token.0) == (JobState::Scheduled, 0) =>
         {

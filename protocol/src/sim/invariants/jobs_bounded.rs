@@ -1,5 +1,5 @@
-//! Checks that job queues stay bounded. An executor holds no more jobs than it has granted credits
-//! for, and runs no more than it has slots, not counting jobs stalled on a blocked arbiter.
+//! Checks that job queues stay bounded. An executor holds at most one job per credit that it has
+//! granted. It runs at most one job per slot, not counting jobs stalled on a blocked arbiter.
 //!
 //! See `jobs::credit`, `jobs::executor` and invariant 5 in `ARCHITECTURE.md`.
 

@@ -5,11 +5,11 @@
 //!
 //! - The job's limits have free permits, and no job of equal or higher priority starts instead.
 //!   Permits that live nodes hold only for unstarted claims count as free.
-//! - Jobs of a lower priority keep starting under one of the job's limits, and no job of its own
-//!   priority does.
+//! - Jobs of a lower priority keep starting under one of the job's limits, while no job of equal or
+//!   higher priority starts under any of those limits.
 //!
-//! A message to a durable actor needs no free slot. It is startable if some node that has its
-//! handler has no per-node limits.
+//! A message to a durable actor needs no free slot. The message is startable if some node has the
+//! message's handler and has no per-node limits.
 //!
 //! After a fault, the check is suspended for [`RECOVERY`], so that the mesh can notice the fault.
 

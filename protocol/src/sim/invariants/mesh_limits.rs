@@ -20,9 +20,9 @@ use crate::store::limits::rules::Limit;
 /// later, so each poll marks its run as overlapping all runs that started since its previous poll.
 #[derive(Debug, Default)]
 pub(super) struct MeshConcurrency {
-    /// For each gate, one entry per run, in start order: the number of concurrent runs, and the
-    /// limit, when that run started. The entry is `None` if the run started so soon after a limit
-    /// changed that the new limit did not have to apply yet.
+    /// For each gate, one entry per run, in start order. An entry holds the number of concurrent
+    /// runs and the limit at the start of the run. The entry is `None` if a limit had just changed
+    /// and did not have to apply yet.
     overlaps: BTreeMap<Gate, Vec<Option<(u32, u32)>>>,
     /// For each run and gate, how many runs had started at that gate when the run's handler was
     /// last polled.

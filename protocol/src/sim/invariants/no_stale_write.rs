@@ -1,9 +1,9 @@
 //! Checks that the store accepts no stale write.
 //!
-//! A request may change only the rows that it names, only from the expected state, only if the
-//! token and owner match, and only under a valid lease if it needs one. This restates the rule of
-//! each request independently of the code that implements it. See `store::requests` and invariant 1
-//! in `ARCHITECTURE.md`.
+//! A request may change only the rows that it names, and only from the expected state. The token
+//! and owner must match. If the request needs a lease, the lease must be valid. These checks
+//! restate the rule of each request independently of its implementation. See `store::requests` and
+//! invariant 1 in `ARCHITECTURE.md`.
 
 use crate::durable::host::HostRequest;
 use crate::id::{JobId, NodeId, Owner};
@@ -268,7 +268,7 @@ fn is_live(leases: &[LeaseRow], owner: &Owner) -> bool {
 }
 
 /// Returns `true` if the job's family explains the change. A parent's owner may insert a child, an
-/// ancestor's failure may cancel it, and a flow's failure may insert a compensation.
+/// ancestor's failure may cancel a child, and a flow's failure may insert a compensation.
 fn follows_parent(world: &World, applied: &Applied, change: &RowChange) -> bool {
     let Some((parent, tie)) = world.with_jobs().store.parents.get(&change.job) else {
         return false;

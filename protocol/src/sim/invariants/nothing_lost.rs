@@ -1,5 +1,5 @@
-//! Checks that no accepted job is lost: its row stays in the store, and a caller that awaits it
-//! receives the recorded outcome exactly once.
+//! Checks that no accepted job is lost. The job's row stays in the store, and a caller that awaits
+//! the job receives the recorded outcome exactly once.
 
 use crate::sim::jobs::Output as JobsOutput;
 use crate::sim::machines::Output;

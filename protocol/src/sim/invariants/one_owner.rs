@@ -1,6 +1,6 @@
 //! Checks that a job has at most one owner. Each fencing token is issued to one generation of one
-//! node, whose lease is valid at that time, and a job has an owner exactly while it is claimed or
-//! running.
+//! node, and that node's lease is valid at the time. A job has an owner if and only if the job is
+//! claimed or running.
 //!
 //! See invariant 1 in `ARCHITECTURE.md`.
 

@@ -1,5 +1,5 @@
-//! Checks that a job starts only after its prerequisites have finished, and after those that must
-//! succeed have succeeded.
+//! Checks that a job starts only after its prerequisites have finished. A prerequisite with
+//! `must_succeed` must also have succeeded.
 //!
 //! `settled` checks that no job waits indefinitely.
 
@@ -50,8 +50,8 @@ impl Invariant for PrerequisitesFirst {
     fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
         let inserted = applied.inserted();
         for (at, spec) in inserted.iter().enumerate() {
-            // A prerequisite that is not in the store counts as finished, and so does one that the
-            // same request inserts later.
+            // A prerequisite counts as finished if it is not in the store, or if the same request
+            // inserts it later.
             let is_later = |job| inserted[at..].iter().any(|later| later.id == job);
             let is_older = |job| world.status_of(&job).is_some() && !is_later(job);
             let is_there = |it: &Prerequisite| is_older(it.job) || it.must_succeed;

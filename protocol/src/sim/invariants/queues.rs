@@ -1,5 +1,5 @@
-//! Checks that a node holds only jobs of the queues that it serves, and gives no queue more slots
-//! than its cap.
+//! Checks that a node holds only jobs of the queues that it serves. Also checks that no queue uses
+//! more slots than the queue's cap.
 
 use crate::sim::store::Applied;
 use crate::sim::world::{Invariant, Transition, World};

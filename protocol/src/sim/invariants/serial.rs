@@ -1,6 +1,6 @@
 //! Checks that jobs with the same serial key start in insertion order, each after the previous one
 //! has finished. The exception is the message of a durable actor's fired timer, which goes ahead of
-//! the others. `timers.rs` checks its order.
+//! the others. `timers.rs` checks the order of those messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

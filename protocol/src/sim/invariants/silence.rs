@@ -1,7 +1,7 @@
 //! Checks that a mesh sends no steal requests once it has been idle for a while.
 //!
-//! The allowed time covers the backoff after a failed steal request, because when that backoff
-//! ends, a thief asks its peers once more to register as their lifeline. See `jobs::steal`.
+//! The allowed time covers the backoff after a failed steal request. When that backoff ends, a
+//! thief sends its peers one more request, to register itself as their lifeline. See `jobs::steal`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

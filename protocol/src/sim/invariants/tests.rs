@@ -111,7 +111,7 @@ fn invariant_detects_a_token_that_does_not_grow_or_a_change_to_a_finished_job() 
 }
 
 /// `NoStaleWrite` and `TokensGrow` both make an exception for debouncing. This test pins down
-/// exactly which writes it allows.
+/// exactly which writes the exception allows.
 #[test]
 fn invariants_allow_only_the_writes_needed_to_replace_a_debounced_job() {
     use JobState::{Cancelled, Claimed, Dead, Failed, Queued, Running, Scheduled, Succeeded};

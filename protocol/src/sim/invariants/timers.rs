@@ -70,8 +70,8 @@ impl Invariant for TimersInOrder {
             let is_in_line = state == Some(JobState::Succeeded)
                 && !TimerOrigin::Fired.matches(&spec.origin)
                 && !self.attempted.contains(job);
-            // An earlier message of the same turn may have removed a timer, so check that it is
-            // still in the store.
+            // An earlier message of the same turn may have removed a timer, so check that the timer
+            // is still in the store.
             let waits = |it: &JobSpec| it.is_timer() && world.status_of(&it.id).is_some();
             if let Some(first) = (has_fired || is_in_line)
                 .then(|| {

@@ -24,8 +24,9 @@ impl Invariant for TokensGrow {
             if after.token < before.token || (changes_hands && after.token == before.token) {
                 return Err(format!("{job} went from {before:?} to {after:?}"));
             }
-            // The only exception: a dead debounced job records once which newer job has replaced it.
-            // `DebouncedJobs` checks when that happens, and which job it is.
+            // The only exception: a dead debounced job may change once, to record the newer job
+            // that has replaced it. `DebouncedJobs` checks the timing of that change, and which job
+            // is recorded.
             let is_only_replaced = (before.state, before.replaced_by) == (JobState::Dead, None)
                 && *after == ClaimStatus { replaced_by: after.replaced_by, ..before.clone() };
             if before.state.is_final() && !is_only_replaced {

@@ -47,8 +47,8 @@ impl Invariant for LimitedTurns {
             let Some(spec) = world.with_jobs().store.hosted.get(job) else { continue };
             let is_unclaimed = after.as_ref().is_some_and(|it| it.state == JobState::Succeeded)
                 && before.as_ref().is_none_or(|it| it.state != JobState::Running);
-            // Check only direct calls. A stored message counts as started with the first message of
-            // its turn, which may have been before the queue was paused.
+            // Check only direct calls. A stored message counts as started when the first message of
+            // its turn starts. The queue may have been paused after that start.
             let is_paused = before.is_none() && world.is_held_back(job);
             if is_unclaimed && (is_paused || world.limit_rules().restricts(spec)) {
                 return Err(format!("{job} has bypassed a pause or a mesh-wide limit"));

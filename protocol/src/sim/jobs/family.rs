@@ -1,5 +1,5 @@
-//! Adds serial keys, limit keys and nested flows to the children and compensations of simulated
-//! flows that have a serial key, to make them harder to unwind.
+//! Makes a simulated flow harder to unwind if it has a serial key. The flow's children and
+//! compensations get serial keys, limit keys and nested flows.
 
 use std::sync::Arc;
 

@@ -63,8 +63,8 @@ pub enum Message {
     ExecutorBatch(Vec<executor::Input>),
     /// A store response for a handler.
     Handler(Serial, ToHandler),
-    /// Notifies a running flow that a signal or child that it awaits may be ready. The `u32` is a
-    /// hash of the mailbox source.
+    /// Notifies a running flow that an awaited signal or child may be ready. The `u32` is a hash of
+    /// the mailbox source.
     Hint(JobId, u32),
     /// An audit of the node's claims, on its way from the deque to the executor.
     AuditExecutor(Audit),

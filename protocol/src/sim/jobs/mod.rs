@@ -440,7 +440,8 @@ impl Jobs {
         self.running() < self.config.slots && !self.executor.has_exclusive_run()
     }
 
-    /// Returns `true` if the node serves the job's handler and queue, and has no obstacle for it.
+    /// Returns `true` if the node serves the job's handler and queue, and has no obstacle for the
+    /// job.
     pub(super) fn would_start(&self, job: &JobSpec) -> bool {
         self.handlers.runs(job) && self.dispatcher.obstacle(job, false).is_none()
     }
@@ -451,7 +452,7 @@ impl Jobs {
     }
 
     /// Returns the running jobs, each with a flag for whether it occupies a slot. Only one job per
-    /// chunk does.
+    /// chunk occupies a slot.
     pub(super) fn running_jobs(&self) -> impl Iterator<Item = (&JobSpec, bool)> {
         let mut chunks = std::collections::BTreeSet::new();
         let runs = self.runner.runs.values();

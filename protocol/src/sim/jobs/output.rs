@@ -45,8 +45,8 @@ pub enum Output {
     Polled(HandlerPoll),
     /// A flow has begun a step.
     StepBegan(StepBegan),
-    /// The result of enqueueing a job. On success, contains the stored job's id, which is that of
-    /// an existing job if the unique key was taken.
+    /// The result of enqueueing a job. On success, contains the stored job's id. If the unique key
+    /// was taken, this is the id of the existing job.
     Accepted(JobId, Result<JobId, Refused>),
     /// The outcome for a caller that awaits a job.
     Outcome(WaiterId, AwaitReply),

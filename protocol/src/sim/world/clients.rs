@@ -20,8 +20,8 @@ use crate::sim::state::{ClientEvent, JobPlan, JobsEvent, Path, Process, Submitte
 use crate::store::flows::runs::{ReadFlow, Rewind, Rewound};
 use crate::store::{Cancel, Insert, NewJob, RetryJobs, StepRecord};
 
-/// How long a client waits for a ticket before it resubmits the job. Also the interval at which it
-/// checks that the node it is waiting on is still alive.
+/// How long a client waits for a ticket before resubmitting the job. At the same interval, a
+/// waiting client checks that its node is still alive.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 impl World {
@@ -83,8 +83,8 @@ impl World {
     /// Makes every running host submit the same job, as nodes without stored schedules do at a
     /// tick.
     ///
-    /// Each host submits when its own wall clock reaches the tick, which is now for the clock that
-    /// is furthest ahead. The job is due at the tick, regardless of `order`.
+    /// Each host submits when its own wall clock reaches the tick. The tick is the current time on
+    /// the clock that is furthest ahead. The job is due at the tick, regardless of `order`.
     pub fn tick(&mut self, order: JobPlan) -> JobId {
         let shown: Vec<u64> = (0..self.hosts.len()).map(|host| self.wall_clock_ms(host)).collect();
         let unix_ms = shown.iter().copied().max().unwrap_or_default();

@@ -555,8 +555,8 @@ impl World {
             }
             Effect::GenerationTooLow { at_least } => {
                 let (id, mine) = (self.hosts[host].id.clone(), self.hosts[host].me().generation);
-                // As in a real store, a process that has registered this node name after this one
-                // now owns the name.
+                // If another process has registered this node name more recently, that process now
+                // owns the name, as in a real store.
                 let newest = self.generations.get(&id).copied().unwrap_or_default();
                 if newest > mine {
                     self.end(host, HostExit::Fenced(newest));

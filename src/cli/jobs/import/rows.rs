@@ -113,8 +113,9 @@ impl<R: BufRead> CsvRows<R> {
         loop {
             row.end = self.line;
             let byte = self.unread.pop_front().map(Ok).or_else(|| self.input.next()).transpose()?;
-            // Treat a quote as literal text, such as a ditto mark, if it follows a space and is not
-            // closed on its line. This does not apply if an earlier value of the row was quoted.
+            // If a quote follows a space and is not closed on its line, treat the quote as literal
+            // text, such as a ditto mark. This does not apply if an earlier value of the row was
+            // quoted.
             if state == CellState::Quoted
                 && indent > 0
                 && !row.has_quoted

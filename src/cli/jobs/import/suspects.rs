@@ -98,8 +98,9 @@ type Shape = (u64, Vec<CellKind>);
 #[derive(Default)]
 pub(super) struct SuspectRows {
     first: Option<Shape>,
-    /// The most recent row after the first, and whether it is labelled as a sum. It is labelled if
-    /// a word from `LABELS` is one of its values, or starts its only text value.
+    /// The most recent row after the first, and whether that row is labelled as a sum. A row is
+    /// labelled if one of its values is a word from `LABELS`, or if its only text value starts with
+    /// such a word.
     latest: Option<(Shape, bool)>,
     columns: Vec<Column>,
     /// Column statistics since the last row of totals.
@@ -119,8 +120,8 @@ impl SuspectRows {
         let is_label = |word: Option<&str>| {
             word.is_some_and(|word| LABELS.contains(&word.trim_end_matches(':')))
         };
-        // A label like `North Total` marks totals in any row. One like `Total Recall` does so only
-        // in the last row.
+        // A label like `North Total` marks totals in any row. A label like `Total Recall` marks
+        // totals only in the last row.
         let has_label = values.iter().any(|it| is_label(Some(&it.trim().to_lowercase())));
         let is_subtotal =
             has_label && self.section.iter().zip(&cells).any(|(it, cell)| it.is_summed_by(*cell));

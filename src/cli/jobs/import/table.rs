@@ -29,8 +29,8 @@ pub(super) struct CsvLayout {
     has_title: bool,
     /// Whether to accept the header even if its names look like data.
     trusts_header: bool,
-    /// Whether the sample is clearly a table, whatever the file's name. It is if it has several
-    /// columns and a row that matches the header.
+    /// Whether the sample is clearly a table, whatever the file's name. This holds if the sample
+    /// has several columns and a row that matches the header.
     pub(super) is_evident: bool,
 }
 
@@ -63,8 +63,8 @@ impl CsvLayout {
                 trusts_header,
                 is_evident: named.is_some() || columns > 1 && matching > 1,
             };
-            // A delimiter that does not occur in the sample yields one column. If all delimiters
-            // do, prefer the comma.
+            // A delimiter that does not occur in the sample yields one column. If every delimiter
+            // yields one column, prefer the comma.
             let is_default = delimiter == b',';
             let score = if columns > 1 { (matching, columns) } else { (0, is_default.into()) };
             Some((score, layout))
@@ -80,7 +80,8 @@ impl CsvLayout {
     }
 }
 
-/// Returns the index of the header, and that of another row that could just as well be the header.
+/// Returns the index of the header. If another row could just as well be the header, also returns
+/// that row's index.
 ///
 /// A row with one value may be a title, or part of a single-column table. It counts as a title if
 /// it is marked, which means that it starts with `#` or is padded with delimiters. At most one

@@ -1,5 +1,5 @@
-//! Runs one attempt of a simulated flow: loads the flow, polls its handler until it returns,
-//! suspends or is stopped, and determines the result.
+//! Runs one attempt of a simulated flow, and determines its result. Loads the flow, and then polls
+//! the handler until the handler returns, suspends or is stopped.
 
 use std::future::poll_fn;
 use std::pin::pin;

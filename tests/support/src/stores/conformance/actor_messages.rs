@@ -171,8 +171,9 @@ pub(super) async fn crash_counts_against_suspected_actor_messages_rather_than_a_
     let jobs = jobs.into_iter().chain((5..=8).map(spec)).chain([message(9, "o")]);
     put(&t, jobs.map(|job| JobSpec { max_attempts: 9, ..job })).await;
     let mut expected = [0; 10];
-    // Each case lists the jobs that a two-slot node marks as started before it crashes, those that
-    // count as having run, and those whose crash count increases.
+    // Each case has three lists of jobs. A two-slot node marks the jobs in `started` as started,
+    // and then crashes. The jobs in `begun` count as having run. The jobs in `charged` have their
+    // crash count increased.
     for (started, begun, charged) in [
         (vec![1, 5, 6, 7, 2], vec![1, 2, 5, 6], vec![]),
         (vec![1, 2, 5], vec![1, 2, 5], vec![1, 2]),

@@ -115,7 +115,8 @@ pub(super) async fn debounced_jobs_arriving_during_a_run_cause_one_more_run(t: S
     finish(&t.store, vec![succeeded(2, 1)]).await;
     assert_eq!(recorded(&t, [1, 3]).await, [result(2), None]);
     let claim = run(&t, &b, 4).await;
-    // Storing job 2's result a second time does not pass it on to the jobs of the next burst.
+    // Storing job 2's result a second time does not pass that result on to the jobs of the next
+    // burst.
     finish(&t.store, vec![succeeded(2, 1)]).await;
     end(&t, claim, Disposition::Dead("no".into())).await;
     let dead = Some(Recorded::Dead { error: "no".into(), attempts: 1 });

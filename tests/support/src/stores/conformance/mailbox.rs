@@ -40,8 +40,8 @@ pub(super) async fn signal_wakes_its_flow_whether_it_arrives_before_or_after_the
     snooze(&t, claim(1, 1)).await;
     assert_eq!(run(&t, &a).await, [id(1)]);
 
-    // This attempt does not reach the first wait, which must then neither wake the job nor consume
-    // a signal.
+    // This attempt does not reach the first wait. That wait must then neither wake the job nor
+    // consume a signal.
     poll(&t, claim(1, 2), "second", &["signal b"], None).await;
     snooze(&t, claim(1, 2)).await;
     send(&t, "a", 2).await;

@@ -299,9 +299,9 @@ pub(super) async fn refunded_rate_limit_token_goes_to_a_waiting_job(t: Subject) 
     }
 }
 
-/// Records the success of `jobs` and claims more jobs in the same commit. The claim leaves permits
-/// for jobs that come first but that only other nodes can run, unless they are in the `overtaken`
-/// lanes.
+/// Records the success of `jobs` and claims more jobs in the same commit. If a job comes first but
+/// only other nodes can run it, the claim leaves a permit for that job. No permits are left for
+/// jobs in the `overtaken` lanes.
 async fn finish_and_claim(
     t: &Subject,
     owner: &Owner,

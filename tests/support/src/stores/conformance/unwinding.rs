@@ -81,8 +81,8 @@ pub(super) async fn compensations_of_a_flow_run_after_the_compensations_of_its_d
     let [a] = register(&t.store, ["a"]).await;
     for (n, child) in [(10, "running"), (20, "waiting"), (30, "dead"), (40, "deleted")] {
         insert(&t.store, &a, vec![NewJob { start: true, ..claimed(n, &a) }]).await;
-        // Both compensations have the serial key `s`. That must not put the parent's compensation,
-        // which has to wait, ahead of the child's.
+        // Both compensations have the serial key `s`. The parent's compensation has to wait, so the
+        // shared key must not put it ahead of the child's compensation.
         tie(&t, claim(n, 1), "u", ChildKind::Undo, vec![serial(n + 4, "s")]).await;
         tie(&t, claim(n, 1), "c", ChildKind::Attached, vec![spec(n + 1)]).await;
         run(&t, &a).await;
