@@ -98,11 +98,11 @@ impl Admin<'_> {
 
     /// Deletes the state of an actor if it has the `expected` version, and then the jobs of its timers.
     ///
-    /// A timer is void once the actor's record no longer lists it. So if deleting the timer jobs
-    /// fails, they send nothing, and a node deletes them when they are due.
+    /// A timer is void once the actor's record no longer lists it. So timer jobs that this call
+    /// fails to delete send nothing, and a node deletes them when they are due.
     ///
     /// The message of a timer that has already fired is first in the actor's queue, and is deleted
-    /// too. If that message has started, its turn finds no record and skips it.
+    /// too. If that message has started, its turn finds no actor record and skips the message.
     pub async fn delete_actor(
         self,
         tenant: &Tenant,

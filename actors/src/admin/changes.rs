@@ -70,7 +70,8 @@ impl Admin<'_> {
         Ok(changed)
     }
 
-    /// Notifies the nodes that run cancelled jobs. If that fails, they find out at their next lease renewal.
+    /// Notifies the nodes that run cancelled jobs. A node that misses the notification finds out at
+    /// its next lease renewal.
     async fn hint_cancelled(self, running: &[(JobId, NodeId)]) {
         let nodes: SortedSet<NodeId> = running.iter().map(|it| it.1.clone()).collect();
         let hints: Vec<_> = nodes.into_iter().map(|it| (Some(it), Hint::Cancelled)).collect();
@@ -135,8 +136,8 @@ impl Admin<'_> {
         Ok(changed)
     }
 
-    /// Applies `action` to the jobs of `query` for about a second. Call it again with the returned
-    /// cursor until there is none.
+    /// Applies `action` to the jobs of `query` for about a second. If the call returns a cursor,
+    /// call again with that cursor to continue.
     ///
     /// `change` applies one batch, as [`apply`](Self::apply) does. The action has a cutoff: the
     /// time of the first call, or of the count that produced `cursor`. Jobs accepted after the

@@ -61,7 +61,8 @@ impl Admin<'_> {
         Ok((has_changed, is_unknown))
     }
 
-    /// Sets the limit of `target`, or removes it for `None`. Returns whether anything changed.
+    /// Sets the limit of `target`. Removes the limit if `limit` is `None`. Returns whether anything
+    /// changed.
     pub async fn set_limit(
         self,
         target: LimitTarget,

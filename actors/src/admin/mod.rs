@@ -1,8 +1,8 @@
 //! [`Admin`], the actions and queries of operators.
 //!
 //! `Mesh`, `Client`, the command line and the HTTP API only translate to and from these methods. A
-//! method that fails returns the error of its first failed store request, and is safe to repeat,
-//! except for a rewind.
+//! method that fails returns the error of its first failed store request. It is safe to repeat any
+//! failed method except a rewind.
 
 mod actors;
 mod changes;
@@ -42,7 +42,8 @@ pub struct Admin<'a> {
 pub struct LocalNode {
     /// Cancels jobs, and notifies the nodes that run them and the callers that await them.
     pub cancel: Recipient<CancelJobs>,
-    /// Nudges all nodes after jobs have become due. It is set only if the store cannot notify them.
+    /// Nudges all nodes after jobs have become due. Set only if the store cannot notify the nodes
+    /// itself.
     pub wake: Option<Box<dyn Fn() + Send + Sync>>,
 }
 

@@ -79,7 +79,8 @@ impl Admin<'_> {
         })
     }
 
-    /// Rewinds each of `jobs` once, oldest first, and passes its result to `each`. Stops if the store fails.
+    /// Rewinds each of `jobs` once, oldest first, and passes the result of each rewind to `each`.
+    /// Stops if the store fails.
     ///
     /// Set `were_listed` if `jobs` came from a listing of dead, cancelled or halted flows. Flows
     /// that have resumed since the listing are then refused.

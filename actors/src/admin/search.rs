@@ -24,7 +24,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_millis(150);
 const SCANS_PER_PAGE: usize = 50;
 
 impl<'a> Admin<'a> {
-    /// Returns up to `max` jobs that match `query`, and at most [`LIST_MAX`].
+    /// Returns up to `max` jobs that match `query`. `max` is capped at [`LIST_MAX`].
     pub async fn search(
         self,
         query: &JobQuery,

@@ -30,9 +30,9 @@ impl Admin<'_> {
             let before = Holder::decode(&old)?;
             let mut holder = before.clone();
             holder.resume();
-            // Dismiss the alert that no node runs the singleton only if that alert already applied.
-            // An operator who resumes a halted singleton expects it to start, and must be alerted
-            // if it does not.
+            // An alert reports that no node runs the singleton. Dismiss that alert only if it
+            // applied before this call. An operator who resumes a halted singleton expects it to
+            // start, and must be alerted if it does not start.
             if before.is_absent(&self.store.call(Leases).await?) {
                 holder.dismissed = holder.token;
             }

@@ -43,7 +43,7 @@ pub struct BatchOfHandler(pub Batch);
 
 /// The position of a job in a [`Batch`].
 ///
-/// Once the batch is accepted, pass it to [`Tickets::get`] to obtain the job's [`Ticket`].
+/// Once the batch is accepted, pass the `Place` to [`Tickets::get`] to obtain the job's [`Ticket`].
 #[doc(alias = "batch index")]
 pub struct Place<J: Job> {
     index: usize,

@@ -72,8 +72,8 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
     const NAME: &'static str;
     /// The default queue for jobs of this type, 1 to 64 bytes of visible text.
     ///
-    /// Defaults to `default`. [`Enqueue::queue`] overrides it for one job. Nodes record it in the
-    /// store, so it also applies to jobs from SQL and the command line that name no queue.
+    /// Defaults to `default`. [`Enqueue::queue`] overrides it for one job. Nodes record this queue
+    /// in the store, so jobs from SQL and the command line also use it unless they name a queue.
     const QUEUE: &'static str = QueueName::DEFAULT;
     /// The value that a successful attempt returns, at most 1 MiB as JSON.
     type Output: Serialize + DeserializeOwned + 'static;
@@ -175,8 +175,8 @@ pub struct UntypedEnqueue {
     pub limit: Option<Arc<str>>,
     /// The debounce key, 1 to 256 bytes. See [`Enqueue::debounce`].
     pub debounce: Option<Arc<str>>,
-    /// The time without a newer enqueue after which a debounced job runs, 1 ms to 365 days. It is
-    /// required with a debounce key.
+    /// The quiet period, 1 ms to 365 days. A debounced job runs once this much time has passed
+    /// without a newer enqueue. Required if the job has a debounce key.
     pub debounce_for: Option<Duration>,
     /// The longest delay of a debounced job. See [`Enqueue::debounce_max`].
     pub debounce_max: Option<Duration>,
@@ -532,8 +532,8 @@ impl<J: Job> Enqueue<J> {
 
     /// Adds a named string to the job's [`Metadata`], such as a request id or a locale.
     ///
-    /// Handlers and middleware read it with `JobContext::metadata`. The jobs that a handler enqueues or
-    /// starts inherit the entries that they do not set themselves.
+    /// Handlers and middleware read the entry with `JobContext::metadata`. A job that a handler
+    /// enqueues or starts inherits each entry, unless that job sets the entry itself.
     #[doc(alias = "header", alias = "baggage")]
     #[must_use]
     pub fn metadata(self, key: impl AsRef<str>, value: impl AsRef<str>) -> Self {
@@ -646,8 +646,8 @@ impl<J: Job> Message for Enqueue<J> {
     type Result = Result<Ticket<J>, EnqueueError>;
 }
 
-/// A job enqueued by a handler on this node. It is accepted even while the node shuts down, so that
-/// other nodes can run it.
+/// A job enqueued by a handler on this node. The node accepts it even while shutting down, so that
+/// other nodes can run the job.
 pub struct OfHandler<J: Job>(pub Enqueue<J>);
 
 impl<J: Job> Message for OfHandler<J> {

@@ -276,8 +276,9 @@ pub fn read_signal(text: &[u8]) -> Option<Result<PostSignal, String>> {
 
 /// A SQL statement with one text parameter, which sends a signal in the transaction that executes it.
 ///
-/// If the job is unknown or has finished, PostgreSQL fails the statement. SQLite finds that out after
-/// the commit, and keeps the signal as a dead job of the handler `(invalid)`.
+/// If the job is unknown or has finished, PostgreSQL fails the statement. With SQLite, the job is
+/// checked only after the commit, and an undeliverable signal is kept as a dead job of the handler
+/// `(invalid)`.
 #[derive(Clone, Debug)]
 pub struct SignalStatement {
     sql: String,

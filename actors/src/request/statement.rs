@@ -53,8 +53,8 @@ impl Jobs for Batch {
     }
 }
 
-/// A statement's parameter: the jobs as JSON, with the ids and the function that build their
-/// tickets.
+/// A statement's parameter: the jobs as JSON. Also holds the jobs' ids and the function that builds
+/// their tickets.
 struct JobsParameter<T> {
     json: String,
     ids: Vec<JobId>,
@@ -195,8 +195,9 @@ impl<T> PostgresStatement<T> {
     /// Converts the query's result into the [`Ticket`] of an `Enqueue`, or the [`Tickets`] of a
     /// `Batch`. They are valid once the transaction has committed.
     ///
-    /// If another job holds a job's unique key, the ticket refers to that job and is marked as a
-    /// duplicate. Enqueueing the same id again stores nothing, but is not reported as a duplicate.
+    /// If an existing job holds a new job's unique key, the ticket refers to the existing job and
+    /// is marked as a duplicate. Enqueueing the same id again stores nothing, but is not reported
+    /// as a duplicate.
     ///
     /// # Errors
     ///

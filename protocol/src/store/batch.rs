@@ -13,8 +13,8 @@
 //! - A flood cannot postpone a commit. Once [`WAITING_UNITS_MAX`] units have arrived since the last
 //!   commit, the next commit runs before more requests are accepted.
 //!
-//! Waiting for other processes that use the same database, such as for SQLite's write lock, is up
-//! to each backend.
+//! Each backend decides how to wait for other processes that use the same database. For example,
+//! SQLite waits for its write lock.
 
 use std::collections::VecDeque;
 

@@ -46,10 +46,10 @@ impl StoreTime {
 
     /// Returns the ascending ranges of wall-clock completion times that are at least `age` old.
     ///
-    /// A forward jump of the wall clock must not make jobs that finished before it look older,
-    /// because deletion is irreversible. Their age is measured by whichever clock is behind. A
-    /// completion time ahead of the monotonic clock was written after such a jump, so its age is
-    /// measured by the wall clock alone.
+    /// Deletion is irreversible, so a forward jump of the wall clock must not make finished jobs
+    /// look older. If a job finished before the jump, its age is measured by whichever clock is
+    /// behind. A completion time ahead of the monotonic clock was written after such a jump, so
+    /// that job's age is measured by the wall clock alone.
     pub fn ended_ago(self, age: Duration) -> impl Iterator<Item = RangeInclusive<u64>> {
         let until = |now_ms: u64| now_ms.checked_sub(micros(age) / 1_000);
         let before_step = until(self.unix_ms.min(self.monotonic_ms)).map(|ms| 0..=ms);

@@ -1,7 +1,8 @@
 //! A test harness for tests that fork, trace or kill processes. A process runs one test at a time, on its main thread.
 //!
 //! A test's child process is the test program itself, running a role selected by an environment
-//! variable. The child exchanges lines of text with the test, and dies when the test does.
+//! variable. The child exchanges lines of text with the test, and dies when the test's process
+//! exits.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 use std::io::{BufRead, BufReader, Write};

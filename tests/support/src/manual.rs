@@ -7,14 +7,15 @@ use crate::workspace;
 /// The prefix of the line that opens a generated part of a page.
 pub const GENERATED: &str = "<!-- generated: ";
 
-/// Asserts that the generated part `name` of `page` equals `current`, or rewrites that part if
-/// `MESHWORK_BLESS` is set.
+/// Asserts that the generated part `name` of `page` equals `current`. If `MESHWORK_BLESS` is set,
+/// rewrites that part instead.
 ///
 /// The part lies between the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 ///
 /// # Panics
 ///
-/// Panics with the first line that differs, or if the page has no such part.
+/// Panics if the page has no such part, or if the part differs. The message shows the first line
+/// that differs.
 pub fn assert_generated(page: &str, name: &str, current: &str) {
     let path = workspace().join(page);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{page}: {error}"));

@@ -11,7 +11,8 @@ const PORTS: Range<u16> = 10_000..14_000;
 
 /// Returns an unused loopback address, which no other test gets until this process exits.
 ///
-/// A port from `bind("127.0.0.1:0")` is not safe for this: once it is closed, any socket can take it.
+/// A port from `bind("127.0.0.1:0")` is not safe for this purpose: once that socket is closed, any
+/// other socket can take the port.
 pub fn reserved() -> SocketAddr {
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     // Consecutive processes begin at different ports, because a server can outlive its test briefly.

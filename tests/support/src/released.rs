@@ -30,7 +30,8 @@ const LISTED_WITHIN_MS: u64 = 60_000;
 ///
 /// # Panics
 ///
-/// Panics with the missing facts, or if a release has no such listing.
+/// Panics if a release has no such listing, or if facts are missing. The message lists the missing
+/// facts.
 pub fn assert_nothing_removed(listing: &str, current: &Facts) {
     assert_none_missing(listing, current, |_| false);
 }
@@ -39,7 +40,8 @@ pub fn assert_nothing_removed(listing: &str, current: &Facts) {
 ///
 /// # Panics
 ///
-/// Panics with the missing facts, or if a release has no such listing.
+/// Panics if a release has no such listing, or if facts are missing. The message lists the missing
+/// facts.
 pub fn assert_none_missing(listing: &str, current: &Facts, still_holds: impl Fn(&str) -> bool) {
     let released = workspace().join("tests/released");
     if let Some(release) = std::env::var_os(FREEZE) {
@@ -201,7 +203,7 @@ pub fn check_store(name: &str, db: &str, schedules: &[&str]) {
     let listing = fs::read_to_string(store_file(&format!("{name}.ndjson")));
     let listed = json_lines(&listing.expect("the store has a listing"));
     let store = Store { sandbox: Sandbox::default(), db, listed: &listed };
-    // Pause the schedules, or each would add a job once its next tick has passed.
+    // Pause the schedules. Otherwise each schedule would add a job once its next tick has passed.
     for schedule in schedules {
         store.json(&["migrate"]);
         store.json(&["schedules", "pause", schedule]);
@@ -240,7 +242,8 @@ impl Store<'_> {
         self.sandbox.node(id, &[&["--db", self.db], &keep[..], args].concat())
     }
 
-    /// Upgrades the tables, which only a node does. This node runs no jobs and lets no lease expire.
+    /// Upgrades the tables by starting a node, because only nodes upgrade them. This node runs no
+    /// jobs and lets no lease expire.
     fn migrate(&self) {
         drop(self.node("migration", &["--slots=0", "--lease-term=1h"]));
     }
@@ -295,7 +298,8 @@ impl Store<'_> {
         let (finished, open): (Vec<_>, Vec<_>) = self.listed.iter().partition(|job| is_final(job));
         let (timed, open): (Vec<_>, Vec<_>) =
             open.into_iter().partition(|job| earliest_due_ms(job).is_some());
-        // The listings do not record which queues are paused. In the fixtures, only `reports` is.
+        // The listings do not record which queues are paused. In the fixtures, only `reports` is
+        // paused.
         let (paused, ready): (Vec<_>, Vec<_>) =
             open.into_iter().partition(|job| job["queue"] == "reports");
 

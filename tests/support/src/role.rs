@@ -1,8 +1,9 @@
 //! Child processes for tests under the standard harness.
 //!
-//! A child process runs the same test program, filtered to the test that started it. That test
-//! begins with [`play`], which makes the child run its role instead of the test. A role therefore
-//! needs no `#[test]` function of its own, which would be listed and counted as a test.
+//! A child process runs the same test program, filtered to the test that started the child. That
+//! test begins with [`play`], which makes the child run its role instead of the test. A role
+//! therefore needs no `#[test]` function of its own. Such a function would be listed and counted as
+//! a test.
 
 use std::process::Command;
 

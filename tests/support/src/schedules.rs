@@ -179,7 +179,8 @@ async fn tick_of(node: &Mesh, job: JobId) -> Option<u64> {
     details.tick_ms
 }
 
-/// Checks the tick of late, debounced and triggered jobs, and that other jobs have none.
+/// Checks the ticks of late, debounced and triggered jobs. Also checks that other jobs have no
+/// tick.
 pub async fn jobs_know_their_tick(t: Subject) {
     let a = start(&t, "a", &[("code", CatchUp::All(9))]).await;
     let job = || Enqueue::new(&Report(String::new()));

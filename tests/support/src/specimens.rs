@@ -95,7 +95,8 @@ pub fn damages(len: usize) -> std::ops::Range<usize> {
     0..9 * len - 1
 }
 
-/// Returns `bytes` with one bit flipped or truncated, as selected by `way`.
+/// Returns a damaged copy of `bytes`. `way` selects either a bit to flip or a length to truncate
+/// to.
 pub fn damage(bytes: &[u8], way: usize) -> Vec<u8> {
     let mut damaged = bytes.to_vec();
     match way.checked_sub(8 * bytes.len()) {

@@ -168,8 +168,8 @@ async fn fail(Fail(how): Fail, cx: JobContext) -> Result<Unwritable, JobError> {
     Ok(Unwritable(marker(&how)))
 }
 
-/// A flow whose own arguments have no marker, but whose steps store its children's outcomes, which
-/// do.
+/// A flow whose own arguments have no marker. Its steps store its children's outcomes, and those
+/// outcomes contain markers.
 async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
     let jobs = [0, 1].map(|_| Enqueue::new(&Echo(secret("child"))));
     let children = cx.start_children("echo", jobs).await?;

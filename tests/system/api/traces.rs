@@ -100,7 +100,8 @@ async fn check_stops(api: &Api) {
         let ms = |key: &str| bar(&job, "ship")[key].as_u64().unwrap();
         assert!(way == "timeout" || ms("start_ms") < ms("end_ms"), "{way}");
         if way == "parent" {
-            // The child has a compensation, so a rewind cannot discard the step that started it.
+            // The child has a compensation, so a rewind cannot discard the step that started the
+            // child.
             let child = format!("GET /jobs/{}", text(&bar(&job, "orders")["job"]));
             api.until(&child, "/waiting", "waiting for the signal `line`").await;
             let job = api.ok(&detail).await;

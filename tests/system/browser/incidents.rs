@@ -33,7 +33,7 @@ async fn queue_that_was_left_paused_is_found_and_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
     // Pause the queue through the worker, so that the node that serves the page has no local
-    // knowledge of it.
+    // knowledge of the pause.
     worker.pause_queue("mail").await.unwrap();
     worker.enqueue_all((0..109).map(|_| charge("ada").queue("mail"))).await.unwrap();
     worker.enqueue_all((0..5).map(|_| charge("bob"))).await.unwrap();

@@ -29,7 +29,8 @@ async fn job_filters_and_the_open_job_are_restored_by_a_reload_and_by_the_back_b
     tab.value("history.back()").await;
     tab.until("focused('#listed tbody tr:nth-child(60) .id')").await;
 
-    // If the user moves the focus as soon as the list appears, the row must not take it back.
+    // If the user moves the focus as soon as the list appears, the row must not take the focus
+    // back.
     tab.press("#listed tbody tr:last-child .id").await;
     tab.shows("#arguments", "ada").await;
     tab.value(

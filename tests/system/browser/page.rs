@@ -39,8 +39,8 @@ async fn demo_results_pass_verification_after_actions_in_the_dashboard() {
     tab.value("$('#notice').textContent = ''").await;
     tab.screenshot("demo").await;
 
-    // Kill a region's node while its deque holds the added jobs, and cancel the last of them in the
-    // meantime.
+    // Kill a region's node while its deque holds the added jobs. In the meantime, cancel the last
+    // of those jobs.
     tab.until("total('done') == 800").await;
     tab.press("#stealing").await;
     tab.until("$('#stealing').ariaChecked == 'false'").await;

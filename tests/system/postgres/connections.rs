@@ -100,7 +100,8 @@ impl Site {
         format!("port={port}; HOME=$PWD {variables} {program} \"{text}\"")
     }
 
-    /// Checks that meshwork connects, or else fails with an error that contains `error`.
+    /// Checks that meshwork connects. If `error` is set, checks instead that meshwork fails with a
+    /// message that contains `error`.
     #[track_caller]
     fn meshwork(&self, case: &str, error: Option<&str>) {
         let line = self.line("meshwork migrate --db", case);

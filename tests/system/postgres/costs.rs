@@ -374,8 +374,8 @@ async fn starting_a_job_writes_no_index_entry() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (0..1_000).map(|n| claimed(n, &a)).collect()).await;
-    // Start only every eighth job. A table page has room for new versions of a quarter of its rows,
-    // and more fit only once no snapshot needs the old ones.
+    // Start only every eighth job. A table page has room for new versions of a quarter of its rows.
+    // More versions fit only after the old versions are no longer needed by any snapshot.
     let claims = (0..1_000).step_by(8).map(|n| claim(n, 1)).collect();
     assert_eq!(start(&t.store, &a, claims).await, [true; 125]);
     let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'job_states'";

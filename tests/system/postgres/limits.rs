@@ -415,8 +415,8 @@ async fn retried_exchange_takes_each_rate_limit_token_only_once() {
     }
 }
 
-/// Counts the rows and index entries that have been read from the tables that grow with the number
-/// of jobs or limit keys.
+/// Counts the rows and index entries that have been read. Includes only the tables that grow with
+/// the number of jobs or limit keys.
 const READ: &str = "
     SELECT (sum(seq_tup_read) + sum((
         SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid

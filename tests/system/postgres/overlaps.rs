@@ -227,7 +227,7 @@ async fn the_migration_frees_jobs_that_the_previous_release_left_waiting_for_eac
     let database = released_database(&SERVER, 2);
     let (older, newer) = (id(1), id(2));
     // The newer job committed first, so it is first in line for the serial key. But it depends on
-    // the older job, which waits behind it.
+    // the older job, which is second in line.
     let cycle = format!(
         "SELECT meshwork.lane('digest', 'default');
         SELECT meshwork.enqueue('digest', '1', id => '{older}', serial_key => 'cycle', queue => 'default', max_attempts => 1);

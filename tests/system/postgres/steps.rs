@@ -112,8 +112,9 @@ impl Job for Pay {
     type Output = [u32; 3];
 }
 
-/// A flow whose first attempt fails inside a step's transaction, and whose second fails after a
-/// step has committed. Each step returns the number of the attempt that ran it.
+/// A flow that fails twice. Its first attempt fails inside a step's transaction, and its second
+/// attempt fails after a step has committed. Each step returns the number of the attempt that ran
+/// the step.
 async fn pay(Pay(url): Pay, cx: JobContext) -> Result<[u32; 3], JobError> {
     let fail_in = |attempt| {
         let error = JobError::retry_after(Duration::ZERO, "again");

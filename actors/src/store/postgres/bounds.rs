@@ -12,7 +12,7 @@ pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 pub(super) const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// An insert of more jobs than this uses a separate connection, so that it does not delay starts
-/// and completions. Smaller inserts are committed together with them.
+/// and completions. Smaller inserts share a commit with the starts and completions.
 pub(super) const INSERT_APART: usize = 128;
 
 /// The weight of a request that is not part of an exchange, in the units that bound the size of a
@@ -29,13 +29,13 @@ pub(super) const LOCK_WAIT: Duration = Duration::from_millis(200);
 /// unaffected turns are delayed by only a few such waits.
 pub(super) const TURN_LOCK_WAIT: Duration = Duration::from_millis(10);
 
-/// The maximum number of actor messages in an insert for which each message gets its own
-/// notification. Every node receives every notification, so beyond this number it is cheaper to
-/// find the messages with one claim.
+/// If an insert has at most this many actor messages, each message gets its own notification. Every
+/// node receives every notification, so beyond this number it is cheaper to find the messages with
+/// one claim.
 pub(super) const NOTIFIED_MESSAGES_MAX: usize = 8;
 
-/// How long an insert waits for a transaction that holds the same unique key before it yields to
-/// other requests.
+/// How long an insert waits for a transaction that holds the same unique key. After this time, the
+/// insert yields to other requests.
 pub(super) const KEY_LOCK_WAIT: Duration = Duration::from_millis(5);
 
 /// How long a migration waits for its table locks before it backs off. While it waits, it blocks

@@ -278,8 +278,8 @@ impl PgConnection {
         }
     }
 
-    /// Handles all pending server messages. Returns `false` if [`Self::receive`] does for any of
-    /// them.
+    /// Handles all pending server messages. Returns `false` if [`Self::receive`] returns `false`
+    /// for any of them.
     pub(super) fn drain(&mut self) -> bool {
         let mut is_replicated = true;
         while let Ok(message) = self.raw.messages.try_recv() {

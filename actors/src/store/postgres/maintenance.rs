@@ -28,7 +28,7 @@ const SET_ASIDE: &str = "
     FROM unnest($1, $2) u(id, error), meshwork.clock() c WHERE s.id = u.id AND s.state + 0 = {CLAIMED}
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
 
-/// Cancels expired jobs, and settles those that were left unsettled.
+/// Cancels expired jobs, and settles any jobs that were left unsettled.
 pub(super) async fn tidy(session: &mut PgSession) {
     call_tidy(session, true).await;
 }

@@ -139,7 +139,8 @@ impl PostgresStore {
     ///
     /// # Errors
     ///
-    /// Returns a [`ConnectError`], without waiting if the server rejects the login.
+    /// Returns a [`ConnectError`] on failure. If the server rejects the login, the error is
+    /// returned immediately.
     pub async fn open_within(
         options: PostgresOptions,
         wait: Duration,
@@ -320,7 +321,8 @@ macro_rules! tasks {
 }
 
 tasks! {
-    // Schedules are polled regularly, which on the bulk connection would keep that connection open.
+    // Schedules are polled regularly. If the polls used the bulk connection, they would keep it
+    // open.
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;

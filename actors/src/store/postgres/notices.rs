@@ -29,8 +29,8 @@ impl NoticeListener {
         Self { node, notices, announced_at: None }
     }
 
-    /// Sends a notice, or drops it if the channel is full, since the unread notices already wake
-    /// the receiver.
+    /// Sends a notice. If the channel is full, the notice is dropped, because the unread notices
+    /// already wake the receiver.
     pub(super) fn send(&self, notice: Notice) {
         let _ = self.notices.try_send(notice);
     }
@@ -43,8 +43,8 @@ impl NoticeListener {
         self.send(notice);
     }
 
-    /// Returns `true` shortly after an announcement. Jobs inserted during that window may not be
-    /// announced, so the nodes that should run them may not know about them.
+    /// Returns `true` for a short window after an announcement. A job inserted during that window
+    /// may not be announced, so the node that should run the job may be unaware of it.
     pub(super) fn is_in_window(&self) -> bool {
         self.announced_at.is_some_and(|at| at.elapsed() < ANNOUNCE_EVERY + ANNOUNCE_EVERY / 10)
     }

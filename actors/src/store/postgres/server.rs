@@ -92,7 +92,7 @@ pub struct ServerFacts {
     pub is_durable: bool,
     /// Whether the server is in recovery.
     pub is_standby: bool,
-    /// Whether the server refuses writes, as a standby or by a setting.
+    /// Whether the server refuses writes, because it is a standby or is configured as read-only.
     pub is_read_only: bool,
     /// Whether a pooler stands between this process and the server.
     pub is_pooled: bool,
@@ -102,7 +102,8 @@ pub struct ServerFacts {
     pub has_schema: bool,
     /// The id of the store, in any schema version, or `None` if its tables are missing or unreadable.
     pub store_id: Option<StoreId>,
-    /// Whether the role may create the store's tables, and the schema if it is missing.
+    /// Whether the role may create the store's tables. If the schema is missing, the role must also
+    /// be allowed to create the schema.
     pub may_create: bool,
     /// The activity of other sessions, or `None` if the role may not read the statistics views.
     pub activity: Option<ServerActivity>,
@@ -125,7 +126,7 @@ pub struct ServerActivity {
     pub snapshots: Vec<Snapshot>,
 }
 
-/// A snapshot or transaction that keeps vacuum from removing the rows that it may still see.
+/// A snapshot or transaction that may still see old rows, and so keeps vacuum from removing them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// The holder of the snapshot, such as `process 4711`.
@@ -221,8 +222,8 @@ async fn store_id(client: &Client, schema: &str) -> Option<StoreId> {
     Some(StoreId(row.try_get::<_, i64>(0).ok()?.unsigned_abs()))
 }
 
-/// Splits `synchronous_standby_names`, such as `a, b` or `ANY 2 (a, b, c)`, into the number of standbys
-/// that a commit waits for and their names.
+/// Parses `synchronous_standby_names`, such as `a, b` or `ANY 2 (a, b, c)`. Returns how many
+/// standbys a commit waits for, and the listed names.
 fn synchronous_standbys(setting: &str) -> (usize, Vec<&str>) {
     let (head, list) = setting.split_once('(').unwrap_or(("", setting));
     let names = list.trim_end().trim_end_matches(')').split(',');

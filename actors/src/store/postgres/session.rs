@@ -352,7 +352,7 @@ impl PgSession {
         let is_late = is_unanswered && Instant::now() >= tries.deadline;
         let error = match tries.cause.take().filter(|_| is_late) {
             // The retry may have started just before the deadline, so the earlier error is more
-            // informative than its timeout.
+            // informative than the retry's timeout.
             Some(StoreError::Failed(cause)) => {
                 StoreError::Failed(format!("{cause}; the next attempt timed out"))
             }
@@ -370,8 +370,8 @@ impl PgSession {
             tries.is_in_doubt |=
                 is_unanswered && has_sent_commit && tries.access != AccessMode::Read;
             if let Some(conn) = self.conn.take().filter(|_| has_timed_out) {
-                // Cancel the statement, or the server would keep running it or waiting for a
-                // standby.
+                // Cancel the statement. Otherwise the server would keep running it, or keep waiting
+                // for a standby.
                 spawn(async move { conn.raw.canceller.cancel().await });
             }
             self.warn(&error);

@@ -26,7 +26,7 @@ pub(super) enum Solo {
 
 impl Solo {
     /// Returns the fast-path query, if the request qualifies. The query returns the same response
-    /// as `meshwork.post`, or NULL if the caller must fall back to that function.
+    /// as `meshwork.post`. If the query returns NULL, the caller must fall back to `meshwork.post`.
     pub(super) fn call<'a>(
         &'a self,
         database: &PgDatabase,

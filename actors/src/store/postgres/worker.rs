@@ -19,12 +19,13 @@ use super::session::{ConnectionRole, PgSession};
 use super::task::AnyTask;
 use crate::runtime::task::spawn;
 
-/// The number of distinct serial keys from which inserts get an exchange of their own. The extra
-/// commit then costs less than the two row updates per key that it saves.
+/// Inserts get an exchange of their own if they have at least this many distinct serial keys. The
+/// separate exchange saves two row updates per key, which then outweighs the cost of the extra
+/// commit.
 const SERIAL_KEYS_APART: usize = 8;
 
-/// How long a claim waits for a batch of job starts, or vice versa, so that both share a round trip
-/// when the node has a backlog. The timer rounds this up to the next millisecond.
+/// How long a claim and a batch of job starts wait for each other when the node has a backlog.
+/// Waiting lets them share a round trip. The timer rounds this up to the next millisecond.
 const BATCH_DELAY: Duration = Duration::from_micros(100);
 
 /// A request in a queue.

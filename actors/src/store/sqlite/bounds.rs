@@ -6,8 +6,8 @@ use std::time::Duration;
 /// busy timeout can starve one of several processes for seconds.
 pub const BUSY_BACKOFF: Duration = Duration::from_micros(200);
 
-/// How long a process waits for the write lock before it is overdue and other processes yield to
-/// it. This is about ten commits.
+/// A process is overdue once it has waited this long for the write lock. Other processes then yield
+/// to it. This is the time of about ten commits.
 pub const OVERDUE: Duration = Duration::from_millis(10);
 
 /// The backoff of a process that has waited longer than `OVERDUE` for the write lock.

@@ -1,8 +1,9 @@
 //! A monotonic clock shared by all processes that use one database.
 //!
-//! Its latest reading is stored in the database, so that it continues across processes and reboots.
-//! Within one boot, all processes agree because they read the same system uptime. Readings are
-//! numbered, which makes it possible to detect a file that was restored from an older copy.
+//! The clock's latest reading is stored in the database, so that the clock continues across
+//! processes and reboots. Within one boot, all processes agree because they read the same system
+//! uptime. Readings are numbered, which makes it possible to detect a file that was restored from
+//! an older copy.
 
 use std::cell::Cell;
 use std::path::Path;

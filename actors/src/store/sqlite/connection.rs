@@ -13,8 +13,8 @@ const STATEMENTS_MAX: usize = 384;
 
 /// A connection that adapts statements to the [`Layout`] of its file.
 ///
-/// It does not dereference to rusqlite's connection, because a statement that bypassed it could reach
-/// an application's table of the same name.
+/// This type does not dereference to rusqlite's connection, because an unadapted statement could
+/// reach an application's table that has the same name as one of the store's tables.
 pub(super) struct Connection {
     file: rusqlite::Connection,
     layout: Layout,

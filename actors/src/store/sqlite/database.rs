@@ -158,7 +158,7 @@ impl Database {
         notices
     }
 
-    /// Notifies the listener of newly announced jobs. After an error, they are found by the next poll.
+    /// Notifies the listener of newly announced jobs. If this fails, the next poll finds the jobs.
     pub(super) fn forward_announcements(&mut self) {
         if let Some(notices) = &self.notices
             && let Ok(Some(notice)) = announcements::poll(&self.connection, &mut self.announcements)
@@ -215,8 +215,9 @@ impl Database {
 
     /// Runs `write`, and replaces its automatic checkpoint with one that keeps other writers out.
     ///
-    /// The log restarts only if nobody writes during a checkpoint. With several busy processes that
-    /// never happens by itself, so the log would grow and each commit would run a checkpoint.
+    /// The log restarts only if nobody writes during a checkpoint. With several busy processes,
+    /// such a pause never occurs by chance. The log would therefore grow, and each commit would run
+    /// a checkpoint.
     ///
     /// The full checkpoint waits for no lock, so it runs in the same exclusive section as `write`.
     /// Otherwise a waiting writer could take the lock between the two, every time.
@@ -304,8 +305,7 @@ impl Database {
             outcome => outcome,
         };
         if let Some(error) = self.gone() {
-            // The commit went to a file that was removed, or whose content is not what the caller
-            // expects.
+            // The commit went to a file that was removed or has unexpected content.
             batch.iter_mut().for_each(|request| request.fail(error.clone()));
         } else if let Err(e) = outcome {
             self.log_failure(batch.len(), &e);
@@ -440,8 +440,9 @@ fn is_transaction_error(e: &rusqlite::Error) -> bool {
 }
 
 impl Tx<'_> {
-    /// Runs `work` in a savepoint. If it fails, it is rolled back and the inner result holds its
-    /// error. An error in the outer result means that the whole transaction has failed.
+    /// Runs `work` in a savepoint. If `work` fails, its changes are rolled back and the inner
+    /// result holds its error. An error in the outer result means that the whole transaction has
+    /// failed.
     pub(super) fn in_savepoint(
         &self,
         work: impl FnOnce() -> rusqlite::Result<()>,
@@ -502,8 +503,8 @@ impl Tx<'_> {
         Ok(seq)
     }
 
-    /// Notifies this node that a job of `priority` became due because another job finished.
-    /// Notifying before the commit is safe, because the resulting claim runs after it.
+    /// Notifies this node that a job of `priority` became due because another job finished. It is
+    /// safe to notify before the commit, because the resulting claim runs after the commit.
     pub(super) fn released(&self, priority: i16) {
         if let Some(notices) = self.notices {
             // If the channel is full, the unread notices make this one redundant.
@@ -511,8 +512,8 @@ impl Tx<'_> {
         }
     }
 
-    /// Notifies this node that a mailbox source of a running job is ready. Notifying before the
-    /// commit is safe, because the resulting read of the mailbox runs after it.
+    /// Notifies this node that a mailbox source of a running job is ready. It is safe to notify
+    /// before the commit, because the resulting read of the mailbox runs after the commit.
     pub(super) fn mail_arrived(&self, job: JobId, source: u32) {
         if let Some(notices) = self.notices {
             let _ = notices.try_send(Notice::Mail { job, source });
@@ -556,8 +557,8 @@ impl Tx<'_> {
         Ok(seq)
     }
 
-    /// Returns the seq of the owner's row and the digest of its handlers, if its lease is live. In
-    /// that case it also refreshes the queue cache.
+    /// If the owner's lease is live, refreshes the queue cache, and returns the seq of the owner's
+    /// row and the digest of the owner's handlers.
     pub(super) fn live_with_handlers(&self, owner: &Owner) -> rusqlite::Result<Option<(i64, i64)>> {
         let live = self
             .connection

@@ -5,9 +5,9 @@
 //! adapts each statement. It renames a word wherever it occurs, so a column or alias with the name
 //! of a table is renamed too. That keeps the meaning of any statement without parsing it.
 //!
-//! Invariant: a table, index, view or trigger that is added after schema version 7 must not have a
-//! name that occurs as a word in an earlier migration. Otherwise a column that already exists in
-//! shared files would be renamed.
+//! Invariant: after schema version 7, the name of a new table, index, view or trigger must not
+//! occur as a word in an earlier migration. Otherwise a column that already exists in shared files
+//! would be renamed.
 
 use std::collections::HashSet;
 use std::ops::Range;

@@ -279,8 +279,8 @@ impl<O: Operation> Serve<O> for SqliteStore {
         ctx: &mut Self::Context,
     ) {
         // A scheduled flush runs only after the actix mailbox is drained, so lease requests behind
-        // a backlog are seen in time. A flood of requests could keep delaying the flush, so this
-        // input also gives the batcher a chance to commit.
+        // a backlog are seen in time. A flood of requests could keep delaying the flush, so
+        // `Input::Arriving` also gives the batcher a chance to commit.
         self.input(Input::Arriving, ctx);
         if let Some(response) = self.database.as_ref().and_then(|it| operation.idle_response(it)) {
             if let Some(caller) = caller {

@@ -10,13 +10,15 @@
 //! a strict queue would cost about a quarter. A process also raises the flag so that it can run a
 //! full checkpoint right after its commit.
 //!
-//! The flag is an `flock` on the WAL file. SQLite never locks that file, all processes share it
-//! while the database is open, and the kernel releases the lock when a process exits. The flag
-//! affects only the order of writers, so a process that waits too long for it proceeds anyway. A
-//! flag that stays up while SQLite's lock is free belongs to a suspended process: it is waited for
-//! once, then ignored until that process resumes or exits. In that case, and on filesystems without
-//! `flock`, only SQLite's own locking applies. On Windows, where locks block writes, the flag has a
-//! file of its own.
+//! The flag is an `flock` on the WAL file. SQLite never locks that file, and all processes share
+//! the file while the database is open. The kernel releases the `flock` when a process exits. On
+//! Windows, where locks block writes, the flag has a file of its own.
+//!
+//! The flag affects only the order of writers, so a process that waits too long for the flag
+//! proceeds anyway. If the flag stays up while SQLite's lock is free, its holder is a suspended
+//! process. Other processes wait for that flag once, and then ignore it until the holder resumes or
+//! exits. Only SQLite's own locking applies while the flag is ignored, and on filesystems without
+//! `flock`.
 //!
 //! The backoff between attempts is a constant 200 microseconds for the first 50 ms, because a
 //! process that sleeps longer gets the lock less often. It then grows to 2 ms, because 64 processes
@@ -59,9 +61,9 @@ pub(super) struct WriteLock {
     busy_wait: Duration,
     /// How long the connection yields to an overdue process.
     yield_timeout: Duration,
-    /// Whether another process's flag is ignored until it is lowered. This is set if the flag
-    /// stayed up longer than `yield_timeout` while SQLite's lock was free, which means that the
-    /// process is suspended.
+    /// Whether to ignore another process's flag until that flag is lowered. Set if the flag stayed
+    /// up longer than `yield_timeout` while SQLite's lock was free. That means that the flag's
+    /// holder is suspended.
     is_ignored: Cell<bool>,
     /// Whether [`exclusively`](Self::exclusively) is running.
     is_exclusive: Cell<bool>,
@@ -378,8 +380,8 @@ mod tests {
         assert!(!own.1.is_ignored.get(), "the next one is waited for again");
     }
 
-    /// With many waiting processes, one of them always has the flag up. It must not be ignored
-    /// then.
+    /// With many waiting processes, one of them always has the flag up. The flag must not be
+    /// ignored in that case.
     #[test]
     fn overdue_flag_is_not_ignored_while_other_processes_are_writing() {
         let folder = tempfile::tempdir().unwrap();

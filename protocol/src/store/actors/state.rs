@@ -27,8 +27,9 @@ impl StateKey {
 /// The versioned text stored under a `StateKey`. The default value means that nothing is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Identifies the write that stored the record, or is 0 if there is no record. It is random, so
-    /// a version is not reused after a deletion or after the database has lost commits.
+    /// Identifies the write that stored the record. The version is 0 if there is no record.
+    /// Versions are random, so none is reused after a deletion or after the database has lost
+    /// commits.
     pub version: i64,
     /// The text, which stores do not interpret.
     pub record: Option<Arc<str>>,

@@ -1,10 +1,10 @@
 //! The order in which a family of jobs is undone.
 //!
-//! A flow that [unwinds](CloseAction::Unwind) cancels all its attached descendants,
-//! including those below a finished child. Deleting a child loses none of them, because its own
-//! children move [to its parent](super::mailbox::MailSource::adopted). If the flow has compensations,
-//! each descendant that has not succeeded is marked as *undone* in its own row, and can never be
-//! retried.
+//! A flow that [unwinds](CloseAction::Unwind) cancels all its attached descendants, including those
+//! below a finished child. Deleting a child loses no descendants, because the deleted child's
+//! children move [to its parent](super::mailbox::MailSource::adopted). If the flow has
+//! compensations, each descendant that has not succeeded is marked as *undone* in its own row, and
+//! can never be retried.
 //!
 //! Three kinds of records order the remaining work. They outlive the rows of their jobs, so
 //! deleting a finished job changes nothing.
@@ -12,13 +12,13 @@
 //! - The *undo waits* of a flow are a list of the descendants that it waits for, followed by its
 //!   compensations. A job is removed from all such lists once it has finished and has no undo waits
 //!   of its own. A compensation is blocked until it is first in its flow's list.
-//! - A *hold* blocks the other jobs of a flow's serial key. It is taken
+//! - A *hold* blocks the other jobs of a flow's serial key. The hold is taken
 //!   [while the flow runs](crate::store::SaveStep::takes_hold), so no other job can start between
-//!   the flow's end and its compensations. It is released once the flow has finished and has no
-//!   undo waits.
+//!   the flow's end and its compensations. The hold is released once the flow has finished and has
+//!   no undo waits.
 //! - The *undoers* are the unfinished compensations that have been unblocked, and the children of
-//!   undoers. They [overtake](next_front) holds and blocked jobs, either of which may be waiting
-//!   for them.
+//!   undoers. Undoers [overtake](next_front) holds and blocked jobs, because a hold or a blocked
+//!   job may be waiting for an undoer.
 //!
 //! A descendant is *busy* if it runs, has undo waits, or has compensations that are not enqueued yet. A
 //! flow that unwinds waits for its busy descendants, if it has compensations or a hold. A flow that has a
@@ -99,7 +99,8 @@ pub trait CompensationRows {
 }
 
 /// Applies the [close action](CloseAction::of) of a job that has finished in `state`, and advances
-/// the flows that wait for it. Returns the descendants that this finishes, which must be settled.
+/// the flows that wait for the job. Returns the descendants that finish as a result. The caller
+/// must settle them.
 ///
 /// # Errors
 /// Returns any error from the database.
@@ -268,11 +269,11 @@ pub struct SerialPosition {
     pub is_blocked: bool,
 }
 
-/// Returns the job that replaces the `front` of a serial key, if any, given the oldest job `behind` it
-/// and the key's oldest `undoer`.
+/// Returns the job that replaces the `front` of a serial key, if any. `behind` is the oldest job
+/// behind the front, and `undoer` is the key's oldest undoer.
 ///
-/// If the serial key has no hold and its oldest job is not blocked, an undoer waits its turn like
-/// any other job, because it may have to undo a job ahead of it.
+/// An undoer may have to undo a job that is ahead of it. So if the serial key has no hold and the
+/// key's oldest job is not blocked, the undoer waits its turn like any other job.
 pub fn next_front(
     front: Option<SerialPosition>,
     behind: SerialPosition,

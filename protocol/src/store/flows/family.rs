@@ -47,9 +47,9 @@ pub struct Ancestry {
     pub undo_keys: Vec<String>,
 }
 
-/// Checks whether a new compensation with this `tenant` and serial `key` could keep a different
-/// serial key blocked until an ancestor finishes, and returns that other key. `line` lists the
-/// flow, and then its ancestors.
+/// Checks a new compensation with this `tenant` and serial `key`. If the compensation could keep a
+/// different serial key blocked until an ancestor finishes, returns that other key. `line` lists
+/// the flow, and then its ancestors.
 ///
 /// A compensation that shares an ancestor's serial key runs only after that ancestor has finished.
 /// Until then, the holds and earlier compensations of the jobs below the ancestor keep their own
@@ -141,8 +141,8 @@ pub enum UndoCheck {
     Decided(bool),
 }
 
-/// Decides whether a cancelled `job` must be undone although its handler has succeeded. It must if it
-/// has compensations, and was cancelled together with an ancestor.
+/// Decides whether a cancelled `job` must be undone although its handler has succeeded. The job
+/// must be undone if it has compensations and was cancelled together with an ancestor.
 ///
 /// `line` lists the job and then its ancestors, as far as this function has requested them.
 pub fn must_be_undone(job: JobId, line: &[Ancestry], has_compensations: Option<bool>) -> UndoCheck {

@@ -8,9 +8,10 @@
 //!   token. That write stores the values of the source that was ready [first](first_ready), or a
 //!   timeout if the deadline has passed. Nothing else reads a signal, so a wait that the handler no
 //!   longer reaches consumes no signal.
-//! - A snoozed job becomes due when a source is ready for one of the waits polled by its last
-//!   attempt. Stores check this when an entry arrives and when the job snoozes, so no arrival is
-//!   missed. A [quiet](super::resume) wait counts even without such a poll.
+//! - A snoozed job becomes due when one of its waits has a ready source, provided that the job's
+//!   last attempt polled that wait. A [quiet](super::resume) wait counts even without such a poll.
+//!   Stores check for a ready source when an entry arrives and when the job snoozes, so no arrival
+//!   is missed.
 //! - A child's outcome is copied to its entry, so the child can be deleted at any time. Retrying the
 //!   child makes the entry pending again.
 //! - A signal that is unread when its job finishes is *undelivered*, and sending it again counts as
@@ -66,8 +67,8 @@ impl MailSource {
         MailKind::decode(&self.0).and_then(|(found, name)| (found == kind).then_some(name))
     }
 
-    /// Returns the mailbox source that takes over the children of a child in this source, when that
-    /// child is deleted.
+    /// When a child in this source is deleted, its own children move to an adopted source. Returns
+    /// that source.
     #[must_use]
     pub fn adopted(&self) -> Self {
         let step = self.name_if(MailKind::Child);
@@ -264,7 +265,8 @@ pub struct MailRecord {
     pub id: String,
     /// When the entry was added, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Whether the signal is unread, the child unfinished, or the compensation not enqueued.
+    /// Whether the entry is an unread signal, an unfinished child, or a compensation that is not
+    /// enqueued yet.
     pub pending: bool,
     /// Whether this is an unread signal of a job that has finished.
     pub undelivered: bool,

@@ -6,10 +6,10 @@
 //! or a higher one.
 //!
 //! An unanswered wait becomes *quiet* when a later attempt polls it and finds nothing ready.
-//! Further attempts need not poll it before its deadline. When one of its mailbox sources becomes
-//! ready, the store *rouses* the wait: it stops being quiet, and counts as polled under the job's
-//! current token. A roused wait therefore [wakes](super::mailbox) the job. If the handler no longer
-//! reaches the wait, this happens at most once. After a rewind no wait is quiet.
+//! Further attempts need not poll a quiet wait before its deadline. When one of the wait's mailbox
+//! sources becomes ready, the store *rouses* the wait. A roused wait is no longer quiet, and counts
+//! as polled under the job's current token, so it [wakes](super::mailbox) the job. A wait that the
+//! handler no longer reaches wakes the job at most once. After a rewind no wait is quiet.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ use crate::store::request::Request;
 pub struct ResumeFlow {
     /// The job.
     pub job: JobId,
-    /// The run whose steps the caller has cached, and the token under which it read them.
+    /// The run whose steps the caller has cached, and the token under which the caller read those
+    /// steps.
     pub known: Option<(u32, FencingToken)>,
 }
 

@@ -60,11 +60,13 @@ impl Default for StoredFlow {
 /// Ends the attempt of a running flow, and makes its next run due at once.
 ///
 /// The flow gets the new arguments, and loses its steps, version and progress. Its counts of
-/// attempts, crashes and lease expiries are reset. It keeps its id, all its keys, its position
-/// among the jobs that share them, its parent and its unread signals. It also keeps the ids of the
-/// newest [`UNREAD_SIGNALS_MAX`](super::signals::UNREAD_SIGNALS_MAX) received signals, so that
-/// duplicates are recognised. Its compensations are dropped, and its children become independent
-/// jobs.
+/// attempts, crashes and lease expiries are reset. Its compensations are dropped, and its children
+/// become independent jobs.
+///
+/// The flow keeps its id, its parent and its unread signals. It keeps all its keys, and its
+/// position among the jobs that share those keys. It also keeps the ids of the newest
+/// [`UNREAD_SIGNALS_MAX`](super::signals::UNREAD_SIGNALS_MAX) received signals, so that duplicates
+/// are recognised.
 #[derive(Clone, Debug)]
 pub struct Continue {
     /// The claim under which the flow runs.
@@ -105,7 +107,8 @@ pub enum Continued {
     NotOwner,
 }
 
-/// Discards a step and all that were stored after it, and makes the flow due at once in a new run.
+/// Discards a step and all steps that were stored after it. The flow becomes due at once, in a new
+/// run.
 ///
 /// A dead or cancelled flow is requeued as by a [`Replay`](crate::store::RetryJobs). An unfinished
 /// flow loses its unstarted claim and its error, and its counts of attempts, crashes and lease
@@ -116,9 +119,9 @@ pub enum Continued {
 ///   [deleted](crate::store::SaveStep::forgets).
 /// - Attached children of the discarded steps are cancelled with their descendants, and can never be
 ///   retried. Detached ones go on. Neither kind is the flow's child any longer.
-/// - Compensations of the discarded steps stay registered, because their effects have happened. A step
-///   that runs again and registers a compensation with the same handler and arguments replaces its
-///   earlier one.
+/// - Compensations of the discarded steps stay registered, because the steps' effects have
+///   happened. A step may run again and register a compensation with the same handler and
+///   arguments. The new compensation then replaces the step's earlier compensation.
 #[derive(Clone, Debug)]
 pub struct Rewind {
     /// The flow.
@@ -145,8 +148,8 @@ impl Request for Rewind {
     type Response = Rewound;
 }
 
-/// The result of a [`Rewind`]. The flow has changed only if it is `Done`. If several refusals
-/// apply, the one listed first here is returned.
+/// The result of a [`Rewind`]. The flow has changed only if the result is `Done`. If several
+/// refusals apply, the one listed first here is returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewound {
     /// The flow is due.
@@ -161,7 +164,7 @@ pub enum Rewound {
     Running,
     /// The flow has no such step.
     NoSuchStep,
-    /// The flow is dead or cancelled and cannot be retried, or a step to be discarded has a
-    /// descendant that is still running or unwinding.
+    /// Either the flow is a dead or cancelled job that cannot be retried, or a step cannot be
+    /// discarded because one of its descendants is still running or unwinding.
     Refused(RetryRefusal),
 }

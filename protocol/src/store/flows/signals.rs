@@ -14,7 +14,7 @@ use crate::store::request::Request;
 /// The maximum size of a signal's payload, as JSON. This holds the body of a typical webhook.
 pub const SIGNAL_BYTES_MAX: usize = 64 << 10;
 
-/// The maximum number of unread signals of one job. Each needs a step to be read.
+/// The maximum number of unread signals of one job. Reading a signal takes one step.
 pub const UNREAD_SIGNALS_MAX: usize = STEPS_MAX;
 
 /// If a signal cannot be decoded, this many unread signals are searched for a corrected version of
@@ -57,16 +57,17 @@ pub struct PostSignal {
     pub id: Arc<str>,
     /// The payload, as JSON text.
     pub payload: Arc<str>,
-    /// A job to insert, unclaimed, as the receiver if the signal is new and no job holds the
-    /// [unique key](Receiver::Holder). The job has that key, and no debounce key or prerequisites.
+    /// A job to insert as the receiver. It is inserted, unclaimed, if the signal is new and no job
+    /// holds the [unique key](Receiver::Holder). The job has that key, and no debounce key or
+    /// prerequisites.
     #[serde(skip)]
     pub start: Option<NewJob>,
 }
 
 impl PostSignal {
-    /// Returns the response for a signal whose receiver was not found. If `start` is set, inserting
-    /// it produced no receiver, so it must have been stored earlier. It is then reported as
-    /// finished.
+    /// Returns the response for a signal whose receiver was not found. If `start` is set, that job
+    /// must have been stored earlier, because inserting it produced no receiver. The job is then
+    /// reported as finished.
     pub fn without_receiver(&self) -> Posted {
         self.start.as_ref().map_or(Posted::Unknown, |job| Posted::Finished(job.spec.id))
     }
@@ -132,7 +133,8 @@ pub trait SignalRows {
     fn receiver(&self, to: &Receiver) -> Result<Option<ReceiverRow<Self::Seq>>, Self::Error>;
     /// Finds the signal with this address, in any mailbox.
     fn earlier(&self, address: &str) -> Result<Option<EarlierSignal<Self::Entry>>, Self::Error>;
-    /// Returns whether a job has received `signal`, or `None` if its mailbox has no such signal.
+    /// Returns whether a job has received `signal`. Returns `None` if the job's mailbox has no such
+    /// signal.
     fn is_read(&self, seq: Self::Seq, signal: &PostSignal) -> Result<Option<bool>, Self::Error>;
     /// Counts a job's unread signals.
     fn count_unread(&self, seq: Self::Seq) -> Result<usize, Self::Error>;

@@ -234,7 +234,7 @@ pub struct StepRecord {
     pub at_ms: u64,
     /// The result of the step as JSON text, or `None` if the step is a sleep or an open wait.
     pub result: Option<Arc<str>>,
-    /// The remaining time of a sleep or of an open wait's timeout, which is zero once it is over.
+    /// The remaining time of a sleep or of an open wait's timeout. Zero once that time has passed.
     pub wakes_in: Option<Duration>,
     /// The signals and children that an open wait is waiting for, each as `signal NAME` or
     /// `children STEP`. Empty for other steps.

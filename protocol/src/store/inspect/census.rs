@@ -80,9 +80,9 @@ impl Request for ClaimCensus {
 
 /// Replaces the stored census, and ends any node's claim to take the next one.
 ///
-/// The write succeeds even if the writer's claim has expired. Otherwise, if counting took longer
-/// than a claim lasts, each new claim would invalidate the previous census and none would ever be
-/// stored.
+/// The write succeeds even if the writer's claim has expired. Counting can take longer than a claim
+/// lasts. If the write needed a live claim, each new claim would then invalidate the previous
+/// census, and no census would ever be stored.
 #[derive(Clone, Debug)]
 pub struct WriteCensus {
     /// A random number other than zero.

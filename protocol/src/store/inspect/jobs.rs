@@ -80,8 +80,8 @@ pub struct JobRecord {
     /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,
-    /// The newer job of the same debounce key that has replaced this one. When the newer job
-    /// finishes, this job gets its outcome, unless this job was already dead.
+    /// The job that has replaced this one: a newer job with the same debounce key. When the newer
+    /// job finishes, this job gets the same outcome, unless this job was already dead.
     pub replaced_by: Option<JobId>,
 }
 
@@ -111,10 +111,10 @@ pub struct JobDetails {
     /// The last 10 attempts that failed, were aborted or were interrupted, oldest first. This
     /// includes attempts from before an operator retried the job.
     pub errors: Vec<AttemptError>,
-    /// The newer job of the same debounce key that has replaced this one.
+    /// The job that has replaced this one: a newer job with the same debounce key.
     pub replaced_by: Option<JobId>,
-    /// The tick or manual trigger that the job is for, in milliseconds since the Unix epoch, if a
-    /// schedule enqueued the job.
+    /// The time of the tick or manual trigger that produced the job, in milliseconds since the Unix
+    /// epoch. Set only if a schedule enqueued the job.
     pub tick_ms: Option<u64>,
     /// The number of the run. It starts at 1, and grows each time a flow continues or is rewound.
     pub run: u32,

@@ -58,7 +58,8 @@ pub enum Readiness {
 }
 
 impl JobSummary {
-    /// Returns `true` if the job is a flow that a mistake in its code or input has stopped.
+    /// Returns `true` if the job is a flow that has stopped because of a mistake in its code or
+    /// input.
     ///
     /// A halted flow is in the state `Failed`, and its `due_in` has no meaning. A retry resumes it, and
     /// a cancellation compensates it.

@@ -15,8 +15,8 @@ use crate::store::limits::rules::LimitScope;
 use crate::store::nodes::reports::NodeStatus;
 use crate::store::request::Request;
 
-/// Reads why scheduled, queued and failed jobs cannot start, apart from their due time and a free
-/// slot.
+/// Reads why scheduled, queued and failed jobs cannot start. Waiting for the due time or for a free
+/// slot is not reported.
 #[derive(Clone, Debug)]
 pub struct ReadWaits {
     /// The ids of the jobs.
@@ -39,13 +39,14 @@ pub enum WaitReason {
     },
     /// Another job of the same serial key is ahead.
     SerialKey {
-        /// The job that currently has the serial key, or the job that an earlier flow with that key
-        /// waits for while it unwinds.
+        /// The job that currently has the serial key. If no job has the key because an earlier flow
+        /// is unwinding, this is the job that the flow waits for.
         job: JobId,
     },
     /// Another job of the same debounce key has replaced the job, or has to finish first.
     Debounce {
-        /// The job that has replaced this one, or else the job that is ahead of it.
+        /// The job that has replaced this one. If this job was not replaced, the job that is ahead
+        /// of it.
         job: JobId,
     },
     /// The job's queue is paused.

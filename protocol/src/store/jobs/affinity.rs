@@ -2,8 +2,8 @@
 //!
 //! Each job has an *affinity*, the node that should run it. A job is *reserved* if it has a routing
 //! key and its affinity is not the claiming node. A claim with a [`Reserve`] takes reserved jobs
-//! only as a last resort, and reports them as [`ReservedRange`]. The claiming node then nudges the
-//! nodes that they are reserved for, or sends a [`Route`] to give them a better affinity.
+//! only as a last resort, and reports them as [`ReservedRange`]. The claiming node then nudges
+//! those jobs' preferred nodes, or sends a [`Route`] to give the jobs a better affinity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,9 @@ use crate::store::request::Request;
 /// The maximum number of reserved jobs that a claim skips per tenant.
 pub const SKIPPED_JOBS_MAX: usize = 64;
 
-/// After a claim has skipped this many tenants because all their jobs are reserved, it takes reserved
-/// jobs of any age. Its cost would otherwise grow with the number of waiting tenants.
+/// A claim skips a tenant whose jobs are all reserved. After skipping this many tenants, the claim
+/// takes reserved jobs of any age. Otherwise the claim's cost would grow with the number of waiting
+/// tenants.
 pub const SKIPPED_TENANTS_MAX: usize = 64;
 
 /// The most ranges that a [`Route`] examines.

@@ -1,10 +1,12 @@
 //! The requests that start and finish a job's attempts, and that read their start times, durations
 //! and logs.
 //!
-//! A store records the time at which it starts a job. The node corrects the timing with
-//! [`AttemptDetails`] when the attempt finishes, because a started job may wait for a slot, and its
-//! completion may wait for a batch. Attempts need no extra rows: the current or final attempt is
-//! stored in the job's row, and a failed attempt in the row of its error.
+//! A store records the time at which it starts a job. But a started job may wait for a slot, and
+//! its completion may wait for a batch. The node therefore corrects the timing with
+//! [`AttemptDetails`] when the attempt finishes.
+//!
+//! Attempts need no extra rows. The current or final attempt is stored in the job's row, and a
+//! failed attempt is stored in the row of its error.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -60,9 +60,9 @@ impl BulkAction {
         }
     }
 
-    /// Deduplicates `jobs` and splits them into batches. Generated ids increase with time, so a
-    /// retry handles the oldest jobs first and other actions the newest first, as when they select
-    /// jobs by a query.
+    /// Deduplicates `jobs` and splits them into batches. Generated ids increase with time, so they
+    /// order the jobs by age. A retry handles the oldest jobs first, and other actions handle the
+    /// newest first. The order is the same as when a query selects the jobs.
     pub fn steps(self, mut jobs: Vec<JobId>) -> Vec<Vec<JobId>> {
         jobs.order_by(Ord::cmp);
         jobs.dedup();
@@ -95,9 +95,9 @@ pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
 /// Ends the delay, snooze, backoff or quiet period of jobs. Their attempts, expiry and dependants
 /// stay as they are, and limits and paused queues still apply.
 ///
-/// A job that sleeps in a step also gets that sleep ended, because it would otherwise go back to
-/// sleep. Of several sleeps, only [the next ones](skipped_ms) end. A job that waits for other
-/// jobs is left alone, and so is one that is due already.
+/// If a job sleeps in a step, that sleep ends too, because the job would otherwise go back to
+/// sleep. If the job has several sleeps, only [the next ones](skipped_ms) end. A job is left
+/// unchanged if it waits for other jobs or is already due.
 #[derive(Clone, Debug)]
 pub struct RunNow {
     /// The ids of the jobs.

@@ -39,9 +39,9 @@ use crate::store::request::Request;
 /// is full, the node assumes that some unlisted tenant has no job in the node's deque.
 pub const LISTED_TENANTS_MAX: usize = 8;
 
-/// The maximum number of late tenants (whose jobs became due after the round began) that one search
-/// of a handler's jobs skips, at one index lookup each. Further late tenants are served, so a
-/// million new tenants cannot stall a claim.
+/// The maximum number of late tenants that are skipped in one search of a handler's jobs. A tenant
+/// is late if its jobs became due after the round began. Each skip costs one index lookup. Further
+/// late tenants are served, so a million new tenants cannot stall a claim.
 pub const LATE_TENANTS_MAX: usize = 256;
 
 /// A large claim may skip this many late tenants for each job that it requests, if that comes to
@@ -132,11 +132,12 @@ const REVERSE_EVERY: u64 = 8;
 pub struct ClaimRotation {
     /// The number of claims that have ended.
     claims: u64,
-    /// Whether the current claim has selected jobs. Under mesh-wide limits, it may do so several times.
+    /// Whether the current claim has selected jobs. Under mesh-wide limits, a claim may select
+    /// several times.
     has_selected: bool,
     /// The unfinished round of each priority.
     rounds: SortedMap<i16, UnfinishedRound>,
-    /// The jobs reserved for other nodes that the last claim encountered.
+    /// The jobs that the last claim found to be reserved for other nodes.
     left: Vec<ReservedRange>,
 }
 
@@ -208,7 +209,7 @@ impl ClaimRotation {
         Ok(claim.taken)
     }
 
-    /// Ends a claim, and returns the jobs reserved for other nodes that it encountered.
+    /// Ends a claim, and returns the jobs that it found to be reserved for other nodes.
     pub fn end_claim(&mut self) -> Vec<ReservedRange> {
         (self.claims, self.has_selected) = (self.claims + 1, false);
         std::mem::take(&mut self.left)
@@ -263,8 +264,8 @@ impl ClaimRotation {
         Ok(())
     }
 
-    /// Takes the oldest job of the lowest priority, whatever its affinity. This keeps low
-    /// priorities from starving, and also jobs that were placed on a node that has left.
+    /// Takes the oldest job of the lowest priority, whatever its affinity. This prevents the
+    /// starvation of low priorities, and of jobs whose preferred node has left.
     fn take_last_in_order<D: DueJobs>(
         &mut self,
         claim: &mut ClaimSelection<'_, D>,
@@ -313,7 +314,7 @@ struct ClaimSelection<'a, D> {
     reserved: Reserved,
 }
 
-/// The jobs reserved for other nodes that a claim has encountered.
+/// The jobs that a claim has found to be reserved for other nodes.
 #[derive(Default)]
 struct Reserved {
     /// The due time of each reserved job, by sequence number.
@@ -408,8 +409,9 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         let is_full = rotation.len() == room;
         for &(_, tenant, seq) in &rotation {
             self.taken.push(seq);
-            // `known` is needed only if this claim searches again. Once `room` is used up, that
-            // happens only after the single lowest-priority job that prevents starvation.
+            // `known` is needed only if this claim searches again. Once `room` is used up, the
+            // claim searches again in only one case: it has just taken the single lowest-priority
+            // job that prevents starvation.
             if !is_full || room == 1 {
                 self.known.entry(tenant.clone()).or_default().insert(seq);
             }
@@ -417,8 +419,8 @@ impl<D: DueJobs> ClaimSelection<'_, D> {
         Ok((rotation.last().map(|&(_, tenant, _)| tenant.clone()), has_more))
     }
 
-    /// Records a job if it is reserved for another node, and returns `true` if it has also not been
-    /// due long enough for this node to take it.
+    /// Records a job if it is reserved for another node. Returns `true` if the job is reserved and
+    /// became due too recently for this node to take it.
     fn is_skipped(
         &mut self,
         level: &Level<D::Handler>,
@@ -655,8 +657,8 @@ impl Request for ClaimAndReport {
     type Response = Claimed;
 }
 
-/// A [`Finish`] and then a [`ClaimAndReport`] in one commit, so that the claim can start the jobs
-/// that the finished ones have kept waiting.
+/// A [`Finish`] and then a [`ClaimAndReport`] in one commit, so that the claim can start jobs that
+/// were waiting for the finished jobs.
 #[derive(Clone, Debug)]
 pub struct FinishAndClaim(pub Finish, pub ClaimAndReport);
 

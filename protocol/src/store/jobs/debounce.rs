@@ -5,22 +5,22 @@
 //! It stays scheduled, and finishes with the outcome of the job that runs in its place. Tickets,
 //! dependants and repeated inserts therefore need no knowledge of debouncing.
 //!
-//! A *burst* is one job that may run, its *leader*, together with the jobs that it has replaced. A
-//! key has at most two bursts: the *front* one, and the one behind it, which collects the jobs that
-//! arrive while the front leader cannot be replaced.
+//! A *burst* consists of a *leader*, which is the one job that may run, and the jobs that the
+//! leader has replaced. A key has at most two bursts: the *front* burst and a second burst behind
+//! it. The second burst collects the jobs that arrive while the front leader cannot be replaced.
 //!
 //! | event | effect |
 //! |---|---|
 //! | A job arrives, and the newest leader [is replaceable](BurstLeader::is_replaceable). | The job becomes the leader of that burst. |
 //! | A job arrives otherwise. | The job begins a burst. |
 //! | The front leader [waits for a retry](yields), and a burst is behind it. | The bursts merge under the newer leader. |
-//! | A leader finishes. | Its burst gets its outcome, and the burst behind moves to the front. |
+//! | A leader finishes. | The jobs of its burst get the leader's outcome, and the next burst moves to the front. |
 //! | A leader reaches the front. | It replaces the older dead leaders of its key. They stay dead, but a [manual retry](crate::store::RetryJobs) can no longer run their arguments. |
 //! | A finished leader is manually retried. | The jobs that share its outcome are retried too, and join its new burst. |
 //! | A replaced job is manually retried after its replacement has succeeded. | It gets that result, so that its dependants can be retried. |
 //!
-//! A job that gets its leader's outcome also gets its completion time. A store therefore finds a
-//! finished burst through its index of finished jobs.
+//! A job that gets its leader's outcome also gets the leader's completion time. A store therefore
+//! finds a finished burst through the index of finished jobs.
 //!
 //! Invariant: only the leader of the front burst can be claimed, so jobs with the same debounce key
 //! never run at the same time.
@@ -150,7 +150,8 @@ impl BurstLeader {
 }
 
 /// Returns `true` if the front burst's leader, in `state`, is replaced by the next burst's leader.
-/// That happens while it is in backoff or snoozed, because its arguments are out of date.
+/// The front leader is replaced while it is in backoff or snoozed, because its arguments are out of
+/// date.
 pub fn yields(state: JobState) -> bool {
     matches!(state, JobState::Failed | JobState::Scheduled)
 }

@@ -1,11 +1,13 @@
 //! The default queue and attempt limit that a job inherits from its handler.
 //!
-//! A program without a node cannot know a handler's options, so each node records them in the store
-//! when it [registers](crate::store::Register), and the store applies them at the [insert](crate::store::Insert):
+//! A program without a node cannot know a handler's options. Each node therefore records the
+//! options in the store when the node [registers](crate::store::Register). The store applies them
+//! at the [insert](crate::store::Insert):
 //!
 //! - Among the nodes that hold a lease, the one that registered last sets the defaults. A rolling
-//!   deployment therefore takes effect when its first new node starts, and a rollback when the last
-//!   new node stops. If no node with the handler holds a lease, the last registration counts.
+//!   deployment therefore takes effect when its first new node starts. A rollback takes effect when
+//!   the last new node stops. If no node with the handler holds a lease, the last registration
+//!   counts.
 //! - If no node has ever registered the handler, the job waits with placeholders. The first
 //!   registration replaces them before any node can claim the job.
 //!
@@ -15,7 +17,8 @@ pub use crate::defaults::{HandlerDefaults, Inherits, MAX_ATTEMPTS_DEFAULT};
 use crate::job::JobSpec;
 
 impl Inherits {
-    /// Returns `job` as a store keeps it, with `defaults` in place of its placeholders if they are known.
+    /// Returns `job` as a store keeps it. If `defaults` is set, its values replace the job's
+    /// placeholders.
     pub fn apply(self, job: &JobSpec, defaults: Option<&HandlerDefaults>) -> JobSpec {
         let mut job = job.clone();
         job.terms.inherits = Self::default();

@@ -24,8 +24,8 @@ pub struct NewJob {
 }
 
 impl NewJob {
-    /// Returns `true` if `node` inserts the job as its own claim, and none of its options can delay it or
-    /// involve another job.
+    /// Returns `true` if `node` inserts the job as its own claim, and the job has no option that
+    /// can delay it or involve another job.
     pub fn is_immediate(&self, node: &NodeId) -> bool {
         let terms = &self.spec.terms;
         self.claim

@@ -61,7 +61,8 @@ pub fn outcome(
 }
 
 /// Returns a job's last error, given the text of its error column. While the job is scheduled, that
-/// column holds the snooze reason instead, which is cleared when the job leaves that state.
+/// column holds the snooze reason instead. The reason is cleared when the job leaves the scheduled
+/// state.
 pub fn failure(state: JobState, text: Option<String>) -> Option<String> {
     text.filter(|_| state != JobState::Scheduled)
 }

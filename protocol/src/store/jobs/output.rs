@@ -110,8 +110,9 @@ impl Request for ReadOutputEnds {
     type Response = Vec<Option<u64>>;
 }
 
-/// Reads a *revision* of each job: a number that changes whenever its [row](crate::store::JobRow) or the end of its
-/// output does. It may also change at other times.
+/// Reads a number for each job, called its *revision*. The revision changes whenever the job's
+/// [row](crate::store::JobRow) or the end of the job's output changes. The revision may also change
+/// at other times.
 #[derive(Clone, Debug)]
 pub struct ReadRevisions {
     /// The jobs.
@@ -123,7 +124,7 @@ pub struct ReadRevisions {
 /// The response to [`ReadRevisions`].
 #[derive(Clone, Debug)]
 pub struct Revisions {
-    /// A number that changes whenever any job does, if the store has one.
+    /// A number that changes whenever any job changes. `None` if the store keeps no such number.
     pub writes: Option<i64>,
     /// The revisions in the order of the request, with 0 for an unknown job. Empty if `since` is still current.
     pub jobs: Vec<i64>,

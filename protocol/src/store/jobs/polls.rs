@@ -30,8 +30,8 @@ impl Request for NextDue {
 /// A summary of the jobs that wait in the store for a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upcoming {
-    /// How long it is until the next scheduled or failed job becomes due, or a mesh-wide rate limit
-    /// admits more jobs; `None` when there is none.
+    /// The time until the next scheduled or failed job becomes due, or until a mesh-wide rate limit
+    /// admits more jobs. `None` if neither event is pending.
     pub due_in: Option<Duration>,
     /// The highest priority among the queued jobs.
     pub highest: Option<i16>,
@@ -65,8 +65,8 @@ impl Request for Unserved {
     type Response = Vec<UnservedHandler>;
 }
 
-/// A handler with waiting jobs that no node can run, because no node has registered the handler or
-/// because those that have do not serve the jobs' queue.
+/// A handler whose waiting jobs no node can run. Either no node has registered the handler, or the
+/// nodes with the handler do not serve the jobs' queue.
 #[doc(alias = "missing_handler")]
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct UnservedHandler {

@@ -1,9 +1,9 @@
 //! Job dependencies: jobs that wait for other jobs to finish.
 //!
-//! A job names its [prerequisites](crate::job::Terms::after) when it is inserted. It stays
+//! A job names its [prerequisites](crate::job::Terms::after) when it is inserted. The job stays
 //! scheduled, without a due time, until all of them have finished. It then becomes due at its own
-//! due time or immediately, whichever is later. If a prerequisite that must succeed does not, the
-//! job is cancelled, and this can cascade to its own dependants.
+//! due time or immediately, whichever is later. If a required prerequisite finishes without
+//! succeeding, the job is cancelled. The cancellation can cascade to the job's own dependants.
 //!
 //! A dependant does not wait again when a finished prerequisite is
 //! [manually retried](crate::store::RetryJobs), unless the dependant is retried too. A job that is not in the
@@ -74,8 +74,8 @@ pub struct NewDependant {
 
 /// Returns the jobs of an inserted request that have prerequisites.
 ///
-/// If an earlier job of the request was not inserted because another job holds its unique key, the
-/// holder replaces it as a prerequisite.
+/// A prerequisite may be an earlier job of the same request. If that job was skipped because
+/// another job holds its unique key, the holder becomes the prerequisite instead.
 pub fn waiting<'a>(
     jobs: impl ExactSizeIterator<Item = &'a NewJob> + Clone,
     inserted: &[Inserted],

@@ -18,8 +18,8 @@ use crate::store::request::Request;
 /// A job with a serial key returns to its original position among the key's waiting jobs.
 ///
 /// A [debounced](super::debounce) job is requeued together with the jobs that it replaced, which
-/// share its outcome. A replaced job never runs. If its replacement has succeeded, it gets that
-/// result instead.
+/// share its outcome. A replaced job never runs. If the replacement has succeeded, the replaced job
+/// gets the replacement's result instead.
 ///
 /// The entry of a child in its parent's [mailbox](crate::store::flows::mailbox) becomes pending again.
 ///
@@ -76,8 +76,8 @@ pub enum RetryRefusal {
     UniqueKeyHeld(JobId),
     /// The store has not yet applied the job's outcome to all its dependants.
     Settling,
-    /// This newer job of the same debounce key has replaced the job. It has not succeeded, and is
-    /// not requeued by the same request.
+    /// The given newer job, which has the same debounce key, has replaced the job. The newer job
+    /// has not succeeded, and is not requeued by the same request.
     Replaced(JobId),
     /// The compensations of the job or an ancestor have been enqueued, or an ancestor has been
     /// rewound to before the job was started. A retry would skip steps that were undone, or do work

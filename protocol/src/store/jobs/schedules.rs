@@ -70,8 +70,8 @@ impl Request for SwapSchedule {
 /// The response to [`SwapSchedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Swapped {
-    /// The row has the new version. A repeated swap changes nothing, and gets this response if the
-    /// row still has the version that it wrote.
+    /// The row has the new version. A repeated swap changes nothing. It gets this response too, if
+    /// the row still has the version that the first swap wrote.
     Yes,
     /// Another write came first, and nothing was written.
     No,

@@ -72,8 +72,9 @@ impl LimitScope {
 
 /// The jobs that a mesh-wide limit applies to: a scope, and a name or prefix in it.
 ///
-/// A pattern that ends with `*` matches every name with that prefix, and gives each of them a limit
-/// of its own. If several patterns match a name, the exact one applies, or else the longest prefix.
+/// A pattern that ends with `*` matches every name with that prefix, and gives each name a limit of
+/// its own. If several patterns match a name, the exact pattern applies. If none is exact, the
+/// longest prefix applies.
 ///
 /// A string converts to a pattern of limit keys.
 ///

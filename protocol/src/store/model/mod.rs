@@ -149,7 +149,7 @@ pub struct ClaimStatus {
     pub is_cancelled: bool,
     /// The number of crashes charged to the job.
     pub crashes: u32,
-    /// The newer job of the same debounce key that has replaced this one.
+    /// The job that has replaced this one: a newer job with the same debounce key.
     pub replaced_by: Option<JobId>,
 }
 

@@ -10,8 +10,8 @@ use crate::job::{Claim, JobState};
 use crate::store::request::Request;
 
 /// Registers generation `max(previous + 1, at_least)` of a node, with a new lease. If the previous
-/// generation was not reaped, this reaps it and requeues its jobs, so the caller must have verified
-/// that it is dead.
+/// generation was not reaped, this request reaps it and requeues its jobs. The caller must
+/// therefore have verified that the previous generation is dead.
 ///
 /// Fails with [`Taken`](crate::store::StoreError::Taken) if `over` is not the newest stored generation, or
 /// with [`Unusable`](crate::store::StoreError::Unusable) if no greater generation can be stored.
@@ -180,9 +180,9 @@ impl Reaped {
     }
 }
 
-/// Declares in advance how the sender's lease will end, in case the node cannot report it later.
-/// For example, a node that is killed while draining has not crashed, but a node brought down by a
-/// handler has. The declaration lasts until the next registration.
+/// Declares in advance how the sender's lease will end, in case the node cannot report the end
+/// later. For example, being killed while draining does not count as a crash, but being brought
+/// down by a handler counts as a crash. The declaration lasts until the next registration.
 #[derive(Clone, Debug)]
 pub struct DeclareLeaseEnd {
     /// The owner of the lease.

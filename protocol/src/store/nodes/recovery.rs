@@ -75,8 +75,8 @@ impl LeaseEnd {
 ///   the only one started, the crash counts against that job's
 ///   [`crash_budget`](Self::crash_budget). Messages to durable actors keep running even while a job
 ///   is retried alone. A crash therefore counts against each started message that was already being
-///   retried after an earlier crash. Only if there is no such message does it count against the job
-///   that was being retried alone.
+///   retried after an earlier crash. The job that was being retried alone is charged only if there
+///   is no such message.
 /// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
 ///   second ([`LEASE_EXPIRY_DELAY`](crate::bounds::LEASE_EXPIRY_DELAY)).
@@ -153,10 +153,11 @@ impl CrashRule {
     /// for each job in `held`, in the same order.
     ///
     /// A node marks jobs as started in the store ahead of time, while they still wait for a free
-    /// slot. This method therefore assumes that only the `slots` jobs that were marked first have
-    /// actually run. A later job may have run too, if an earlier one had finished but its result
-    /// was not yet stored. To be safe, a job that is marked as started and must not run again is
-    /// always treated as having run. So is a started message to a durable actor, which needs no slot.
+    /// slot. This method therefore assumes that only the first `slots` marked jobs have actually
+    /// run. A later job may have run too, if an earlier job had finished without its result being
+    /// stored yet. To be safe, a marked job that must not run again is always treated as having
+    /// run. A started message to a durable actor is also treated as having run, because it needs no
+    /// slot.
     #[doc(hidden)]
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
         let jobs = held.iter().filter(|job| !job.is_message);

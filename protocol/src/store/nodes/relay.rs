@@ -49,9 +49,9 @@ pub struct StoredParcel {
 /// Stores a node's outgoing parcels, then removes and returns one [batch](batch_len) of its
 /// incoming parcels.
 ///
-/// The batch is ordered by sender and number. It includes the node's own parcels that have waited for
-/// [`PARCEL_RETURN_MS`](PARCEL_RETURN_MS), which their receivers can then no longer get.
-/// Any parcel that has waited for [`PARCEL_KEPT_MS`](PARCEL_KEPT_MS) is deleted.
+/// The batch is ordered by sender and number. It includes the node's own parcels that have waited
+/// for [`PARCEL_RETURN_MS`](PARCEL_RETURN_MS). Those parcels can then no longer reach their
+/// receivers. Any parcel that has waited for [`PARCEL_KEPT_MS`](PARCEL_KEPT_MS) is deleted.
 ///
 /// This request must not be repeated, because a parcel is delivered at most once.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,8 +13,9 @@ use crate::report::{NodeReport, RATE_WINDOW, REPORT_EVERY};
 use crate::store::request::Request;
 use crate::survey::JobScope;
 
-/// The minimum time for which the row of a departed node is kept. If the node's process was only
-/// frozen and resumes, the generation in that row lets the store reject its writes.
+/// The minimum time for which the row of a departed node is kept. The node's process may only have
+/// been frozen. If it resumes, the generation in that row lets the store reject the process's
+/// writes.
 pub const DEPARTED_KEPT: Duration = Duration::from_secs(7 * 86_400);
 
 /// Replaces the report of a lease. It does nothing if the lease has ended.
@@ -52,9 +53,9 @@ impl Request for ListCrashed {
     type Response = Vec<NodeId>;
 }
 
-/// Deletes the nodes whose lease has ended and was last renewed at least
-/// [`DEPARTED_KEPT`](DEPARTED_KEPT) ago, unless a job or a handler's defaults refer
-/// to them. If there are candidates, the request scans all jobs.
+/// Deletes departed nodes. A node is deleted if its lease has ended and was last renewed at least
+/// [`DEPARTED_KEPT`](DEPARTED_KEPT) ago. A node is kept while a job or a handler's defaults refer
+/// to it. If there are candidates, the request scans all jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct ForgetNodes;
 
@@ -63,8 +64,8 @@ impl Request for ForgetNodes {
     type Response = usize;
 }
 
-/// Fails if the store has recently refused this node's writes although it answers reads, as
-/// PostgreSQL does with a full disk. This writes nothing itself.
+/// Fails if the store answers reads but has recently refused this node's writes. PostgreSQL behaves
+/// that way when its disk is full. The check itself writes nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckWrites;
 
@@ -109,20 +110,21 @@ pub struct NodeStatus {
     pub succeeded_per_s: f64,
     /// The number of attempts that failed, per second, including those that will be retried.
     pub failed_per_s: f64,
-    /// The handlers whose jobs the node leaves to its peers because they fail here, at most 16. An
-    /// entry reads `mail`, or `mail (tenant acme)` if it concerns only one tenant.
+    /// Up to 16 handlers that fail on this node. The node leaves their jobs to its peers. An entry
+    /// reads `mail`, or `mail (tenant acme)` if it concerns only one tenant.
     pub quarantined: Vec<String>,
-    /// The handler's name and the beginning of the error of the latest attempt that failed here.
+    /// The latest failed attempt on this node, given as the handler's name and the beginning of the
+    /// error.
     pub last_error: Option<String>,
-    /// When that attempt failed, in milliseconds since the Unix epoch.
+    /// When the attempt in `last_error` failed, in milliseconds since the Unix epoch.
     pub last_error_ms: Option<u64>,
     /// When the node last reported, in milliseconds since the Unix epoch. An idle node does not repeat
     /// its report, so an old time is no sign of trouble.
     pub reported_ms: Option<u64>,
     /// The rates of the node's 64 busiest queues, sorted by name. Idle queues are omitted.
     pub queues: Vec<QueueRates>,
-    /// The number of nodes that this node is linked to, which means that they reach each other
-    /// directly. `None` if the node has not reported it.
+    /// The number of nodes that this node is linked to. Linked nodes reach each other directly.
+    /// `None` if the node has not reported the number.
     pub links: Option<u32>,
     /// The live nodes with which this node shares only the store: the first 32 by name.
     #[serde(default)]
@@ -161,7 +163,8 @@ pub enum NodeState {
     Alive,
     /// The node has failed to answer a probe, and may have crashed.
     Suspect,
-    /// The node has not renewed its lease for a whole term, or not since its peers declared it dead.
+    /// The node has not renewed its lease for a whole term, or has not renewed it since the node's
+    /// peers declared the node dead.
     Unreachable,
     /// The node is shutting down gracefully, or has been asked to.
     Draining,

@@ -96,8 +96,8 @@ impl Run<'_> {
         self.cx.step(&format!("{what} {label}"), self.effect(what, label)).await
     }
 
-    /// Returns whether to inject the fault at `label`, which is the case only on the first call for
-    /// that label.
+    /// Returns whether to inject the fault at `label`. Only the first call for each label returns
+    /// `true`.
     fn trips(&self, label: Label, needs_retry: bool) -> bool {
         self.world.family(self.flow.seed, |family| {
             family.needs_retry |= needs_retry;

@@ -92,14 +92,14 @@ pub struct Generator {
     labels: Label,
 }
 
-/// Where an operation is nested in its program, which restricts the operations that can be
-/// generated there.
+/// The position at which an operation is nested in its program. The position restricts which
+/// operations can be generated.
 #[derive(Clone, Copy)]
 struct OpPosition {
     depth: u32,
     may_break: bool,
-    /// Whether the operation is in a branch of a join. It must then not await anything outside a
-    /// step, which could change the order in which the branches finish.
+    /// Whether the operation is in a branch of a join. If so, the operation must not await anything
+    /// outside a step, because such an await could change the order in which the branches finish.
     is_joined: bool,
 }
 

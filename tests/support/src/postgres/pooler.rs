@@ -98,7 +98,7 @@ impl Pooler {
 
 impl Drop for Pooler {
     fn drop(&mut self) {
-        // `wait` first closes the script's stdin, which makes it stop PgBouncer.
+        // `wait` first closes the script's stdin, which makes the script stop PgBouncer.
         let _ = self.keeper.wait();
     }
 }

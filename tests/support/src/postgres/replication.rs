@@ -26,7 +26,8 @@ impl Server {
         standby
     }
 
-    /// Makes commits wait for a running `standby` of this server, or for no standby.
+    /// Makes commits wait for a running `standby` of this server. If `standby` is `None`, commits
+    /// wait for no standby.
     pub fn wait_for(&self, standby: Option<&Self>) {
         let name = standby.map(|standby| name(standby.port())).unwrap_or_default();
         self.set(&[("synchronous_commit", "on"), ("synchronous_standby_names", &name)]);
@@ -52,7 +53,8 @@ impl Server {
 
     /// Makes this server, running or stopped, an asynchronous standby of `primary` on the same port.
     ///
-    /// Its data is replaced by a new copy, because it may have commits that `primary` never received.
+    /// The server's data is replaced by a new copy, because the old data may have commits that
+    /// `primary` never received.
     pub fn follow(&self, primary: &Self) {
         let data = self.folder().join("data");
         if self.sql("postgres", "SELECT 1").status.success() {

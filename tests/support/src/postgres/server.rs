@@ -43,8 +43,8 @@ impl Server {
         Self::start_in(is_durable, None)
     }
 
-    /// Like [`start`](Self::start), optionally in a network namespace, given as its name and the
-    /// address to listen on.
+    /// Like [`start`](Self::start), optionally in a network namespace. `namespace` holds the
+    /// namespace's name and the address to listen on.
     pub fn start_in(is_durable: bool, namespace: Option<(&str, &str)>) -> Self {
         let folder = new_folder();
         let mut initdb = Command::new(Self::program("initdb"));
@@ -162,7 +162,8 @@ impl Server {
         self.reload();
     }
 
-    /// Makes the server reread its configuration files and certificates, and waits until it has.
+    /// Makes the server reread its configuration files and certificates, and waits until the reload
+    /// is complete.
     pub fn reload(&self) {
         let loaded = || self.ask("postgres", "SELECT pg_conf_load_time()");
         let before = loaded();

@@ -58,8 +58,7 @@ impl Canceller {
 
 /// Connects to the first suitable host, and spawns the connection's task on the current arbiter.
 ///
-/// Dropping the future closes the socket. The host that was being tried is then tried last by the
-/// next call.
+/// Dropping the future closes the socket. The next call then tries the interrupted host last.
 ///
 /// # Errors
 ///

@@ -46,9 +46,9 @@ pub(in super::super) async fn take(pool: &Pool) -> Result<Object, String> {
 
 /// Sends a cancel request for a connection of a pool, and gives up after [`CONNECT_WAIT`].
 pub(in super::super) async fn cancel(options: &PostgresOptions, token: CancelToken) {
-    // Since the connection is open, the TLS files can be unusable only if it is unencrypted, or if
-    // the files are being replaced. In the second case the cancel request is lost, as if it had not
-    // reached the server.
+    // The connection is open, so the TLS files can be unusable in only two cases: the connection is
+    // unencrypted, or the files are being replaced. In the second case the cancel request is lost,
+    // as if it had not reached the server.
     let tls = tls::connector(&options.security).or_else(|_| tls::unused());
     if let Ok(tls) = tls {
         let _ = timeout(CONNECT_WAIT, token.cancel_query(tls)).await;

@@ -23,8 +23,8 @@ use crate::store::postgres::query::{Query, query};
 use crate::store::postgres::rows::{millis, number, text, uuid};
 
 /// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
-/// seen it yet. This is long enough for another node to find the job and nudge the preferred node,
-/// and for that node to claim it.
+/// seen the job yet. This is long enough for another node to find the job and send a nudge, and for
+/// the preferred node to claim the job.
 const AFFINITY_TIMEOUT: Duration = Duration::from_millis(40);
 
 const EXCHANGE: &str = "SELECT * FROM meshwork.exchange(\
@@ -40,8 +40,8 @@ pub(super) struct ExchangeCall<'a> {
     rare: Option<String>,
     new_jobs: Option<String>,
     arguments: Vec<&'a str>,
-    /// The last stamp before those of the started jobs. The stamps of the claimed jobs follow those
-    /// of the started jobs.
+    /// The started jobs get the stamps that follow this one. The claimed jobs get the next stamps
+    /// after that.
     start_stamp: i64,
     starts: ClaimColumns,
     ends: CompletionColumns<'a>,

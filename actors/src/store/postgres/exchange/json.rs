@@ -45,8 +45,8 @@ pub(in super::super) struct JobRow<'a> {
     at_most_once: bool,
     #[serde(skip_serializing_if = "Not::not")]
     awaited: bool,
-    /// Set on the first job of an exchange if all its requests are inserts for which
-    /// `Insert::is_plain` holds.
+    /// Set on the first job of an exchange if every request in the exchange is an insert that
+    /// satisfies `Insert::is_plain`.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) is_plain: bool,
     /// Omitted if the job's affinity is the inserting node.
@@ -210,8 +210,8 @@ pub(in super::super) struct AddedJobs<'a> {
 }
 
 impl<'a> AddedJobs<'a> {
-    /// Builds the parameters. If `awaited` is set, any request that finishes one of the jobs also
-    /// settles the jobs that wait for it.
+    /// Builds the parameters. If `awaited` is set, any request that finishes one of the new jobs
+    /// also settles that job's dependants.
     pub(in super::super) fn new(new: &'a [NewJob], awaited: bool) -> Self {
         let row = |job: &'a NewJob| {
             let affinity = Some(job.affinity.as_str());
@@ -236,7 +236,7 @@ pub(super) fn debounced(rows: &[JobRow<'_>]) -> Vec<Debounced> {
     rows.map(|(position, row)| Debounced { position, id: row.id }).collect()
 }
 
-/// A claim that this node takes over from `node`. The two can be the same node.
+/// A claim that this node takes over from `node`. `node` may be this node itself.
 #[derive(Serialize)]
 pub(super) struct TakenClaim<'a> {
     pub(super) id: Uuid,
@@ -299,7 +299,8 @@ pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<PermitDemand<'a>> {
         handler,
     };
     let runs = || rows.chunk_by(|a, b| of(a) == of(b));
-    // An inherited queue is known only to the server, so such jobs cannot be summarized here.
+    // Only the server knows an inherited queue, so jobs that inherit their queue cannot be
+    // summarized here.
     let is_useful = rows.len() > INSERT_APART
         && runs().count() <= DEMANDS_MAX
         && rows.iter().all(|row| row.inherits.is_none());
@@ -359,8 +360,8 @@ pub(super) struct ClaimRow<'a> {
     /// The batch handlers. The claim starts their jobs only if the jobs have a serial key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     gathered: Vec<&'a str>,
-    /// Set if the claim leaves permits unused so that other nodes' jobs can have them. Lists the
-    /// lanes whose jobs it leaves no permits for, as `HANDLER QUEUE`.
+    /// Set if the claim leaves permits unused for other nodes' jobs. Lists the exceptions as
+    /// `HANDLER QUEUE`: the claim leaves no permits for the jobs of these lanes.
     #[serde(skip_serializing_if = "Option::is_none")]
     yields_except: Option<Vec<String>>,
     /// How long a job with a routing key is reserved for its affinity node.

@@ -4,7 +4,7 @@
 //! needs a lease changes nothing if its owner has none.
 //!
 //! If the reply is lost, the same call is retried. If no retry succeeds before the deadline, the
-//! callers get an error and run none of the jobs. The server may have claimed or started them
+//! callers get an error and run none of the jobs. The server may have claimed or started the jobs
 //! anyway, so the next exchange undoes all claims and starts that carry this exchange's stamps.
 
 mod call;
@@ -35,8 +35,9 @@ const INSERT_WAIT: Duration = Duration::from_micros(500);
 
 /// Executes and answers requests that [fit together](ExchangeRequest::fits).
 ///
-/// An insert may be blocked by an open transaction that has the same id or unique key. Instead of
-/// waiting longer than `lock_wait`, this returns the inserts, to be tried again later.
+/// An insert may be blocked by an open transaction that has the same id or unique key. After
+/// waiting for `lock_wait`, this function returns the inserts, so that the caller can retry them
+/// later.
 pub(super) async fn exchange(
     session: &mut PgSession,
     changes: Vec<ExchangeRequest>,

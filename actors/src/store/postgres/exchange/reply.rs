@@ -309,7 +309,7 @@ fn inserted(row: &Row) -> Result<Vec<Inserted>, RowError> {
 /// The labels of gates, each as `SCOPE NAME`.
 #[derive(Default)]
 pub(super) struct GateLabels {
-    /// The gates that limit the jobs that the node received in this exchange.
+    /// The gates that apply to the node's new jobs from this exchange.
     pub(super) gates: HashSet<String>,
     /// The gates that have no permits left after the exchange's claim.
     pub(super) scarce: HashSet<String>,

@@ -1,8 +1,8 @@
 //! The fast path for an exchange that only inserts one job or only records one successful attempt
 //! (`solo.sql`).
 //!
-//! The fast path has the same effect and stamp as `meshwork.exchange`, so a retry can use that
-//! function.
+//! The fast path has the same effect and stamp as `meshwork.exchange`, so it is safe to retry with
+//! `meshwork.exchange`.
 
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::Disposition;

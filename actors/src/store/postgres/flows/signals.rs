@@ -1,8 +1,9 @@
-//! Sends a signal. If requested, also inserts the receiving job when no job holds its unique key.
+//! Sends a signal. If requested, also inserts the receiving job, unless another job holds the same
+//! unique key.
 //!
-//! An application's open transaction that has inserted the same unique key would block the insert.
-//! The signal is therefore first sent without its job. Only if no job holds the key are the signal
-//! and the job sent together, in a separate call that polls instead of waiting for the lock.
+//! The insert would block if an application's open transaction has inserted the same unique key.
+//! The signal is therefore first sent without its job. If no job holds the key, a second call sends
+//! the signal and the job together. That call polls instead of waiting for the lock.
 
 use std::sync::Arc;
 

@@ -189,7 +189,7 @@ const HELD: &str = scan!(
     )
 );
 /// Reads only the index ranges of due jobs (bit 0 of `$10`) or of scheduled jobs (bit 1). A parked
-/// job always counts as due, and a job that waits for other jobs never does.
+/// job always counts as due. A job that waits for other jobs never counts as due.
 const LATER: &str = scan!(
     "s.seq",
     "h.seq",
@@ -234,8 +234,8 @@ const QUEUED: &str = scan!(
     )
 );
 /// Finds the jobs that hold a unique key, with a skip scan over (handler, tenant) pairs. If no job
-/// of a pair has the key, the scan yields the pair's first job, which does not match but advances
-/// the cursor. The cursor's tenant field holds both the handler and the tenant.
+/// of a pair has the key, the scan yields the pair's first job. That job does not match, but it
+/// advances the cursor. The cursor's tenant field holds both the handler and the tenant.
 const KEYED: &str = scan!(
     "s.seq",
     "0",
@@ -404,8 +404,8 @@ impl Read for Scan {
             }
             match row.try_get::<_, bool>(0)?.then(|| hit(row, 6)).transpose() {
                 Ok(hit) => scanned.hits.extend(hit.map(|hit| (position, hit))),
-                // Only skip the unreadable row here. A claim that encounters it reports it and sets
-                // it aside.
+                // Only skip the unreadable row here. The row is reported and set aside when a claim
+                // reaches it.
                 Err(error) => tracing::warn!(
                     place = position.seq,
                     error,

@@ -36,8 +36,8 @@ const CHILD_ENTRIES: &str = "
         SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
     ) s ON true ORDER BY m.seq LIMIT $3";
 
-/// Finds the steps that have a descendant that is running or still has to be compensated.
-/// `meshwork.lock_discarded` uses the same condition.
+/// Finds the steps with a busy descendant. A descendant is busy if it is running or still has to be
+/// compensated. `meshwork.lock_discarded` uses the same condition.
 const BUSY: &str = "
     WITH RECURSIVE family (source, id) AS (
         SELECT m.source, m.child FROM meshwork.mail m WHERE m.job = $1 AND m.is_attached

@@ -41,7 +41,8 @@ pub(crate) struct BlockedInserts {
 }
 
 impl BlockedInserts {
-    /// Returns `true` if an insert with the same keys is blocked, so that this one would be too.
+    /// Returns `true` if another insert with the same keys is blocked, which means that `insert`
+    /// would be blocked too.
     pub(crate) fn has_wait_queue(&self, insert: &Insert) -> bool {
         let wait_queues = self.wait_queues.lock().unwrap_or_else(PoisonError::into_inner);
         !wait_queues.is_empty()
@@ -110,7 +111,8 @@ impl BlockedInserts {
     }
 }
 
-/// Hashes the unique keys of an insert, or its ids if it has none.
+/// Hashes the unique keys of an insert. If the insert has no unique keys, hashes its job ids
+/// instead.
 fn keys(insert: &Insert) -> u64 {
     let mut hasher = DefaultHasher::new();
     let specs = || insert.jobs.iter().map(|job| &job.spec);

@@ -1,7 +1,8 @@
 //! Runs jobs early and deletes them.
 //!
-//! These statements skip locked rows. Waiting for one could deadlock with a node's exchange, which
-//! would hold up that node's jobs. A request for a single job does wait, because it holds no lock yet.
+//! These statements skip locked rows. Waiting for a row could deadlock with a node's exchange, and
+//! so delay that node's jobs. A request for a single job does wait, because the request holds no
+//! lock yet.
 
 use std::collections::HashSet;
 

@@ -13,7 +13,8 @@ use crate::store::postgres::rows::uuid;
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::{Task, change};
 
-/// Cancels jobs that are not running, and marks those that are. Returns the node of each running job.
+/// Cancels jobs that are not running, and marks running jobs for cancellation. Returns the node of
+/// each running job.
 const CANCEL: &str = "
     UPDATE meshwork.job_states s SET {CANCEL(s.started IS NOT NULL, c.unix_ms)}, {END_SNOOZE}
     FROM meshwork.clock() c WHERE s.id = ANY ($1) AND s.state + 0 IN ({UNFINISHED})

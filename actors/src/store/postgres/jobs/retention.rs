@@ -18,13 +18,13 @@ use crate::store::postgres::task::Task;
 /// Builds a statement that deletes selected jobs in the final state `$1`, except those with
 /// unfinished dependants.
 ///
-/// If the next job of a deleted job's serial key has not been released yet, that next job is added
-/// to `unsettled`.
+/// A deleted job may have a serial key whose next job has not been released yet. That next job is
+/// added to `unsettled`.
 ///
-/// If a deleted prerequisite had to succeed and did not, its dependency edge is kept with a NULL
-/// target, so that a manual retry of the dependant is refused. If the prerequisite succeeded only
-/// after its dependant had been cancelled, the edge's target becomes a random id instead of NULL,
-/// which allows the retry.
+/// If a deleted prerequisite had to succeed but did not succeed, its dependency edge is kept with a
+/// NULL target. A manual retry of the dependant is then refused. If the prerequisite succeeded only
+/// after its dependant had been cancelled, the edge's target becomes a random id instead. The retry
+/// is then allowed.
 ///
 /// If a node may still rely on a deleted job as [evidence of its commits](crate::store::postgres::stamps), the time
 /// of the deletion is recorded in `store`.

@@ -1,8 +1,8 @@
 //! Requeues dead and cancelled jobs, and finds the jobs that were cancelled because of them.
 //!
-//! A manual retry does not lock the prerequisites that it reads. It resets the dependency edges to
-//! unfinished prerequisites as if the job were new. `settle` then handles any prerequisite that has
-//! finished in the meantime.
+//! A manual retry reads prerequisites without locking them. If a dependency edge points to an
+//! unfinished prerequisite, the retry resets that edge as if the job were new. `settle` then
+//! handles any prerequisite that has finished in the meantime.
 
 use std::collections::HashSet;
 
@@ -33,9 +33,9 @@ const LOCK: &str = "
     WHERE s.id = ANY ((SELECT meshwork.with_bursts($1))::uuid[]) AND s.state + 0 IN ({DEAD}, {CANCELLED}) FOR NO KEY UPDATE";
 /// Reads the candidates for a manual retry, with their prerequisites.
 ///
-/// A prerequisite counts as missing if its dependency edge points to no job. The exception is a
-/// prerequisite that had succeeded by the time the edge was created or the prerequisite was
-/// deleted.
+/// A prerequisite counts as missing if its dependency edge points to no job. There are two
+/// exceptions: the prerequisite had already succeeded when the edge was created, or it had
+/// succeeded before it was deleted.
 ///
 /// Older versions keep no edge to a missing prerequisite. So a job also has a missing prerequisite
 /// if it was cancelled with the cause `PREREQUISITE_FAILED`, but has no edge to a job that must

@@ -15,8 +15,8 @@ use crate::store::postgres::rows::{RowError, unsigned};
 use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
-/// Reads all schedules if any has been edited since edition `$1`, and otherwise only those with the
-/// schedule keys `$2`. Always returns at least one row.
+/// Reads all schedules if any schedule has been edited since edition `$1`. Otherwise reads only the
+/// schedules whose keys are in `$2`. Always returns at least one row.
 const READ: &str = "
     SELECT c.unix_ms, e.edition, s.key, s.version, s.record
     FROM meshwork.clock() c CROSS JOIN meshwork.schedule_edition e LEFT JOIN LATERAL (

@@ -145,8 +145,8 @@ pub struct JobTransaction {
     options: Arc<PostgresOptions>,
 }
 
-/// Overrides the database's default isolation level, because finishing a job must see concurrent
-/// changes to it.
+/// Overrides the database's default isolation level, because the statement that finishes a job must
+/// see concurrent changes to that job.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 const BEGIN_ATTEMPT: &str = "SELECT meshwork.begin_attempt($1, $2, $3)";
 const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
@@ -261,9 +261,9 @@ async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
     }
 }
 
-/// Returns the key of the advisory lock that all attempts of a job, or of one of its steps, share.
-/// The job id is hashed to avoid collisions with an application that derives both its job ids and
-/// its own lock keys from the same numbers.
+/// Returns the key of an advisory lock. All attempts of a job share one key, and so do all attempts
+/// of one step. The job id is hashed to avoid collisions, because an application may derive its job
+/// ids and its own lock keys from the same numbers.
 pub(crate) fn transaction_lock(job: &JobId, step: Option<&str>) -> i64 {
     let name = step.map_or_else(|| "lock".to_owned(), |step| format!("lock of {step}"));
     uuid(&job.child(&name)).as_u64_pair().1.cast_signed()

@@ -25,9 +25,9 @@ const SET: &str = "
 const REMOVE: &str = "
     DELETE FROM meshwork.limits WHERE scope = $1 AND pattern = $2 AND (is_default OR NOT $3) RETURNING 1";
 const APPLY: &str = "SELECT meshwork.apply_rule($1::smallint, $2)";
-/// Lists each rule with its totals, and one row for each of the `$1` busiest limit keys, tenants,
-/// queues or handlers that it matches. Counts at most `$2` waiting jobs. The sort orders match the
-/// indexes, so that the scans can stop early.
+/// Lists each rule with its totals. A rule matches limit keys, tenants, queues or handlers, and the
+/// `$1` busiest of those get one row each. Counts at most `$2` waiting jobs. The sort orders match
+/// the indexes, so that the scans can stop early.
 const LIST: &str = r#"
     WITH jobs AS (
         SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM meshwork.job_states s WHERE s.state = {CLAIMED}

@@ -38,7 +38,7 @@ const REQUEUE: &str = "
     CROSS JOIN meshwork.clock() c
     WHERE s.id = u.id";
 /// Terminates the handler transactions that hold the attempt locks `$1`. The handlers' process may
-/// be frozen while other sessions wait for the rows that it has written.
+/// be frozen while other sessions wait for the rows that those transactions have written.
 const END_TRANSACTIONS: &str =
     "SELECT pg_terminate_backend(pid) FROM meshwork.attempt_holders($1) pid";
 const NOTE_ORPHANS: &str = "

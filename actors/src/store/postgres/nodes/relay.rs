@@ -1,8 +1,8 @@
 //! Sends hints as PostgreSQL notifications, stores outgoing parcels, and fetches incoming ones.
 //!
-//! Nodes share one notification channel, but each client has its own, named after the client. This
-//! way a frozen client does not receive enough notifications to fill its socket, which would block
-//! the server's notification queue.
+//! Nodes share one notification channel, but each client has its own channel, named after the
+//! client. This way a frozen client does not receive enough notifications to fill its socket. A
+//! full socket would block the server's notification queue.
 
 use actix_rt::time::Instant;
 use meshwork_protocol::hint::{Hint, is_client};

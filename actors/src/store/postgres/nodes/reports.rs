@@ -21,8 +21,8 @@ use crate::store::postgres::session::{AccessMode, PgSession};
 use crate::store::postgres::task::Task;
 
 /// How long a store counts as unable to write after the server has reported a full disk. Small
-/// writes may succeed even on a full disk, so a success does not end this period. It is long enough
-/// for nodes to retry the results that they could not record.
+/// writes may succeed even on a full disk, so a success does not end this period. The period is
+/// long enough for nodes to retry the results that they could not record.
 const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 
 const WRITE: &str = "

@@ -63,8 +63,8 @@ pub(in super::super) enum Target {
 pub(in super::super) enum ConnectOutcome {
     Connected,
     Untried,
-    /// The attempt failed without a timeout, so another one is cheap. This includes a standby, which
-    /// may have been promoted since.
+    /// The attempt failed without a timeout, so another attempt is cheap. This outcome also applies
+    /// to a standby, which may have been promoted since the attempt.
     Failed,
     /// The attempt timed out, or the caller gave up on it.
     Hung,

@@ -80,8 +80,8 @@ const RESERVED_WORDS: &str = "
 pub struct PostgresOptions {
     url: String,
     schema: String,
-    /// The driver's settings, except the host, the password and the TLS mode, which each connection
-    /// attempt sets.
+    /// The driver's settings, except the host, the password and the TLS mode. Each connection
+    /// attempt sets those three.
     pub(super) config: Config,
     /// Shared by all clones, so that they all learn which host is available.
     pub(super) hosts: Arc<Hosts>,
@@ -168,9 +168,9 @@ impl PostgresOptions {
     ///
     /// # Errors
     ///
-    /// Returns a [`UrlError`] unless the name has 1 to 40 lowercase ASCII letters, digits and
-    /// underscores, starts with neither a digit nor `pg_`, and is not a reserved SQL word such as
-    /// `user`.
+    /// Returns a [`UrlError`] if the name is invalid. A valid name has 1 to 40 lowercase ASCII
+    /// letters, digits and underscores. It must not start with a digit or `pg_`, and must not be a
+    /// reserved SQL word such as `user`.
     pub fn with_schema(mut self, schema: &str) -> Result<Self, UrlError> {
         check_schema(schema).map_err(|reason| UrlError { reason })?;
         let named = Some(schema).filter(|schema| *schema != SCHEMA_DEFAULT);
@@ -179,8 +179,8 @@ impl PostgresOptions {
         Ok(self)
     }
 
-    /// Reads the password from a file for each new connection, so that it can be rotated without a
-    /// restart. The file holds only the password, and a final line break is ignored.
+    /// Reads the password from a file for each new connection, so that the password can be rotated
+    /// without a restart. The file holds only the password, and a final line break is ignored.
     ///
     /// The file takes precedence over a password in the connection string.
     #[must_use]

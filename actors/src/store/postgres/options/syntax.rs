@@ -27,8 +27,9 @@ pub(super) struct Parsed {
 
 /// Returns whether `text` is a PostgreSQL connection string, as opposed to the path of a file.
 ///
-/// Text such as `dbname=app` could be either. It counts as a path if that file exists, or if it has
-/// no spaces and either names a folder or ends in the extension of a SQLite file.
+/// Text such as `dbname=app` could be either. The text counts as a path if a file with that name
+/// exists. Text without spaces also counts as a path if it names a folder or ends in the extension
+/// of a SQLite file.
 pub fn is_connection_string(text: &str) -> bool {
     if without_scheme(text).is_some() {
         return true;
@@ -60,7 +61,8 @@ pub(super) fn parse(text: &str) -> Result<Parsed, String> {
     Ok(parsed)
 }
 
-/// Returns `url` with the parameter `key` set to `value`, or without that parameter.
+/// Returns `url` with the parameter `key` set to `value`. Removes the parameter if `value` is
+/// `None`.
 pub(super) fn with_parameter(url: &str, key: &str, value: Option<&str>) -> String {
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
     let added = value.map(|value| format!("{key}={}", utf8_percent_encode(value, ESCAPED)));

@@ -119,7 +119,7 @@ struct TurnTx<'a> {
     owner: &'a Owner,
     /// The seq of the owner's row in `nodes`.
     node: i64,
-    /// Whether any actor has a timer. If none has, each turn skips a query.
+    /// Whether any actor has a timer. If there are no timers, each turn skips a query.
     has_timers: bool,
     /// Whether a flow has a hold on any serial key.
     has_holds: bool,

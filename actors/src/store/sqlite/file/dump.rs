@@ -14,7 +14,7 @@ pub(crate) const FIRST_ROWS: &str = "
     INSERT INTO census SELECT 0, 0, NULL WHERE NOT EXISTS (SELECT 1 FROM census);
     INSERT INTO schedule_edition SELECT 0 WHERE NOT EXISTS (SELECT 1 FROM schedule_edition);";
 
-/// Returns `true` if a store of this schema version should have a row in `store`, and has none.
+/// Returns `true` if the table `store` is empty, although this schema version requires a row in it.
 pub(crate) fn lacks_rows(
     file: &Connection,
     layout: Layout,

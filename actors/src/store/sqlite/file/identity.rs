@@ -5,9 +5,9 @@
 //! databases.
 //!
 //! The paths are therefore checked after each batch and before any reply, which costs three system
-//! calls. If the database's modification time or size has changed, as it does after each
-//! checkpoint, its content is checked too. Only changes that no checkpoint could have made count as
-//! damage, because a node must not stop merely because another process is writing.
+//! calls. The database's content is checked too if its modification time or size has changed, as
+//! happens after each checkpoint. A change counts as damage only if no checkpoint could have made
+//! it, because a node must not stop merely because another process is writing.
 
 use std::cell::Cell;
 use std::fs::{File, Metadata};
@@ -25,8 +25,9 @@ const CHECKS: usize = 5;
 /// The delay between those reads. It is many times longer than a page write.
 const RECHECK_DELAY: Duration = Duration::from_millis(2);
 
-/// The paths of a database, its write-ahead log and the log's index (which holds the writers'
-/// locks), and the identity that each file had when the database was opened.
+/// The paths of a database's three files, each with the identity that the file had when the
+/// database was opened. The files are the database itself, its write-ahead log, and the log's
+/// index, which holds the writers' locks.
 #[derive(Debug)]
 pub(crate) struct DatabaseFiles {
     files: [(PathBuf, FileIdentity); 3],
@@ -130,7 +131,7 @@ fn look_up((path, identity): &(PathBuf, FileIdentity)) -> Result<Metadata, Strin
 /// Returns whether a non-empty log has a valid header. Without one, SQLite cannot recover the log's
 /// content.
 fn has_log_header(log: &File) -> bool {
-    /// The log's first four bytes, without the last bit, which gives the byte order of the
+    /// The log's first four bytes, with the last bit cleared. That bit gives the byte order of the
     /// checksums.
     const MAGIC: u32 = 0x377f_0682;
     let mut magic = [0; 4];

@@ -46,8 +46,8 @@ pub struct SqliteOptions {
     pub crash_rule: CrashRule,
     /// The clocks that decide when jobs are due. Defaults to the system's clocks.
     pub clock: StoreClock,
-    /// Whether to migrate a database with an older schema. Older versions of meshwork cannot open
-    /// it afterwards. Defaults to `true`.
+    /// Whether to migrate a database that has an older schema. Older versions of meshwork cannot
+    /// open the migrated database. Defaults to `true`.
     pub upgrade: bool,
 }
 
@@ -370,8 +370,8 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<OpenedDatabase, Open
     ))
 }
 
-/// Creates an empty file with mode 0600, unless the file exists. SQLite would make it readable by
-/// all users, and gives the `-wal` and `-shm` files the same mode as the database.
+/// Creates an empty file with mode 0600, unless the file exists. A file created by SQLite would be
+/// readable by all users. SQLite gives the `-wal` and `-shm` files the same mode as the database.
 fn create_private(path: &Path) -> io::Result<()> {
     // Closing a descriptor drops all of the process's POSIX locks on that file. Every store takes
     // this mutex before opening its file, so no store can lock the new file before this descriptor
@@ -399,8 +399,9 @@ pub(crate) fn open_flag(path: &Path) -> io::Result<File> {
     files::private_file().write(true).create(true).truncate(false).open(path)
 }
 
-/// Checks that the file is a meshwork database that this version knows, or is empty. Returns its
-/// layout and its version, which is 0 if it has no tables of the store yet.
+/// Checks that the file is either empty or a meshwork database with a known schema version. Returns
+/// the file's layout and schema version. The version is 0 if the file has none of the store's
+/// tables yet.
 fn check(path: &Path, connection: &Connection) -> Result<(Layout, u32), OpenFailure> {
     // Read from one snapshot, because another process may be creating the tables.
     connection.execute_batch("SAVEPOINT look")?;

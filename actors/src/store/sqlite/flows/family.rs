@@ -25,8 +25,8 @@ const ANY: &str = "
     SELECT 1 FROM meshwork_mail INDEXED BY meshwork_open_mail WHERE ready_ms IS NULL
     UNION ALL SELECT 1 FROM meshwork_holds UNION ALL SELECT 1 FROM meshwork_undo_waits
     UNION ALL SELECT 1 FROM meshwork_undoers";
-/// Selects two flags for each job in a JSON array of seqs: whether it has a serial key, and whether
-/// it may have a parent or a mailbox, or be involved in unwinding a flow.
+/// Selects two flags for each job in a JSON array of seqs. The first is set if the job has a serial
+/// key. The second is set if the job may have a parent, a mailbox, or a part in unwinding a flow.
 const FAMILY_FLAGS: &str = "
     SELECT s.seq, s.serial_key IS NOT NULL, s.has_steps
         OR EXISTS (SELECT 1 FROM meshwork_mail WHERE child = s.seq AND ready_ms IS NULL)
@@ -44,9 +44,9 @@ pub(crate) const REPORT: &str = "
 const REOPEN: &str =
     "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
-/// Reattaches the children of job `?1` to its parent, before the job is deleted. The job's own
-/// entry in the parent's mailbox is kept while a wait can refer to it, or while its compensations
-/// are unfinished.
+/// Reattaches the children of job `?1` to that job's parent, before the job is deleted. The job's
+/// own entry in the parent's mailbox is kept while a wait can refer to the entry, or while the
+/// job's compensations are unfinished.
 const HAND_OVER: [&str; 3] = [
     sql!("UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
         source = iif(" {IS_CHILD("own.source")} ", " {ADOPTED_SOURCE("own.source")} ", own.source)
@@ -155,8 +155,8 @@ pub(crate) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Resu
     }
 }
 
-/// Before the jobs in `seqs` are deleted, moves each one's attached children to its own parent.
-/// `seqs` is a JSON array.
+/// Moves the attached children of each job in `seqs` to that job's parent, before the job is
+/// deleted. `seqs` is a JSON array.
 pub(crate) fn hand_over(tx: &Tx<'_>, seqs: &str) -> rusqlite::Result<()> {
     let mut read = tx.connection.prepare_cached(WITH_PARENTS)?;
     let children: Vec<i64> = read.query_map([seqs], |row| row.get(0))?.collect::<Result<_, _>>()?;

@@ -55,8 +55,8 @@ pub(crate) fn release(tx: &Tx<'_>, flow: JobId) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// If the job `seq` has a serial key, moves that key's next job to the front when it is allowed to
-/// run.
+/// If the job `seq` has a serial key, moves that key's next job to the front, provided that the
+/// next job is allowed to run.
 pub(crate) fn follow(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<()> {
     let key = tx.connection.prepare_cached(KEY)?.query_row([seq], |row| row.try_into());
     key.optional()?.map_or(Ok(()), |key| follow_key(tx, &key).map(drop))

@@ -66,8 +66,8 @@ pub(crate) fn answer_to(
     Ok(first_ready(ready, deadline_ms.map(i64::unsigned_abs)))
 }
 
-/// Builds the result of a wait from a ready mailbox source, or returns `None` if its values exceed
-/// `room` bytes. If a signal is consumed, also returns the seq of its entry.
+/// Builds the result of a wait from a ready mailbox source. Returns `None` if the source's values
+/// exceed `room` bytes. If a signal is consumed, also returns the seq of the signal's entry.
 pub(crate) fn take(
     tx: &Tx<'_>,
     job: i64,

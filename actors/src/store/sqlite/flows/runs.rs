@@ -170,16 +170,16 @@ impl Operation for Rewind {
     }
 }
 
-/// Returns the lowest id among the descendants that are still running or unwinding, and that stem
-/// from step `first` or a later step.
+/// Finds the descendants that stem from step `first` or a later step. Returns the lowest id among
+/// those that are still running or unwinding.
 fn busy_descendant(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<Option<JobId>> {
     let mut read = tx.connection.prepare_cached(LATER_CHILDREN)?;
     let children = read.query_map((flow, first), member)?.collect::<Result<_, _>>()?;
     first_busy(&CompensationTx(tx), children)
 }
 
-/// Deletes the steps from `first` on and restores the signals that they had received. Cancels their
-/// attached children and forgets the detached ones.
+/// Deletes step `first` and all later steps, and restores the signals that they had received.
+/// Cancels the steps' attached children, and forgets their detached children.
 fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(RESTORE_KEPT)?.execute((flow, first))?;
     let mut discard = tx.connection.prepare_cached(DISCARD)?;

@@ -138,7 +138,7 @@ pub(crate) const DEPENDANTS: &str = "
     WHERE j.id = ?1";
 
 /// Returns the greatest `due_ms` at which a job with this `due_by` counts as due. Parked jobs
-/// always count, and jobs that wait for other jobs never do.
+/// always count as due. Jobs that wait for other jobs never count as due.
 fn due_until(tx: &Tx<'_>, due_by: i32) -> i64 {
     match due_by {
         ..0 => i64::MAX,

@@ -1,10 +1,10 @@
-//! Lets nodes notice jobs that a process without a lease, such as the command line, has inserted,
-//! and jobs that an operator has made due.
+//! Lets nodes notice two kinds of job: those inserted by a process without a lease, such as the
+//! command line, and those that an operator has made due.
 //!
-//! SQLite has no notifications. Such a process instead counts its inserts in the otherwise unused
-//! `renewals` column of its row in `nodes`. Each node reads the sum of these counts once per
-//! [`ANNOUNCE_EVERY`](meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY). Unlike a claim, that read
-//! takes no write lock.
+//! SQLite has no notifications. Instead, a process without a lease counts its inserts in the
+//! otherwise unused `renewals` column of its row in `nodes`. Each node reads the sum of these
+//! counts once per [`ANNOUNCE_EVERY`](meshwork_protocol::jobs::bounds::ANNOUNCE_EVERY). Unlike a
+//! claim, that read takes no write lock.
 
 use meshwork_protocol::jobs::notice::Notice;
 use meshwork_protocol::nudge::Nudge;

@@ -16,8 +16,8 @@ use crate::store::sqlite::columns::{number, unsigned};
 use crate::store::sqlite::database::Tx;
 use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
-/// Selects a job that is not due yet. `?4` is null, or [`Halted::HORIZON`] in milliseconds if the
-/// job must be halted.
+/// Selects a job that is not due yet. To select only a halted job, pass [`Halted::HORIZON`] in
+/// milliseconds as `?4`. Otherwise pass null.
 const EARLY: &str = sql!("
     SELECT seq, priority, state = " SCHEDULED " AND has_steps, due_ms - iif(due_by = 0, ?2, ?3) FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" SCHEDULED ", " FAILED ")

@@ -40,8 +40,8 @@ const REPLACE: &str = sql!("
 const MOVE: &str = sql!("
     UPDATE job_states INDEXED BY meshwork_bursts SET burst = ?3
     WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN " UNFINISHED);
-/// Selects a finished leader's burst and the size of its result, if any job that it replaced has
-/// not received its outcome yet.
+/// Selects a finished leader's burst and the size of the leader's result, if any replaced job has
+/// yet to receive the leader's outcome.
 const UNSHARED: &str = sql!("
     SELECT l.burst, coalesce(length(CAST(l.result AS BLOB)), 0) FROM job_states l WHERE l.seq = ?1 AND EXISTS (
         SELECT 1 FROM job_states INDEXED BY meshwork_bursts
@@ -179,7 +179,8 @@ fn release(tx: &Tx<'_>, key: &str, seq: i64) -> rusqlite::Result<i16> {
     tx.connection.prepare_cached(RELEASE)?.query_row([seq], |row| row.get(0))
 }
 
-/// Returns `jobs`, followed by the replaced jobs that have or will get the outcome of one of them.
+/// Returns `jobs`, followed by each replaced job that shares, or will share, the outcome of a job
+/// in `jobs`.
 pub(crate) fn with_bursts(tx: &Tx<'_>, jobs: &[JobId]) -> rusqlite::Result<Vec<JobId>> {
     // Many of the jobs may belong to the same burst, which must be read only once.
     let (mut all, mut ends) = (jobs.to_vec(), HashMap::<(u8, i64), HashSet<JobId>>::new());
@@ -232,8 +233,8 @@ fn share(tx: &Tx<'_>, key: &str, leader: i64, room: &mut i64) -> rusqlite::Resul
     Ok(shared)
 }
 
-/// Removes from `seqs` the leaders whose outcome has yet to be copied to the jobs they replaced, so
-/// that they are not pruned.
+/// Removes a leader from `seqs` if its outcome has yet to be copied to the jobs that it replaced.
+/// This keeps the leader from being pruned.
 pub(crate) fn remove_sharing(tx: &Tx<'_>, seqs: &mut Vec<i64>) -> rusqlite::Result<()> {
     let mut sharing = tx.connection.prepare_cached(SHARING)?;
     for leader in sharing.query_map([], |row| row.get(0))? {
@@ -252,7 +253,8 @@ pub(crate) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
     }
     for &seq in seqs {
         let Some((key, was_replaced, state)) = key_of(tx, seq)? else { continue };
-        // A dead leader can be replaced before its whole burst has received its outcome.
+        // A dead leader can be replaced before every job in its burst has received the leader's
+        // outcome.
         if was_replaced && state != JobState::Dead {
             continue;
         }

@@ -68,8 +68,8 @@ fn defaults_of(tx: &Tx<'_>, handler: &HandlerName) -> rusqlite::Result<Option<Ha
     read(true)?.map_or_else(|| read(false), |live| Ok(Some(live)))
 }
 
-/// Applies the handler's defaults to `job` and passes it to `insert`. If no defaults are recorded
-/// yet, marks the job to inherit them later.
+/// Applies the handler's defaults to `job`, and passes the job to `insert`. If no defaults are
+/// recorded yet, marks the job so that it inherits them later.
 pub(crate) fn with_defaults(
     tx: &Tx<'_>,
     job: &NewJob,

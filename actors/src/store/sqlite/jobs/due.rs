@@ -14,8 +14,9 @@ use super::settle::rows_may_have_ended;
 use crate::store::sqlite::columns::{name, number, unsigned};
 use crate::store::sqlite::database::{LaneSeqs, Tx};
 
-/// Builds two queries over the due jobs of a lane: one for a given affinity, and one for any. Each
-/// uses the matching index, and both bind the affinity as `?2`.
+/// Builds two queries over the due jobs of a lane. The first selects jobs with a given affinity,
+/// and the second selects jobs with any affinity. Each uses the matching index, and both bind the
+/// affinity as `?2`.
 macro_rules! due {
     ($select:literal, $where:literal) => {
         (

@@ -1,5 +1,4 @@
-//! Keeps the ticket of a job from the inbox table valid if another job turns out to hold its unique
-//! key.
+//! Keeps an inbox job's ticket valid if another job turns out to hold the same unique key.
 //!
 //! When the conflict is found, the application has already committed, and knows only the id of its
 //! own job. The table `inbox_duplicates` therefore maps that id to the job that holds the unique

@@ -1,8 +1,8 @@
 //! Turns the rows of `meshwork_inbox`, which applications insert in their own transactions, into jobs
 //! and signals.
 //!
-//! Invariant: a row is deleted in the same transaction that stores its jobs. For an invalid row,
-//! these are dead jobs that record the error. Rows are imported (*admitted*) in the order of their
+//! Invariant: a row is deleted in the same transaction that stores its jobs. An invalid row is
+//! stored as dead jobs that record the error. Rows are imported (*admitted*) in the order of their
 //! commits.
 
 use meshwork_protocol::bounds::ARGUMENT_BYTES_MAX;
@@ -185,8 +185,8 @@ impl InboxImporter {
     }
 }
 
-/// Returns the job that records the invalid JSON `item`. It reuses the id in that JSON if it is
-/// readable, so that the application's ticket receives the outcome.
+/// Returns the job that records the invalid JSON `item`. If `item` has a readable id, the job
+/// reuses that id, so that the application's ticket receives the outcome.
 fn dead_letter(item: &[u8]) -> UntypedEnqueue {
     #[derive(Deserialize)]
     struct Identified {

@@ -1,8 +1,8 @@
 //! Empties the inbox incrementally, and defers the requests that have to see its jobs.
 //!
-//! A request that [follows the inbox](crate::store::sqlite::operation::Operation::follows_inbox) runs only after
-//! the rows that were committed before it have become jobs. Other requests, such as lease renewals,
-//! run between the increments, so a large backlog cannot cost a node its lease.
+//! A request that [follows the inbox](crate::store::sqlite::operation::Operation::follows_inbox)
+//! waits until all previously committed rows have become jobs. Other requests, such as lease
+//! renewals, run between the increments, so a large backlog cannot cost a node its lease.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! SQLite's statements for the life of a job, from its insert to its deletion.
 //!
-//! A node's change to a claimed job is a single `UPDATE`. Its `WHERE` clause checks the state, the
-//! fencing token and, if there is one, the owner that the caller expects. A stale caller therefore
-//! matches no row.
+//! A node's change to a claimed job is a single `UPDATE`. Its `WHERE` clause checks the state and
+//! the fencing token. If the caller expects a certain owner, the clause checks the owner too. A
+//! stale caller therefore matches no row.
 
 pub(super) mod affinity;
 pub(super) mod announcements;

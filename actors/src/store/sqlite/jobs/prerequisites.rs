@@ -1,7 +1,7 @@
 //! Tracks the prerequisites of jobs, and updates dependent jobs when a prerequisite finishes.
 //!
-//! `settle.rs` first checks whether any job is waiting, so finishing a job costs nothing extra when
-//! none is.
+//! `settle.rs` first checks whether any job is waiting. If no job is waiting, finishing a job costs
+//! nothing extra.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Prerequisite};
@@ -41,8 +41,8 @@ pub(crate) const AWAITED_BY: &str = sql!("
     WHERE e.seq = ?1 AND e.state IN " FINISHED " AND p.has_ended = 0 LIMIT ?2");
 pub(crate) const NOTE_END: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND nth = ?2";
-/// Unblocks a job once all its prerequisites have finished. The job keeps a future due time, and
-/// otherwise becomes due now on the monotonic clock.
+/// Unblocks a job once all its prerequisites have finished. If the job's due time is in the future,
+/// that time is kept. Otherwise the job becomes due now on the monotonic clock.
 pub(crate) const MAKE_DUE: &str = sql!("
     UPDATE job_states
     SET due_by = (due_by - 4) | (due_ms <= iif(due_by & 1, ?3, ?2)),
@@ -68,9 +68,9 @@ const NAMED: &str = "
     WHERE w.id = ?1 ORDER BY p.nth";
 const LOSE: &str =
     "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
-/// Keeps the dependency edge of a job that was cancelled because its prerequisite failed. It runs
-/// when that prerequisite has since succeeded on a retry and is being deleted. Without any edge, a
-/// manual retry of the job would be refused. No job has the seq -1.
+/// Keeps the dependency edge of a job that was cancelled because its prerequisite failed. This
+/// statement applies when that prerequisite is deleted after succeeding on a retry. Without any
+/// edge, a manual retry of the cancelled job would be refused. No job has the seq -1.
 const KEEP: &str = sql!("
     UPDATE prerequisites SET awaited = -1, has_ended = 1 WHERE awaited = ?1 AND must_succeed
         AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = " PREREQUISITE_FAILED ")");
@@ -105,8 +105,8 @@ pub(crate) fn wait_for(tx: &Tx<'_>, waiting: &NewDependant) -> rusqlite::Result<
     Ok(has_failed.then_some(seq))
 }
 
-/// Updates up to `room` dependants of the jobs in `ended` that have finished, and returns the
-/// dependants that get cancelled. The next claim or renewal updates the rest.
+/// Updates up to `room` dependants of the finished jobs in `ended`, and returns the dependants that
+/// get cancelled. The next claim or renewal updates the rest.
 pub(crate) fn settle(
     tx: &Tx<'_>,
     ended: &[i64],

@@ -19,9 +19,9 @@ use crate::store::sqlite::operation::{Operation, OperationResult, Precedence};
 
 /// Selects a candidate for a manual retry.
 ///
-/// Older versions store no dependency edge for a missing prerequisite. A prerequisite therefore
-/// also counts as missing if the job was cancelled by one (cause 3), but has no edge that could
-/// have caused that.
+/// Older versions store no dependency edge for a missing prerequisite. So a job also has a missing
+/// prerequisite if it was cancelled because of a prerequisite (cause 3), but none of its edges
+/// explains the cancellation.
 pub(crate) const CANDIDATE: &str = sql!("
     SELECT s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT h.id FROM job_states o INDEXED BY unique_keys CROSS JOIN jobs h ON h.seq = o.seq

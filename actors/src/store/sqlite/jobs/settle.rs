@@ -33,8 +33,8 @@ pub(crate) const ANY_BEHIND: &str = sql!("
     SELECT due_by FROM job_states INDEXED BY behind
     WHERE state = " SCHEDULED " AND due_by >= 2 ORDER BY due_by DESC LIMIT 1");
 
-/// Advances the serial key of a given job: if all of the key's unfinished jobs are waiting for it,
-/// releases the oldest one.
+/// Advances the serial key of a given job. If all of the key's unfinished jobs are waiting for the
+/// key, releases the oldest job.
 macro_rules! follow {
     ($ended:literal) => {
         concat!(
@@ -50,8 +50,8 @@ macro_rules! follow {
 
 pub(crate) const FOLLOW: &str = follow!("?1");
 pub(crate) const FOLLOW_JOB: &str = follow!("(SELECT seq FROM jobs WHERE id = ?1)");
-/// If the front job of job `?1`'s serial key waits for a prerequisite, makes it wait for the key
-/// again, so that [`FOLLOW`] can choose the oldest job.
+/// Checks the front job of job `?1`'s serial key. If the front job waits for a prerequisite, it is
+/// made to wait for the key again, so that [`FOLLOW`] can choose the oldest job.
 pub(crate) const STEP_BACK: &str = "
     UPDATE job_states SET due_by = due_by + 2 WHERE due_by IN (4, 5) AND seq = (
         SELECT s.seq FROM job_states e CROSS JOIN job_states s INDEXED BY serial_keys
@@ -155,7 +155,8 @@ pub(crate) fn expire(tx: &Tx<'_>) -> rusqlite::Result<()> {
     rows_may_have_ended(tx, rows.into_iter().chain(untold))
 }
 
-/// Cancels a job if it is past its expiry, and returns `true` if so. The caller has to settle it.
+/// Cancels a job if it is past its expiry. Returns `true` if the job was cancelled, in which case
+/// the caller has to settle the job.
 pub(crate) fn expire_if_late(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<bool> {
     let of = (seq, number(tx.present.unix_ms), number(tx.present.monotonic_ms));
     Ok(tx.connection.prepare_cached(EXPIRE)?.execute(of)? == 1)

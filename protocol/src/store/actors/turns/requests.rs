@@ -12,9 +12,10 @@
 //! Timers and stored messages are ordered by due time, then by insertion. A timer that an operator
 //! runs or retries is due from that moment, unless it was due earlier.
 //!
-//! No timer overtakes a [hold](crate::store::flows::compensation) on the actor's serial key. Nor
-//! does a timer overtake a front message that has [`TimerOrigin::Fired`], has an error from an
-//! earlier attempt, is snoozed, or is claimed by another node or by the owner's job scheduler.
+//! No timer overtakes a [hold](crate::store::flows::compensation) on the actor's serial key. A
+//! timer also cannot overtake a front message that has [`TimerOrigin::Fired`], has an error from an
+//! earlier attempt, or is snoozed. The same applies if another node, or the owner's job scheduler,
+//! has claimed the front message.
 //!
 //! `OpenTurns` and `CloseTurns` each carry the turns of many actors, at most one per actor. Each
 //! turn is atomic and independent of the others. Both requests are safe to repeat, and fail with
@@ -35,7 +36,7 @@ use crate::store::flows::signals::PostSignal;
 use crate::store::jobs::insert::NewJob;
 use crate::store::request::Request;
 
-/// Returns the address of the actor that `job` is a [timer](OpenedTurn::timers) of, if any.
+/// If `job` is an actor's [timer](OpenedTurn::timers), returns the address of that actor.
 pub fn timer_address(job: &JobSpec) -> Option<&Arc<str>> {
     job.key.as_ref().filter(|_| TimerOrigin::Timer.matches(&job.origin))
 }
@@ -58,9 +59,9 @@ impl Request for OpenTurns {
 
 /// The part of [`OpenTurns`] for one actor.
 ///
-/// The actor's timers that the owner has claimed are rescheduled, except for one that is
-/// [next](NextWork::Timer). They can be claimed again after
-/// [`TIMER_RECHECK`](crate::store::actors::bounds::TIMER_RECHECK), and keep their position in the order.
+/// If the owner has claimed any of the actor's timers, those timers are rescheduled, except for a
+/// timer that is [next](NextWork::Timer). Rescheduled timers keep their position in the order, and
+/// can be claimed again after [`TIMER_RECHECK`](crate::store::actors::bounds::TIMER_RECHECK).
 #[derive(Clone, Debug)]
 pub struct OpenTurn {
     /// The actor.
@@ -114,9 +115,9 @@ pub enum NextWork {
     Nothing,
     /// The message of [`OpenTurn::held`], which the owner still holds under that claim.
     Held,
-    /// A message other than `OpenTurn::held` that the owner can run, and has claimed in this
-    /// request or an earlier one. If it is started, `started_in` is set and `attempt` is the number
-    /// of the running attempt.
+    /// A message other than `OpenTurn::held`. The owner can run this message, and has claimed it in
+    /// this request or an earlier one. If the message has started, `started_in` is set and
+    /// `attempt` is the number of the running attempt.
     Message(ClaimedJob),
     /// A due timer, regardless of its handler and of which node has claimed it.
     Timer {
@@ -173,9 +174,9 @@ pub struct CloseTurn {
     /// The messages that are not stored yet. They are inserted in this order, as if they had succeeded
     /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
     pub calls: Vec<(Arc<JobSpec>, MessageOutcome)>,
-    /// Set if the calls ran without a preceding [`OpenTurn`], to the number of timers that the
-    /// actor must have. The turn then also requires that no timer was due when the calls arrived,
-    /// and that the actor has no stored message or hold.
+    /// The number of timers that the actor must have. Set only if the calls ran without a preceding
+    /// [`OpenTurn`]. The turn then also requires that no timer was due when the calls arrived, and
+    /// that the actor has no stored message or hold.
     pub unread: Option<usize>,
     /// The last of the calls arrived at least this many milliseconds ago.
     pub waited_ms: u64,
@@ -195,8 +196,8 @@ pub struct CloseTurn {
     /// A timer that is the prerequisite of an unfinished job is cancelled rather than deleted. This
     /// also applies to the timer in `fires`.
     pub deleted_timers: Vec<JobId>,
-    /// The messages, timers and other jobs to insert unclaimed, after the calls. They have no unique key,
-    /// debounce key or prerequisites. One whose id exists is skipped.
+    /// The messages, timers and other jobs to insert unclaimed, after the calls. They have no
+    /// unique key, debounce key or prerequisites. A job is skipped if its id already exists.
     pub jobs: Vec<NewJob>,
     /// The signals to post after `jobs` are inserted. A signal whose receiver does not exist does
     /// not start a new job.

@@ -130,10 +130,10 @@ pub trait ActorRows {
     fn record(&mut self, call: &Arc<JobSpec>, answer: &MessageOutcome) -> Result<(), Self::Error>;
     /// Inserts unclaimed jobs, and notifies nobody.
     fn insert(&mut self, jobs: Vec<NewJob>) -> Result<(), Self::Error>;
-    /// Moves a newly inserted job to the front of its serial key. The previous `front` moves behind
-    /// it and loses its claim.
+    /// Moves a newly inserted job to the front of its serial key. The previous `front` loses its
+    /// claim and moves behind the new job.
     fn overtake(&mut self, job: &JobId, front: &StoredMessage) -> Result<(), Self::Error>;
-    /// Deletes timers. One that an unfinished job waits for is cancelled instead.
+    /// Deletes timers. If an unfinished job waits for a timer, that timer is cancelled instead.
     fn delete_timers(&mut self, timers: &[StoredTimer]) -> Result<(), Self::Error>;
     /// Posts a signal, however many unread ones its receiver has.
     fn post(&mut self, signal: &PostSignal) -> Result<Posted, Self::Error>;

@@ -44,8 +44,8 @@ impl During {
             || (self.unfinished && was_unfinished)
     }
 
-    /// Returns `true` if a job accepted at this time is too late to match, and so are all jobs
-    /// stored after it.
+    /// Returns `true` if a job accepted at this time is too late to match. All jobs stored after
+    /// that job are then too late as well.
     pub fn is_over_at(&self, accepted_ms: u64) -> bool {
         accepted_ms >= self.ms.end.saturating_add(ACCEPTANCE_SKEW_MAX_MS)
     }

@@ -77,7 +77,8 @@ pub struct FoundJob {
     pub due_ms: Option<u64>,
     /// The time at which the job finished, in milliseconds since the Unix epoch.
     pub finished_ms: Option<u64>,
-    /// The node that holds or finished the job, or else the node of its latest unsuccessful attempt.
+    /// The node that holds or finished the job. If there is no such node, this is the node of the
+    /// job's latest unsuccessful attempt.
     pub node: Option<NodeId>,
     /// The error of the most recent failed attempt. It is cleared when the job succeeds.
     pub error: Option<String>,

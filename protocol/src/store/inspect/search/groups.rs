@@ -83,8 +83,8 @@ pub struct ErrorGroups {
 #[derive(Debug, Default)]
 pub struct Grouper {
     groups: HashMap<(HandlerName, String), ErrorGroup>,
-    /// The error text that was searched for. Each group's filter includes it, because the filter
-    /// could otherwise match jobs that the search did not.
+    /// The error text that was searched for. Each group's filter includes this text. Otherwise the
+    /// filter could match jobs that the search had excluded.
     text: Option<String>,
 }
 

@@ -2,8 +2,8 @@
 
 use crate::encoding::phrases::{COMMAND_LEADS, LEADS};
 
-/// Returns the start of `error`, up to where it may quote data. Returns `None` if it has no phrase
-/// that introduces such a quote.
+/// Returns the start of `error`, up to the point where it may quote data. Returns `None` if no
+/// phrase in `error` introduces such a quote.
 pub fn before_quotes(error: &str) -> Option<&str> {
     let ends = |lead: &'static str| error.match_indices(lead).map(|(at, lead)| at + lead.len());
     let colons =

@@ -180,7 +180,7 @@ pub struct ScanBody<'a> {
     pub lifecycle: Option<&'a JobLifecycle>,
 }
 
-/// Executes a [`Scan`] for a store that passes it the entries of the index one by one.
+/// Executes a [`Scan`]. The store passes the index entries to the scanner one by one.
 #[derive(Debug)]
 pub struct Scanner<'a> {
     scan: &'a Scan,

@@ -109,7 +109,7 @@ impl Walk {
         })
     }
 
-    /// Advances to a response's `next` position, or to the next index if that is `None`.
+    /// Advances to a response's `next` position. If `next` is `None`, advances to the next index.
     pub fn advance(&mut self, next: Option<IndexPosition>) {
         let current = self.position.take();
         self.position = next.or_else(|| {

@@ -19,8 +19,8 @@ use crate::sorted::{OrderBy, SortedSet};
 use crate::store::bounds::PRUNE_MAX;
 use crate::time::Instant;
 
-/// The size of a pruning batch in a store where it blocks all other writers. It takes about as long
-/// as a commit.
+/// The size of a pruning batch in a store where pruning blocks all other writers. Such a batch
+/// takes about as long as a commit.
 const PRUNE_SMALL: usize = 64;
 
 /// How long a round of pruning uses batches of [`PRUNE_SMALL`]. After that it uses full-sized

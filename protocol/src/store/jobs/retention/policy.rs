@@ -1,7 +1,8 @@
 //! The retention rules of a mesh, which are one versioned [`State`] in its store.
 //!
 //! Each node *declares* the periods in its settings. A rule has the longest declared period, unless
-//! an operator has set one. If no running node declares a rule, it keeps its last period.
+//! an operator has set the rule's period. A rule that no running node declares keeps its last
+//! period.
 
 #[cfg(test)]
 mod tests;
@@ -126,8 +127,8 @@ struct StoredRule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct RetentionDeclaration {
     periods: DeclaredPeriods,
-    /// The nodes that declare these periods. For a node that has no lease, the value is the time at
-    /// which that was first noticed.
+    /// The nodes that declare these periods. For a node without a lease, the value is the time at
+    /// which the missing lease was first noticed.
     nodes: SortedMap<NodeId, Option<u64>>,
 }
 

@@ -43,7 +43,8 @@ pub struct ListEnded {
     pub state: JobState,
     /// The minimum time since completion.
     pub age: Duration,
-    /// The earliest completion time. It is ignored if it is in the future, because the clock was set back.
+    /// The earliest completion time. A time in the future means that the clock was set back, and is
+    /// ignored.
     pub from_ms: u64,
     /// The number of jobs to list, at least 1. Jobs with the same completion time as the last one
     /// are listed in addition.

@@ -1,9 +1,9 @@
 //! Retention periods of single handlers and queues.
 //!
-//! No index orders finished jobs by their handler. Instead, each distinct period has a *sweep*: a
-//! cursor over the completion times that trails the present by that period, and deletes the jobs
-//! whose own period is over. A job is therefore read once per period that it outlives, and a
-//! changed rule also applies to older jobs.
+//! No index orders finished jobs by their handler. Instead, each distinct period has a *sweep*,
+//! which is a cursor over the completion times. The sweep trails the present by its period, and
+//! deletes the jobs whose own period is over. A job is therefore read once per period that it
+//! outlives, and a changed rule also applies to older jobs.
 
 use std::time::Duration;
 

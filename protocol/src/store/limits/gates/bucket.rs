@@ -9,8 +9,8 @@ use crate::time::micros;
 pub struct Bucket {
     /// When the bucket has all of its tokens again, in microseconds of the store's monotonic clock.
     pub full_at_us: u64,
-    /// The time per token. A bucket whose rate differs from its rule's counts as full, so a store
-    /// [converts](Self::converted) buckets when their rule changes.
+    /// The time per token. A bucket counts as full if its rate differs from the rate of its rule,
+    /// so a store [converts](Self::converted) buckets when their rule changes.
     pub interval_us: u64,
 }
 

@@ -39,9 +39,9 @@ const PASS_OVER_MAX: usize = 256;
 /// In each lane, a claim rechecks as many limit keys as it requests jobs, plus this many.
 const WAKES_EXTRA: usize = 16;
 
-/// The special time of a `Wake` whose limit key is at its concurrency limit, and so waits for a
-/// free permit. Every claim checks such keys, so no other request has to report that it freed a
-/// permit. There cannot be more such keys than claimed and running jobs.
+/// A special time for a `Wake`. It means that the limit key is at its concurrency limit and waits
+/// for a free permit. Every claim checks such keys, so no other request has to report that it freed
+/// a permit. The number of such keys cannot exceed the number of claimed and running jobs.
 pub const ON_PERMIT: u64 = NUMBER_MAX;
 
 /// The time at which a claim has to recheck the parked jobs of a limit key in one lane.
@@ -160,7 +160,7 @@ struct TakenJob {
     gates: Vec<usize>,
 }
 
-/// A limit key that still has parked jobs after a claim has unparked some.
+/// A limit key that still has parked jobs after a claim has unparked some of its jobs.
 struct ParkedBacklog {
     wake: Wake,
     /// The index of the limit key's gate in `Meter::readings`.
@@ -288,13 +288,13 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
     }
 
     /// Returns one of `gates` that has no room. The gate of a limit key is the last choice, because
-    /// it parks the job, which has to write the job's row.
+    /// that gate parks the job, and parking writes the job's row.
     fn last_closed(&self, gates: &[usize]) -> Option<usize> {
         gates.iter().copied().rfind(|at| self.meter.readings[*at].room() == 0)
     }
 
-    /// Returns a gate of the job that has no room, or else one whose free permits must be left for
-    /// earlier jobs of other nodes (rivals).
+    /// Returns one of the job's gates that has no room. If all have room, looks for a gate whose
+    /// free permits must be left for earlier jobs of other nodes (rivals).
     fn refusing_gate(
         &mut self,
         seq: u64,
@@ -349,8 +349,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
         *known = at_ms.min(*known);
     }
 
-    /// Stores the times at which parked jobs are rechecked, sets the claimed jobs' permits and
-    /// starts the first of them.
+    /// Stores the times at which parked jobs are rechecked. Then sets each claimed job's permit,
+    /// and starts the jobs that come first.
     fn finish(self, request: &ClaimDue) -> Result<Claimed, S::Error> {
         let Self { store, meter, now_ms, wakes, rivals, mut taken, .. } = self;
         for ((lane, key), at_ms) in wakes {
@@ -393,8 +393,8 @@ impl<S: GatedJobs> GatedClaim<'_, S> {
 /// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
 fn opens_at(reading: &GateUsage, unparked: u64, now_ms: u64) -> u64 {
     let reserved = reading.unstarted + unparked;
-    // An unstarted or unparked job that a token is reserved for may never start, so recheck after a
-    // bounded time.
+    // Tokens are reserved for unstarted and unparked jobs. Those jobs may never start, so recheck
+    // after a bounded time.
     let fallback = if reserved > 0 { now_ms + WAKE_FALLBACK_MS } else { ON_PERMIT - 1 };
     match reading.tokens {
         _ if reading.free_permits() == 0 => ON_PERMIT,

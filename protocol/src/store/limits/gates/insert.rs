@@ -1,9 +1,9 @@
 //! An insert that claims its jobs under mesh-wide limits.
 //!
 //! Normally a claim assigns the permits of a limit. If more than half of a limit stays unused, no
-//! job is waiting for it, so an insert may take permits itself and save the claim's write. If an
-//! insert has more jobs with one limit key than that key admits, it parks them, so that claims take
-//! them by priority and age.
+//! job is waiting for that limit. An insert may then take permits itself, which saves the claim's
+//! write. If an insert has more jobs with one limit key than the key admits, the insert parks its
+//! jobs with that key. Claims then take them by priority and age.
 
 use std::collections::HashMap;
 

@@ -131,8 +131,8 @@ impl Rules {
     }
 
     /// If the `changed` rule matches a job's `names`, returns the limit that now applies to the job
-    /// in that scope. The store then revokes the job's claim unless it has started, and converts
-    /// the gate's token bucket to the new rate.
+    /// in that scope. The store then converts the gate's token bucket to the new rate. It also
+    /// revokes the job's claim, unless the job has started.
     pub fn changed_limit(&self, changed: &LimitTarget, names: Names<'_>) -> Option<Limit> {
         let name = names.0[changed.scope as usize].filter(|name| changed.matches(name))?;
         self.limit(changed.scope, name)
@@ -154,8 +154,8 @@ impl Rules {
         statuses
     }
 
-    /// Adds the job counts of one limit key, tenant, queue or handler to the status of the rule
-    /// that matches it, if any does.
+    /// Adds the job counts of one limit key, tenant, queue or handler to the status of the matching
+    /// rule. Does nothing if no rule matches.
     pub fn tally(
         &self,
         statuses: &mut [LimitStatus],

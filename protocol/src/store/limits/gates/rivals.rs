@@ -1,9 +1,9 @@
 //! Keeps the order of a gate's waiting jobs across lanes that different nodes serve.
 //!
 //! A *rival* of a claim is a job that waits at the same gate, in a lane that the claim cannot take
-//! from. The claim leaves one permit for each rival that sorts before the job it would take. It
-//! also reports the rival's lane, so that the claiming node can notify the nodes that serve that
-//! lane.
+//! from. Before the claim takes a job, it leaves one permit for each rival that sorts before that
+//! job. The claim also reports the rival's lane, so that the claiming node can notify the nodes
+//! that serve that lane.
 
 use std::cmp::Reverse;
 

@@ -69,7 +69,8 @@ impl JobTable {
         }
     }
 
-    /// Removes an entry from a mailbox. If it is a child's, the child becomes an independent job.
+    /// Removes an entry from a mailbox. If the entry belongs to a child, the child becomes an
+    /// independent job.
     pub(crate) fn remove_entry(&mut self, seq: u64, nth: u64) {
         if let Some(MailEntry { content: MailContent::Child { seq, .. }, .. }) =
             self.mail(seq).remove(nth)
@@ -146,7 +147,8 @@ impl JobTable {
         let row = &self.rows[&seq];
         let (job, state) = (row.spec.id, row.state);
         let is_abandoned = row.is_cancelled || row.mail.has_compensations();
-        // The descendants that this finishes are added to `unsettled_mail` as their rows change.
+        // `close_job` may finish descendants. They are added to `unsettled_mail` as their rows
+        // change.
         let Ok(_) = close_job(&mut self.compensation_rows(now), seq, job, state, is_abandoned);
     }
 }

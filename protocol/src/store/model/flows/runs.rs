@@ -27,8 +27,8 @@ impl TableRow {
 }
 
 impl JobTable {
-    /// Returns the lowest id among the descendants that are still running or unwinding, and that
-    /// stem from step `from` or a later step.
+    /// Finds the descendants that stem from step `from` or a later step. Returns the lowest id
+    /// among those that are still running or unwinding.
     fn busy_descendant(&mut self, now: StoreTime, seq: u64, from: &str) -> Option<JobId> {
         let TableRow { steps, mail, .. } = &*self.rows[&seq];
         let steps = steps.iter().skip_while(|step| *step.name != *from);
@@ -38,8 +38,8 @@ impl JobTable {
         busy
     }
 
-    /// Restores the signals that discarded steps had received. Cancels their attached children and
-    /// forgets the detached ones.
+    /// Restores the signals that discarded steps had received. Cancels the steps' attached
+    /// children, and forgets their detached children.
     fn discard(&mut self, now: StoreTime, seq: u64, steps: Vec<StoredStep>) {
         let mut attached = Vec::new();
         for step in steps {

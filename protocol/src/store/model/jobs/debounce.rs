@@ -70,7 +70,8 @@ impl JobTable {
         }
     }
 
-    /// Returns `jobs`, followed by the replaced jobs that have or will get the outcome of one of them.
+    /// Returns `jobs`, followed by each replaced job that shares, or will share, the outcome of a
+    /// job in `jobs`.
     pub(crate) fn with_bursts(&self, jobs: &[JobId]) -> Vec<JobId> {
         let mut all = jobs.to_vec();
         for seq in jobs.iter().filter_map(|job| self.seqs.get(job)) {
@@ -86,7 +87,7 @@ impl JobTable {
         all
     }
 
-    /// Returns the job with the same debounce key that the job `seq` waits for.
+    /// If the job `seq` waits for another job with the same debounce key, returns that other job.
     pub(crate) fn debounced_behind(&self, seq: u64) -> Option<JobId> {
         let row = self.rows.get(&seq).filter(|row| row.is_behind)?;
         let bursts = self.bursts.of.get(&key_of(row)?)?;

@@ -85,8 +85,8 @@ impl JobTable {
         jobs.collect::<Vec<_>>().into_iter().for_each(|job| self.keep(job));
     }
 
-    /// Adds a finished job to the index of deletable jobs, or removes it while a dependant needs
-    /// it.
+    /// Adds a finished job to the index of deletable jobs. If a dependant still needs the job,
+    /// removes the job from that index instead.
     fn keep(&mut self, seq: u64) {
         let Some(row) = self.rows.get(&seq).filter(|row| row.state.is_final()) else { return };
         let sort_key = (row.finished_ms, seq);

@@ -45,8 +45,8 @@ impl JobTable {
 
     /// Takes a token from each rate limit of `jobs`, which have just started.
     ///
-    /// If `undone` is set, the tokens are refunded instead. Its value is how long the jobs had been
-    /// due when they started.
+    /// If `undone` is set, the tokens are refunded instead. `undone` holds how long the jobs had
+    /// been due when they started.
     pub(crate) fn debit(
         &mut self,
         now: StoreTime,

@@ -7,8 +7,8 @@ use crate::id::JobId;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::flows::compensation::UndoWait;
 
-/// The position that all descendants share in the list of jobs that an unwinding flow waits for.
-/// Its compensations follow, from position 1.
+/// An unwinding flow waits for a list of jobs. All its descendants share this position in the list.
+/// The flow's compensations follow, from position 1.
 const DESCENDANT: u32 = 0;
 
 #[derive(Clone, Debug, Default)]
@@ -45,7 +45,8 @@ impl Unwindings {
         self.holders.get(key)?.first().copied()
     }
 
-    /// Returns the next job that the flow with a hold on this serial key waits for.
+    /// Finds the flow that has a hold on this serial key, and returns the next job that the flow
+    /// waits for.
     pub(crate) fn ahead(&self, key: &SerialKey) -> Option<JobId> {
         Some(self.waits.get(&self.holder(key)?)?.first()?.1)
     }

@@ -57,7 +57,7 @@ pub(crate) struct TableRow {
     /// Whether the job is due but hidden from claims until its limit key has room. Its state is
     /// then scheduled or failed.
     pub(crate) is_parked: bool,
-    /// The newer job of the same debounce key that has replaced this one.
+    /// The job that has replaced this one: a newer job with the same debounce key.
     pub(crate) replaced_by: Option<JobId>,
     pub(crate) charges: Charges,
     /// Whether the job is a crash suspect: it may have crashed its node, and its handler has not

@@ -160,7 +160,8 @@ impl MailEntries {
         }
     }
 
-    /// Marks a signal as unread with `payload`, or as received if `payload` is `None`.
+    /// Marks a signal as unread, and sets its payload. If `payload` is `None`, marks the signal as
+    /// received instead.
     pub(crate) fn set_unread(&mut self, nth: u64, payload: Option<Arc<str>>) {
         self.change(nth, |entry| {
             if let MailContent::Signal { is_read, .. } = &mut entry.content {

@@ -74,8 +74,8 @@ impl StepList {
         self.open_waits.range((token, 0)..=(token, u64::MAX)).map(|(_, nth)| &self.steps[nth])
     }
 
-    /// Makes the quiet waits (those that attempts have stopped polling) count as polled under
-    /// `token`, if they list `source`, which has become ready.
+    /// Rouses the quiet waits that list the newly ready `source`, so that they count as polled
+    /// under `token`. A wait is quiet if attempts have stopped polling it.
     pub(crate) fn rouse(&mut self, source: &MailSource, token: FencingToken) {
         let open = self.open_waits.iter().map(|(_, nth)| &self.steps[nth]);
         let quiet: Vec<_> =
@@ -85,7 +85,7 @@ impl StepList {
         }
     }
 
-    /// Replaces the step of the same name, or else adds the step as the last.
+    /// Replaces the step of the same name. If there is no such step, appends `step`.
     pub(crate) fn put(&mut self, step: StoredStep) {
         let next = self.steps.last_key_value().map_or(0, |(last, _)| last + 1);
         let nth = *self.numbers.entry(step.name.clone()).or_insert(next);
